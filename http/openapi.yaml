@@ -1322,9 +1322,13 @@ components:
           maxProperties: 32
           additionalProperties: {type: string, maxLength: 1024}
           description: >-
-            For `http`. `Host`, `Authorization`, `Proxy-Authorization`, `Cookie` and headers about the connection, such as `Connection` or
-            `Content-Length`, are refused.
-        expect_status: {type: integer, minimum: 100, maximum: 599, description: For `http`. The default is 200 to 299.}
+            For `http`. `Authorization`, `Proxy-Authorization`, `Cookie` and headers about the connection, such as `Connection` or
+            `Content-Length`, are refused. `Host` is also the name that a certificate must have. It does not change where the check connects.
+        expect_status:
+          type: integer
+          minimum: 100
+          maximum: 599
+          description: For `http`. The default is 200 to 299. With 300 to 399, the check follows no redirects.
         expect_body:
           type: string
           maxLength: 1024

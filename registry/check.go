@@ -280,6 +280,9 @@ func validateHeaders(field string, headers map[string]string) error {
 		if reason := forbiddenHeader(name); reason != "" {
 			return invalid(field, "%q is not allowed: %s", name, reason)
 		}
+		if canonical == "Host" && strings.ContainsFunc(headers[name], notHostRune) {
+			return invalid(field, `Host must be a name or an address with an optional port, such as "shop.example", not %.300q`, headers[name])
+		}
 		if err := validateText(fmt.Sprintf("%s[%q]", field, name), headers[name], 0, maxHeaderValueBytes); err != nil {
 			return err
 		}
@@ -292,11 +295,11 @@ func notTokenRune(r rune) bool {
 	return !isAlphanumeric(r) && !strings.ContainsRune("!#$%&'*+-.^_`|~", r)
 }
 
+func notHostRune(r rune) bool { return !isAlphanumeric(r) && !strings.ContainsRune("-._:[]", r) }
+
 // forbiddenHeader returns why health checks must not send a header, or "" if they may.
 func forbiddenHeader(name string) string {
 	switch textproto.CanonicalMIMEHeaderKey(name) {
-	case "Host":
-		return "checks use the address of the instance as the host; register the instance with a host name instead"
 	case "Authorization", "Proxy-Authorization", "Cookie":
 		return "every client that can read the registry could see the secret; serve the path without authentication"
 	case "Connection", "Content-Length", "Expect", "Http2-Settings", "Keep-Alive", "Proxy-Authenticate", "Proxy-Connection",

@@ -43,6 +43,9 @@ type ConsulCheck struct {
 	Name, Notes string
 	Address     string // that of the host, if the check goes there and the instance has another one
 	Details     string // JSON with the fields that the server only returns
+
+	ServerName       string // the name in the TLS handshake and the authority of gRPC; it does not change where the check connects
+	DisableRedirects bool   // a redirect fails the check
 }
 
 // sameConsulDocument completes [Instance.sameDocument]. The result of a check without a timer is a part of the document, because
@@ -105,6 +108,9 @@ func (c *ConsulCheck) validate(prefix string, of *Check) error {
 		if err := validateAddress(prefix+"address", c.Address); err != nil {
 			return err
 		}
+	}
+	if len(c.ServerName) > 255 || strings.ContainsFunc(c.ServerName, notHostRune) {
+		return invalid(prefix+"tls_server_name", "must be a host name or an IP address, not %.300q", c.ServerName)
 	}
 	return cmp.Or(
 		Report{of.Status, of.Output}.Validate(of.Name),

@@ -41,8 +41,11 @@ type targetQueue struct {
 // [probe.Error]. Granted lists the addresses for which the check has already waited.
 func (l *rateLimit) probe(ctx context.Context, p Prober, t probe.Target, granted []netip.AddrPort) (probe.Result, *netip.AddrPort) {
 	var busy atomic.Pointer[netip.AddrPort]
+	var asked sync.Map // by address
 	t.Admit = func(to netip.AddrPort) bool {
-		if busy.Load() == nil && !slices.Contains(granted, to) && !l.allow(to) {
+		if _, again := asked.LoadOrStore(to, true); again && busy.Load() == nil {
+			l.tokens(to).Reserve() // A redirect can't wait, because its timeout is running. The next checks wait longer instead.
+		} else if busy.Load() == nil && !slices.Contains(granted, to) && !l.tokens(to).Allow() {
 			busy.Store(new(to))
 		}
 		return busy.Load() == nil
@@ -56,11 +59,11 @@ func (l *rateLimit) probe(ctx context.Context, p Prober, t probe.Target, granted
 	return result, nil
 }
 
-// allow takes a token if there is one. While checks wait, [rateLimit.schedule] has taken the next token.
-func (l *rateLimit) allow(to netip.AddrPort) bool {
+// tokens returns the tokens of an address. While checks wait, [rateLimit.schedule] has taken the next token.
+func (l *rateLimit) tokens(to netip.AddrPort) *rate.Limiter {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.queue(to).tokens.Allow()
+	return l.queue(to).tokens
 }
 
 func (l *rateLimit) queue(to netip.AddrPort) *targetQueue {

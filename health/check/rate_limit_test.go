@@ -101,9 +101,9 @@ func TestRemovedChecksLeaveTheQueue(t *testing.T) {
 func TestIdleAddressesAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var l rateLimit
-		l.allow(netip.MustParseAddrPort("10.0.0.1:1"))
+		l.tokens(netip.MustParseAddrPort("10.0.0.1:1")).Allow()
 		time.Sleep(2 * time.Minute)
-		l.allow(netip.MustParseAddrPort("10.0.0.1:2"))
+		l.tokens(netip.MustParseAddrPort("10.0.0.1:2")).Allow()
 		if len(l.targets) != 1 {
 			t.Errorf("%d addresses are kept, want 1", len(l.targets))
 		}
@@ -136,5 +136,25 @@ func TestFailureAtBusyAddressIsConfirmed(t *testing.T) {
 		c.setResponse(func(string, string) probe.Result { return refused })
 		time.Sleep(5 * time.Second)
 		c.expect(registry.Unhealthy, 1)
+	})
+}
+
+func TestRedirectsCountAgainstTheRateLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var l rateLimit
+		to := netip.MustParseAddrPort(busyAddress + ":80")
+		l.tokens(to).AllowN(time.Now(), targetRate)
+		redirected := proberFunc(func(target probe.Target) probe.Result {
+			for range 6 {
+				if !target.Admit(to) {
+					t.Error("a check that has waited can't follow its redirects")
+				}
+			}
+			return passed
+		})
+		l.probe(t.Context(), redirected, probe.Target{}, []netip.AddrPort{to})
+		if got := l.tokens(to).Tokens(); got != -5 {
+			t.Errorf("%v tokens after five redirects, want -5", got)
+		}
 	})
 }

@@ -79,15 +79,22 @@ func startBenchmarkServer(b *testing.B) (port int) {
 	return 0
 }
 
-// BenchmarkScheduler runs 10,000 HTTP checks every 10 s, shared by three nodes in this process, and reports the CPU time of this
-// process. An iteration takes 10 s, so use -benchtime 1x.
+// BenchmarkScheduler runs 10,000 checks every 10 s, shared by three nodes in this process, and reports the CPU time of this
+// process. An iteration takes 10 s, so use -benchtime 1x. The sockets in TIME_WAIT reach their number with 6x.
 func BenchmarkScheduler(b *testing.B) {
+	for _, kind := range []registry.CheckType{registry.CheckHTTP, registry.CheckTCP} {
+		b.Run(string(kind), func(b *testing.B) { benchmarkScheduler(b, kind) })
+	}
+}
+
+func benchmarkScheduler(b *testing.B, kind registry.CheckType) {
+	b.Helper()
 	port := startBenchmarkServer(b)
 	txn := catalog.NewState().Txn()
 	for k := range benchInstances {
 		i := registry.Instance{
 			Service: fmt.Sprint("service-", k%100), ID: fmt.Sprint("instance-", k), Port: port,
-			Address: fmt.Sprintf("127.1.%d.%d", k>>8, k&255), Checks: []registry.Check{{Type: registry.CheckHTTP}},
+			Address: fmt.Sprintf("127.1.%d.%d", k>>8, k&255), Checks: []registry.Check{{Type: kind}},
 		}
 		if _, err := txn.Apply(uint64(k+1), operation.Register{Instance: i.Normalize()}); err != nil {
 			b.Fatal(err)
@@ -110,6 +117,7 @@ func BenchmarkScheduler(b *testing.B) {
 				runs.Add(1)
 				if r.Result.Outcome != probe.Passed {
 					failures.Add(1)
+					b.Log(time.Now().Format(time.TimeOnly), r.Instance.Address, r.Result.Output)
 				}
 			},
 		})
@@ -126,9 +134,13 @@ func BenchmarkScheduler(b *testing.B) {
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
 	b.ReportMetric((cpuTime(b)-before).Seconds()/seconds, "cores")
+	b.ReportMetric(float64((cpuTime(b)-before).Microseconds())/float64(runs.Load()), "CPU-µs/check")
 	b.ReportMetric(float64(runs.Load())/seconds, "checks/s")
 	b.ReportMetric(float64(failures.Load()), "failures")
 	b.ReportMetric(float64(memory.HeapInuse+memory.StackInuse)/(1<<20), "MiB")
+	if sockets, err := os.ReadFile("/proc/net/tcp"); err == nil { // The state follows the remote port, and 06 is TIME_WAIT.
+		b.ReportMetric(float64(strings.Count(string(sockets), fmt.Sprintf(":%04X 06 ", port))), "TIME_WAIT")
+	}
 }
 
 func cpuTime(b *testing.B) time.Duration {

@@ -29,7 +29,8 @@ func (p *Prober) probeGRPC(ctx context.Context, t *Target) (Result, error) {
 	}
 	body := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message)))
 	header := http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}, "User-Agent": {p.config.UserAgent}}
-	response, err := p.roundTrip(ctx, t, http.MethodPost, grpcMethod, header, bytes.NewReader(append(body, message...)))
+	to, _ := t.url(grpcMethod) // The path is valid.
+	response, err := p.roundTrip(ctx, t, http.MethodPost, to, header, bytes.NewReader(append(body, message...)))
 	if err != nil {
 		return Result{}, err
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	maxBody    = 4 << 10 // how much of a body is read
+	maxBody    = 4 << 10 // how much of a body is evaluated
 	maxHeaders = 64 << 10
 
 	// maxReuseInterval is the longest interval at which a check keeps its connection. Many servers and routers close
@@ -42,12 +42,8 @@ func (p *Prober) newTransport(kind transportKind) *http.Transport {
 		protocols.SetHTTP1(true)
 	}
 	return &http.Transport{
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return p.dial(ctx, address, nil)
-		},
-		DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return p.dial(ctx, address, secure)
-		},
+		DialContext:            func(ctx context.Context, _, _ string) (net.Conn, error) { return p.dial(ctx, nil) },
+		DialTLSContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return p.dial(ctx, secure) },
 		Protocols:              protocols,
 		DisableCompression:     true,
 		MaxIdleConns:           maxIdleConns,
@@ -58,37 +54,80 @@ func (p *Prober) newTransport(kind transportKind) *http.Transport {
 	}
 }
 
-// roundTrip sends a request to the target. It calls the transport directly, because an [http.Client] follows redirects.
+// roundTrip sends one request. The connection always goes to the target, and the host of the URL is only the header Host.
 func (p *Prober) roundTrip(
-	ctx context.Context, t *Target, method, path string, header http.Header, body io.Reader,
+	ctx context.Context, t *Target, method string, to *url.URL, header http.Header, body io.Reader,
 ) (*http.Response, error) {
-	to, err := url.ParseRequestURI(path)
-	if err != nil {
-		return nil, err
-	}
-	to.Scheme, to.Host = "http", t.hostPort()
-	if t.Check.TLS {
-		to.Scheme = "https"
-	}
-	request, err := http.NewRequestWithContext(ctx, method, "", body)
+	var denied error
+	trace := &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) {
+		conn := c.Conn
+		if secure, ok := conn.(*tls.Conn); ok {
+			conn = secure.NetConn()
+		}
+		conn.(*orderlyConn).lastUse.Store(&ctx)
+		// A reused connection is not dialed, and another check may have opened it. Closing it keeps the request from being sent.
+		if denied = nil; c.Reused {
+			denied = p.admit(t, conn.RemoteAddr().(*net.TCPAddr).AddrPort())
+		}
+		if denied != nil {
+			_ = c.Conn.Close()
+		}
+	}}
+	request, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), method, "", body)
 	if err != nil {
 		return nil, err
 	}
 	header.Set(api.HeaderCheck, "1") // This replaces a header of the check with the same name.
-	request.URL, request.Host, request.Header = to, t.host(), header
+	request.URL, request.Host, request.Header = new(*to), to.Host, header
+	// The transport reuses connections by this value. A certificate that was verified for one name says nothing about another.
+	request.URL.Host = net.JoinHostPort(t.serverName()+"@"+t.Address, t.port())
 	request.Close = t.Close || t.Check.Type == registry.CheckGRPC || time.Duration(t.Check.Interval) > maxReuseInterval
 	if header["Idempotency-Key"] == nil {
 		header["Idempotency-Key"] = nil // This is not sent. It allows a retry if the server has closed the idle connection.
 	}
-	return p.transports[transportKind{t.Check.Type == registry.CheckGRPC, t.Check.TLSSkipVerify}].RoundTrip(request)
+	response, err := p.transports[transportKind{t.Check.Type == registry.CheckGRPC, t.Check.TLSSkipVerify}].RoundTrip(request)
+	if err != nil {
+		return nil, cmp.Or(denied, err)
+	}
+	return response, nil
+}
+
+func (t *Target) url(path string) (*url.URL, error) {
+	to, err := url.ParseRequestURI(path)
+	if err != nil {
+		return nil, err
+	}
+	to.Scheme, to.Host = t.scheme(), t.host()
+	return to, nil
+}
+
+func (t *Target) scheme() string {
+	if t.Check.TLS {
+		return "https"
+	}
+	return "http"
 }
 
 // host returns the Host header. It omits the default port, as clients do: some proxies compare the whole value with a name.
 func (t *Target) host() string {
-	if t.Check.TLS {
-		return strings.TrimSuffix(t.hostPort(), ":443")
+	for name, value := range t.Check.Headers {
+		if strings.EqualFold(name, "Host") && value != "" {
+			return value
+		}
 	}
-	return strings.TrimSuffix(t.hostPort(), ":80")
+	return strings.TrimSuffix(net.JoinHostPort(cmp.Or(t.ServerName, t.Address), t.port()), ":"+defaultPorts[t.scheme()])
+}
+
+func (t *Target) serverName() string {
+	return cmp.Or(t.ServerName, (&url.URL{Host: t.host()}).Hostname())
+}
+
+// discardBody lets the instance finish its response, and closes the body. The connection can then be reused.
+func discardBody(response *http.Response) {
+	if response.StatusCode != http.StatusSwitchingProtocols { // That body ignores the timeout.
+		_, _ = io.CopyN(io.Discard, response.Body, maxDiscard)
+	}
+	_ = response.Body.Close()
 }
 
 func (p *Prober) probeHTTP(ctx context.Context, t *Target) (Result, error) {
@@ -96,30 +135,20 @@ func (p *Prober) probeHTTP(ctx context.Context, t *Target) (Result, error) {
 	for name, value := range t.Check.Headers {
 		header.Set(name, value)
 	}
-	// A reused connection is not dialed, and another check may have opened it. Closing it keeps the request from being sent.
-	var denied error
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) {
-		if denied = nil; c.Reused {
-			denied = p.admit(t, c.Conn.RemoteAddr().(*net.TCPAddr).AddrPort())
-		}
-		if denied != nil {
-			_ = c.Conn.Close()
-		}
-	}})
-	response, err := p.roundTrip(ctx, t, t.Check.Method, t.Check.Path, header, nil)
+	response, err := p.followRedirects(ctx, t, header)
 	if err != nil {
-		return Result{}, cmp.Or(denied, err)
+		return Result{}, err
 	}
-	defer func() { _ = response.Body.Close() }()
+	defer discardBody(response)
 	r := evaluateStatus(response.StatusCode, t.Check.ExpectStatus)
 	if !r.Outcome.Good() || response.StatusCode == http.StatusSwitchingProtocols {
 		return r, nil
 	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxBody+1)) // A body that ends here lets the connection be reused.
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxBody))
 	if err != nil {
 		return Result{}, err
 	}
-	if !bytes.Contains(body[:min(len(body), maxBody)], []byte(t.Check.ExpectBody)) {
+	if !bytes.Contains(body, []byte(t.Check.ExpectBody)) {
 		return Result{Failed, fmt.Sprintf("%s, but the first %d bytes of the body lack the expected string", r.Output, maxBody)}, nil
 	}
 	return r, nil
@@ -133,8 +162,8 @@ func evaluateStatus(code, expected int) Result {
 		return Result{Passed, output}
 	case code == http.StatusTooManyRequests:
 		return Result{Warning, output}
-	case code >= 300 && code <= 399:
-		return Result{Failed, output + "; redirects are not followed"}
+	case code/100 == 3 && expected/100 != 3:
+		return Result{Failed, fmt.Sprintf("%s; a check follows at most %d redirects, and only to the same address and port", output, maxRedirects)}
 	case expected != 0:
 		return Result{Failed, fmt.Sprintf("%s instead of %d", output, expected)}
 	default:

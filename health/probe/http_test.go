@@ -79,7 +79,7 @@ func TestHTTPRequest(t *testing.T) {
 	}
 }
 
-func TestRedirectIsNotFollowed(t *testing.T) {
+func TestRedirectToAnotherPortIsNotFollowed(t *testing.T) {
 	var dialed atomic.Int32
 	inside := startTCP(t, func(conn net.Conn) { dialed.Add(1); _ = conn.Close() })
 	p := newProber(t, probe.Config{})
@@ -87,7 +87,7 @@ func TestRedirectIsNotFollowed(t *testing.T) {
 		http.Redirect(w, r, "http://"+inside+"/", http.StatusFound)
 	})
 	check := registry.Check{Type: registry.CheckHTTP}
-	expect(t, p, target(t, address, check), probe.Failed, "302 Found; redirects are not followed")
+	expect(t, p, target(t, address, check), probe.Failed, notFollowed)
 	check.ExpectStatus = http.StatusFound
 	expect(t, p, target(t, address, check), probe.Passed, "302 Found")
 	if dialed.Load() > 0 {
@@ -132,6 +132,11 @@ func TestCertificateIsVerified(t *testing.T) {
 	trusting := newProber(t, probe.Config{Roots: roots})
 	expect(t, trusting, target(t, address, c), probe.Passed, "200 OK")
 	expect(t, trusting, target(t, "localhost:"+port, c), probe.Failed, "TLS: the certificate is not valid for localhost")
+	named := target(t, address, c) // It must not use the connection that was verified for another name.
+	named.Check.Headers = map[string]string{"Host": "shop.test:8443"}
+	expect(t, trusting, named, probe.Failed, "TLS: the certificate is not valid for shop.test")
+	named.ServerName = "example.com"
+	expect(t, trusting, named, probe.Passed, "200 OK")
 	other := newProber(t, probe.Config{Roots: x509.NewCertPool()})
 	expect(t, other, target(t, address, c), probe.Failed, "TLS: the certificate is signed by an unknown CA")
 	c.TLSSkipVerify = true
@@ -151,7 +156,7 @@ func TestConnectionIsReused(t *testing.T) {
 		if hang.Load() {
 			<-release
 		}
-		_, _ = io.WriteString(w, "fine")
+		_, _ = w.Write(make([]byte, 100<<10)) // The check must read more than it evaluates.
 	}))
 	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
 		if state == http.StateNew {

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/musterhq/muster/registry"
 )
 
@@ -22,6 +24,9 @@ type Target struct {
 	Address string // an IP address or a host name
 	Port    int
 	Check   registry.Check // as returned by [registry.Instance.Normalize]
+
+	ServerName       string // for TLS and gRPC; the default is the name in the check's header Host, or else Address
+	DisableRedirects bool   // a redirect fails the check
 
 	// Close closes the connection after an HTTP check. Set it now and then: a process may still serve its old
 	// connections although it accepts no new ones.
@@ -32,9 +37,7 @@ type Target struct {
 	Admit func(netip.AddrPort) bool `json:"-"`
 }
 
-func (t *Target) hostPort() string {
-	return net.JoinHostPort(t.Address, strconv.Itoa(cmp.Or(t.Check.Port, t.Port)))
-}
+func (t *Target) port() string { return strconv.Itoa(cmp.Or(t.Check.Port, t.Port)) }
 
 func (t *Target) timeout() time.Duration {
 	return min(time.Duration(t.Check.Timeout), registry.MaxCheckTimeout)
@@ -53,6 +56,9 @@ type Prober struct {
 	config     Config
 	dialer     net.Dialer
 	transports map[transportKind]*http.Transport
+	closing    *semaphore.Weighted // see [maxClosing]
+	open       context.Context     // ends with [Prober.Close]
+	cancel     context.CancelFunc
 }
 
 // transportKind holds the settings of a check that apply to a whole [http.Transport].
@@ -61,7 +67,8 @@ type transportKind struct{ grpc, skipVerify bool }
 // New returns a prober. Call [Prober.Close] when it is no longer needed.
 func New(c Config) *Prober {
 	c.UserAgent = cmp.Or(c.UserAgent, "muster")
-	p := &Prober{config: c, transports: map[transportKind]*http.Transport{}}
+	p := &Prober{config: c, transports: map[transportKind]*http.Transport{}, closing: semaphore.NewWeighted(maxClosing)}
+	p.open, p.cancel = context.WithCancel(context.Background())
 	p.dialer = net.Dialer{Resolver: c.Resolver, KeepAlive: -1, ControlContext: p.control}
 	for _, kind := range []transportKind{{}, {skipVerify: true}, {grpc: true}, {grpc: true, skipVerify: true}} {
 		p.transports[kind] = p.newTransport(kind)
@@ -74,6 +81,7 @@ func (p *Prober) Close() {
 	for _, t := range p.transports {
 		t.CloseIdleConnections()
 	}
+	p.cancel()
 }
 
 // Probe checks the target once. It returns after the timeout of the check at the latest.
@@ -89,7 +97,7 @@ func (p *Prober) Probe(ctx context.Context, t Target) Result {
 	case registry.CheckGRPC:
 		r, err = p.probeGRPC(probeCtx, &t)
 	case registry.CheckTCP:
-		r, err = p.probeTCP(probeCtx, &t)
+		r, err = p.probeTCP(probeCtx)
 	default:
 		r = Result{Error, fmt.Sprintf("unknown check type %q", t.Check.Type)}
 	}
@@ -103,8 +111,8 @@ func (p *Prober) Probe(ctx context.Context, t Target) Result {
 	}
 }
 
-func (p *Prober) probeTCP(ctx context.Context, t *Target) (Result, error) {
-	conn, err := p.dial(ctx, t.hostPort(), nil)
+func (p *Prober) probeTCP(ctx context.Context) (Result, error) {
+	conn, err := p.dial(ctx, nil)
 	if err != nil {
 		return Result{}, err
 	}
@@ -149,24 +157,22 @@ func (p *Prober) admit(t *Target, to netip.AddrPort) error {
 	return nil
 }
 
-// dial opens a connection before the deadline of the probe. It uses TLS unless secure is nil.
-func (p *Prober) dial(ctx context.Context, address string, secure *tls.Config) (net.Conn, error) {
-	ctx, cancel := context.WithDeadline(ctx, ctx.Value(probeKey{}).(runningProbe).deadline)
+// dial connects to the target of the running probe before its deadline. It uses TLS unless secure is nil.
+func (p *Prober) dial(ctx context.Context, secure *tls.Config) (net.Conn, error) {
+	running := ctx.Value(probeKey{}).(runningProbe)
+	ctx, cancel := context.WithDeadline(ctx, running.deadline)
 	defer cancel()
-	conn, err := p.dialer.DialContext(ctx, "tcp", address)
+	tcp, err := p.dialer.DialContext(ctx, "tcp", net.JoinHostPort(running.target.Address, running.target.port()))
 	if err != nil {
 		return nil, err
 	}
-	if tcp, ok := conn.(*net.TCPConn); ok {
-		// Reset the connection on close. Otherwise the kernel keeps it for a minute, which fills its tables if there are
-		// thousands of checks.
-		_ = tcp.SetLinger(0)
-	}
+	conn := &orderlyConn{TCPConn: tcp.(*net.TCPConn), prober: p}
+	conn.lastUse.Store(&ctx)
 	if secure == nil {
 		return conn, nil
 	}
 	secure = secure.Clone()
-	secure.ServerName, _, _ = net.SplitHostPort(address)
+	secure.ServerName = running.target.serverName()
 	client := tls.Client(conn, secure)
 	if err := client.HandshakeContext(ctx); err != nil {
 		_ = conn.Close()

@@ -165,7 +165,7 @@ func TestChecksAreTranslated(t *testing.T) {
 		},
 		`"GRPC": "Shop_Web_1:9/pay", "Interval": "1m", "failures_before_critical": 4, "DeregisterCriticalServiceAfter": "1s"`: {
 			Type: "grpc", Port: 9, GRPCService: "pay", Interval: 60 * second, Timeout: 10 * second, Rise: 1, Fall: 4, Status: "unknown",
-			DeregisterAfter: 60 * second,
+			DeregisterAfter: 60 * second, Consul: &registry.ConsulCheck{ServerName: "Shop_Web_1"},
 		},
 		`"TCP": "10.0.0.1:9", "Interval": 2e9`: {
 			Type: "tcp", Port: 9, Interval: 2 * second, Timeout: 2 * second, Rise: 1, Fall: 1, Status: "unknown", DeregisterAfter: 3 * day,
@@ -195,7 +195,7 @@ func TestRefusalsNameWhatIsMissing(t *testing.T) {
 			`"Check": {"UDP": "localhost:53", "Interval": "1s"}`:                                 "no UDP",
 			`"Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}`:                                  "third machine",
 			`"Check": {"HTTP": "http://u:p@localhost", "Interval": "1s"}`:                        "no password",
-			`"Check": {"HTTP": "http://localhost", "Interval": "1s", "Header": {"Host": ["a"]}}`: "not allowed",
+			`"Check": {"HTTP": "http://localhost", "Interval": "1s", "Header": {"Host": ["/"]}}`: "Host must be",
 			`"Connect": {"SidecarService": {}}`:                                                  "Connect",
 			`"Connect": {"Native": true}`:                                                        "Connect",
 			`"Proxy": {"Upstreams": [{"Config": {"a": [[1]]}}]}`:                                 "must not contain lists",

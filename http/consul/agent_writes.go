@@ -96,7 +96,7 @@ func registerService(c *call) (Response, error) {
 				id += ":" + strconv.Itoa(n+1)
 			}
 			request.Name = cmp.Or(request.Name, "Service '"+r.Name+"' check")
-			check, err := request.check(cmp.Or(request.CheckID, id), &i, host)
+			check, err := request.check(c, cmp.Or(request.CheckID, id), &i, host)
 			if err != nil {
 				return err
 			}
@@ -177,7 +177,7 @@ func registerCheck(c *call) (Response, error) {
 		return Response{}, badRequest("Missing check name")
 	}
 	add := func(e *node.Edit, i *registry.Instance) error {
-		check, err := r.check(cmp.Or(r.ID, r.CheckID, r.Name), i, e.Hosts.Of(i))
+		check, err := r.check(c, cmp.Or(r.ID, r.CheckID, r.Name), i, e.Hosts.Of(i))
 		e.PutCheck(i, check)
 		return err
 	}

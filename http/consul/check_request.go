@@ -3,6 +3,7 @@ package consul
 import (
 	"cmp"
 	"net"
+	"net/http"
 	"net/netip"
 	"net/url"
 	"strconv"
@@ -31,6 +32,7 @@ type checkRequest struct {
 	definition
 	TTL                                          duration
 	SuccessBeforePassing, FailuresBeforeCritical int
+	DisableRedirects                             bool
 
 	// Muster has none of these.
 	Args, ScriptArgs                                                      []string
@@ -60,8 +62,8 @@ func (r *checkRequest) missingFeature() string {
 }
 
 // check returns the check with an ID for an instance, or for the record of a host. It adjusts times that Muster would refuse.
-func (r *checkRequest) check(id string, i *registry.Instance, host node.Host) (registry.Check, error) {
-	c := registry.Check{Name: id, Consul: &registry.ConsulCheck{Name: r.Name, Notes: r.Notes}}
+func (r *checkRequest) check(from *call, id string, i *registry.Instance, host node.Host) (registry.Check, error) {
+	c := registry.Check{Name: id, Consul: &registry.ConsulCheck{Name: r.Name, Notes: r.Notes, DisableRedirects: r.DisableRedirects}}
 	if i.Service != registry.HostService {
 		const longest = 365 * 24 * time.Hour
 		c.DeregisterAfter = between(r.DeregisterCriticalServiceAfter, defaultDeregisterAfter, minDeregisterAfter, longest)
@@ -90,7 +92,7 @@ func (r *checkRequest) check(id string, i *registry.Instance, host node.Host) (r
 	c.Interval = between(r.Interval, 0, time.Second, 24*time.Hour)
 	c.Timeout = between(r.Timeout, defaultTimeout, 0, min(time.Duration(c.Interval), registry.MaxCheckTimeout))
 	c.Rise, c.Fall = max(r.SuccessBeforePassing, 1), max(r.FailuresBeforeCritical, 1)
-	return c, r.setTarget(&c, i, host)
+	return c, r.setTarget(from, &c, i, host)
 }
 
 // between returns a duration within limits. The default replaces one that is not positive.
@@ -99,8 +101,8 @@ func between(d duration, byDefault, lowest, highest time.Duration) registry.Dura
 }
 
 // setTarget sets the type of a check that Muster runs, and where it connects.
-func (r *checkRequest) setTarget(c *registry.Check, i *registry.Instance, host node.Host) error {
-	var target string // host:port
+func (r *checkRequest) setTarget(from *call, c *registry.Check, i *registry.Instance, host node.Host) error {
+	var target, urlHost string // host:port; the second as it was written in the URL
 	switch {
 	case r.HTTP != "":
 		u, err := url.Parse(r.HTTP)
@@ -110,8 +112,9 @@ func (r *checkRequest) setTarget(c *registry.Check, i *registry.Instance, host n
 		c.Type, c.TLS, c.Method, c.Headers = registry.CheckHTTP, u.Scheme == "https", r.Method, map[string]string{}
 		c.Path = strings.ReplaceAll(u.RequestURI(), " ", "%20")
 		for name, values := range r.Header {
-			c.Headers[name] = strings.Join(values, ", ")
+			c.Headers[http.CanonicalHeaderKey(name)] = strings.Join(values, ", ")
 		}
+		urlHost = u.Host
 		target = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme]))
 	case r.GRPC != "":
 		c.Type, c.TLS = registry.CheckGRPC, r.GRPCUseTLS
@@ -124,18 +127,41 @@ func (r *checkRequest) setTarget(c *registry.Check, i *registry.Instance, host n
 		return badRequest("Invalid check: %.300q does not have the form host:port", target)
 	}
 	c.TLSSkipVerify = c.TLS && r.TLSSkipVerify
-	if c.TLS && !c.TLSSkipVerify && r.TLSServerName != "" && !sameAddress(r.TLSServerName, i.Address) {
-		return badRequest("Invalid check: Muster verifies certificates for the address of the service; remove TLSServerName")
+	to, err := from.checkAddress(address, i, host)
+	if err != nil {
+		return err
 	}
-	switch {
-	case meansOwnMachine(address), sameAddress(address, i.Address):
-	case sameAddress(address, host.Address):
-		c.Consul.Address = host.Address
-	default:
-		return badRequest("Invalid check: Muster does not check a third machine; %.300q must be localhost, the service's Address %q, "+
-			"or the address %s of its host", address, i.Address, host.Address)
+	if to != i.Address {
+		c.Consul.Address = to
+	}
+	// The request keeps the names that were written, wherever the connection goes.
+	if address == "" || net.ParseIP(address).IsUnspecified() {
+		address, urlHost = "", ""
+	}
+	if c.TLS || c.Type == registry.CheckGRPC {
+		c.Consul.ServerName = cmp.Or(r.TLSServerName, address)
+	}
+	if urlHost != "" && (address != to || r.TLSServerName != "") {
+		c.Headers["Host"] = cmp.Or(c.Headers["Host"], urlHost)
 	}
 	return nil
+}
+
+// checkAddress returns where a check that names an address connects: to the instance or to its host. A name is resolved
+// only here, so a later change in DNS can't send the check to a third machine.
+func (c *call) checkAddress(address string, i *registry.Instance, host node.Host) (string, error) {
+	switch {
+	case meansOwnMachine(address), sameAddress(address, i.Address):
+		return i.Address, nil
+	case sameAddress(address, host.Address):
+		return host.Address, nil
+	}
+	to, err := c.node.ResolveCheckName(c.request.Context(), c.caller, address, i.Address, host.Address)
+	if to == "" && err == nil {
+		err = badRequest("Invalid check: Muster does not check a third machine; %.300q must be localhost, the service's Address %q, "+
+			"the address %s of its host, or a name that the nodes resolve to one of these addresses", address, i.Address, host.Address)
+	}
+	return to, err
 }
 
 // meansOwnMachine reports whether the address in a check names the machine on which Consul's agent would run it.

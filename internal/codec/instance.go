@@ -101,6 +101,8 @@ func checkFields(c *Coder, check *registry.Check, withResults bool) {
 		String(c, 2, "notes", &consul.Notes)
 		String(c, 3, "address", &consul.Address)
 		String(c, 4, "details", &consul.Details)
+		String(c, 5, "server_name", &consul.ServerName)
+		Bool(c, 6, "disable_redirects", &consul.DisableRedirects)
 	})
 }
 

@@ -1,0 +1,37 @@
+package consul_test
+
+import (
+	"net"
+	"testing"
+
+	"github.com/musterhq/muster/auth"
+)
+
+func TestChecksKeepTheNamesThatWereWritten(t *testing.T) {
+	_, _ = net.LookupIP("localhost") // The resolver must create its channels outside of virtual time.
+	type names struct{ host, server string }
+	for request, want := range map[string]names{
+		`"HTTP": "http://10.0.0.1:81"`:                             {},
+		`"HTTP": "http://127.0.0.1:81"`:                            {"127.0.0.1:81", ""},
+		`"HTTP": "https://10.0.0.1", "Header": {"host": ["shop"]}`: {"shop", "10.0.0.1"},
+		`"HTTP": "https://10.0.0.1", "TLSServerName": "shop"`:      {"10.0.0.1", "shop"},
+		`"GRPC": "localhost:9", "GRPCUseTLS": true`:                {"", "localhost"},
+		`"HTTP": "http://[::ffff:127.0.0.1]:81", "Header": {}`:     {"[::ffff:127.0.0.1]:81", ""}, // Only the resolver can compare it.
+	} {
+		withCluster(t, func(c cluster) {
+			c.from("10.0.0.1").register(`{"Name": "web", "Address": "localhost", "Check": {"Interval": "1s", "disable_redirects": true, ` +
+				request + `}}`)
+			check := c.instance("web", "web:10.0.0.1").Checks[0]
+			if got := (names{check.Headers["Host"], check.Consul.ServerName}); got != want || !check.Consul.DisableRedirects {
+				t.Errorf("%s: got %+v and %+v, want %+v and no redirects", request, got, check.Consul, want)
+			}
+		})
+	}
+}
+
+func TestNamesAreResolvedOnlyForCallersThatMayRegisterChecks(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		c.from("10.0.0.1").withToken(auth.Permissions{Write: auth.Patterns{"web"}}).want(403, "checks", "PUT", "agent/service/register",
+			`{"Name": "web", "Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}}`)
+	}, secure())
+}
