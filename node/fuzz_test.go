@@ -48,6 +48,7 @@ func FuzzPeerCall(f *testing.F) {
 		"watch-update":     {`{"id": "w", "owner": "", "index": 1, "end": false}`},
 		"check-report": {`[{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "healthy", "seen_by": ["n2"]},
 			{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "unhealthy", "output": "no", "timed_out": true}]`},
+		"check-responses": {`[{"service": "web", "within": 1000}]`},
 		"check-confirm": {`{"Address": "127.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", "method": "GET",
 			"interval": "1s", "timeout": "1s", "rise": 1, "fall": 1}}`},
 	}
@@ -67,7 +68,9 @@ func exchange(t *testing.T, call string, message []byte) {
 	t.Cleanup(log.Close)
 	other := log.Join("n2", "")
 	leader := log.Join("n1", "", func(c *node.Config) { c.Peers = fixedResponse{c.Peers, call, message} })
-	check.CallConfirm.Handle(leader, check.NewChecker(check.Config{Name: "n1", Cluster: leader, Prober: noProber{}}).HandleConfirm)
+	checker := check.NewChecker(check.Config{Name: "n1", Cluster: leader, Prober: noProber{}})
+	check.CallConfirm.Handle(leader, checker.HandleConfirm)
+	check.CallResponses.Handle(leader, checker.HandleResponses)
 	check.CallReport.Handle(leader, check.NewEvaluator(check.EvaluatorConfig{
 		Term:  func() (uint64, error) { return leader.Term(), nil },
 		State: leader.Machine.Catalog().State, History: leader.Machine.History, Propose: leader.Node.Decide,

@@ -28,6 +28,7 @@ func (s *Server) createChecker() {
 		},
 	})
 	check.CallConfirm.Handle(s.member, s.checker.HandleConfirm)
+	check.CallResponses.Handle(s.member, s.checker.HandleResponses)
 }
 
 // createEvaluator creates the part that evaluates the results of health checks on the leader.

@@ -13,8 +13,9 @@ import (
 
 // The calls between nodes, and the methods that handle them.
 const (
-	CallConfirm rpc.Method[probe.Target, Confirmation] = "check-confirm" // [Checker.HandleConfirm]
-	CallReport  rpc.Method[[]Result, rpc.None]         = "check-report"  // [Evaluator.HandleReport]; for the leader
+	CallConfirm   rpc.Method[probe.Target, Confirmation] = "check-confirm"   // [Checker.HandleConfirm]
+	CallResponses rpc.Method[[]ResponseQuery, []int]     = "check-responses" // [Checker.HandleResponses]
+	CallReport    rpc.Method[[]Result, rpc.None]         = "check-report"    // [Evaluator.HandleReport]; for the leader
 )
 
 // Cluster is what this package needs of [node.Peers], which describes the methods.

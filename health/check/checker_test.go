@@ -267,6 +267,7 @@ func (n *testNode) Call(ctx context.Context, id, name string, request []byte) ([
 	}
 	handlers := testutil.Handlers{}
 	CallConfirm.Handle(handlers, other.checker.HandleConfirm)
+	CallResponses.Handle(handlers, other.checker.HandleResponses)
 	CallReport.Handle(handlers, other.evaluator.HandleReport)
 	return handlers[name](ctx, request)
 }

@@ -65,7 +65,8 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 }
 
 func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) []Confirmation {
-	target := probe.Target{Address: r.Instance.addressOf(&r.Check), Port: cmp.Or(r.Instance.Port, r.Check.Port), Check: r.Check}
+	target := r.Instance.target(&r.Check)
+	target.Port = cmp.Or(target.Port, r.Check.Port)
 	target.Check.Name = string(r.Check.Type) // The other node would refuse the long names of Consul's API.
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(r.Check.Timeout)+confirmDelay)
 	defer cancel()

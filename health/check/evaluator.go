@@ -141,7 +141,7 @@ func (e *Evaluator) update(
 	}
 	switch {
 	case r.TimedOut && history.ConditionOf(i) == history.ConditionHealthy:
-		if limit := e.removals.add(state, i, now); limit > 0 {
+		if limit := e.removals.add(state, i, now, r.OthersRespond); limit > 0 {
 			update.Report = registry.Report{Status: registry.Warning, Output: fmt.Sprintf(
 				"%s; the instance stays in discovery, because timeouts may take out only %d instances of its service and zone within %s",
 				r.Output, limit, registry.Duration(removalWindow))}

@@ -32,8 +32,8 @@ func newRemovals(history func(service, id string, upTo uint64) []*history.Transi
 	return &removals{history: history, loaded: map[string]bool{}, groups: map[removalGroup]*groupRemovals{}}
 }
 
-// add records that an instance is taken out. If that would exceed the limit, add returns the limit instead of 0.
-func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time) (limit int) {
+// add records that an instance is taken out. If that would exceed the limit, add returns the limit instead of 0, unless force is set.
+func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time, force bool) (limit int) {
 	r.clean(state, now)
 	r.load(state, i.Service, now)
 	g := r.group(i)
@@ -52,7 +52,7 @@ func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time
 	if _, again := g.removed[i.ID]; !again {
 		removed++
 	}
-	if removed > limit {
+	if removed > limit && !force {
 		return limit
 	}
 	g.removed[i.ID] = now

@@ -19,11 +19,11 @@ func TestTimeoutsTakeOutAtMostAFifthPerMinute(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
 		runCluster(t, nodes, func(c *testCluster) {
 			c.register(50, tcpCheck())
-			c.setFirst(30, timedOut)
+			c.setFirst(40, timedOut)
 			time.Sleep(3*checkInterval + 15*time.Second)
 			c.expect(registry.Unhealthy, 10)
-			if preserved := c.current().Service("payments").Preserved(); preserved != 20 {
-				t.Errorf("%d nodes: %d instances are preserved; want 20", nodes, preserved)
+			if preserved := c.current().Service("payments").Preserved(); preserved != 30 {
+				t.Errorf("%d nodes: %d instances are preserved; want 30", nodes, preserved)
 			}
 			for _, leader := range []string{"n1", fmt.Sprintf("n%d", nodes), "n1"} { // New leaders must know what earlier ones did.
 				c.elect(leader)
@@ -55,7 +55,7 @@ func TestRemovalsOfServicesThatAreGoneAreForgotten(t *testing.T) {
 	e := newEvaluatorTest(t)
 	e.register("east", "i1")
 	r, now := newRemovals(func(string, string, uint64) []*history.Transition { return nil }), time.Now()
-	r.add(e.state, e.state.Service("payments").Get("i1"), now)
+	r.add(e.state, e.state.Service("payments").Get("i1"), now, false)
 	if r.clean(catalog.NewState(), now.Add(removalWindow)); len(r.loaded)+len(r.groups) != 0 {
 		t.Errorf("%d services and %d groups are kept, want none", len(r.loaded), len(r.groups))
 	}

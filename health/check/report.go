@@ -33,6 +33,11 @@ type Result struct {
 	PassingFor time.Duration   `json:"passing_for,omitempty"` // see [Run.PassingFor]
 	SeenBy     []string        `json:"seen_by"`               // the names of the nodes that agree
 	Refresh    bool            `json:"refresh,omitempty"`     // the node reports the result for its new output
+
+	// OthersRespond means that at least a third of the service's checked instances have responded since the first timeout.
+	// So the network works, and the limit for timeouts does not apply.
+	OthersRespond bool `json:"others_respond,omitempty"`
+	firstTimeout  time.Time
 }
 
 // evaluate reports the result of a run, if the status or the output of the check has to change.
@@ -41,6 +46,11 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 	result := Result{
 		Service: r.Instance.Service, ID: r.Instance.ID, Incarnation: r.Instance.Incarnation, Check: r.Check.Name,
 		Status: r.Status, Output: r.Result.Output, PassingFor: r.PassingFor, SeenBy: []string{c.config.Name},
+		firstTimeout: r.firstTimeout,
+	}
+	responded := r.Result.Outcome != probe.Timeout
+	if r.Result.Outcome.Ran() {
+		defer func() { c.recordResponse(&r, responded) }()
 	}
 	switch r.Result.Outcome {
 	case probe.Error, probe.Forbidden:
@@ -66,6 +76,7 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 		if !c.confirm(ctx, &r, &result) {
 			return
 		}
+		responded = !result.TimedOut
 	case probe.Failed:
 		if r.Status != registry.Unhealthy {
 			return
@@ -112,6 +123,7 @@ func (c *Checker) sendReports(ctx context.Context) {
 		}
 		concurrent.Sleep(ctx, batchDelay)
 		for batch := c.nextBatch(); len(batch) > 0; batch = c.nextBatch() {
+			c.setOthersRespond(ctx, batch)
 			callCtx, cancel := context.WithTimeout(ctx, reportTimeout)
 			_, _ = CallReport.Send(callCtx, c.config.Cluster.CallLeaderIdempotent, batch)
 			cancel()

@@ -67,16 +67,18 @@ type Instance struct {
 	Port        int
 	Incarnation uint64
 	Expired     bool
+	Maintenance bool
 	Reported    registry.Report
 	Checks      []registry.Check
 }
 
-// addressOf returns the address that a check connects to.
-func (i *Instance) addressOf(c *registry.Check) string {
+// target returns what the prober needs to run a check.
+func (i *Instance) target(c *registry.Check) probe.Target {
+	t := probe.Target{Address: i.Address, Port: i.Port, Check: *c}
 	if c.Consul != nil {
-		return cmp.Or(c.Consul.Address, i.Address)
+		t.Address, t.ServerName, t.DisableRedirects = cmp.Or(c.Consul.Address, i.Address), c.Consul.ServerName, c.Consul.DisableRedirects
 	}
-	return i.Address
+	return t
 }
 
 // Run is the result of one run of a check.
@@ -93,6 +95,10 @@ type Run struct {
 
 	// RefreshDue is true for one run in 20 s at most. Such a run may replace the output without a change of the status.
 	RefreshDue bool
+
+	task         *task
+	ended        time.Time
+	firstTimeout time.Time // of the task, if this run turns out to be a timeout
 }
 
 // Scheduler runs the checks of all instances that are assigned to this node.
@@ -116,8 +122,9 @@ type Scheduler struct {
 type instanceKey struct{ service, id string }
 
 type scheduledInstance struct {
-	instance Instance
-	tasks    []*task // empty if the instance is assigned to another node
+	instance  Instance
+	tasks     []*task   // empty if the instance is assigned to another node
+	responded time.Time // when one of the tasks last got a response
 }
 
 // task is one check of one instance. Its fields are guarded by Scheduler.mu.
@@ -131,7 +138,8 @@ type task struct {
 	slow    bool // the last run was slow
 	runs    uint64
 
-	refreshed time.Time // of the last run with [Run.RefreshDue]
+	refreshed    time.Time // of the last run with [Run.RefreshDue]
+	firstTimeout time.Time // the end of the first of the timeouts in a row; zero after a response
 
 	granted    []netip.AddrPort // for which the next run has waited in the rate limit
 	cancelWait func()           // nil unless the check has ever waited there
@@ -254,7 +262,7 @@ func (s *Scheduler) update(i *registry.Instance) {
 	if registered && of.instance.Expired {
 		of.stop() // The registry has dropped the results, because this is another process. So its checks begin again.
 	}
-	of.instance = Instance{i.Service, i.ID, i.Address, i.Port, i.Incarnation, i.Expired, i.Reported, i.Checks}
+	of.instance = Instance{i.Service, i.ID, i.Address, i.Port, i.Incarnation, i.Expired, i.Maintenance.Enabled, i.Reported, i.Checks}
 	if registered {
 		s.updateTasks(of)
 	}
@@ -292,7 +300,7 @@ func (s *Scheduler) updateTasks(of *scheduledInstance) {
 			continue
 		}
 		n := slices.IndexFunc(before, func(t *task) bool {
-			return t.target.Address == i.addressOf(&c) && t.target.Port == i.Port && t.target.Check.SameDefinition(c)
+			return t.target.Address == i.target(&c).Address && t.target.Port == i.Port && t.target.Check.SameDefinition(c)
 		})
 		if n >= 0 {
 			of.tasks = append(of.tasks, before[n])
@@ -314,7 +322,7 @@ func newTask(of *scheduledInstance, c registry.Check) *task {
 	steps := max(uint64(time.Duration(c.Interval)/timerGranularity), 1)
 	return &task{
 		of:     of,
-		target: probe.Target{Address: i.addressOf(&c), Port: i.Port, Check: c},
+		target: i.target(&c),
 		offset: time.Duration(hash%steps) * timerGranularity,
 		runs:   hash >> 32 % runsPerConnection, // Instances that registered together do not reconnect together.
 	}
@@ -446,7 +454,7 @@ func (s *Scheduler) record(t *task, start time.Time, result probe.Result) (Run, 
 	now := time.Now()
 	t.slow = now.Sub(start) > slowCheck
 	t.results.add(result.Outcome, now)
-	r := Run{Instance: t.of.instance, Check: t.shown(), Result: result}
+	r := Run{Instance: t.of.instance, Check: t.shown(), Result: result, task: t, ended: now, firstTimeout: cmp.Or(t.firstTimeout, now)}
 	r.Status = t.results.status(&r.Check)
 	steady := now.Sub(t.results.goodSince) >= refreshInterval // A flapping check keeps the output that explains its damping.
 	if steady && result.Output != r.Check.Output && now.Sub(t.refreshed) >= refreshInterval {

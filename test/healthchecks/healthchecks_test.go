@@ -31,12 +31,12 @@ type cluster struct {
 	testing.TB
 }
 
-func startCluster(t testing.TB) *cluster {
+func startCluster(t testing.TB, flags ...string) *cluster {
 	t.Helper()
 	if !testcluster.InNamespace() {
 		t.Skip("NOT RUN: this machine has no network namespaces for tests")
 	}
-	return &cluster{testcluster.StartInNamespaces(t, 3), t}
+	return &cluster{testcluster.StartInNamespaces(t, 3, flags...), t}
 }
 
 // fastCheck detects failures within 2 s.
@@ -189,7 +189,7 @@ func TestIsolatedNode(t *testing.T) {
 	}
 }
 
-// Instances of three services are killed, cut off, and flapping at the same time.
+// Instances of several services are killed, cut off, and flapping at the same time.
 func TestKilledUnreachableAndFlappingInstances(t *testing.T) {
 	c := startCluster(t)
 	near, far := c.AddHost(), c.AddHost()
@@ -204,10 +204,12 @@ func TestKilledUnreachableAndFlappingInstances(t *testing.T) {
 
 	flappingWatch := watchService(t, c.Nodes[2], "flapping")
 	c.register("killed", fastCheck, killable...)
-	c.register("unreachable", fastCheck, append(addresses(far, 6), killable[6:]...)...)
+	c.register("unreachable", fastCheck, append(addresses(far, 7), killable[7:]...)...)
+	c.register("half", fastCheck, append(addresses(far, 4), killable[6:]...)...)
 	c.register("flapping", `{"type": "http", "path": "/toggle", "interval": "1s", "timeout": "500ms", "fall": 1}`, flapping)
 	c.waitForHealthy("killed", 10, 20*time.Second)
 	c.waitForHealthy("unreachable", 10, 20*time.Second)
+	c.waitForHealthy("half", 8, 20*time.Second)
 	start := time.Now()
 
 	for _, server := range servers[:6] {
@@ -228,11 +230,12 @@ func TestKilledUnreachableAndFlappingInstances(t *testing.T) {
 		shown = shown || preserved()
 	}
 	if !shown {
-		t.Error("6 of 10 instances are unreachable, but discovery or watch do not show that instances are preserved")
+		t.Error("7 of 10 instances are unreachable, but discovery or watch do not show that instances are preserved")
 	}
 	if n := unreachableWatch.maxRemovedWithin(time.Minute - time.Second); n != 2 { // Events can be delayed.
 		t.Errorf("timeouts took out %d of 10 instances within a minute, want a fifth", n)
 	}
+	c.waitForHealthy("half", 4, 10*time.Second) // The other half responds, so the limit does not apply.
 	c.Heal()
 	healed := time.Now()
 	c.waitForHealthy("unreachable", 10, time.Minute)
