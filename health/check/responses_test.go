@@ -86,15 +86,19 @@ func TestExpiredInstancesAndThoseInMaintenanceDoNotCount(t *testing.T) {
 	}
 }
 
-// The timeouts of a node that was isolated before are no first timeouts, because other nodes got responses.
-func TestNetworkThatFailsNodeByNodeIsLimited(t *testing.T) {
+func TestResponsesToConfirmationsCount(t *testing.T) {
 	runCluster(t, 3, func(c *testCluster) {
-		c.register(60, tcpCheck())
-		c.isolate("n2")
+		c.register(30, tcpCheck())
+		c.isolate("n3")
 		time.Sleep(time.Minute)
-		c.setFirst(60, timedOut)
-		time.Sleep(time.Minute)
-		c.expect(registry.Unhealthy, 12)
+		c.setResponse(func(node, instance string) probe.Result {
+			if node == "n3" || instance < instanceID(20) {
+				return timedOut
+			}
+			return passed
+		})
+		time.Sleep(4 * checkInterval)
+		c.expect(registry.Unhealthy, 20)
 	})
 }
 

@@ -1,14 +1,24 @@
 package consul_test
 
 import (
+	"context"
+	"errors"
 	"net"
 	"testing"
 
 	"github.com/musterhq/muster/auth"
 )
 
-func TestChecksKeepTheNamesThatWereWritten(t *testing.T) {
+// Registrations resolve names. Tests and fuzzing must not ask real name servers.
+func TestMain(m *testing.M) {
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("no name server in tests")
+	}}
 	_, _ = net.LookupIP("localhost") // The resolver must create its channels outside of virtual time.
+	m.Run()
+}
+
+func TestChecksKeepTheNamesThatWereWritten(t *testing.T) {
 	type names struct{ host, server string }
 	for request, want := range map[string]names{
 		`"HTTP": "http://10.0.0.1:81"`:                             {},
