@@ -139,12 +139,16 @@ func ValidName(s string) bool { return validateName("", s) == nil }
 // FoldName returns the name of a service in lower case. Names match in any case, and the registry stores and returns this form.
 // Only ASCII letters change, so an invalid name stays invalid: [strings.ToLower] would turn the Kelvin sign into a "k".
 func FoldName(name string) string {
-	return strings.Map(func(r rune) rune {
-		if r >= 'A' && r <= 'Z' {
-			return r + 'a' - 'A'
+	var folded []byte // Most names need no copy, and each call of a balancer has one.
+	for n, c := range []byte(name) {
+		if c >= 'A' && c <= 'Z' {
+			if folded == nil {
+				folded = []byte(name)
+			}
+			folded[n] += 'a' - 'A'
 		}
-		return r
-	}, name)
+	}
+	return cmp.Or(string(folded), name)
 }
 
 func validateName(field, s string) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 )
 
@@ -107,6 +108,9 @@ func (t *tenant) readAll() string {
 }
 
 func TestTenantsAreApart(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("makes one call at a time, and is slow with the race detector")
+	}
 	succeeded := map[string]bool{}
 	for seed := range uint64(10) {
 		withCluster(t, func(c cluster) {
@@ -218,6 +222,9 @@ func TestChecksDoNotAppearUnderAnotherInstance(t *testing.T) {
 }
 
 func TestFloodOfMaintenancesEndsOnlyThoseOfItsClient(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("makes one call at a time, and is slow with the race detector")
+	}
 	withCluster(t, func(c cluster) {
 		const instance = `{"address": "10.0.0.1", "port": 80}`
 		leave := func(by client, service string) {
