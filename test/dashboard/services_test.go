@@ -279,5 +279,9 @@ func TestInstancesOfConsulsAPIAreShown(t *testing.T) {
 	b.await("main", "unhealthy after 1h without a report")
 	b.inspect("state-consul")
 	send(t, "PUT", node+"/v1/agent/maintenance?enable=true&reason=kernel", "")
+	send(t, "PUT", node+"/v1/agent/service/register", `{"Name": "OrderApi", "Port": 81}`)
+	b.show("services/ORDERAPI")
+	b.await("h1", "^OrderApi 0 of 1")
 	b.await(".maintenance .output", "^with its host 127.0.0.1: kernel")
+	b.inspect("state-host-maintenance")
 }
