@@ -5,6 +5,9 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
 )
 
 func writes(services ...string) auth.Permissions { return auth.Permissions{Write: services} }
@@ -109,5 +112,19 @@ func TestTokenCanNotPrepareTheHostOfOthers(t *testing.T) {
 			`{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "_hosts", "ID": "host", "Address": "10.6.6.6"}}`)
 		otherTenant.forBothAPIs().want(403, "_hosts", "DELETE", "services/_hosts/instances/host:10.0.0.1", "")
 		unchanged()
+	}, secure())
+}
+
+// The checks of a host go to its address, so a new address makes the nodes connect there.
+func TestMovingACheckedHostNeedsThePermissionForChecks(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		record := registry.Instance{
+			Service: registry.HostService, ID: "host:x1", Address: "127.0.0.7", Consul: &registry.Consul{Host: "x1", ID: "host"},
+			Checks: []registry.Check{{Type: registry.CheckTCP, Port: 22}},
+		}
+		c.propose(fsm.Write{Operations: []operation.Operation{operation.Register{Instance: record.Normalize()}}})
+		a := c.from("10.0.0.1").withToken(writes("_hosts")).forBothAPIs()
+		a.want(403, "permission: checks", "PUT", "catalog/register", `{"Node": "x1", "Address": "127.0.0.8"}`)
+		a.put("hosts/x1/maintenance", `{"enabled": true}`)
 	}, secure())
 }
