@@ -43,7 +43,7 @@ func (n *Node) SetHostMaintenance(
 		return result, fault.Unknown(err) // The write has succeeded.
 	}
 	var services []string
-	for _, i := range view.state.Txn().OfHost(result.Host, true) {
+	for _, i := range view.state.Txn().OnMachine(result.Host) {
 		services = append(services, i.Service)
 	}
 	result.Index, result.Instances = view.Index(), len(services)

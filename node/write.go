@@ -106,15 +106,15 @@ const operationBytes = 1 << 10
 func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (result fsm.Result, err error) {
 	ctx, s := span.Child(ctx, "write")
 	defer func() { endWrite(s, write, result, err) }()
-	state, bytes, followers := n.state(), 0, 0
+	state, bytes, indirect := n.state(), 0, 0
 	for _, op := range write.Operations { // A small operation on a large instance has a large result.
 		bytes += operationBytes + decodedSize*state.RecordSize(op.Target())
-		followers += state.Followers(op)
+		indirect += state.IndirectChanges(op)
 	}
 	if err := caller.Reserve(nil, bytes); err != nil {
 		return result, err
 	}
-	err = n.limits.requests.toLeader(ctx, caller, caller.requestMemory+bytes+followers*operationBytes, func() (err error) {
+	err = n.limits.requests.toLeader(ctx, caller, caller.requestMemory+bytes+indirect*operationBytes, func() (err error) {
 		result, err = withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.propose(ctx, write) })
 		return err
 	})

@@ -5,7 +5,6 @@
 package consulhost
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -108,7 +107,9 @@ func Apply(at registry.Revision, old *registry.Instance, records Records) *regis
 		}
 	}
 	if !old.Maintenance.Enabled || old.Maintenance.Host != "" {
-		next.Maintenance = cmp.Or(MaintenanceOf(record), MaintenanceOf(records(next.Address)))
+		if next.Maintenance = MaintenanceOf(record); !next.Maintenance.Enabled && next.Address != Of(old) {
+			next.Maintenance = MaintenanceOf(records(next.Address))
+		}
 	}
 	at.MarkModified(old, &next)
 	return &next

@@ -73,12 +73,7 @@ func (t *Txn) hostChangedSince(index uint64, c operation.Change) bool {
 		record := t.hostRecord(host)
 		return c.Old == nil && record != nil && record.ModifyIndex > index
 	}
-	for key := range find(t.next.lookups, byHost, host) {
-		if t.Instance(key[2], key[3]).CreateIndex > index {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(t.onHost(host), func(i *registry.Instance) bool { return i.CreateIndex > index })
 }
 
 // hostRecord implements [consulhost.Records].
@@ -117,22 +112,28 @@ func (t *Txn) followHost(c operation.Change, at registry.Revision) {
 		}
 		return t.hostRecord(of)
 	}
-	for _, old := range t.OfHost(host, consulhost.MaintenanceOf(c.Old) != consulhost.MaintenanceOf(c.New)) {
+	affected := t.onHost
+	if consulhost.MaintenanceOf(c.Old) != consulhost.MaintenanceOf(c.New) {
+		affected = t.OnMachine
+	}
+	for _, old := range affected(host) {
 		op := operation.FollowHost{Service: old.Service, ID: old.ID, Records: records}
 		next, _ := op.Next(old, at) // can't fail
 		t.applyChange(operation.Change{Old: old, New: next, Op: op}, at.Index)
 	}
 }
 
-// OfHost returns the instances of Consul's API on a host. With atAddress, it adds all others that have the host as their address.
-// That searches the whole registry: a maintenance is rare, and a lookup by address would cost memory for each instance.
-func (t *Txn) OfHost(host string, atAddress bool) (instances []*registry.Instance) {
-	if !atAddress {
-		for key := range find(t.next.lookups, byHost, host) {
-			instances = append(instances, t.Instance(key[2], key[3]))
-		}
-		return instances
+// onHost is like [State.OnHost] for the current versions in the transaction.
+func (t *Txn) onHost(host string) (instances []*registry.Instance) {
+	for key := range find(t.next.lookups, byHost, host) {
+		instances = append(instances, t.Instance(key[2], key[3]))
 	}
+	return instances
+}
+
+// OnMachine returns the instances of Consul's API on a host, and all others that have the host as their address, sorted by service.
+// It searches the whole registry: only a maintenance needs it, and a lookup by address would cost memory for each instance.
+func (t *Txn) OnMachine(host string) (instances []*registry.Instance) {
 	names := slices.AppendSeq(t.base.services.Keys(), maps.Keys(t.services))
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
@@ -148,9 +149,9 @@ func (t *Txn) OfHost(host string, atAddress bool) (instances []*registry.Instanc
 	return instances
 }
 
-// Followers returns how many other instances an operation may change, because it changes the record of their host. For a
+// IndirectChanges returns how many other instances an operation may change, because it changes the record of their host. For a
 // maintenance, all instances count, because all are searched.
-func (s *State) Followers(op operation.Operation) (count int) {
+func (s *State) IndirectChanges(op operation.Operation) (count int) {
 	service, id := op.Target()
 	if service != registry.HostService {
 		return 0

@@ -73,7 +73,11 @@ func (t *Txn) retainedFor(op operation.Operation) *RetainedMaintenance {
 func (t *Txn) completeMaintenance(op operation.Operation, old, next *registry.Instance) {
 	if set, _ := op.(operation.SetMaintenance); set.Maintenance.Enabled && next != old {
 		next.MaintenanceBy = t.client
-	} else if m := t.retainedFor(op); m != nil && old == nil && next != nil {
+	}
+	if old != nil || next == nil {
+		return
+	}
+	if m := t.retainedFor(op); m != nil {
 		next.Maintenance, next.MaintenanceBy = registry.Maintenance{Enabled: true, Reason: m.Reason}, m.By
 	}
 }

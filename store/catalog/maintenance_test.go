@@ -87,7 +87,7 @@ func BenchmarkSearchForAHostAmong100000(b *testing.B) {
 	}
 	s := txn.Commit()
 	for b.Loop() {
-		if found := s.Txn().OfHost("10.0.0.7", true); len(found) != 10 {
+		if found := s.Txn().OnMachine("10.0.0.7"); len(found) != 10 {
 			b.Fatalf("found %d instances, want 10", len(found))
 		}
 	}

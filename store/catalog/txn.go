@@ -131,7 +131,12 @@ func (t *Txn) Instance(service, id string) *registry.Instance {
 }
 
 // current returns the current version of a service in the transaction, or nil.
-func (t *Txn) current(name string) *Service { return cmp.Or(t.services[name], t.base.Service(name)) }
+func (t *Txn) current(name string) *Service {
+	if s := t.services[name]; s != nil {
+		return s
+	}
+	return t.base.Service(name)
+}
 
 // Len returns the current number of instances in the transaction.
 func (t *Txn) Len() int { return t.next.instances }
