@@ -119,6 +119,8 @@ var strictJSON = json.JoinOptions(
 		limitElements[api.BatchOperation](api.MaxOperations),
 		limitElements[api.Heartbeat](api.MaxHeartbeats),
 		limitElements[api.CallReport](traffic.MaxReports),
+		limitElements[api.TryReport](traffic.MaxTryReports),
+		limitElements[api.InstanceFailures](traffic.MaxInstances),
 		limitElements[registry.Check](registry.MaxChecks),
 	)),
 )

@@ -599,8 +599,14 @@ paths:
       operationId: listCalls
       tags: [activity]
       summary: List the calls between services
-      description: 'Adds up the reports of the last five minutes. Shows a pair if the caller may read both names. Permission: any token.'
+      description: >-
+        Adds up the reports within a window. Shows a pair if the caller may read both names, and the totals of a service if the caller
+        may read it. Permission: any token.
       parameters:
+        - name: window
+          in: query
+          description: The time before now that the figures cover. At most `5m`, which is the default.
+          schema: {$ref: '#/components/schemas/Duration'}
         - name: service
           in: query
           description: Only the calls from and to this service. Needs `read` on it.
@@ -1478,17 +1484,42 @@ components:
         period: {$ref: '#/components/schemas/Duration', description: The time since the previous report. 1s to 5m.}
         count: {type: integer, format: int64, minimum: 1, maximum: 10000000000}
         failed: {type: integer, format: int64, minimum: 0, description: A part of `count`. 0 by default.}
-        latencies:
-          type: array
-          description: Buckets with bounds of your choice.
-          maxItems: 256
-          items:
-            type: object
-            description: The calls that took at most `up_to` and are in no lower bucket.
-            required: [up_to, count]
-            properties:
-              up_to: {$ref: '#/components/schemas/Duration'}
-              count: {type: integer, format: int64, minimum: 0}
+        latencies: {$ref: '#/components/schemas/Latencies'}
+        retries: {type: integer, format: int64, minimum: 0, description: 'The tries after the first one of each call, also hedged ones.'}
+        tries: {type: array, maxItems: 64, items: {$ref: '#/components/schemas/TryReport'}}
+        instances: {type: array, maxItems: 5, items: {$ref: '#/components/schemas/InstanceFailures'}, description: Those that fail most.}
+    Latencies:
+      type: array
+      description: Buckets with bounds of your choice.
+      maxItems: 256
+      items:
+        type: object
+        description: The calls or tries that took at most `up_to` and are in no lower bucket.
+        required: [up_to, count]
+        properties:
+          up_to: {$ref: '#/components/schemas/Duration'}
+          count: {type: integer, format: int64, minimum: 0}
+    TryReport:
+      type: object
+      description: The tries with one result at the instances of one version.
+      required: [result, count]
+      properties:
+        version: {type: string, maxLength: 128, description: The `metadata.version` of the instances.}
+        result: {type: string, enum: [success, 4xx, '429', 5xx, refused, broken, timeout, no_instance]}
+        count: {type: integer, format: int64, minimum: 1, maximum: 10000000000}
+        latencies: {$ref: '#/components/schemas/Latencies'}
+        policy: {type: integer, format: int64, minimum: 0, description: Reserved for the index of a traffic policy.}
+        pinned: {type: boolean, description: Reserved for calls that ask for a version.}
+    InstanceFailures:
+      type: object
+      required: [id, failed_tries, cause, failing]
+      properties:
+        id: {$ref: '#/components/schemas/Name'}
+        failed_tries: {type: integer, format: int64, minimum: 0}
+        cause: {type: string, maxLength: 128, description: 'Of the last failure, such as `status 503` or `connection refused`.'}
+        failing:
+          type: boolean
+          description: The last three tries of a caller have failed. In a response, it also means that discovery still returns the instance.
     HeartbeatResponse:
       type: object
       required: [renewed, missing, differs]
@@ -1750,14 +1781,15 @@ components:
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
     CallList:
       type: object
-      required: [window, calls, missing_nodes]
+      required: [window, calls, services, missing_nodes]
       properties:
-        window: {$ref: '#/components/schemas/Duration', description: How long reports are kept.}
+        window: {$ref: '#/components/schemas/Duration', description: The time that the figures cover. At least five intervals between reports.}
         calls: {type: array, items: {$ref: '#/components/schemas/CallSummary'}}
+        services: {type: array, items: {$ref: '#/components/schemas/ServiceCalls'}}
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
     CallSummary:
       type: object
-      required: [from, to, rate, failed, p99]
+      required: [from, to, rate, failed, retries, p99]
       properties:
         from: {$ref: '#/components/schemas/Name'}
         to: {$ref: '#/components/schemas/Name'}
@@ -1766,10 +1798,34 @@ components:
           description: >-
             Calls per second in the time that the reports cover. With several clients it is an estimate: up to 10% too low, and more in the
             first minutes of a pair.
-        failed: {type: number, description: 'The share of failed calls, 0 to 1.'}
+        failed: {type: number, description: 'The share of calls that have failed after all retries, 0 to 1.'}
+        retries: {type: number, description: 'The share of retries and hedged tries in all tries, 0 to 1.'}
         p99:
           $ref: '#/components/schemas/Duration'
           description: The 99th percentile of the latency, rounded up by at most 25%, from `100µs` to `1m40s`. `0s` if none was reported.
+    ServiceCalls:
+      type: object
+      description: The calls of all callers to one service, and their tries. The first four figures mean the same as in a pair.
+      required: [service, rate, failed, retries, p99, results, versions, instances]
+      properties:
+        service: {$ref: '#/components/schemas/Name'}
+        rate: {type: number}
+        failed: {type: number}
+        retries: {type: number}
+        p99: {$ref: '#/components/schemas/Duration'}
+        results: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of tries with each result.}
+        versions: {type: array, items: {$ref: '#/components/schemas/VersionTries'}}
+        instances: {type: array, items: {$ref: '#/components/schemas/InstanceFailures'}, description: 'At most 5, the worst first.'}
+    VersionTries:
+      type: object
+      required: [version, tries, share, failed, p99, results]
+      properties:
+        version: {type: string, description: Empty for instances without `metadata.version`.}
+        tries: {type: integer, format: int64}
+        share: {type: number, description: 'Of the tries at all versions, 0 to 1.'}
+        failed: {type: number, description: 'The share of failed tries, 0 to 1.'}
+        p99: {$ref: '#/components/schemas/Duration'}
+        results: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of tries with each result.}
     CallSeries:
       type: object
       required: [step, services, missing_nodes]

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/store/history"
 )
@@ -85,10 +86,14 @@ func (h *handler) listMaintenance(w *response, r *nethttp.Request) error {
 func (h *handler) calls(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	service := p.service(api.ParamService)
+	window, ok := p.duration(api.ParamWindow)
+	if !ok {
+		window = traffic.Window
+	}
 	if err := p.err(); err != nil {
 		return err
 	}
-	list, err := h.node.Calls(r.Context(), w.caller, service) // waits for other nodes, so it runs outside the limit cpu
+	list, err := h.node.Calls(r.Context(), w.caller, service, window) // waits for other nodes, so it runs outside the limit cpu
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return list, err })
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
@@ -137,14 +138,24 @@ func validateHeartbeat(h api.Heartbeat) error {
 	return registry.ValidateRegistrationID(h.RegistrationID)
 }
 
-// Calls returns the calls from and to a service that clients have reported with their heartbeats to any node, or all calls if
-// the name is empty. It shows only those that [Node.maySeeCall] allows. It needs neither a leader nor the state.
-func (n *Node) Calls(ctx context.Context, caller Caller, service string) (api.CallList, error) {
+// Calls returns the calls from and to a service that clients have reported to any node, or all calls if the name is empty. The window is
+// at most [traffic.Window], and is extended if clients report too rarely for it. Calls needs neither a leader nor a recent state.
+//
+// It shows only the pairs that [Node.maySeeCall] allows. The totals of a service name no caller, so they need only the permission to read it.
+func (n *Node) Calls(ctx context.Context, caller Caller, service string, window time.Duration) (api.CallList, error) {
 	if err := cmp.Or(n.authorizeFilter(caller, service), n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.CallList{}, err
 	}
-	list := n.traffic.Calls(ctx, service)
+	if window > traffic.Window {
+		return api.CallList{}, invalid(api.ParamWindow, "must be at most %s, because nodes keep no older reports", registry.Duration(traffic.Window))
+	}
+	state := n.state()
+	list := n.traffic.Calls(ctx, service, max(window, n.traffic.ShortestWindow(state.Len())), func(service, id string) bool {
+		i, err := state.Instance(service, id)
+		return err == nil && i.Discoverable()
+	})
 	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool { return !n.maySeeCall(caller, c.From, c.To) })
+	list.Services = slices.DeleteFunc(list.Services, func(s api.ServiceCalls) bool { return !n.mayList(caller.withoutPublic(), s.Service) })
 	return list, nil
 }
 

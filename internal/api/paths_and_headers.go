@@ -123,6 +123,7 @@ const (
 	ParamID          = "id"          // of transitions: the instance
 	ParamSince       = "since"       // a time, or a duration before now
 	ParamUntil       = "until"       // like [ParamSince]
+	ParamWindow      = "window"      // of calls: the time before now that the figures cover
 	ParamLimit       = "limit"       // the maximum number of results
 	ParamAll         = "all"         // of a watch: all services
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events

@@ -99,54 +99,6 @@ type Origin struct {
 	Identity  string `json:"identity,omitempty"`   // such as "token shop (5d41402abc4b2a76)" or "operator anna"; secure clusters only
 }
 
-// CallReport counts the calls of one client to one service in a period that ends now.
-type CallReport struct {
-	From      string            `json:"from"`
-	To        string            `json:"to"`
-	Period    registry.Duration `json:"period"`
-	Count     uint64            `json:"count"`
-	Failed    uint64            `json:"failed,omitempty"` // a part of Count
-	Latencies []LatencyBucket   `json:"latencies,omitempty"`
-}
-
-// LatencyBucket counts the calls that took at most UpTo and are in no lower bucket.
-type LatencyBucket struct {
-	UpTo  registry.Duration `json:"up_to"`
-	Count uint64            `json:"count"`
-}
-
-// CallList is the response to GET /v1/calls.
-type CallList struct {
-	Window       string        `json:"window"`        // how long reports are kept
-	Calls        []CallSummary `json:"calls"`         // sorted by From and To
-	MissingNodes []string      `json:"missing_nodes"` // names of the nodes that did not respond
-}
-
-// CallSummary describes the calls of all clients with one name to one service.
-type CallSummary struct {
-	From   string            `json:"from"`
-	To     string            `json:"to"`
-	Rate   float64           `json:"rate"`   // calls per second
-	Failed float64           `json:"failed"` // share, 0 to 1
-	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
-}
-
-// CallSeries is the response to GET /v1/calls/series.
-type CallSeries struct {
-	Step         registry.Duration      `json:"step"`          // the period of a point
-	Services     map[string][]CallPoint `json:"services"`      // the oldest first; steps without a report are left out
-	MissingNodes []string               `json:"missing_nodes"` // names of the nodes that did not respond
-}
-
-// CallPoint describes the calls of all clients to one service in one step.
-type CallPoint struct {
-	Time   time.Time         `json:"time"`   // when the step begins
-	Count  float64           `json:"count"`  // A report that covers several steps is shared between them.
-	Rate   float64           `json:"rate"`   // calls per second
-	Failed float64           `json:"failed"` // share, 0 to 1
-	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
-}
-
 // WatcherList is the response to GET /v1/services/{service}/watchers.
 type WatcherList struct {
 	Watchers     []WatcherCount `json:"watchers"`      // sorted by Name and Node

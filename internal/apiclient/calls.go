@@ -93,6 +93,12 @@ func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
 	return Call[api.TransitionList]{r}
 }
 
+// ListCalls returns the reported calls from and to a service within a window, or all calls if the name is empty.
+func ListCalls(service string, window time.Duration) Call[api.CallList] {
+	query := queryOf(map[string]string{api.ParamService: service, api.ParamWindow: window.String()})
+	return Call[api.CallList]{request{method: http.MethodGet, path: api.PathCalls, query: query, timeout: localTimeout}}
+}
+
 // ReportCalls sends call reports without heartbeats. It is not idempotent: a retried report would count twice.
 func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Calls: reports})

@@ -1,7 +1,6 @@
 package traffic
 
 import (
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,27 +17,6 @@ type Recorder interface {
 
 // NotMeasured is the latency of a call whose duration says nothing about the service, such as a stream.
 const NotMeasured time.Duration = -1
-
-const numBuckets = 73
-
-// bounds are the upper bounds of the latency buckets, from 100 µs to 100 s. Each is at most 25% above the one before.
-var bounds = func() (b [numBuckets]time.Duration) {
-	decade := []int{100, 120, 150, 180, 220, 270, 330, 390, 470, 560, 680, 820}
-	for n := range b {
-		if n < len(decade) {
-			b[n] = time.Duration(decade[n]) * time.Microsecond
-		} else {
-			b[n] = 10 * b[n-len(decade)]
-		}
-	}
-	return b
-}()
-
-// bucketOf returns the bucket of a latency. The last bucket also has all higher latencies.
-func bucketOf(latency time.Duration) int {
-	n, _ := slices.BinarySearch(bounds[:numBuckets-1], latency)
-	return n
-}
 
 // maxServices limits the memory of a [Counter]. Calls to further services are not counted.
 const maxServices = 1_000

@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/internal/rpc"
 )
 
-// The request of each call is the name of a service, or several names for a series.
+// A request that is a string is the name of a service, or several names for a series.
 const (
-	callCalls    rpc.Method[string, []*pairCalls]   = "traffic-calls"
+	callCalls    rpc.Method[query, []*total]        = "traffic-calls"
 	callSeries   rpc.Method[string, []pairSeries]   = "traffic-series"
 	callWatchers rpc.Method[string, map[string]int] = "traffic-watchers"
 )
@@ -38,7 +38,7 @@ type Cluster interface {
 // Monitor holds the call reports and the open watches of one node. All methods are safe for concurrent use.
 type Monitor struct {
 	cluster     Cluster
-	calls       callStore
+	calls       store
 	seriesQueue *semaphore.Weighted
 
 	mu      sync.Mutex
@@ -53,7 +53,7 @@ type watch struct {
 // NewMonitor returns the monitor of a node.
 func NewMonitor(cluster Cluster) *Monitor {
 	return &Monitor{
-		cluster: cluster, calls: callStore{pairs: map[pair]*pairSlots{}}, seriesQueue: semaphore.NewWeighted(1),
+		cluster: cluster, calls: store{records: map[key]*record{}}, seriesQueue: semaphore.NewWeighted(1),
 		watches: map[*watch]struct{}{},
 	}
 }
@@ -77,16 +77,23 @@ func (m *Monitor) NextReport(instances int) time.Duration {
 	return min(max(time.Duration(clients)*perClient, MinReportInterval), ReportInterval)
 }
 
-// Calls returns the calls from and to a service that were reported to any node, or all calls if the name is empty.
-func (m *Monitor) Calls(ctx context.Context, service string) api.CallList {
-	responses, missing := askAll(ctx, m, callCalls, service, func() ([]*pairCalls, error) { return m.calls.of(service), nil })
-	all := slices.Concat(slices.Collect(maps.Values(responses))...)
-	return api.CallList{Window: Window.String(), Calls: summarize(all), MissingNodes: missing}
+// ShortestWindow returns the shortest window that has enough reports of each client. It is at most [Window].
+func (m *Monitor) ShortestWindow(instances int) time.Duration {
+	return (reportsPerWindow * m.NextReport(instances)).Round(time.Second)
+}
+
+// Calls returns the calls from and to a service that were reported to any node within a window, or all calls if the name is empty.
+func (m *Monitor) Calls(ctx context.Context, service string, window time.Duration, discoverable Discoverable) api.CallList {
+	q := query{service, window}
+	responses, missing := askAll(ctx, m, callCalls, q, func() ([]*total, error) { return m.calls.totals(q), nil })
+	list := summarize(q, slices.Concat(slices.Collect(maps.Values(responses))...), discoverable)
+	list.MissingNodes = missing
+	return list
 }
 
 // HandleCalls sets the handlers for the calls of other nodes.
 func (m *Monitor) HandleCalls(s rpc.Server) {
-	callCalls.Handle(s, func(_ context.Context, service string) ([]*pairCalls, error) { return m.calls.of(service), nil })
+	callCalls.Handle(s, func(_ context.Context, q query) ([]*total, error) { return m.calls.totals(q), nil })
 	callSeries.Handle(s, func(_ context.Context, services string) ([]pairSeries, error) { return m.calls.seriesOf(services) })
 	callWatchers.Handle(s, func(_ context.Context, service string) (map[string]int, error) { return m.watchesOf(service), nil })
 }
@@ -133,8 +140,8 @@ func (m *Monitor) Watchers(ctx context.Context, service string) api.WatcherList 
 }
 
 // askAll returns the responses of the nodes by name, and the sorted names of the nodes that did not respond in time.
-func askAll[T any](
-	ctx context.Context, m *Monitor, call rpc.Method[string, T], service string, local func() (T, error),
+func askAll[R, T any](
+	ctx context.Context, m *Monitor, call rpc.Method[R, T], request R, local func() (T, error),
 ) (map[string]T, []string) {
 	missing := []string{}
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
@@ -143,7 +150,7 @@ func askAll[T any](
 		if raftID == m.cluster.RaftID() {
 			return local()
 		}
-		return call.Call(ctx, m.cluster, raftID, service)
+		return call.Call(ctx, m.cluster, raftID, request)
 	}
 
 	names, responses := m.cluster.NodeNames(), map[string]T{}

@@ -19,8 +19,7 @@ const (
 	// MaxSeries is how many services a query for series may name.
 	MaxSeries = 30
 
-	// maxSeriesSlots limits the response of a node, and so the memory of a query to about 30 MB for each node. It is more than the size
-	// limit of a small registry allows.
+	// maxSeriesSlots limits the response of a node, and so the memory of a query to about 30 MB for each node.
 	maxSeriesSlots = 8_000
 
 	// reportDelay is how much later than expected a report may arrive.
@@ -29,30 +28,31 @@ const (
 
 // pairSeries is what one node knows about the calls of a pair over time.
 type pairSeries struct {
-	pair
+	key
 	Now     time.Time     `json:"now"`     // on the clock of that node
 	Pending time.Duration `json:"pending"` // Slots that are younger may get further reports.
 	Slots   []slot        `json:"slots"`
 }
 
 // seriesOf returns the slots of the calls to services, whose names are separated by spaces.
-func (c *callStore) seriesOf(services string) (all []pairSeries, err error) {
+func (s *store) seriesOf(services string) (all []pairSeries, err error) {
 	names := strings.SplitN(services, " ", MaxSeries)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.clean()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.clean()
 	now, slots := time.Now(), 0
-	for key, stored := range c.pairs {
-		if !slices.Contains(names, key.To) {
+	for _, stored := range s.records {
+		if stored.Kind != kindCalls || !slices.Contains(names, stored.Service) {
 			continue
 		}
 		if slots += len(stored.slots); slots > maxSeriesSlots {
 			return nil, errors.New("the services have too many callers for a series") // A part of them would give wrong figures.
 		}
 		complete := now.Add(-min(stored.period, ReportInterval) - reportDelay).Truncate(stored.length)
-		p := pairSeries{pair: key, Now: now, Pending: now.Sub(complete), Slots: make([]slot, len(stored.slots))}
-		for n, s := range stored.slots {
-			p.Slots[n] = *s
+		p := pairSeries{key: stored.key, Now: now, Pending: now.Sub(complete), Slots: make([]slot, len(stored.slots))}
+		for n, part := range stored.slots {
+			p.Slots[n] = *part
+			p.Slots[n].Latencies.Counts = slices.Clone(part.Latencies.Counts)
 		}
 		all = append(all, p)
 	}
@@ -73,8 +73,8 @@ func (m *Monitor) Series(ctx context.Context, services []string, include func(fr
 	byService := map[string][]pairSeries{}
 	for _, response := range responses {
 		for _, p := range response {
-			if include(p.From, p.To) {
-				byService[p.To] = append(byService[p.To], p)
+			if include(p.Name, p.Service) {
+				byService[p.Service] = append(byService[p.Service], p)
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func points(pairs []pairSeries, now time.Time) []api.CallPoint {
 		if age := now.Sub(start.Add(Step)); age >= pending && age < Window {
 			list = append(list, api.CallPoint{
 				Time: start, Count: rounded(s.Count), Rate: rounded(s.Count / Step.Seconds()),
-				Failed: rounded(s.Failed / s.Count), P99: registry.Duration(s.p99()),
+				Failed: rounded(s.Failed / s.Count), P99: s.Latencies.p99(),
 			})
 		}
 	}

@@ -35,7 +35,7 @@ func paymentsOf(t testing.TB, m *Monitor) []api.CallPoint {
 
 func TestSteadyCallsGiveAConstantRate(t *testing.T) {
 	for _, interval := range []time.Duration{MinReportInterval, 7 * time.Second, ReportInterval} {
-		for _, otherPairs := range []int{0, maxShortSlotPairs} {
+		for _, otherPairs := range []int{0, maxShortSlotRecords} {
 			synctest.Test(t, func(t *testing.T) {
 				const clients = 4
 				m, start := NewMonitor(singleNode{}), time.Now()

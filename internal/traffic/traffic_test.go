@@ -27,7 +27,7 @@ func TestRateOfClientsThatReportAlternately(t *testing.T) {
 			m := NewMonitor(singleNode{})
 			for n := range 10 * clients {
 				m.Report("client", reportOf("payments", 60), 0)
-				got, want := m.Calls(t.Context(), "").Calls[0].Rate, float64(clients)
+				got, want := m.Calls(t.Context(), "", Window, nil).Calls[0].Rate, float64(clients)
 				if (clients == 1 || n >= 5*clients) && math.Abs(got-want) > want/10 {
 					t.Errorf("after report %d: the rate is %f, want %f", n, got, want)
 				}
@@ -42,21 +42,21 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 		m := NewMonitor(singleNode{})
 		time.Sleep(time.Second) // Each report lies within one slot.
 		for _, instances := range []int{0, 1000} {
-			want := memlimit.CallReports.Bytes(instances) / (slotBytes + pair{"s00000", "payments"}.size())
+			want := memlimit.CallReports.Bytes(instances) / (slotBytes + recordBytes + len("s00000payments"))
 			for n := range want {
 				m.Report("client", []api.CallReport{{From: fmt.Sprintf("s%05d", n), To: "payments", Period: second, Count: 1}}, instances)
 			}
-			if got := len(m.Calls(t.Context(), "").Calls); got != want {
+			if got := len(m.Calls(t.Context(), "", Window, nil).Calls); got != want {
 				t.Errorf("with %d instances: got %d pairs, want %d", instances, got, want)
 			}
 		}
 		time.Sleep(Window)
 		m.Report("client", reportOf("new", 1), 0)
-		if got := len(m.Calls(t.Context(), "").Calls); got != 1 {
+		if got := len(m.Calls(t.Context(), "", Window, nil).Calls); got != 1 {
 			t.Errorf("got %d pairs, want only the new one", got)
 		}
 		time.Sleep(Window)
-		if m.Calls(t.Context(), ""); m.calls.bytes != 0 {
+		if m.Calls(t.Context(), "", Window, nil); m.calls.bytes != 0 {
 			t.Errorf("%d bytes are counted without reports, want 0", m.calls.bytes)
 		}
 	})
@@ -76,11 +76,11 @@ func TestFullStoreEvictsFromTheClientThatHoldsMost(t *testing.T) {
 				t.Fatalf("the reports take %d bytes, want at most %d", m.calls.bytes, limit)
 			}
 		}
-		if got := len(m.Calls(t.Context(), "web").Calls); got != 101 {
+		if got := len(m.Calls(t.Context(), "web", Window, nil).Calls); got != 101 {
 			t.Errorf("got %d pairs, want the 100 of the other client and the one from before the flood", got)
 		}
 		time.Sleep(Window)
-		if m.Calls(t.Context(), ""); m.calls.bytes != 0 {
+		if m.Calls(t.Context(), "", Window, nil); m.calls.bytes != 0 {
 			t.Errorf("%d bytes are counted without reports, want 0", m.calls.bytes)
 		}
 	})
@@ -146,7 +146,7 @@ func TestQueryNamesUnresponsiveNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, start := NewMonitor(unresponsiveCluster{}), time.Now()
 		m.Report("client", reportOf("payments", 1), 0)
-		got := m.Calls(t.Context(), "")
+		got := m.Calls(t.Context(), "", Window, nil)
 		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != responseTimeout {
 			t.Errorf("got %+v after %s; want 1 call, and n2 missing after %s", got, time.Since(start), responseTimeout)
 		}

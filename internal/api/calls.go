@@ -1,0 +1,133 @@
+package api
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// Result says how a try has ended. A status of gRPC has the result of the corresponding HTTP status.
+type Result string
+
+// The results.
+const (
+	ResultSuccess     Result = "success"
+	ResultClientError Result = "4xx" // except 429
+	ResultOverloaded  Result = "429"
+	ResultServerError Result = "5xx"
+	ResultRefused     Result = "refused" // There was no connection.
+	ResultBroken      Result = "broken"  // The connection or the stream ended before the response was complete.
+	ResultTimeout     Result = "timeout"
+	ResultNoInstance  Result = "no_instance" // No instance was healthy, or all circuit breakers were open.
+)
+
+// Results lists all results. Do not change it.
+var Results = []Result{
+	ResultSuccess, ResultClientError, ResultOverloaded, ResultServerError, ResultRefused, ResultBroken, ResultTimeout, ResultNoInstance,
+}
+
+// Failed reports whether the result is a failure of the service. A status such as 404 is none.
+func (r Result) Failed() bool { return r != ResultSuccess && r != ResultClientError }
+
+// CallReport counts the calls of one client to one service in a period that ends now.
+type CallReport struct {
+	From      string            `json:"from"`
+	To        string            `json:"to"`
+	Period    registry.Duration `json:"period"`
+	Count     uint64            `json:"count"`
+	Failed    uint64            `json:"failed,omitempty"` // a part of Count
+	Latencies []LatencyBucket   `json:"latencies,omitempty"`
+
+	Retries   uint64             `json:"retries,omitempty"` // the tries after the first one of each call, also hedged ones
+	Tries     []TryReport        `json:"tries,omitempty"`
+	Instances []InstanceFailures `json:"instances,omitempty"` // the few that fail most
+}
+
+// TryReport counts the tries with one result at the instances of one version.
+type TryReport struct {
+	Version   string          `json:"version,omitempty"` // metadata.version
+	Result    Result          `json:"result"`
+	Count     uint64          `json:"count"`
+	Latencies []LatencyBucket `json:"latencies,omitempty"`
+
+	// These are reserved for traffic policies. Nodes accept them, and keep tries apart that differ in them.
+	Policy uint64 `json:"policy,omitempty"` // the index of the policy that the caller has followed
+	Pinned bool   `json:"pinned,omitempty"` // whether the call has asked for the version
+}
+
+// InstanceFailures describes the failed tries of an instance. It has no share, because only callers that see failures name an instance.
+type InstanceFailures struct {
+	ID          string `json:"id"`
+	FailedTries uint64 `json:"failed_tries"`
+	Cause       string `json:"cause"` // of the last failure, such as "status 503" or "connection refused"
+
+	// Failing means that the last three tries of a caller have failed. It stays true while the caller avoids the instance.
+	Failing bool `json:"failing"`
+}
+
+// LatencyBucket counts the calls that took at most UpTo and are in no lower bucket.
+type LatencyBucket struct {
+	UpTo  registry.Duration `json:"up_to"`
+	Count uint64            `json:"count"`
+}
+
+// CallList is the response to GET /v1/calls.
+type CallList struct {
+	Window       string         `json:"window"`        // the time that the figures cover
+	Calls        []CallSummary  `json:"calls"`         // sorted by From and To
+	Services     []ServiceCalls `json:"services"`      // sorted by Service
+	MissingNodes []string       `json:"missing_nodes"` // names of the nodes that did not respond
+}
+
+// CallStats describes calls as their callers saw them, after all retries.
+type CallStats struct {
+	Rate    float64           `json:"rate"`    // calls per second
+	Failed  float64           `json:"failed"`  // share, 0 to 1
+	Retries float64           `json:"retries"` // the share of retries and hedged tries in all tries, 0 to 1
+	P99     registry.Duration `json:"p99"`     // 0 if no latency was measured
+}
+
+// Failing reports whether at least 1% of the calls fail. The dashboard has the same rule.
+func (s CallStats) Failing() bool { return s.Failed >= 0.01 }
+
+// CallSummary describes the calls of all clients with one name to one service.
+type CallSummary struct {
+	From string `json:"from"`
+	To   string `json:"to"`
+	CallStats
+}
+
+// ServiceCalls describes the calls of all clients to one service, and their tries. It names no caller.
+type ServiceCalls struct {
+	Service string `json:"service"`
+	CallStats
+	Results   map[Result]uint64  `json:"results"`   // the number of tries with each result
+	Versions  []VersionTries     `json:"versions"`  // sorted by Version
+	Instances []InstanceFailures `json:"instances"` // the few that fail most, the worst first
+}
+
+// VersionTries describes the tries at the instances of one version.
+type VersionTries struct {
+	Version string            `json:"version"` // empty for instances without metadata.version
+	Tries   uint64            `json:"tries"`
+	Share   float64           `json:"share"`  // of the tries at all versions, 0 to 1
+	Failed  float64           `json:"failed"` // share of Tries, 0 to 1
+	P99     registry.Duration `json:"p99"`    // 0 if no latency was measured
+	Results map[Result]uint64 `json:"results"`
+}
+
+// CallSeries is the response to GET /v1/calls/series.
+type CallSeries struct {
+	Step         registry.Duration      `json:"step"`          // the period of a point
+	Services     map[string][]CallPoint `json:"services"`      // the oldest first; steps without a report are left out
+	MissingNodes []string               `json:"missing_nodes"` // names of the nodes that did not respond
+}
+
+// CallPoint describes the calls of all clients to one service in one step.
+type CallPoint struct {
+	Time   time.Time         `json:"time"`   // when the step begins
+	Count  float64           `json:"count"`  // A report that covers several steps is shared between them.
+	Rate   float64           `json:"rate"`   // calls per second
+	Failed float64           `json:"failed"` // share, 0 to 1
+	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
+}

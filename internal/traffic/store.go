@@ -1,0 +1,278 @@
+package traffic
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/memlimit"
+)
+
+const (
+	// A slot adds up the reports of a period. The first records of each kind get short slots, which take five times the memory.
+	shortSlot, longSlot = Step, time.Minute
+	maxShortSlotRecords = 100
+
+	// The memory of a slot without its buckets, of a bucket, and of a record without its texts and slots; see package memlimit.
+	slotBytes   = 128
+	bucketBytes = 5
+	recordBytes = 320
+)
+
+// kind says what a record counts.
+type kind uint8
+
+const (
+	kindCalls    kind = iota // the calls of one caller
+	kindTries                // the tries of all callers with one result at one version
+	kindInstance             // the failed tries of all callers at one instance
+	numKinds
+)
+
+// key identifies a record.
+type key struct {
+	Service string `json:"service"` // that was called
+	Name    string `json:"name"`    // of the caller, the version or the instance
+
+	// Only tries have these.
+	Result api.Result `json:"result,omitempty"`
+	Policy uint64     `json:"policy,omitempty"`
+	Pinned bool       `json:"pinned,omitempty"`
+
+	Kind kind `json:"kind"`
+}
+
+// sum is the sum of reports. Floats can't overflow.
+type sum struct {
+	Count     float64   `json:"count"`
+	Failed    float64   `json:"failed"`
+	Retries   float64   `json:"retries"`
+	Latencies histogram `json:"latencies"`
+}
+
+// add adds a share of another sum, from 0 to 1.
+func (s *sum) add(other *sum, share float64) {
+	s.Count += other.Count * share
+	s.Failed += other.Failed * share
+	s.Retries += other.Retries * share
+	s.Latencies.add(&other.Latencies, share)
+}
+
+// slot is the sum of the time from Begin to End.
+type slot struct {
+	sum
+	Begin time.Time `json:"begin"`
+	End   time.Time `json:"end"`
+}
+
+// parts divides the slot at the multiples of a length. It yields the multiple at or before each part, and the part. The calls
+// are shared in proportion to time, because a report does not say when they were made.
+func (s *slot) parts(length time.Duration) iter.Seq2[time.Time, *slot] {
+	return func(yield func(time.Time, *slot) bool) {
+		for start := s.Begin.Truncate(length); start.Before(s.End); start = start.Add(length) {
+			part := slot{Begin: later(s.Begin, start), End: earlier(s.End, start.Add(length))}
+			part.add(&s.sum, float64(part.End.Sub(part.Begin))/float64(s.End.Sub(s.Begin)))
+			if !yield(start, &part) {
+				return
+			}
+		}
+	}
+}
+
+func (s *slot) merge(other *slot) {
+	s.add(&other.sum, 1)
+	s.Begin, s.End = earlier(s.Begin, other.Begin), later(s.End, other.End)
+}
+
+func earlier(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
+func later(a, b time.Time) time.Time   { return slices.MaxFunc([]time.Time{a, b}, time.Time.Compare) }
+
+// record holds what was reported for one key, over time.
+type record struct {
+	key
+	client  string // has reported the key first, and is charged for it
+	created time.Time
+
+	length time.Duration // Each slot lies between two multiples of it.
+	slots  []*slot       // never empty
+
+	// The longest period of the recent reports, and when the next report of that client is overdue.
+	period  time.Duration
+	overdue time.Time
+
+	// Only instances have these.
+	cause        string
+	failingUntil time.Time
+}
+
+func (r *record) size() int {
+	size := recordBytes + len(r.Service) + len(r.Name) + len(r.Result)
+	if r.Kind == kindInstance {
+		size += maxText
+	}
+	for _, s := range r.slots {
+		size += slotBytes + bucketBytes*len(s.Latencies.Counts)
+	}
+	return size
+}
+
+func (r *record) add(report *slot) {
+	if period := report.End.Sub(report.Begin); period >= r.period || report.End.After(r.overdue) {
+		r.period, r.overdue = period, report.End.Add(period+reportDelay)
+	}
+	for start, part := range report.parts(r.length) {
+		r.addPart(start, part)
+	}
+}
+
+func (r *record) addPart(start time.Time, part *slot) {
+	for _, s := range slices.Backward(r.slots) {
+		if !s.Begin.Before(start) && s.Begin.Sub(start) < r.length {
+			s.merge(part)
+			return
+		}
+	}
+	r.slots = append(r.slots, new(*part))
+}
+
+// store holds the reports that one node has received. The methods that lock it are safe for concurrent use.
+type store struct {
+	mu      sync.Mutex
+	records map[key]*record
+	byKind  [numKinds]int // the number of records
+	bytes   int
+	cleaned time.Time
+}
+
+// add stores valid reports of a client, within the size limit for a registry with a number of instances.
+func (s *store) add(client string, reports []api.CallReport, instances int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.clean()
+	for _, r := range reports {
+		s.addReport(client, r)
+		if limit := memlimit.CallReports.Bytes(instances); s.bytes > limit {
+			s.evict(limit - limit/8) // It frees more than is needed, because it has to sort all records.
+		}
+	}
+}
+
+func (s *store) addReport(client string, report api.CallReport) {
+	now := time.Now().Round(0) // Slots follow the wall clock, so that all nodes divide the time alike.
+	period := time.Duration(report.Period)
+	add := func(k key, figures sum) *record {
+		k.Service = report.To
+		r := s.recordOf(k, client)
+		s.bytes -= r.size()
+		r.add(&slot{sum: figures, Begin: now.Add(-period), End: now})
+		s.bytes += r.size()
+		return r
+	}
+	add(key{Kind: kindCalls, Name: report.From}, sum{
+		Count: float64(report.Count), Failed: float64(report.Failed), Retries: float64(report.Retries), Latencies: histogramOf(report.Latencies),
+	})
+	for _, t := range report.Tries {
+		tries := sum{Count: float64(t.Count), Latencies: histogramOf(t.Latencies)}
+		if t.Result.Failed() {
+			tries.Failed = tries.Count
+		}
+		add(key{Kind: kindTries, Name: t.Version, Result: t.Result, Policy: t.Policy, Pinned: t.Pinned}, tries)
+	}
+	for _, i := range report.Instances {
+		r := add(key{Kind: kindInstance, Name: i.ID}, sum{Failed: float64(i.FailedTries)})
+		if i.FailedTries > 0 || r.cause == "" {
+			r.cause = i.Cause
+		}
+		if i.Failing { // The next report repeats it. The interval of a client at most doubles.
+			r.failingUntil = later(r.failingUntil, now.Add(2*period+reportDelay))
+		}
+	}
+}
+
+// recordOf returns the record of a key. It creates a missing one.
+func (s *store) recordOf(k key, client string) *record {
+	r := s.records[k]
+	if r == nil {
+		r = &record{key: k, client: client, created: time.Now(), length: longSlot}
+		if s.byKind[k.Kind] < maxShortSlotRecords {
+			r.length = shortSlot
+		}
+		s.records[k] = r
+		s.byKind[k.Kind]++
+		s.bytes += r.size()
+	}
+	return r
+}
+
+func (s *store) remove(r *record) {
+	delete(s.records, r.key)
+	s.byKind[r.Kind]--
+	s.bytes -= r.size()
+}
+
+// evict removes the newest record of the client that holds most, until at most maxBytes are left.
+func (s *store) evict(maxBytes int) {
+	records := slices.SortedFunc(maps.Values(s.records), func(a, b *record) int { return a.created.Compare(b.created) })
+	byClient := map[string]int{}
+	held := map[*record]int{} // the bytes of a record and of the older records of its client
+	for _, r := range records {
+		byClient[r.client] += r.size()
+		held[r] = byClient[r.client]
+	}
+	slices.SortFunc(records, func(a, b *record) int { return cmp.Compare(held[b], held[a]) })
+	for n := 0; s.bytes > maxBytes; n++ {
+		s.remove(records[n])
+	}
+}
+
+// clean removes expired slots, at most once per second. Slots are in the future if the clock was set back.
+func (s *store) clean() {
+	now := time.Now()
+	if now.Sub(s.cleaned) < time.Second {
+		return
+	}
+	s.cleaned = now
+	for _, r := range s.records {
+		s.bytes -= r.size()
+		r.slots = slices.DeleteFunc(r.slots, func(old *slot) bool { return now.Sub(old.End) >= Window || old.End.After(now) })
+		s.bytes += r.size()
+		if len(r.slots) == 0 {
+			s.remove(r)
+		}
+	}
+}
+
+// query selects the records about the calls from and to a service, or all if the name is empty.
+type query struct {
+	Service string        `json:"service"`
+	Window  time.Duration `json:"window"`
+}
+
+// totals adds up the slots of each selected record that end within the window.
+func (s *store) totals(q query) (totals []*total) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.clean()
+	now := time.Now()
+	for _, r := range s.records {
+		isCaller := r.Kind == kindCalls && r.Name == q.Service
+		if q.Service != "" && r.Service != q.Service && !isCaller {
+			continue
+		}
+		t := &total{key: r.key, Newest: q.Window, Cause: r.cause, Failing: now.Before(r.failingUntil)}
+		for _, part := range r.slots {
+			if age := now.Sub(part.End); age < q.Window {
+				t.add(&part.sum, 1)
+				t.Oldest, t.Newest = max(t.Oldest, now.Sub(part.Begin)), min(t.Newest, age)
+			}
+		}
+		if t.Newest < q.Window {
+			totals = append(totals, t)
+		}
+	}
+	return totals
+}

@@ -1,0 +1,153 @@
+package traffic
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+)
+
+// reportsPerWindow is how often a client reports within a window, at least. On average, the calls of half an interval are not yet
+// reported. So a rate is at most 10% too low.
+const reportsPerWindow = 5
+
+// total is the sum of a record within a window. It has ages instead of times, because the clocks of the nodes differ.
+type total struct {
+	key
+	sum
+	Oldest time.Duration `json:"oldest"` // since the earliest period began
+	Newest time.Duration `json:"newest"` // since the last report arrived
+
+	// Only instances have these.
+	Cause   string `json:"cause,omitempty"`
+	Failing bool   `json:"failing,omitempty"`
+}
+
+// merge adds the total of another node.
+func (t *total) merge(other *total) {
+	if other.Newest < t.Newest {
+		t.Cause = other.Cause
+	}
+	t.add(&other.sum, 1)
+	t.Oldest, t.Newest = max(t.Oldest, other.Oldest), min(t.Newest, other.Newest)
+	t.Failing = t.Failing || other.Failing
+}
+
+// rate returns the calls per second in the time that the reports cover. The time after the last report counts only when the
+// next report is overdue, because the calls have stopped then.
+func (t *total) rate(window time.Duration) float64 {
+	covered := t.Oldest - min(t.Newest, window/reportsPerWindow)
+	return t.Count / max(covered, minPeriod).Seconds()
+}
+
+func (s *sum) stats(rate float64) api.CallStats {
+	return api.CallStats{
+		Rate: rounded(rate), Failed: rounded(s.Failed / s.Count), Retries: rounded(s.Retries / (s.Count + s.Retries)), P99: s.Latencies.p99(),
+	}
+}
+
+// rounded returns a number with six significant digits. That hides the rounding errors of shares.
+func rounded(x float64) float64 {
+	x, _ = strconv.ParseFloat(strconv.FormatFloat(x, 'g', 6, 64), 64)
+	return x
+}
+
+// whole rounds a count. The edge of a window can divide a report, and a part of one try counts as one.
+func whole(count float64) uint64 { return uint64(math.Ceil(count - 1e-3)) }
+
+// Discoverable reports whether discovery returns an instance.
+type Discoverable func(service, id string) bool
+
+// summarize merges the totals that the nodes have returned for a query.
+func summarize(q query, totals []*total, discoverable Discoverable) api.CallList {
+	merged := map[key]*total{}
+	byService := map[string]map[kind][]*total{}
+	for _, t := range totals {
+		if first := merged[t.key]; first != nil {
+			first.merge(t)
+			continue
+		}
+		merged[t.key] = t
+		if byService[t.Service] == nil {
+			byService[t.Service] = map[kind][]*total{}
+		}
+		byService[t.Service][t.Kind] = append(byService[t.Service][t.Kind], t)
+	}
+
+	list := api.CallList{Window: q.Window.String(), Calls: []api.CallSummary{}, Services: []api.ServiceCalls{}}
+	for _, service := range slices.Sorted(maps.Keys(byService)) {
+		byKind := byService[service]
+		var calls sum
+		var rate float64
+		for _, t := range byKind[kindCalls] {
+			list.Calls = append(list.Calls, api.CallSummary{From: t.Name, To: service, CallStats: t.stats(t.rate(q.Window))})
+			calls.add(&t.sum, 1)
+			rate += t.rate(q.Window)
+		}
+		if calls.Count > 0 && (q.Service == "" || q.Service == service) {
+			list.Services = append(list.Services, api.ServiceCalls{
+				Service: service, CallStats: calls.stats(rate), Results: countResults(byKind[kindTries]),
+				Versions: summarizeVersions(byKind[kindTries]), Instances: summarizeInstances(byKind[kindInstance], discoverable),
+			})
+		}
+	}
+	slices.SortFunc(list.Calls, func(a, b api.CallSummary) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
+	return list
+}
+
+func countResults(tries []*total) map[api.Result]uint64 {
+	results := map[api.Result]uint64{}
+	for _, t := range tries {
+		results[t.Result] += whole(t.Count)
+	}
+	return results
+}
+
+func summarizeVersions(tries []*total) []api.VersionTries {
+	byVersion := map[string][]*total{}
+	var all float64
+	for _, t := range tries {
+		if t.Result != api.ResultNoInstance {
+			byVersion[t.Name] = append(byVersion[t.Name], t)
+			all += t.Count
+		}
+	}
+	versions := []api.VersionTries{}
+	for _, version := range slices.Sorted(maps.Keys(byVersion)) {
+		v := api.VersionTries{Version: version, Results: countResults(byVersion[version])}
+		var s sum
+		for _, t := range byVersion[version] {
+			s.add(&t.sum, 1)
+			v.Tries += whole(t.Count)
+		}
+		v.Share, v.Failed, v.P99 = rounded(s.Count/all), rounded(s.Failed/s.Count), s.Latencies.p99()
+		versions = append(versions, v)
+	}
+	return versions
+}
+
+func summarizeInstances(totals []*total, discoverable Discoverable) []api.InstanceFailures {
+	instances := []api.InstanceFailures{}
+	for _, t := range totals {
+		// An instance that has left gets no more tries, so for its callers the last ones stay failed.
+		i := api.InstanceFailures{ID: t.Name, FailedTries: whole(t.Failed), Cause: t.Cause, Failing: t.Failing && discoverable(t.Service, t.Name)}
+		if i.Failing || i.FailedTries > 0 {
+			instances = append(instances, i)
+		}
+	}
+	slices.SortFunc(instances, func(a, b api.InstanceFailures) int {
+		switch {
+		case a.Failing == b.Failing:
+			return cmp.Or(cmp.Compare(b.FailedTries, a.FailedTries), cmp.Compare(a.ID, b.ID))
+		case a.Failing:
+			return -1
+		default:
+			return 1
+		}
+	})
+	return instances[:min(len(instances), MaxInstances)]
+}
