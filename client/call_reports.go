@@ -5,7 +5,6 @@ import (
 	"context"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,14 +14,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-const (
-	// firstCallReport is the time from the first call to a service until the next report. The interval doubles from there
-	// up to the one that the node asks for, or else [traffic.ReportInterval].
-	firstCallReport = 3 * time.Second
-
-	// maxCallReports keeps a request below the size that the server accepts.
-	maxCallReports = 200
-)
+// firstCallReport is the time from the first call to a service until the next report. The interval doubles from there
+// up to the one that the node asks for, or else [traffic.ReportInterval].
+const firstCallReport = 3 * time.Second
 
 var _ traffic.Recorder = (*Client)(nil)
 
@@ -35,6 +29,12 @@ func (c *Client) RecordCall(service string, latency time.Duration, failed bool) 
 	if c.callCounter.Add(registry.FoldName(service), latency, failed) {
 		concurrent.Notify(c.newCallee)
 	}
+}
+
+// RecordTry counts one try of a call, so that the registry can show which versions and instances fail. It is for packages mesh and
+// grpcresolver, and not part of the stable API. It does not block, and is safe for concurrent use.
+func (c *Client) RecordTry(service string, try traffic.Try) {
+	c.callCounter.AddTry(registry.FoldName(service), try)
 }
 
 // reportCalls reports the recorded calls until ctx ends. Reports have requests of their own, so that they can't delay a
@@ -60,7 +60,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 				reportSoon()
 			}
 		case <-due:
-			for reports := range slices.Chunk(c.callCounter.TakeReports(c.caller()), maxCallReports) {
+			for _, reports := range traffic.Requests(c.callCounter.TakeReports(c.caller())) {
 				response, err := apiclient.Do(ctx, c.calls, apiclient.ReportCalls(reports...))
 				maxInterval = traffic.ReportInterval
 				if err != nil {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/traffic"
 )
 
 // acceptPause is the pause after a listener has failed to accept, for example for lack of file descriptors.
@@ -116,9 +115,6 @@ func (p *Proxy) dial(ctx context.Context, service, target string) (_ *socket, er
 		conn, err = p.dialer.DialContext(dialing, "tcp", target)
 	}
 	p.metrics.tunnels.WithLabelValues(service).Inc()
-	if service != "" && ctx.Err() == nil {
-		p.client.RecordCall(service, traffic.NotMeasured, err != nil)
-	}
 	if err != nil {
 		if service == "" {
 			err = &hostError{target, err}

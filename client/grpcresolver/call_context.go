@@ -3,6 +3,7 @@ package grpcresolver
 import (
 	"context"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -17,6 +18,7 @@ type callOptions struct {
 	filter   string
 	tried    *lb.Tried          // can be nil
 	instance *registry.Instance // receives the chosen instance; can be nil
+	report   *callReport        // nil except in a unary call with the interceptor
 	stream   bool
 }
 
@@ -71,10 +73,10 @@ type instanceOption struct {
 func isService(cc *grpc.ClientConn) bool { return strings.HasPrefix(cc.CanonicalTarget(), Scheme+":") }
 
 // forCall returns a context with the state that the tries of one call share.
-func forCall(ctx context.Context, stream bool, opts []grpc.CallOption) context.Context {
+func forCall(ctx context.Context, stream bool, report *callReport, opts []grpc.CallOption) context.Context {
 	o := callOptionsOf(ctx)
 	o.tried, o.stream = &lb.Tried{}, o.stream || stream
-	o.instance = nil
+	o.instance, o.report = nil, report
 	for _, opt := range opts {
 		if opt, ok := opt.(instanceOption); ok {
 			o.instance = opt.instance
@@ -92,7 +94,10 @@ func UnaryInterceptor(
 	if !isService(cc) {
 		return invoker(ctx, method, req, reply, cc, opts...)
 	}
-	return invoker(forCall(ctx, false, opts), method, req, reply, cc, opts...)
+	start, report := time.Now(), &callReport{}
+	err := invoker(forCall(ctx, false, report, opts), method, req, reply, cc, opts...)
+	report.end(time.Since(start), err)
+	return err
 }
 
 // StreamInterceptor is like [UnaryInterceptor], but for streams.
@@ -103,5 +108,5 @@ func StreamInterceptor(
 	if !isService(cc) {
 		return streamer(ctx, desc, cc, method, opts...)
 	}
-	return streamer(forCall(ctx, desc.ClientStreams || desc.ServerStreams, opts), desc, cc, method, opts...)
+	return streamer(forCall(ctx, desc.ClientStreams || desc.ServerStreams, nil, opts), desc, cc, method, opts...)
 }

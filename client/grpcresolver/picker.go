@@ -3,6 +3,7 @@ package grpcresolver
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -28,6 +29,7 @@ const breakerRetryDelay = 50 * time.Millisecond
 // picker chooses the connection of each call.
 type picker struct {
 	balancer *clientBalancer
+	resolver *serviceResolver
 	service  *lb.Service
 	conns    map[string]balancer.Picker // by instance ID
 	final    atomic.Bool                // false if another picker will follow, for example for a new connection
@@ -35,7 +37,7 @@ type picker struct {
 
 // newPicker returns a picker for the ready connections. The caller must hold b.mu.
 func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picker {
-	p := &picker{balancer: b, service: b.service, conns: make(map[string]balancer.Picker, len(children))}
+	p := &picker{balancer: b, resolver: b.resolver, service: b.service, conns: make(map[string]balancer.Picker, len(children))}
 	p.final.Store(true)
 	for _, c := range children {
 		switch c.State.ConnectivityState {
@@ -78,7 +80,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if o.instance != nil {
 		*o.instance = *call.Instance()
 	}
-	result.Done = doneFunc(info.Ctx, call, query.Stream, result.Done)
+	result.Done = p.doneFunc(info.Ctx, call, query.Stream, result.Done)
 	return result, nil
 }
 
@@ -97,7 +99,7 @@ func (p *picker) reject(err error) error {
 }
 
 // doneFunc returns the function with which gRPC ends a call. connDone is that of the connection's picker, and can be nil.
-func doneFunc(ctx context.Context, call lb.Call, stream bool, connDone func(balancer.DoneInfo)) func(balancer.DoneInfo) {
+func (p *picker) doneFunc(ctx context.Context, call lb.Call, stream bool, connDone func(balancer.DoneInfo)) func(balancer.DoneInfo) {
 	start := time.Now()
 	return func(info balancer.DoneInfo) {
 		deadline, _ := ctx.Deadline()
@@ -106,6 +108,14 @@ func doneFunc(ctx context.Context, call lb.Call, stream bool, connDone func(bala
 			result = lb.Neutral // All streams of a server break when it restarts. That says nothing about new ones.
 		}
 		call.Done(lb.Outcome{Err: info.Err, Result: result})
+		if result != lb.Neutral {
+			code := strconv.Itoa(int(status.Code(info.Err)))
+			try := traffic.Try{Outcome: traffic.OutcomeOfGRPC(code), Instance: call.Instance(), Latency: time.Since(start)}
+			if stream {
+				try.Latency = traffic.NotMeasured
+			}
+			p.resolver.record(callOptionsOf(ctx).report, try)
+		}
 		if connDone != nil {
 			connDone(info)
 		}
@@ -158,7 +168,7 @@ func resultOf(info *balancer.DoneInfo, deadline time.Time) lb.Result {
 	}
 }
 
-// reportingPicker records the outcome of each try, even if no instance can be called. Then it also adds the error of an outdated cache.
+// reportingPicker records the calls for which no instance can be called, and adds the error of an outdated cache.
 type reportingPicker struct {
 	balancer.Picker
 	*serviceResolver
@@ -167,27 +177,8 @@ type reportingPicker struct {
 func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	picked, err := p.Picker.Pick(info)
 	if err != nil && !errors.Is(err, balancer.ErrNoSubConnAvailable) {
-		if p.options.recorder != nil {
-			p.options.recorder.RecordCall(p.service, traffic.NotMeasured, true)
-		}
-		return picked, lb.AddCacheError(err, p.source, p.service)
+		p.record(callOptionsOf(info.Ctx).report, traffic.NoInstance())
+		err = lb.AddCacheError(err, p.source, p.service)
 	}
-	if err != nil || p.options.recorder == nil {
-		return picked, err
-	}
-	stream := isStream(info)
-	start, done := time.Now(), picked.Done
-	picked.Done = func(end balancer.DoneInfo) {
-		latency := time.Since(start)
-		if stream {
-			latency = traffic.NotMeasured
-		}
-		if result := resultOf(&end, time.Time{}); result != lb.Neutral {
-			p.options.recorder.RecordCall(p.service, latency, result != lb.Success)
-		}
-		if done != nil {
-			done(end)
-		}
-	}
-	return picked, nil
+	return picked, err
 }

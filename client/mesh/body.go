@@ -198,11 +198,15 @@ func (b *tryBody) blocked() bool { return b != nil && (b.cut.Load() || b.reading
 // responseBody ends its try when it has been read or closed. The context of the try must not be canceled before.
 type responseBody struct {
 	io.ReadCloser
-	try *try
+	try      *try
+	recorded atomic.Bool
 }
 
 func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
+	if err != nil && !b.recorded.Swap(true) {
+		b.try.recordBody(err)
+	}
 	switch r := b.try.response; {
 	case err == io.EOF && grpcStatus(r.Trailer) >= http.StatusInternalServerError:
 		b.try.end(grpcError(r.Trailer), b.try.resultOfBody())
@@ -215,6 +219,9 @@ func (b *responseBody) Read(p []byte) (int, error) {
 }
 
 func (b *responseBody) Close() error {
+	if !b.recorded.Swap(true) { // first, because closing makes a concurrent Read fail
+		b.try.recordBody(nil)
+	}
 	err := b.ReadCloser.Close()
 	b.try.end(nil, lb.Neutral)
 	return err

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -26,6 +28,7 @@ type Dialer struct {
 
 	source   lb.Source
 	balancer *lb.Balancer
+	recorder traffic.Recorder // nil unless the source is one
 }
 
 // NewDialer returns a dialer for the services of a source, which is usually a client.Client. The options are those of
@@ -37,7 +40,8 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mesh: %w", err)
 	}
-	return &Dialer{source: source, balancer: b}, nil
+	recorder, _ := source.(traffic.Recorder)
+	return &Dialer{source: source, balancer: b, recorder: recorder}, nil
 }
 
 // DialContext connects to an address, which is a host with or without a port. [WithServices] tells which hosts are
@@ -67,11 +71,24 @@ func (d *Dialer) DialService(ctx context.Context, service string) (net.Conn, err
 }
 
 type dialResult struct {
-	conn *serviceConn
-	err  *TryError
+	conn    *serviceConn
+	err     *TryError
+	outcome traffic.Outcome
 }
 
+// dialService connects to a service. In the reports to the registry, a connection counts as a call.
 func (d *Dialer) dialService(ctx context.Context, network, service, tag string) (net.Conn, error) {
+	conn, err := d.tryInstances(ctx, network, service, tag)
+	if d.recorder != nil && (err == nil || !errors.Is(ctx.Err(), context.Canceled)) {
+		if _, tried := errors.AsType[*TryError](err); err != nil && !tried {
+			d.recorder.RecordTry(service, traffic.NoInstance())
+		}
+		d.recorder.RecordCall(service, traffic.NotMeasured, err != nil)
+	}
+	return conn, err
+}
+
+func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string) (net.Conn, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	results, running := make(chan dialResult), 0
 	defer func() {
@@ -91,7 +108,14 @@ func (d *Dialer) dialService(ctx context.Context, network, service, tag string) 
 		case err == nil:
 			q.Tried.Add(cmp.Or(call.Instance().ID, addressOf(call.Instance())))
 			running++
-			go func() { results <- d.dialInstance(ctx, network, call) }()
+			retry := q.Tried.Len() > 1
+			go func() {
+				r := d.dialInstance(ctx, network, call)
+				if d.recorder != nil {
+					d.recorder.RecordTry(service, traffic.Try{Outcome: r.outcome, Instance: call.Instance(), Latency: traffic.NotMeasured, Retry: retry})
+				}
+				results <- r
+			}()
 			slow = time.After(slowAfter(ctx, time.Now(), slowConnection))
 		case running == 0 && failed != nil:
 			return nil, failed
@@ -121,19 +145,19 @@ func (d *Dialer) dialInstance(ctx context.Context, network string, call lb.Call)
 	if err == nil {
 		c := &serviceConn{TCPConn: conn.(*net.TCPConn), call: call}
 		c.call.ResponseStarted(lb.Outcome{Result: lb.Success})
-		return dialResult{conn: c}
+		return dialResult{conn: c, outcome: traffic.Outcome{Result: api.ResultSuccess}}
 	}
-	result := lb.Failure
+	result, outcome := lb.Failure, traffic.OutcomeOfError(err, false)
 	interrupted := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 	fairTime := lb.FairTime
 	if errors.Is(context.Cause(ctx), errLost) { // Another instance has connected in the time that the caller had.
 		fairTime = slowAfter(ctx, start, slowConnection)
 	}
 	if isLocal(err) || interrupted && time.Since(start) < fairTime {
-		result = lb.Neutral
+		result, outcome = lb.Neutral, traffic.Outcome{}
 	}
 	call.Done(lb.Outcome{Result: result, Err: err})
-	return dialResult{err: &TryError{Instance: call.Instance().ID, Address: address, Err: err}}
+	return dialResult{err: &TryError{Instance: call.Instance().ID, Address: address, Err: err}, outcome: outcome}
 }
 
 func addressOf(i *registry.Instance) string { return net.JoinHostPort(i.Address, strconv.Itoa(i.Port)) }

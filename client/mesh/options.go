@@ -190,6 +190,8 @@ func NoRetry(ctx context.Context) context.Context {
 // WithAbandon returns a context whose calls can be abandoned, from any goroutine. An abandoned call still returns the result of its
 // running tries. Otherwise it is like a canceled one: it starts no further try, and its result does not count for the instance.
 // A proxy needs that when it passes on a half-close of its caller, which many servers take for a cancellation.
+//
+// In the reports to the registry, such a call is a timeout if it was abandoned or canceled and had no response within [lb.FairTime].
 func WithAbandon(ctx context.Context) (_ context.Context, abandon func()) {
 	abandoned := new(atomic.Bool)
 	return withCallOption(ctx, func(o *callOptions) { o.abandoned = abandoned }), func() { abandoned.Store(true) }

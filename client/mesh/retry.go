@@ -109,6 +109,7 @@ func (c *call) isStream() bool {
 
 // run tries until a response is good enough or no more retries are allowed.
 func (c *call) run() (*http.Response, error) {
+	start := time.Now()
 	c.service.budget.addCall()
 	best := c.tryWithHedges()
 	for last := best; c.prepareRetry(last); {
@@ -120,6 +121,7 @@ func (c *call) run() (*http.Response, error) {
 		}
 		best = better(last, best)
 	}
+	c.record(best, start)
 	if best.response == nil {
 		return nil, c.errorOf(best)
 	}

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -9,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/escape"
@@ -143,18 +141,10 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	name = registry.FoldName(name)
 	c := newCall(t, t.service(name), req)
 	defer c.body.close()
-	start := time.Now()
 	response, err := c.run()
 	if c.tries == 0 { // Otherwise the tries have spans.
 		_, span := t.telemetry.startSpan(req.Context(), req, name)
 		endSpan(span, nil, err)
-	}
-	if t.recorder != nil && !c.isAbandoned() && (err == nil || !errors.Is(c.ctx.Err(), context.Canceled)) {
-		latency := time.Since(start) // as the caller sees it: with all tries, up to the header of the response
-		if c.isStream() {
-			latency = traffic.NotMeasured
-		}
-		t.recorder.RecordCall(name, latency, err != nil || isFailure(statusOf(response)))
 	}
 	return response, err
 }

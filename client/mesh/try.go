@@ -43,6 +43,7 @@ type try struct {
 	permit   atomic.Int64 // 0 until the try has one
 	slow     bool         // only the group uses this
 	sending  sending
+	report   tryReport
 	once     sync.Once
 
 	responseBody responseBody // here to save an allocation
@@ -60,7 +61,7 @@ func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err 
 			t.picked.Done(lb.Outcome{Result: lb.Neutral})
 		}
 	}
-	t.start = time.Now()
+	t.start, t.report.Retry = time.Now(), c.tries > 0
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	t.cancel = cancel
 	ctx = c.transport.telemetry.startTry(ctx, t, c.tries)
@@ -90,11 +91,13 @@ func (t *try) send() result {
 			// The connection may be dead. Over HTTP/1, a canceled request closes it. Over HTTP/2, it would be used until TCP gives up.
 			t.call.transport.pools.replace(t.call.service.name, t.pool)
 		}
+		t.recordHeaders(err, judged)
 		t.end(err, judged)
 		return r
 	}
 	t.pool.responses.Add(1)
 	t.response = response
+	t.recordHeaders(nil, lb.Success)
 	if t.body != nil && !isUnavailable(response.StatusCode) {
 		if borrowed, ok := t.body.ReadCloser.(*borrowedBody); ok {
 			borrowed.keep() // No retry follows. An early response can end the try before net/http begins to read.
@@ -106,7 +109,7 @@ func (t *try) send() result {
 	} else if response.Body == http.NoBody {
 		t.end(nil, lb.Success)
 	} else {
-		t.responseBody = responseBody{response.Body, t}
+		t.responseBody = responseBody{ReadCloser: response.Body, try: t}
 		response.Body = &t.responseBody
 	}
 	return result{try: t, response: response, sent: true}

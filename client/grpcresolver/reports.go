@@ -1,0 +1,56 @@
+package grpcresolver
+
+import (
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/traffic"
+)
+
+// callReport collects the tries of a unary call, so that the call counts once in the reports to the registry. It is safe for concurrent use.
+type callReport struct {
+	mu       sync.Mutex
+	resolver *serviceResolver // nil until the first try
+	last     traffic.Try
+	sent     bool // whether a try has gone to an instance
+}
+
+// record counts a try. Only [UnaryInterceptor] knows which tries belong together. Otherwise call is nil, and each try counts as a call.
+func (r *serviceResolver) record(call *callReport, try traffic.Try) {
+	recorder := r.options.recorder
+	if recorder == nil {
+		return
+	}
+	if call == nil {
+		recorder.RecordTry(r.service, try)
+		recorder.RecordCall(r.service, try.Latency, try.Result.Failed())
+		return
+	}
+	call.mu.Lock()
+	defer call.mu.Unlock()
+	call.resolver, call.last = r, try
+	if try.Instance != nil { // A call with WaitForReady looks for an instance again and again.
+		try.Retry, call.sent = call.sent, true
+		recorder.RecordTry(r.service, try)
+	}
+}
+
+// end counts a call that has ended with an error, or with nil.
+func (c *callReport) end(latency time.Duration, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.resolver
+	if r == nil || status.Code(err) == codes.Canceled {
+		return
+	}
+	if !c.sent {
+		r.options.recorder.RecordTry(r.service, c.last)
+	}
+	if c.last.Latency == traffic.NotMeasured {
+		latency = traffic.NotMeasured
+	}
+	r.options.recorder.RecordCall(r.service, latency, err != nil && c.last.Result.Failed())
+}

@@ -1,0 +1,113 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/lb"
+)
+
+// This file counts calls and tries for the reports to the registry. The rules differ from those in outcome.go. A circuit breaker asks
+// whether the instance is at fault, and a report whether the caller got what it asked for.
+
+// tryReport is what the reports need to know about a try.
+type tryReport struct {
+	traffic.Try
+
+	// waitsForBody means that the response began well, so the try counts at the end of its body. The body can still break off, and gRPC
+	// has its status there. A stream counts when it begins.
+	waitsForBody bool
+
+	// These are set if the response of such a try is that of the call, before the caller gets it.
+	endsCall    bool
+	callLatency time.Duration
+}
+
+// latencySince returns the latency of a call or a try, which ends with the response headers.
+func (c *call) latencySince(start time.Time) time.Duration {
+	if c.isStream() {
+		return traffic.NotMeasured
+	}
+	return time.Since(start)
+}
+
+// recordHeaders is called when a try has its response headers, or else an error and what [try.resultOf] says about it.
+func (t *try) recordHeaders(err error, judged lb.Result) {
+	c, r := t.call, &t.report
+	if c.transport.recorder == nil {
+		return
+	}
+	r.Instance, r.Latency = t.picked.Instance(), c.latencySince(t.start)
+	switch canceled := c.isAbandoned() || err != nil && errors.Is(c.ended(), context.Canceled); {
+	case errors.Is(err, errLost) || errors.Is(err, errStreamRefused): // Another try has taken its place.
+	case canceled:
+		// A proxy does not know the deadline of its caller. Without this rule, a service that hangs would seem to get no calls.
+		if c.options.abandoned != nil && r.Latency >= lb.FairTime && !t.body.blocked() {
+			r.Outcome = traffic.Outcome{Result: api.ResultTimeout, Cause: "the caller stopped waiting"}
+		}
+	case err == nil:
+		r.Outcome = withGRPCStatus(traffic.OutcomeOfStatus(t.response.StatusCode), t.response.Header)
+		r.waitsForBody = r.Result == api.ResultSuccess && r.Latency != traffic.NotMeasured && t.response.Body != http.NoBody
+	case judged == lb.Expired: // The error can be a cause that the caller has chosen.
+		r.Outcome = traffic.OutcomeOfError(context.DeadlineExceeded, t.sending.connected)
+	case errors.Is(err, errClosedAgain):
+		r.Outcome = traffic.OutcomeOfError(err, true)
+	case judged != lb.Neutral:
+		r.Outcome = traffic.OutcomeOfError(err, t.sending.connected)
+	}
+	if !r.waitsForBody {
+		c.transport.recorder.RecordTry(c.service.name, r.Try)
+	}
+}
+
+// withGRPCStatus replaces a success by the status of gRPC in the headers or trailers, if they have one.
+func withGRPCStatus(o traffic.Outcome, h http.Header) traffic.Outcome {
+	if code := h[grpcStatusHeader]; len(code) > 0 && o.Result == api.ResultSuccess {
+		return traffic.OutcomeOfGRPC(code[0])
+	}
+	return o
+}
+
+// recordBody is called once, with the error that has ended the response body: io.EOF if it is complete, and nil if it was closed.
+func (t *try) recordBody(err error) {
+	c, r := t.call, t.report
+	if !r.waitsForBody {
+		return
+	}
+	switch {
+	case err == nil:
+	case errors.Is(err, io.EOF):
+		r.Outcome = withGRPCStatus(r.Outcome, t.response.Trailer)
+	case c.ended() == nil:
+		r.Outcome = traffic.Outcome{Result: api.ResultBroken, Cause: "incomplete response"}
+	case t.isStalled():
+		r.Outcome = traffic.Outcome{Result: api.ResultTimeout, Cause: "timeout during the response"}
+	}
+	c.transport.recorder.RecordTry(c.service.name, r.Try)
+	if r.endsCall {
+		c.transport.recorder.RecordCall(c.service.name, r.callLatency, r.Result.Failed())
+	}
+}
+
+// record counts a call with the result that its caller gets.
+func (c *call) record(r result, start time.Time) {
+	recorder, latency := c.transport.recorder, c.latencySince(start)
+	switch {
+	case recorder == nil:
+	case r.try != nil && r.try.report.waitsForBody:
+		r.try.report.endsCall, r.try.report.callLatency = true, latency
+	case r.try != nil && r.try.report.Result != "":
+		recorder.RecordCall(c.service.name, latency, r.try.report.Result.Failed())
+	case r.invalid || errors.Is(c.ended(), context.Canceled):
+	default:
+		if r.try == nil {
+			recorder.RecordTry(c.service.name, traffic.NoInstance())
+		}
+		recorder.RecordCall(c.service.name, latency, true)
+	}
+}
