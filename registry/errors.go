@@ -40,7 +40,7 @@ func serviceNotFound(name string) error {
 func NoHealthyInstances(service string, instances int, example *Instance) error {
 	const maxProblemBytes = 256
 	return fmt.Errorf("%w: service %q, %d registered, for example %q: %s",
-		ErrNoHealthyInstances, service, instances, example.ID, truncate(example.problem(), maxProblemBytes))
+		ErrNoHealthyInstances, service, instances, example.ID, truncate(example.Problem(), maxProblemBytes))
 }
 
 func instanceNotFound(service, id string) error {

@@ -54,8 +54,8 @@ func (i *Instance) Preserved() bool {
 	return i.Discoverable() && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Preserved })
 }
 
-// problem explains why an instance is not discoverable.
-func (i *Instance) problem() string {
+// Problem explains why an instance is not discoverable, in one line. It returns "" if the instance is discoverable.
+func (i *Instance) Problem() string {
 	withOutput := func(problem, output string) string {
 		if output == "" {
 			return problem
@@ -63,6 +63,8 @@ func (i *Instance) problem() string {
 		return fmt.Sprintf("%s: %q", problem, output)
 	}
 	switch {
+	case i.Discoverable():
+		return ""
 	case i.Maintenance.Enabled:
 		return withOutput("in maintenance", i.Maintenance.Reason)
 	case i.Expired:

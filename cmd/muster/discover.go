@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -53,10 +56,15 @@ func (p *process) services() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "services",
 		Short: "List all services",
-		Long:  "List all services with the numbers of their instances. With a filter, only the instances that match are counted.",
-		Args:  exactArgs(),
+		Long: `List all services with the numbers of their instances. With a filter, only the instances that match are counted.
+
+If calls were reported in the last minute, the table also has their rate and the share that failed. These count all instances.
+'muster calls' has the causes, and prints the figures as JSON.`,
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return send(cmd.Context(), p, apiclient.ListServices(q.query()), showServices)
+			return send(cmd.Context(), p, apiclient.ListServices(q.query()), func(r apiclient.Response[api.ServiceList]) string {
+				return p.showServices(r.Body.Services, p.recentCalls(cmd.Context()))
+			})
 		},
 	}
 	q.addTo(cmd.Flags())
@@ -64,12 +72,54 @@ func (p *process) services() *cobra.Command {
 	return cmd
 }
 
-func showServices(response apiclient.Response[api.ServiceList]) string {
-	var rows [][]string
-	for _, s := range response.Body.Services {
-		rows = append(rows, []string{s.Name, strconv.Itoa(s.Instances), strconv.Itoa(s.Healthy), strings.Join(s.Tags, ",")})
+// recentCalls returns the calls to each service, for a table. An error is only a hint, because the table is useful without them.
+func (p *process) recentCalls(ctx context.Context) []api.ServiceCalls {
+	if p.connection.format.value != formatTable {
+		return nil
 	}
-	return table([]string{"SERVICE", "INSTANCES", "HEALTHY", "TAGS"}, rows)
+	client, err := p.connection.client()
+	if err != nil {
+		return nil
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
+	defer cancel()
+	response, err := apiclient.Do(ctx, client, apiclient.ListCalls("", traffic.RecentWindow))
+	if err != nil {
+		p.hintf("the calls could not be read: %s", errorMessage(err))
+	}
+	p.hintMissingReports(response.Body)
+	return response.Body.Services
+}
+
+func (p *process) showServices(services []api.ServiceSummary, calls []api.ServiceCalls) string {
+	header := []string{"SERVICE", "INSTANCES", "HEALTHY"}
+	if len(calls) > 0 {
+		header = append(header, "CALLS/S", "FAILED")
+	}
+	byService := map[string]api.ServiceCalls{}
+	var troubled []string
+	for _, c := range calls {
+		if byService[c.Service] = c; c.Problem() != "" {
+			troubled = append(troubled, c.Service+": "+escape.Line(c.Problem()))
+		}
+	}
+	if len(troubled) == 1 {
+		p.hintf("%s; see 'muster calls'", troubled[0])
+	} else if len(troubled) > 1 {
+		p.hintf("%d services have failing calls or instances; see 'muster calls'", len(troubled))
+	}
+	var rows [][]string
+	for _, s := range services {
+		row := []string{s.Name, strconv.Itoa(s.Instances), strconv.Itoa(s.Healthy)}
+		if c, called := byService[registry.FoldName(s.Name)]; called {
+			row = append(row, figure(c.Rate), api.Percent(c.Failed))
+		} else if len(calls) > 0 {
+			row = append(row, "", "")
+		}
+		rows = append(rows, append(row, strings.Join(s.Tags, ",")))
+	}
+	return narrowTable(append(header, "TAGS"), rows, "TAGS")
 }
 
 func (p *process) discover() *cobra.Command {
@@ -78,7 +128,7 @@ func (p *process) discover() *cobra.Command {
 		Use:   "discover SERVICE",
 		Short: "List the instances of a service",
 		Long: `List the instances of a service that are healthy and not in maintenance. --status chooses another status, and
---status=any lists all instances.`,
+--status=any lists all instances, with the reason why they get no calls. The table shortens long tags and reasons; -o json does not.`,
 		Example: `  muster discover payments
   muster discover payments --tag v2 --zone eu-1a
   muster discover payments --status any --filter 'metadata.version == "2.3.1"'`,
@@ -95,14 +145,17 @@ func (p *process) discover() *cobra.Command {
 }
 
 func (p *process) showInstances(response apiclient.Response[api.DiscoverResponse]) string {
+	header := []string{"ID", "ADDRESS", "ZONE", "WEIGHT", "STATUS", "TAGS"}
+	if slices.ContainsFunc(response.Body.Instances, func(i *registry.Instance) bool { return !i.Discoverable() }) {
+		header = append(header, "REASON")
+	}
 	var rows [][]string
 	for _, i := range response.Body.Instances {
-		rows = append(rows, []string{
-			i.ID, addressOf(i), i.Zone, strconv.Itoa(i.Weight), statusOf(i), strings.Join(i.Tags, ","),
-		})
+		row := []string{i.ID, addressOf(i), i.Zone, strconv.Itoa(i.Weight), statusOf(i), strings.Join(i.Tags, ","), i.Problem()}
+		rows = append(rows, row[:len(header)])
 	}
 	if len(rows) == 0 {
-		p.hintf("%s has no matching instance; '--status any' shows all", response.Body.Service)
+		p.hintf("%s has no matching instance; '--status any' shows all, and why they are unhealthy", response.Body.Service)
 	}
-	return table([]string{"ID", "ADDRESS", "ZONE", "WEIGHT", "STATUS", "TAGS"}, rows)
+	return narrowTable(header, rows, "TAGS", "REASON") // Other commands need the whole ID.
 }

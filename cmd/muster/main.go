@@ -130,7 +130,7 @@ Exit status:
 	}
 	for _, cmd := range []*cobra.Command{
 		p.register(), p.runCommand(), p.proxy(), p.deregister(), p.services(), p.discover(), p.watch(), p.health(), p.maintenance(),
-		p.why(), p.cluster(), p.doctor(), p.snapshot(), p.token(),
+		p.calls(), p.why(), p.cluster(), p.doctor(), p.snapshot(), p.token(),
 	} {
 		cmd.GroupID = groupClient
 		root.AddCommand(cmd)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -121,6 +122,41 @@ func needsQuotes(text string) bool {
 
 func table(header []string, rows [][]string) string {
 	return alignColumns(make([]int, len(header)), append([][]string{header}, rows...))
+}
+
+// narrowTable is like [table], but fits into 120 columns. It shortens the cells of the named columns, the widest first.
+func narrowTable(header []string, rows [][]string, mayShorten ...string) string {
+	const maxWidth, minColumn = 120, 12
+	rows = append([][]string{header}, rows...)
+	widths := make([]int, len(header))
+	alignColumns(widths, rows)
+	excess := 2*(len(header)-1) - maxWidth
+	var columns []int
+	for n, width := range widths {
+		if excess += width; slices.Contains(mayShorten, header[n]) {
+			columns = append(columns, n)
+		}
+	}
+	for range excess {
+		if widest := slices.MaxFunc(columns, func(a, b int) int { return widths[a] - widths[b] }); widths[widest] > minColumn {
+			widths[widest]--
+		}
+	}
+	for _, row := range rows {
+		for _, n := range columns {
+			row[n] = shorten(row[n], widths[n])
+		}
+	}
+	return alignColumns(widths, rows)
+}
+
+// shorten removes the middle of a text that is too long. Names often differ at their end, and errors have their cause there.
+func shorten(text string, width int) string {
+	runes := []rune(text)
+	if len(runes) <= width {
+		return text
+	}
+	return string(runes[:(width-1)/2]) + "…" + string(runes[len(runes)-width/2:])
 }
 
 // alignColumns formats rows, and raises the widths of the columns to fit them. An empty cell becomes "-", so that every row has

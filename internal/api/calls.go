@@ -1,6 +1,9 @@
 package api
 
 import (
+	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/registry"
@@ -90,6 +93,18 @@ type CallStats struct {
 // Failing reports whether at least 1% of the calls fail. The dashboard has the same rule.
 func (s CallStats) Failing() bool { return s.Failed >= 0.01 }
 
+// Percent formats a share from 0 to 1. It shows 0% and 100% only if they are exact.
+func Percent(share float64) string {
+	switch {
+	case share > 0 && share < 0.001:
+		return "<0.1%"
+	case share > 0.999 && share < 1:
+		return ">99.9%"
+	default:
+		return strings.TrimSuffix(strconv.FormatFloat(100*share, 'f', 1, 64), ".0") + "%"
+	}
+}
+
 // CallSummary describes the calls of all clients with one name to one service.
 type CallSummary struct {
 	From string `json:"from"`
@@ -104,6 +119,23 @@ type ServiceCalls struct {
 	Results   map[Result]uint64  `json:"results"`   // the number of tries with each result
 	Versions  []VersionTries     `json:"versions"`  // sorted by Version
 	Instances []InstanceFailures `json:"instances"` // the few that fail most, the worst first
+}
+
+// Problem says in one sentence what is wrong with the calls, or returns "". It can contain text from clients.
+func (s *ServiceCalls) Problem() string {
+	var parts []string
+	if s.Failing() {
+		parts = append(parts, Percent(s.Failed)+" of the calls fail")
+	}
+	switch {
+	case len(s.Instances) > 0 && s.Instances[0].Failing:
+		parts = append(parts, fmt.Sprintf("%s keeps failing (%s)", s.Instances[0].ID, s.Instances[0].Cause))
+	case s.Failing() && s.Results[ResultNoInstance] > 0:
+		parts = append(parts, "callers found no instance")
+	case s.Failing() && len(s.Instances) > 0:
+		parts = append(parts, fmt.Sprintf("%s fails most (%s)", s.Instances[0].ID, s.Instances[0].Cause))
+	}
+	return strings.Join(parts, ", and ")
 }
 
 // VersionTries describes the tries at the instances of one version.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/escape"
 )
 
 const (
@@ -30,7 +31,7 @@ type Status string
 const (
 	OK      Status = "ok"
 	Skipped Status = "skipped" // another failure prevents the check
-	Warning Status = "warning" // needs no action now
+	Warning Status = "warning" // the cluster needs no action now
 	Failed  Status = "failed"
 )
 
@@ -96,6 +97,7 @@ func (s *survey) report() Report {
 		{"machines", "clock", s.checkClocks, true},
 		{"machines", "disk_space", s.checkDiskSpace, true},
 		{"machines", "disk_sync", s.checkDiskSync, true},
+		{"services", "calls", s.checkCalls, true},
 		{"services", "weights", s.checkWeights, true},
 	} {
 		results := skip("no member of a cluster has responded")
@@ -377,6 +379,29 @@ func (s *survey) checkWeights() (f findings) {
 			"Unless that is intended, set Weights.Passing to 100 in the registrations through Consul's API, or give the other instances the weight 1.")
 	}
 	return f.orOK("no service mixes the default weights of Consul and Muster")
+}
+
+// checkCalls only warns. Scripts use the exit status to decide whether a node may be restarted, and that does not depend on a service.
+func (s *survey) checkCalls() (f findings) {
+	if s.callsErr != nil || !s.cluster.Writes.Available {
+		return skip("the calls could not be listed")
+	}
+	slices.SortStableFunc(s.calls.Services, func(a, b api.ServiceCalls) int { return cmp.Compare(b.Failed, a.Failed) })
+	for _, service := range s.calls.Services {
+		if problem := service.Problem(); problem != "" {
+			f.add(Warning, "", service.Service+": "+escape.Line(problem), fmt.Sprintf("Run 'muster calls %s' for details.", service.Service))
+		}
+	}
+	switch more := len(f) - maxNamedServices; {
+	case more > 0:
+		f = f[:maxNamedServices]
+		f.add(Warning, "", fmt.Sprintf("further services with failures: %d", more), "Run 'muster calls' to see all.")
+	case len(f) == 0 && len(s.calls.MissingNodes) > 0:
+		return skip("the call reports of " + strings.Join(s.calls.MissingNodes, ", ") + " are missing")
+	case len(s.calls.Services) == 0:
+		return f.orOK("no calls were reported")
+	}
+	return f.orOK("less than 1%% of the calls to each service fail")
 }
 
 func names(nodes []*node) string {

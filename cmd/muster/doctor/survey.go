@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/traffic"
 )
 
 const (
@@ -55,6 +56,9 @@ type survey struct {
 
 	services    []api.ServiceSummary
 	servicesErr error
+
+	calls    api.CallList
+	callsErr error
 }
 
 // seed is an address that the user has given. Each request to it may reach another node.
@@ -110,6 +114,7 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 			list, err := get(ctx, client, apiclient.ListServices(apiclient.Query{}))
 			s.services, s.servicesErr = list.Services, err
 		})
+		requests.Go(func() { s.calls, s.callsErr = get(ctx, client, apiclient.ListCalls("", traffic.RecentWindow)) })
 	}
 	if s.isSecure() && s.cluster.Writes.Available {
 		list, err := get(ctx, client, apiclient.ListTokens())
