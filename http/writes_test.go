@@ -518,7 +518,9 @@ func TestFailedDeregistrationDoesNotDrain(t *testing.T) {
 
 func TestCallReports(t *testing.T) {
 	const calls = `"calls": [{"from": "web", "to": "payments", "period": "8s", "count": 100, "failed": 2,
-		"latencies": [{"up_to": "5ms", "count": 98}, {"up_to": "380ms", "count": 1}, {"up_to": "1h", "count": 1}]}]`
+		"latencies": [{"up_to": "5ms", "count": 98}, {"up_to": "380ms", "count": 1}, {"up_to": "1h", "count": 1}], "retries": 25,
+		"tries": [{"version": "2.4", "result": "5xx", "count": 27, "policy": 9, "pinned": true}],
+		"instances": [{"id": "p1", "failed_tries": 27, "cause": "status 503", "failing": true}]}]`
 	f := newFixture(t)
 	for _, bad := range []struct{ old, new, detail string }{
 		{"web", "w b", "calls[0].from"},
@@ -527,6 +529,11 @@ func TestCallReports(t *testing.T) {
 		{"100", "0", "calls[0].count"},
 		{"100", "1", "calls[0].failed"},
 		{"380ms", "-1s", "calls[0].latencies[1]"},
+		{"5xx", "6xx", "calls[0].tries[0].result"},
+		{"27", "0", "calls[0].tries[0].count"},
+		{"2.4", strings.Repeat("4", 129), "calls[0].tries[0].version"},
+		{"p1", "p 1", "calls[0].instances[0].id"},
+		{"503", strings.Repeat("5", 129), "calls[0].instances[0].cause"},
 	} {
 		body := "{" + strings.Replace(calls, bad.old, bad.new, 1) + "}"
 		f.call("POST", api.PathHeartbeats, body).wantProblem(api.CodeInvalidRequest, bad.detail)
@@ -535,11 +542,33 @@ func TestCallReports(t *testing.T) {
 	f.call("POST", api.PathHeartbeats, `{"instances": [{"service": "a", "id": "b"}], `+calls+"}").wantProblem(api.CodeNoLeader)
 	f.call("POST", api.PathHeartbeats, "{"+calls+"}").wantBody(`{"renewed":0,"missing":[],"differs":[],"next_report":"5s"}`)
 
-	for _, query := range []string{"", "?service=web", "?service=payments"} {
-		f.get(api.PathCalls + query).wantBody(
-			`{"window":"5m0s","calls":[{"from":"web","to":"payments","rate":12.5,"failed":0.02,"p99":"390ms"}],"missing_nodes":[]}`)
+	const (
+		stats   = `"rate":12.5,"failed":0.02,"retries":0.2,"p99":"390ms"`
+		pair    = `{"from":"web","to":"payments",` + stats + `}`
+		service = `{"service":"payments",` + stats + `,"results":{"5xx":27},` +
+			`"versions":[{"version":"2.4","tries":27,"share":1,"failed":1,"p99":"0s","results":{"5xx":27}}],` +
+			`"instances":[{"id":"p1","failed_tries":27,"cause":"status 503","failing":false}]}` // p1 is not registered.
+	)
+	for query, want := range map[string][]any{
+		"":                            {"5m0s", pair, service},
+		"?service=payments&window=1m": {"1m0s", pair, service},
+		"?service=web":                {"5m0s", pair, ""},
+		"?service=orders&window=1s":   {"25s", "", ""},
+	} {
+		f.get(api.PathCalls + query).wantBody(fmt.Sprintf(`{"window":%q,"calls":[%s],"services":[%s],"missing_nodes":[]}`, want...))
 	}
-	f.get(api.PathCalls + "?service=orders").wantBody(`{"window":"5m0s","calls":[],"missing_nodes":[]}`)
+	f.get(api.PathCalls+"?window=6m").wantProblem(api.CodeInvalidRequest, "at most 5m")
+}
+
+func TestTotalsOfCallsNeedOnlyTheCalledService(t *testing.T) {
+	f := newFixture(t, secure("public"))
+	f.call("POST", api.PathHeartbeats, `{"calls": [{"from": "secret", "to": "payments", "period": "10s", "count": 50},
+		{"from": "payments", "to": "secret", "period": "10s", "count": 50}, {"from": "secret", "to": "public", "period": "10s", "count": 50}]}`,
+		f.token("admin", operator).header).wantStatus(200)
+	got := decode[api.CallList](f.get(api.PathCalls, f.token("team", auth.Permissions{Read: auth.Patterns{"payments"}}).header))
+	if len(got.Calls) != 0 || len(got.Services) != 1 || got.Services[0].Service != "payments" {
+		t.Errorf("got %+v, want only the totals of payments", got)
+	}
 }
 
 func BenchmarkRegister(b *testing.B) {

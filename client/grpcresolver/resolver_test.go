@@ -444,29 +444,6 @@ func TestFilterAndZone(t *testing.T) {
 	}
 }
 
-// recordingSource receives for each call whether it has failed.
-type recordingSource struct {
-	lb.Source
-	failed chan bool
-}
-
-func (s recordingSource) RecordCall(_ string, _ time.Duration, failed bool) { s.failed <- failed }
-
-func TestCallsAreRecorded(t *testing.T) {
-	reg := registry.New()
-	source := recordingSource{lb.Local(reg), make(chan bool, 10)}
-	if _, err := call(t.Context(), newClient(t, source)); err == nil || len(source.failed) != 1 || !<-source.failed {
-		t.Errorf("a call without instances was not recorded as a failure: %v", err)
-	}
-	server := startServers(t, reg, "a")[0]
-	for code, failed := range map[codes.Code]bool{codes.NotFound: false, codes.Internal: true} {
-		server.handle(fail(code))
-		if _, err := call(t.Context(), newClient(t, source)); len(source.failed) != 1 || <-source.failed != failed {
-			t.Errorf("%v: want one call with failed = %t", err, failed)
-		}
-	}
-}
-
 type outdatedSource struct {
 	lb.Source
 	lb.Cache

@@ -47,6 +47,29 @@ func BenchmarkCall(b *testing.B) {
 	}
 }
 
+// BenchmarkReports compares the CPU time of calls that are counted for the reports to the registry with that of calls that are not.
+func BenchmarkReports(b *testing.B) {
+	s := newTestService(b)
+	for range 3 {
+		s.serve(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })
+	}
+	with, _ := s.reportingTransport()
+	without := NewTransport(lb.Local(s.registry))
+	defer without.Close()
+	for _, callers := range []int{1, 16} {
+		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
+			var withTime, withoutTime time.Duration
+			for b.Loop() {
+				withoutTime += measureCalls(b, without, callers, "GET", "http://payments/charge")
+				withTime += measureCalls(b, with, callers, "GET", "http://payments/charge")
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(float64(withTime)/float64(b.N*batch), "cpu-ns/call")
+			b.ReportMetric(float64(withTime)/float64(withoutTime), "with/without")
+		})
+	}
+}
+
 // batch is the number of calls in one sample.
 const batch = 3200
 

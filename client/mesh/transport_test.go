@@ -208,28 +208,6 @@ func TestCallsWithTheSameKeyUseOneInstance(t *testing.T) {
 	}
 }
 
-// recordingSource receives for each call whether it has failed.
-type recordingSource struct {
-	lb.Source
-	failed chan bool
-}
-
-func (s recordingSource) RecordCall(_ string, _ time.Duration, failed bool) { s.failed <- failed }
-
-func TestCallsAreRecordedOnceWithAllTries(t *testing.T) {
-	for status, failed := range map[int]bool{200: false, 404: false, 429: true, 503: true} {
-		s := newTestService(t)
-		s.serve(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
-		source := recordingSource{lb.Local(s.registry), make(chan bool, 10)}
-		transport := NewTransport(source)
-		t.Cleanup(func() { _ = transport.Close() })
-		get(t, &http.Client{Transport: transport}, status, "")
-		if len(source.failed) != 1 || <-source.failed != failed {
-			t.Errorf("status %d: want one call with failed = %t", status, failed)
-		}
-	}
-}
-
 // dialLog is a base transport that records the dialed addresses and connects to none.
 type dialLog struct{ addresses []string }
 

@@ -25,19 +25,22 @@ payments  2          1        canary,v2
 `,
 		"services --tag v9": "SERVICE  INSTANCES  HEALTHY  TAGS\n",
 		"discover payments": header + payments,
-		"discover payments --status any --consistent": header +
-			"::1:80      [::1]:80       -      7       unknown  -\n" + payments,
+		"discover payments --status any --consistent": `
+ID          ADDRESS        ZONE   WEIGHT  STATUS   TAGS       REASON
+::1:80      [::1]:80       -      7       unknown  -          unknown
+payments-1  10.0.0.7:8080  eu-1a  100     healthy  v2,canary  -
+`,
 		"discover payments --tag v2 --zone eu-1a --meta note=a,b=c": header + payments,
 		"discover payments --status any --filter weight==7": `
-ID      ADDRESS   ZONE  WEIGHT  STATUS   TAGS
-::1:80  [::1]:80  -     7       unknown  -
+ID      ADDRESS   ZONE  WEIGHT  STATUS   TAGS  REASON
+::1:80  [::1]:80  -     7       unknown  -     unknown
 `,
 	} {
 		run(t, addr, line).want(exitOK, want)
 	}
 	r := run(t, addr, "discover payments --tag v9")
 	r.want(exitOK, "ID  ADDRESS  ZONE  WEIGHT  STATUS  TAGS\n")
-	if want := "payments has no matching instance; '--status any' shows all\n"; r.stderr != want {
+	if want := "payments has no matching instance; '--status any' shows all, and why they are unhealthy\n"; r.stderr != want {
 		t.Errorf("got %q, want %q", r.stderr, want)
 	}
 }
@@ -53,6 +56,7 @@ func TestFormatsMatchResponse(t *testing.T) {
 		"why payments p1":                instance + "/history",
 		"why payments --since 1h":        "/v1/transitions?service=payments",
 		"discover payments --status any": "/v1/services/payments?status=any",
+		"calls":                          "/v1/calls?window=1m",
 		"cluster":                        "/v1/cluster",
 		"register payments --address 10.0.0.7 --port 8080 --id p1 --zone eu": instance,
 		"health payments p1 healthy":                                         instance,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -96,16 +97,29 @@ func BenchmarkFloodOfReports(b *testing.B) {
 
 // docs/reference/api-concepts.md promises this number.
 func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
+	heap := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc)
+	}
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMonitor(singleNode{})
-		for range 2 * Window / MinReportInterval {
-			time.Sleep(MinReportInterval)
+		m, before := NewMonitor(singleNode{}), heap()
+		latencies := []api.LatencyBucket{{UpTo: second / 1000, Count: 4}, {UpTo: second / 10, Count: 1}}
+		tries := []api.TryReport{{Result: "success", Count: 5, Latencies: latencies}, {Result: "4xx", Count: 5, Latencies: latencies}}
+		for range (Window + longSlot) / Step {
+			time.Sleep(Step)
 			for n := range 750 {
-				m.Report("client", []api.CallReport{{From: fmt.Sprint("caller-", n), To: "payments", Period: 5 * second, Count: 5}}, 0)
+				m.Report("client", []api.CallReport{
+					{From: fmt.Sprint("caller-", n), To: fmt.Sprint("service-", n%100), Period: 10 * second, Count: 10, Latencies: latencies, Tries: tries},
+				}, 0)
 			}
-			if limit := memlimit.CallReports.Bytes(0); m.calls.bytes+slotBytes > limit {
-				t.Fatalf("the reports take %d of %d bytes, want room for more", m.calls.bytes, limit)
+			if got := len(m.calls.records); got != 750+200 {
+				t.Fatalf("got %d records, want all pairs, and two results for each of 100 services", got)
 			}
+		}
+		if used := heap() - before; used > m.calls.bytes*11/10 {
+			t.Errorf("the reports take %d bytes, but only %d are counted", used, m.calls.bytes)
 		}
 	})
 }

@@ -57,10 +57,10 @@ func TestChecks(t *testing.T) {
 		"dead node": {func(s *survey) { kill(s, 2) }, "failed reachability n3, warning quorum"},
 		"no quorum": {
 			func(s *survey) { kill(s, 0, 1); loseLeader(s) },
-			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, skipped weights",
+			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights",
 		},
-		"no leader":        {loseLeader, "failed quorum, skipped replication, skipped tokens, skipped weights"},
-		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum, skipped tokens, skipped weights"},
+		"no leader":        {loseLeader, "failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights"},
+		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum, skipped tokens, skipped calls, skipped weights"},
 		"closed HTTP port": {func(s *survey) { s.nodes[1].directErr = refused }, "failed reachability n2"},
 		"tunnel to one node": {func(s *survey) {
 			s.nodes[1].directErr, s.seeds = refused, []seed{{address: "a:1", self: api.Self{RaftID: "n2"}}}
@@ -98,6 +98,14 @@ func TestChecks(t *testing.T) {
 		"rotation of the gossip key": {func(s *survey) { s.nodes[1].TLS.GossipKeys = []string{"a", "b"} }, ""},
 		"token expires":              {func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}} }, "warning tokens"},
 		"token was rotated":          {func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}, {Name: "a"}} }, ""},
+
+		"failing calls": {func(s *survey) {
+			s.calls.Services = []api.ServiceCalls{{CallStats: api.CallStats{Failed: 0.009}}, {CallStats: api.CallStats{Failed: 0.01}}}
+		}, "warning calls"},
+		"failing instance": {func(s *survey) {
+			s.calls.Services = []api.ServiceCalls{{Instances: []api.InstanceFailures{{Failing: true}}}}
+		}, "warning calls"},
+		"missing reports": {func(s *survey) { s.calls.MissingNodes = []string{"n2"} }, "skipped calls"},
 
 		"wrong clock":      {func(s *survey) { s.nodes[0].clockOffset -= 2 * time.Second }, "failed clock n1"},
 		"imprecise clock":  {func(s *survey) { s.nodes[0].clockOffset, s.nodes[0].clockError = 0, time.Hour }, ""},

@@ -1,0 +1,128 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil/traffictest"
+	"github.com/musterhq/muster/lb"
+)
+
+func (s *testService) reportingTransport(opts ...Option) (*Transport, *traffictest.Source) {
+	source := &traffictest.Source{Source: lb.Local(s.registry)}
+	transport := NewTransport(source, opts...)
+	s.t.Cleanup(func() { _ = transport.Close() })
+	return transport, source
+}
+
+func callAndRead(transport *Transport, req *http.Request) {
+	if r, err := transport.RoundTrip(req); err == nil {
+		_, _ = io.Copy(io.Discard, r.Body)
+		r.Body.Close()
+	}
+}
+
+func TestReportedResults(t *testing.T) {
+	respond := new(counter).respond
+	hang := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+	abort := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+	trailer := func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set(http.TrailerPrefix+grpcStatusHeader, "13")
+	}
+	afterHeaders := func(next http.HandlerFunc, length ...string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			w.Header()["Content-Length"] = length
+			_ = http.NewResponseController(w).Flush()
+			time.Sleep(2 * lb.FairTime)
+			next(w, r)
+		}
+	}
+	for name, test := range map[string]struct {
+		handler     http.HandlerFunc
+		cancelAfter time.Duration
+		proxy       bool
+		want        string
+	}{
+		"200":                   {handler: respond(200), want: "0 of 1 failed, 1 success"},
+		"304":                   {handler: respond(304), want: "0 of 1 failed, 1 success"},
+		"404":                   {handler: respond(404), want: "0 of 1 failed, 1 4xx"},
+		"429":                   {handler: respond(429), want: "1 of 1 failed, 1 429, p1: status 429"},
+		"500":                   {handler: respond(500), want: "1 of 1 failed, 1 5xx, p1: status 500"},
+		"gRPC NOT_FOUND":        {handler: respond(200, grpcStatusHeader, "5"), want: "0 of 1 failed, 1 4xx"},
+		"gRPC in the headers":   {handler: respond(200, grpcStatusHeader, "14"), want: "1 of 1 failed, 1 5xx, p1: gRPC status UNAVAILABLE"},
+		"gRPC in the trailers":  {handler: afterHeaders(trailer), want: "1 of 1 failed, 1 5xx, p1: gRPC status INTERNAL"},
+		"no response":           {handler: abort, want: "1 of 1 failed, 1 broken, p1: connection broken"},
+		"body breaks off":       {handler: afterHeaders(abort), want: "1 of 1 failed, 1 broken, p1: incomplete response"},
+		"body stalls":           {handler: afterHeaders(hang, "10"), want: "1 of 1 failed, 1 timeout, p1: timeout during the response"},
+		"caller ends a stream":  {handler: afterHeaders(hang), want: "0 of 1 failed, 1 success"},
+		"deadline":              {handler: hang, want: "1 of 1 failed, 1 timeout, p1: timeout"},
+		"dial hangs":            {want: "1 of 1 failed, 1 timeout, p1: timeout while connecting"},
+		"canceled":              {handler: hang, cancelAfter: 2 * time.Second},
+		"proxy's caller leaves": {handler: hang, cancelAfter: time.Millisecond, proxy: true},
+		"proxy's caller gives up": {
+			handler: hang, cancelAfter: 2 * time.Second, proxy: true, want: "1 of 1 failed, 1 timeout, p1: the caller stopped waiting",
+		},
+	} {
+		inVirtualTime(t, name, func(t *testing.T, s *testService, p *protocol) {
+			transport, source := s.reportingTransport(WithBase(s.serveInMemory(p, test.handler)))
+			ctx, cancel := context.WithTimeoutCause(NoRetry(t.Context()), 4*time.Second, errors.New("too late"))
+			defer cancel()
+			if test.cancelAfter > 0 {
+				time.AfterFunc(test.cancelAfter, cancel)
+			}
+			if test.proxy {
+				ctx, _ = WithAbandon(ctx)
+			}
+			callAndRead(transport, newRequest(t, "POST", p.url(), nil).WithContext(ctx))
+			source.Want(t, test.want)
+		})
+	}
+}
+
+func TestReportsShowWhatRetriesHide(t *testing.T) {
+	s := newTestService(t)
+	var tries atomic.Int64
+	s.serve(func(w http.ResponseWriter, _ *http.Request) {
+		if tries.Add(1) == 1 {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+		_, _ = io.WriteString(w, "unread")
+	})
+	transport, source := s.reportingTransport()
+	r, err := transport.RoundTrip(newRequest(t, "GET", "http://payments/", nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Body.Close()
+	source.Want(t, "0 of 1 failed, 1 retries, 1 5xx, 1 success, p1: status 503")
+
+	callAndRead(transport, newRequest(t, "GET", "http://payments/", nil, "Invalid Header", "x"))
+	source.Want(t, "")
+}
+
+func TestReportsOfConnections(t *testing.T) {
+	s := newTestService(t)
+	check := func(want string) {
+		t.Helper()
+		transport, source := s.reportingTransport()
+		dialer, _ := NewDialer(source)
+		defer dialer.Close()
+		callAndRead(transport, newRequest(t, "GET", "http://payments/", nil).WithContext(NoRetry(t.Context())))
+		source.Want(t, want)
+		if conn, err := dialer.DialService(t.Context(), "payments"); err == nil {
+			conn.Close()
+		}
+		source.Want(t, want)
+	}
+	check("1 of 1 failed, 1 no_instance")
+	s.register("127.0.0.1:1")
+	check("1 of 1 failed, 1 refused, p1: connection refused")
+	s.deregister("p1")
+	s.serve(new(counter).respond(200))
+	check("0 of 1 failed, 1 success")
+}

@@ -1,0 +1,55 @@
+// Package traffictest shows tests what a caller would report to the registry.
+package traffictest
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/registry"
+)
+
+// Source is a source of instances that counts calls and tries like the client of the SDK.
+type Source struct {
+	lb.Source
+	counter traffic.Counter
+}
+
+// RecordCall implements [traffic.Recorder].
+func (s *Source) RecordCall(service string, latency time.Duration, failed bool) {
+	s.counter.Add(registry.FoldName(service), latency, failed)
+}
+
+// RecordTry implements [traffic.Recorder].
+func (s *Source) RecordTry(service string, try traffic.Try) {
+	s.counter.AddTry(registry.FoldName(service), try)
+}
+
+// Want takes the next report, and compares it with a text such as "0 of 1 failed, 1 retries, 1 5xx, 1 success, p1: status 503".
+func (s *Source) Want(t testing.TB, want string) {
+	t.Helper()
+	var parts []string
+	reports := s.counter.TakeReports("caller")
+	for _, r := range reports {
+		parts = append(parts, fmt.Sprintf("%d of %d failed", r.Failed, r.Count))
+		if r.Retries > 0 {
+			parts = append(parts, fmt.Sprintf("%d retries", r.Retries))
+		}
+		slices.SortFunc(r.Tries, func(a, b api.TryReport) int { return cmp.Compare(a.Result, b.Result) })
+		for _, tries := range r.Tries {
+			parts = append(parts, fmt.Sprintf("%d %s", tries.Count, tries.Result))
+		}
+		for _, i := range r.Instances {
+			parts = append(parts, i.ID+": "+i.Cause)
+		}
+	}
+	if got, err := strings.Join(parts, ", "), traffic.Validate(reports); got != want || err != nil {
+		t.Errorf("reported %q, want %q; error of the validation: %v", got, want, err)
+	}
+}

@@ -1,0 +1,157 @@
+package traffic
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+)
+
+// caller counts calls to payments, and reports them to a monitor.
+type caller struct {
+	t       *testing.T
+	counter Counter
+	monitor *Monitor
+	gone    string // an instance that has left
+}
+
+func (c *caller) call(times int, id, version string, status int) {
+	i := &registry.Instance{ID: id, Metadata: map[string]string{"version": version}}
+	for range times {
+		c.counter.AddTry("payments", Try{Outcome: OutcomeOfStatus(status), Instance: i, Latency: time.Duration(status) * time.Millisecond})
+		c.counter.Add("payments", time.Millisecond, status >= 500)
+	}
+}
+
+// run reports at each interval, after a good call to p1. It returns the last summary.
+func (c *caller) run(d time.Duration) api.ServiceCalls {
+	for range d / MinReportInterval {
+		c.call(1, "p1", "1.0", 200)
+		time.Sleep(MinReportInterval)
+		reports := c.counter.TakeReports("web")
+		if err := Validate(reports); err != nil {
+			c.t.Fatal(err)
+		}
+		c.monitor.Report("client", reports, 0)
+	}
+	return c.monitor.Calls(c.t.Context(), "", RecentWindow, func(_, id string) bool { return id != c.gone }).Services[0]
+}
+
+func TestSummaryOfAService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &caller{t: t, monitor: NewMonitor(singleNode{})}
+		time.Sleep(7 * time.Second) // The report is divided between two slots.
+		c.call(14, "p1", "1.0", 200)
+		c.call(4, "p2", "2.0", 500)
+		c.call(1, "p2", "2.0", 404)
+		c.counter.AddTry("payments", NoInstance())
+		for range 5 {
+			c.counter.AddTry("payments", Try{Retry: true}) // a hedged try that has lost
+		}
+		const ms = registry.Duration(time.Millisecond)
+		type results = map[api.Result]uint64
+		want := api.ServiceCalls{
+			Service: "payments", CallStats: api.CallStats{Rate: 4, Failed: 0.2, Retries: 0.2, P99: ms},
+			Results: results{"success": 15, "4xx": 1, "5xx": 4, "no_instance": 1},
+			Versions: []api.VersionTries{
+				{Version: "1.0", Tries: 15, Share: 0.75, P99: 220 * ms, Results: results{"success": 15}},
+				{Version: "2.0", Tries: 5, Share: 0.25, Failed: 0.8, P99: 560 * ms, Results: results{"4xx": 1, "5xx": 4}},
+			},
+			Instances: []api.InstanceFailures{{ID: "p2", FailedTries: 4, Cause: "status 500"}},
+		}
+		if diff := cmp.Diff(want, c.run(MinReportInterval)); diff != "" {
+			t.Errorf("(-want +got):\n%s", diff)
+		}
+		if got := c.run(RecentWindow + Step); got.Failed != 0 || len(got.Instances) > 0 {
+			t.Errorf("got %+v, want no failures after the window", got)
+		}
+	})
+}
+
+func TestAvoidedInstanceStaysFailing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &caller{t: t, monitor: NewMonitor(singleNode{})}
+		check := func(d time.Duration, want string) {
+			t.Helper()
+			if got := c.run(d); got.Problem() != want {
+				t.Errorf("got %+v, want the problem %q", got, want)
+			}
+		}
+		c.call(failingAfter, "p2", "1.0", 503)
+		check(6*time.Minute, "p2 keeps failing (status 503)") // the longest time that a circuit breaker stays open
+		c.gone = "p2"
+		check(0, "")
+		c.gone = ""
+		c.call(1, "p2", "1.0", 200)
+		check(3*MinReportInterval, "")
+	})
+}
+
+func TestTotalsOfNodesAreMerged(t *testing.T) {
+	var totals []*total
+	for age, cause := range []string{"timeout", "status 500"} {
+		totals = append(totals,
+			&total{key: key{Service: "a"}, sum: sum{Count: 1}},
+			&total{key: key{Service: "a", Name: "a1", Kind: kindInstance}, sum: sum{Failed: 2}, Cause: cause, Failing: age == 0, Newest: time.Duration(age)})
+	}
+	slices.Reverse(totals)
+	encoded, _ := json.Marshal(totals)
+	totals = nil
+	_ = json.Unmarshal(encoded, &totals)
+	got := summarize(query{Window: Window}, totals, func(_, _ string) bool { return true }).Services[0].Instances
+	if want := []api.InstanceFailures{{ID: "a1", FailedTries: 4, Cause: "timeout", Failing: true}}; !slices.Equal(got, want) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestReportsOfManyVersionsStayValid(t *testing.T) {
+	c := &caller{t: t}
+	for n := range 2 * maxFailedInstances {
+		c.call(1, fmt.Sprint("p", n), fmt.Sprint(n, strings.Repeat("ü", 400)), []int{200, 404, 500, 500}[n%4])
+	}
+	c.call(1, "p2", "", 500)
+	r := c.counter.TakeReports("web")[0]
+	var tries uint64
+	for _, t := range r.Tries {
+		tries += t.Count
+	}
+	if tries != r.Count || r.Instances[0].ID != "p2" {
+		t.Errorf("got %d tries and %+v, want %d and p2 first", tries, r.Instances, r.Count)
+	}
+	requests := Requests(slices.Repeat([]api.CallReport{r}, 100))
+	for _, reports := range requests {
+		if body, _ := json.Marshal(reports); len(body) >= 1<<20 || Validate(reports) != nil {
+			t.Errorf("got %d bytes and the error %v, want a valid request", len(body), Validate(reports))
+		}
+	}
+	if got := len(slices.Concat(requests...)); got != 100 {
+		t.Errorf("the requests have %d reports, want 100", got)
+	}
+}
+
+func TestHistogramsAddUp(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var got histogram
+		var all []api.LatencyBucket
+		for _, latencies := range rapid.SliceOf(rapid.SliceOf(rapid.SampledFrom(bounds[:]))).Draw(t, "reports") {
+			var c counts
+			for _, latency := range latencies {
+				c.add(latency)
+			}
+			got.add(new(histogramOf(c.buckets())), 1)
+			all = append(all, c.buckets()...)
+		}
+		if want := histogramOf(all); !cmp.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
