@@ -1519,7 +1519,7 @@ components:
         cause: {type: string, maxLength: 128, description: 'Of the last failure, such as `status 503` or `connection refused`.'}
         failing:
           type: boolean
-          description: The last three tries of a caller have failed. In a response, it also means that discovery still returns the instance.
+          description: The last two tries of a caller have failed, or its only one. In a response, the instance is also still in discovery.
     HeartbeatResponse:
       type: object
       required: [renewed, missing, differs]

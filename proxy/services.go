@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -19,6 +21,9 @@ const (
 
 	// inUse is how long after its last call a service counts for the age of the cache. The mesh watches it for at least that long.
 	inUse = 5 * time.Minute
+
+	// maxUnknown limits the unknown services in the call reports, so that made-up names do not take the place of real ones.
+	maxUnknown = 20
 )
 
 // services are the services that the proxy has called. Each name gets a watch, a balancer and metrics, so the proxy admits only
@@ -27,6 +32,9 @@ const (
 type services struct {
 	client   *client.Client
 	admitted sync.Map // name to *usage
+
+	mu      sync.Mutex
+	unknown []string // the services that were reported although the registry did not know them
 }
 
 type usage struct {
@@ -58,12 +66,27 @@ func (s *services) lookUp(ctx context.Context, service string) error {
 	defer cancel()
 	switch _, err := s.client.DiscoverWith(ctx, service, client.Any()); {
 	case errors.Is(err, registry.ErrServiceNotFound):
+		s.reportUnknown(service)
 		return fmt.Errorf("%w: no instance of %s is registered; 'muster services' lists the names", registry.ErrServiceNotFound, service)
 	case err != nil:
 		return fmt.Errorf("ask the registry for the service %s: %w", service, err)
 	default:
 		return nil
 	}
+}
+
+// reportUnknown reports a failed call that does not reach the mesh. The name may be misspelled, or all instances may have left.
+func (s *services) reportUnknown(service string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !slices.Contains(s.unknown, service) {
+		if len(s.unknown) == maxUnknown {
+			return
+		}
+		s.unknown = append(s.unknown, strings.Clone(service))
+	}
+	s.client.RecordTry(service, traffic.NoInstance())
+	s.client.RecordCall(service, traffic.NotMeasured, true)
 }
 
 // keepCached watches a service until ctx ends, so that even its first connection does not need the registry.

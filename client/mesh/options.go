@@ -145,7 +145,7 @@ type callOptions struct {
 	zone       string
 	filter     string
 	tryTimeout *time.Duration // nil for that of the transport
-	abandoned  *atomic.Bool   // can be nil
+	abandoned  *abandonment   // can be nil
 	noRetry    bool
 	idempotent bool
 	stream     bool
@@ -191,10 +191,21 @@ func NoRetry(ctx context.Context) context.Context {
 // running tries. Otherwise it is like a canceled one: it starts no further try, and its result does not count for the instance.
 // A proxy needs that when it passes on a half-close of its caller, which many servers take for a cancellation.
 //
-// In the reports to the registry, such a call is a timeout if it was abandoned or canceled and had no response within [lb.FairTime].
+// In the reports to the registry, such a call is a timeout if it is abandoned or canceled after 400 ms without a response.
 func WithAbandon(ctx context.Context) (_ context.Context, abandon func()) {
-	abandoned := new(atomic.Bool)
-	return withCallOption(ctx, func(o *callOptions) { o.abandoned = abandoned }), func() { abandoned.Store(true) }
+	a := &abandonment{}
+	return withCallOption(ctx, func(o *callOptions) { o.abandoned = a }), func() {
+		if t := a.latest.Load(); t != nil {
+			t.recordAbandoned()
+		}
+		a.done.Store(true)
+	}
+}
+
+// abandonment is the state of [WithAbandon].
+type abandonment struct {
+	done   atomic.Bool
+	latest atomic.Pointer[try]
 }
 
 // TryTimeout returns a context whose calls use d in place of [WithTryTimeout]. 0 or less means no limit.

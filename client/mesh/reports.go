@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
@@ -18,6 +19,7 @@ import (
 // tryReport is what the reports need to know about a try.
 type tryReport struct {
 	traffic.Try
+	decided atomic.Bool // by the response headers, or by a caller that has stopped waiting for them
 
 	// waitsForBody means that the response began well, so the try counts at the end of its body. The body can still break off, and gRPC
 	// has its status there. A stream counts when it begins.
@@ -39,16 +41,15 @@ func (c *call) latencySince(start time.Time) time.Duration {
 // recordHeaders is called when a try has its response headers, or else an error and what [try.resultOf] says about it.
 func (t *try) recordHeaders(err error, judged lb.Result) {
 	c, r := t.call, &t.report
-	if c.transport.recorder == nil {
+	if c.transport.recorder == nil || r.decided.Swap(true) {
 		return
 	}
 	r.Instance, r.Latency = t.picked.Instance(), c.latencySince(t.start)
 	switch canceled := c.isAbandoned() || err != nil && errors.Is(c.ended(), context.Canceled); {
 	case errors.Is(err, errLost) || errors.Is(err, errStreamRefused): // Another try has taken its place.
 	case canceled:
-		// A proxy does not know the deadline of its caller. Without this rule, a service that hangs would seem to get no calls.
-		if c.options.abandoned != nil && r.Latency >= lb.FairTime && !t.body.blocked() {
-			r.Outcome = traffic.Outcome{Result: api.ResultTimeout, Cause: "the caller stopped waiting"}
+		if err != nil && t.isCallerTimeout() {
+			r.Outcome = callerTimeout
 		}
 	case err == nil:
 		r.Outcome = withGRPCStatus(traffic.OutcomeOfStatus(t.response.StatusCode), t.response.Header)
@@ -65,6 +66,31 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 	}
 }
 
+// minCallerTimeout is a little less than the shortest common timeout of HTTP clients. A caller that leaves earlier has probably canceled
+// its call, or closed only its sending side.
+const minCallerTimeout = 400 * time.Millisecond
+
+var callerTimeout = traffic.Outcome{Result: api.ResultTimeout, Cause: "the caller stopped waiting"}
+
+// isCallerTimeout reports whether a caller that leaves now counts as a timeout. A proxy does not know the deadline of its caller.
+// Without this rule, a service that hangs would seem to get no calls.
+func (t *try) isCallerTimeout() bool {
+	return t.call.options.abandoned != nil && t.call.latencySince(t.start) >= minCallerTimeout && !t.body.blocked()
+}
+
+// recordAbandoned counts a timeout as soon as the caller leaves, because the try can wait much longer. Any goroutine may call it.
+func (t *try) recordAbandoned() {
+	c, recorder := t.call, t.call.transport.recorder
+	if recorder == nil || t.report.decided.Load() || !t.isCallerTimeout() || t.report.decided.Swap(true) {
+		return
+	}
+	try := traffic.Try{Outcome: callerTimeout, Instance: t.picked.Instance(), Latency: time.Since(t.start), Retry: t.report.Retry}
+	recorder.RecordTry(c.service.name, try)
+	if !c.recorded.Swap(true) {
+		recorder.RecordCall(c.service.name, time.Since(c.start), true)
+	}
+}
+
 // withGRPCStatus replaces a success by the status of gRPC in the headers or trailers, if they have one.
 func withGRPCStatus(o traffic.Outcome, h http.Header) traffic.Outcome {
 	if code := h[grpcStatusHeader]; len(code) > 0 && o.Result == api.ResultSuccess {
@@ -75,7 +101,7 @@ func withGRPCStatus(o traffic.Outcome, h http.Header) traffic.Outcome {
 
 // recordBody is called once, with the error that has ended the response body: io.EOF if it is complete, and nil if it was closed.
 func (t *try) recordBody(err error) {
-	c, r := t.call, t.report
+	c, r := t.call, &t.report
 	if !r.waitsForBody {
 		return
 	}
@@ -95,10 +121,10 @@ func (t *try) recordBody(err error) {
 }
 
 // record counts a call with the result that its caller gets.
-func (c *call) record(r result, start time.Time) {
-	recorder, latency := c.transport.recorder, c.latencySince(start)
+func (c *call) record(r result) {
+	recorder, latency := c.transport.recorder, c.latencySince(c.start)
 	switch {
-	case recorder == nil:
+	case recorder == nil || c.recorded.Swap(true):
 	case r.try != nil && r.try.report.waitsForBody:
 		r.try.report.endsCall, r.try.report.callLatency = true, latency
 	case r.try != nil && r.try.report.Result != "":

@@ -84,6 +84,25 @@ func TestReportedResults(t *testing.T) {
 	}
 }
 
+func TestAbandonedCallIsReportedAtOnce(t *testing.T) {
+	for after, want := range map[time.Duration]string{
+		time.Millisecond: "", // The caller has closed only its sending side.
+		time.Second:      "1 of 1 failed, 1 timeout, p1: the caller stopped waiting",
+	} {
+		inVirtualTime(t, after.String(), func(t *testing.T, s *testService, p *protocol) {
+			slow := func(http.ResponseWriter, *http.Request) { time.Sleep(3 * time.Second) }
+			transport, source := s.reportingTransport(WithBase(s.serveInMemory(p, slow)))
+			ctx, abandon := WithAbandon(t.Context())
+			time.AfterFunc(after, func() {
+				abandon()
+				source.Want(t, want)
+			})
+			callAndRead(transport, newRequest(t, "POST", p.url(), nil).WithContext(ctx))
+			source.Want(t, "")
+		})
+	}
+}
+
 func TestReportsShowWhatRetriesHide(t *testing.T) {
 	s := newTestService(t)
 	var tries atomic.Int64

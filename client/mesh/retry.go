@@ -36,12 +36,14 @@ type call struct {
 	maxRetries int
 	hedging    *Hedging // can be nil
 
+	start         time.Time
 	tried         lb.Tried     // instances that were tried; reset before they are tried a second time
 	noRepeat      bool         // whether the call ends when it has tried all instances
 	tries         int          // started tries, also those that were not sent
 	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
 	statusRetries int          // retries because of a status
 	notRetried    error        // what has prevented a retry; can be nil
+	recorded      atomic.Bool  // whether the call was counted for the reports
 	origin        origin       // here to save an allocation
 }
 
@@ -109,7 +111,7 @@ func (c *call) isStream() bool {
 
 // run tries until a response is good enough or no more retries are allowed.
 func (c *call) run() (*http.Response, error) {
-	start := time.Now()
+	c.start = time.Now()
 	c.service.budget.addCall()
 	best := c.tryWithHedges()
 	for last := best; c.prepareRetry(last); {
@@ -121,7 +123,7 @@ func (c *call) run() (*http.Response, error) {
 		}
 		best = better(last, best)
 	}
-	c.record(best, start)
+	c.record(best)
 	if best.response == nil {
 		return nil, c.errorOf(best)
 	}
@@ -179,7 +181,9 @@ func (c *call) prepareRetry(r result) bool {
 
 func (c *call) retriesLeft() int { return c.maxRetries - int(c.retries.Load()) }
 
-func (c *call) isAbandoned() bool { return c.options.abandoned != nil && c.options.abandoned.Load() }
+func (c *call) isAbandoned() bool {
+	return c.options.abandoned != nil && c.options.abandoned.done.Load()
+}
 
 // ended returns an error if the call was canceled or abandoned, or has expired. The timeout of an [http.Client] can close Request.Cancel
 // just before the context ends.

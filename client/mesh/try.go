@@ -75,6 +75,9 @@ func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err 
 	t.setBody(c.body.next())
 	c.tried.Add(cmp.Or(t.picked.Instance().ID, t.pool.address))
 	c.tries++
+	if a := c.options.abandoned; a != nil {
+		a.latest.Store(t)
+	}
 	return t, nil
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
@@ -112,6 +113,33 @@ func (p *process) showCalls(list api.CallList, service string) string {
 	return strings.Join(slices.DeleteFunc(sections, func(text string) bool { return text == "" }), "\n")
 }
 
+// recentCalls returns the calls to one service or to all, for the table of another command. It adds a hint about failures.
+// An error is only a hint too, because the table is useful without the calls.
+func (p *process) recentCalls(ctx context.Context, service string) []api.ServiceCalls {
+	if p.connection.format.value != formatTable {
+		return nil
+	}
+	client, err := p.connection.client()
+	if err != nil {
+		return nil
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
+	defer cancel()
+	response, err := apiclient.Do(ctx, client, apiclient.ListCalls(service, traffic.RecentWindow))
+	if err != nil {
+		p.hintf("the calls could not be read: %s", errorMessage(err))
+	}
+	p.hintMissingReports(response.Body)
+	failing := slices.DeleteFunc(slices.Clone(response.Body.Services), func(s api.ServiceCalls) bool { return s.Problem() == "" })
+	if len(failing) == 1 {
+		p.hintf("%s: %s; see 'muster calls %[1]s'", failing[0].Service, escape.Line(failing[0].Problem()))
+	} else if len(failing) > 1 {
+		p.hintf("%d services have failing calls or instances; see 'muster calls'", len(failing))
+	}
+	return response.Body.Services
+}
+
 func (p *process) hintMissingReports(list api.CallList) {
 	if len(list.MissingNodes) > 0 {
 		p.hintf("calls may be missing: no response from %s", strings.Join(list.MissingNodes, ", "))
@@ -158,7 +186,7 @@ func showFailures(services []api.ServiceCalls) string {
 		}
 		for _, i := range s.Instances {
 			if i.Failing {
-				i.Cause += " (keeps failing)"
+				i.Cause += " (still failing)"
 			}
 			rows = append(rows, []string{s.Service, i.ID, strconv.FormatUint(i.FailedTries, 10), i.Cause})
 		}

@@ -39,7 +39,7 @@ admin     users     0.1      0%      0%       -
 
 SERVICE   INSTANCE  FAILED TRIES  LAST CAUSE
 bank      -         20            no instance was available
-payments  p2        100           status 503 (keeps failing)
+payments  p2        100           status 503 (still failing)
 `)
 	run(t, addr, "calls Payments").want(exitOK, `
 payments in the last 1m: 90 calls/s, 0% failed. 10% of the tries were retries.
@@ -53,8 +53,11 @@ VERSION  TRIES  SHARE  FAILED  P99  ERRORS
 2.4      100    10%    100%    -    5xx: 100
 
 SERVICE   INSTANCE  FAILED TRIES  LAST CAUSE
-payments  p2        100           status 503 (keeps failing)
+payments  p2        100           status 503 (still failing)
 `)
+	if r := run(t, addr, "why payments").wantSuccess(); !strings.Contains(r.stderr, "p2 is failing (status 503)") {
+		t.Errorf("got %q, want a hint about p2", r.stderr)
+	}
 	run(t, addr, "services").want(exitOK, `
 SERVICE   INSTANCES  HEALTHY  CALLS/S  FAILED  TAGS
 Payments  1          1        90       0%      -

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,8 +10,6 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/escape"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -63,7 +60,7 @@ If calls were reported in the last minute, the table also has their rate and the
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return send(cmd.Context(), p, apiclient.ListServices(q.query()), func(r apiclient.Response[api.ServiceList]) string {
-				return p.showServices(r.Body.Services, p.recentCalls(cmd.Context()))
+				return p.showServices(r.Body.Services, p.recentCalls(cmd.Context(), ""))
 			})
 		},
 	}
@@ -72,42 +69,14 @@ If calls were reported in the last minute, the table also has their rate and the
 	return cmd
 }
 
-// recentCalls returns the calls to each service, for a table. An error is only a hint, because the table is useful without them.
-func (p *process) recentCalls(ctx context.Context) []api.ServiceCalls {
-	if p.connection.format.value != formatTable {
-		return nil
-	}
-	client, err := p.connection.client()
-	if err != nil {
-		return nil
-	}
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
-	defer cancel()
-	response, err := apiclient.Do(ctx, client, apiclient.ListCalls("", traffic.RecentWindow))
-	if err != nil {
-		p.hintf("the calls could not be read: %s", errorMessage(err))
-	}
-	p.hintMissingReports(response.Body)
-	return response.Body.Services
-}
-
 func (p *process) showServices(services []api.ServiceSummary, calls []api.ServiceCalls) string {
 	header := []string{"SERVICE", "INSTANCES", "HEALTHY"}
 	if len(calls) > 0 {
 		header = append(header, "CALLS/S", "FAILED")
 	}
 	byService := map[string]api.ServiceCalls{}
-	var troubled []string
 	for _, c := range calls {
-		if byService[c.Service] = c; c.Problem() != "" {
-			troubled = append(troubled, c.Service+": "+escape.Line(c.Problem()))
-		}
-	}
-	if len(troubled) == 1 {
-		p.hintf("%s; see 'muster calls'", troubled[0])
-	} else if len(troubled) > 1 {
-		p.hintf("%d services have failing calls or instances; see 'muster calls'", len(troubled))
+		byService[c.Service] = c
 	}
 	var rows [][]string
 	for _, s := range services {

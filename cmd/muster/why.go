@@ -37,7 +37,10 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 			args = append(args, "", "")
 			query.Service, query.ID = args[0], args[1]
 			query.Since, query.Until = timeRange(query.Since, query.Until, time.Now())
-			return send(cmd.Context(), p, apiclient.GetTransitions(query), p.showTransitionList)
+			return send(cmd.Context(), p, apiclient.GetTransitions(query), func(response apiclient.Response[api.TransitionList]) string {
+				p.recentCalls(cmd.Context(), query.Service) // Calls can fail without any change in the registry.
+				return p.showTransitionList(response)
+			})
 		},
 	}
 	flags := cmd.Flags()

@@ -64,7 +64,8 @@ type InstanceFailures struct {
 	FailedTries uint64 `json:"failed_tries"`
 	Cause       string `json:"cause"` // of the last failure, such as "status 503" or "connection refused"
 
-	// Failing means that the last three tries of a caller have failed. It stays true while the caller avoids the instance.
+	// Failing means that the last two tries of a caller have failed, or its only one. It stays true while the caller avoids the instance.
+	// After a single failure, the next try can take a minute. So show the other instances with failed tries too.
 	Failing bool `json:"failing"`
 }
 
@@ -129,7 +130,7 @@ func (s *ServiceCalls) Problem() string {
 	}
 	switch {
 	case len(s.Instances) > 0 && s.Instances[0].Failing:
-		parts = append(parts, fmt.Sprintf("%s keeps failing (%s)", s.Instances[0].ID, s.Instances[0].Cause))
+		parts = append(parts, fmt.Sprintf("%s is failing (%s)", s.Instances[0].ID, s.Instances[0].Cause))
 	case s.Failing() && s.Results[ResultNoInstance] > 0:
 		parts = append(parts, "callers found no instance")
 	case s.Failing() && len(s.Instances) > 0:

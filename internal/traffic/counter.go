@@ -3,7 +3,6 @@ package traffic
 import (
 	"cmp"
 	"encoding/json"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -38,15 +37,16 @@ func NoInstance() Try {
 
 const (
 	// These limit the memory of a [Counter]. Calls to further services are not counted, and further instances of a service are not named.
-	maxServices        = 1_000
-	maxFailedInstances = 1_000
+	maxServices       = 1_000
+	maxTriedInstances = 10_000
 
-	// forgetUnused is the time without calls after which a service or a failing instance is forgotten. By default, a circuit breaker
+	// forgetUnused is the time without calls after which a service or an instance is forgotten. By default, a circuit breaker
 	// allows a try earlier.
 	forgetUnused = 10 * time.Minute
 
-	// failingAfter is how many failed tries in a row make an instance failing. It is low, because a balancer soon avoids the instance.
-	failingAfter = 3
+	// failingAfter is how many failed tries in a row make an instance failing. It is low, because the default balancer avoids an
+	// instance for many seconds after each failure. For an instance that has never succeeded, one try is enough.
+	failingAfter = 2
 
 	// otherVersions stands for the versions that do not fit into a report.
 	otherVersions = "(other)"
@@ -68,7 +68,7 @@ type serviceCounts struct {
 	calls           counts
 	failed, retries uint64
 	tries           map[tryKey]*counts
-	instances       map[string]*failures // by ID
+	instances       map[string]*instanceTries // by ID
 }
 
 type tryKey struct {
@@ -98,13 +98,16 @@ func (c *counts) buckets() (buckets []api.LatencyBucket) {
 	return buckets
 }
 
-// failures describes the failed tries of an instance.
-type failures struct {
-	count  uint64 // since the last report
-	inARow int    // since the last success
-	last   time.Time
-	cause  string
+// instanceTries describes the tries at an instance.
+type instanceTries struct {
+	failed    uint64    // since the last report
+	inARow    int       // failed tries since the last success
+	succeeded bool      // at any time
+	cause     string    // of the last failure
+	triedAt   time.Time // when the period with the last try began
 }
+
+func (i *instanceTries) failing() bool { return i.inARow >= failingAfter || !i.succeeded }
 
 // service returns nil if the calls to a service are not counted.
 func (c *Counter) service(name string) *serviceCounts {
@@ -113,7 +116,7 @@ func (c *Counter) service(name string) *serviceCounts {
 		if c.len.Load() >= maxServices || !registry.ValidName(name) {
 			return nil
 		}
-		s := &serviceCounts{since: time.Now(), usedAt: time.Now(), tries: map[tryKey]*counts{}, instances: map[string]*failures{}}
+		s := &serviceCounts{since: time.Now(), usedAt: time.Now(), tries: map[tryKey]*counts{}, instances: map[string]*instanceTries{}}
 		if value, known = c.services.LoadOrStore(strings.Clone(name), s); !known {
 			c.len.Add(1)
 		}
@@ -171,23 +174,22 @@ func (s *serviceCounts) triesOf(k tryKey) *counts {
 }
 
 func (s *serviceCounts) addToInstance(id string, o Outcome) {
-	f := s.instances[id]
-	if !o.Result.Failed() {
-		if f != nil {
-			f.inARow = 0
-		}
-		return
-	}
-	if f == nil {
-		if len(s.instances) >= maxFailedInstances || !registry.ValidName(id) {
+	i := s.instances[id]
+	if i == nil {
+		if len(s.instances) >= maxTriedInstances || !registry.ValidName(id) {
 			return
 		}
-		f = &failures{}
-		s.instances[id] = f
+		i = &instanceTries{}
+		s.instances[id] = i
 	}
-	f.count++
-	f.inARow++
-	f.last, f.cause = time.Now(), cmp.Or(o.Cause, string(o.Result))
+	i.triedAt = s.since
+	if o.Result.Failed() {
+		i.failed++
+		i.inARow++
+		i.cause = cmp.Or(o.Cause, string(o.Result))
+	} else {
+		i.inARow, i.succeeded = 0, true
+	}
 }
 
 // TakeReports returns the calls since it was last called. Only one goroutine may call it.
@@ -228,20 +230,18 @@ func (s *serviceCounts) takeReport() api.CallReport {
 // takeInstances returns the instances that fail most. A failing instance is named again and again, also while it gets no tries. Otherwise
 // it would disappear from the reports as soon as its circuit breaker opens.
 func (s *serviceCounts) takeInstances() (named []api.InstanceFailures) {
-	worstFirst := func(a, b string) int {
-		x, y := s.instances[a], s.instances[b]
-		return cmp.Or(cmp.Compare(y.count, x.count), y.last.Compare(x.last))
-	}
-	for _, id := range slices.SortedFunc(maps.Keys(s.instances), worstFirst) {
-		f := s.instances[id]
-		if failing := f.inARow >= failingAfter; (failing || f.count > 0) && len(named) < MaxInstances {
-			named = append(named, api.InstanceFailures{ID: id, FailedTries: f.count, Cause: shorten(f.cause), Failing: failing})
-		}
-		if f.count = 0; f.inARow == 0 || time.Since(f.last) > forgetUnused {
+	for id, i := range s.instances {
+		if i.failed == 0 && s.since.Sub(i.triedAt) > forgetUnused {
 			delete(s.instances, id)
+		} else if i.failed > 0 || i.failing() {
+			named = append(named, api.InstanceFailures{ID: id, FailedTries: i.failed, Cause: shorten(i.cause), Failing: i.failing()})
 		}
+		i.failed = 0
 	}
-	return named
+	slices.SortFunc(named, func(a, b api.InstanceFailures) int {
+		return cmp.Or(cmp.Compare(b.FailedTries, a.FailedTries), s.instances[b.ID].triedAt.Compare(s.instances[a.ID].triedAt))
+	})
+	return named[:min(len(named), MaxInstances)]
 }
 
 func shorten(text string) string { return strings.ToValidUTF8(text[:min(len(text), maxText)], "") }

@@ -86,13 +86,19 @@ func TestAvoidedInstanceStaysFailing(t *testing.T) {
 				t.Errorf("got %+v, want the problem %q", got, want)
 			}
 		}
-		c.call(failingAfter, "p2", "1.0", 503)
-		check(6*time.Minute, "p2 keeps failing (status 503)") // the longest time that a circuit breaker stays open
+		c.call(1, "p2", "1.0", 503)
+		check(6*time.Minute, "p2 is failing (status 503)") // the longest time that a circuit breaker stays open
 		c.gone = "p2"
 		check(0, "")
 		c.gone = ""
 		c.call(1, "p2", "1.0", 200)
 		check(3*MinReportInterval, "")
+		c.call(1000, "p2", "1.0", 200)
+		c.call(1, "p2", "1.0", 500)
+		check(MinReportInterval, "")
+		c.call(1, "p2", "1.0", 500)
+		check(MinReportInterval, "p2 is failing (status 500)")
+		check(forgetUnused+time.Minute, "")
 	})
 }
 
@@ -115,7 +121,7 @@ func TestTotalsOfNodesAreMerged(t *testing.T) {
 
 func TestReportsOfManyVersionsStayValid(t *testing.T) {
 	c := &caller{t: t}
-	for n := range 2 * maxFailedInstances {
+	for n := range 1000 {
 		c.call(1, fmt.Sprint("p", n), fmt.Sprint(n, strings.Repeat("ü", 400)), []int{200, 404, 500, 500}[n%4])
 	}
 	c.call(1, "p2", "", 500)
