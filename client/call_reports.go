@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
@@ -18,7 +17,8 @@ import (
 // up to the one that the node asks for, or else [traffic.ReportInterval].
 const firstCallReport = 3 * time.Second
 
-var _ traffic.Recorder = (*Client)(nil)
+// counting lets packages mesh and grpcresolver count their calls. The alias keeps the embedded field unexported.
+type counting = traffic.Counting
 
 // RecordCall counts a call to a service, so that the registry can show which applications call the service. Packages mesh and
 // grpcresolver do this for their calls; use it for other protocols. A negative latency means that it was not measured.
@@ -26,20 +26,13 @@ var _ traffic.Recorder = (*Client)(nil)
 // RecordCall does not block. The client reports the sums every 5 s to every minute, as the registry asks. Calls are lost if a
 // report fails, or if the client is closed before the next report.
 func (c *Client) RecordCall(service string, latency time.Duration, failed bool) {
-	if c.callCounter.Add(registry.FoldName(service), latency, failed) {
-		concurrent.Notify(c.newCallee)
-	}
-}
-
-// RecordTry counts one try of a call, so that the registry can show which versions and instances fail. It is for packages mesh and
-// grpcresolver, and not part of the stable API. It does not block, and is safe for concurrent use.
-func (c *Client) RecordTry(service string, try traffic.Try) {
-	c.callCounter.AddTry(registry.FoldName(service), try)
+	traffic.CounterOf(c).AddCall(registry.FoldName(service), latency, failed)
 }
 
 // reportCalls reports the recorded calls until ctx ends. Reports have requests of their own, so that they can't delay a
 // heartbeat or make it fail.
 func (c *Client) reportCalls(ctx context.Context) {
+	counter := traffic.CounterOf(c)
 	var interval time.Duration
 	var due, checkLeader <-chan time.Time // nil until the first call
 	var leader string                     // at the last report
@@ -53,14 +46,14 @@ func (c *Client) reportCalls(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.newCallee:
+		case <-counter.FirstCall:
 			reportSoon()
 		case <-checkLeader:
 			if c.calls.Leader() != leader { // Reports go to the leader, and are lost if it stops.
 				reportSoon()
 			}
 		case <-due:
-			for _, reports := range traffic.Requests(c.callCounter.TakeReports(c.caller())) {
+			for _, reports := range traffic.Requests(counter.TakeReports(c.caller())) {
 				response, err := apiclient.Do(ctx, c.calls, apiclient.ReportCalls(reports...))
 				maxInterval = traffic.ReportInterval
 				if err != nil {

@@ -200,8 +200,7 @@ type Client struct {
 	tracer        callTracer
 	cache         *cache
 	registrations *registrations
-	callCounter   traffic.Counter
-	newCallee     chan struct{} // a service was called for the first time
+	counting
 
 	ctx     context.Context // of the background work; ends with the cause [ErrClosed]
 	stop    context.CancelCauseFunc
@@ -229,10 +228,10 @@ func New(config Config) (*Client, error) {
 		config: config, calls: calls, tracer: tracer,
 		cache:         newCache(config.Linger, config.Logger),
 		registrations: newRegistrations(calls, rand.Text(), config.Logger, tracer),
-		newCallee:     make(chan struct{}, 1),
 	}
 	ctx, stop := context.WithCancelCause(context.Background())
 	c.ctx, c.stop = ctx, stop
+	traffic.CounterOf(c).FirstCall = make(chan struct{}, 1)
 	if config.CacheFile != "" {
 		c.loadCacheFile()
 		c.running.Go(func() { c.saveCacheFile(ctx) })

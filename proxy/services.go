@@ -85,7 +85,7 @@ func (s *services) reportUnknown(service string) {
 		}
 		s.unknown = append(s.unknown, strings.Clone(service))
 	}
-	s.client.RecordTry(service, traffic.NoInstance())
+	traffic.CounterOf(s.client).AddTry(service, traffic.NoInstance())
 	s.client.RecordCall(service, traffic.NotMeasured, true)
 }
 

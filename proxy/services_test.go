@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"path/filepath"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/clienttest"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -70,4 +73,20 @@ func TestCacheAgeCountsOnlyServicesInUse(t *testing.T) {
 	if age := f.proxy.services.cacheAge(); age != 0 {
 		t.Errorf("an idle proxy has the age %s, want 0", age)
 	}
+}
+
+func TestCallsToSomeUnknownServicesAreReported(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	for n := range maxUnknown + 5 {
+		f.get(fmt.Sprintf("http://unknown-%d/", n))
+	}
+	testutil.Eventually(t, time.Minute, func() error {
+		var list api.CallList
+		must(t, json.Unmarshal([]byte(f.get(f.registry.URL+api.PathCalls).body), &list))
+		if len(list.Services) != maxUnknown || list.Services[0].Results[api.ResultNoInstance] != 1 {
+			return fmt.Errorf("got %+v, want %d services without an instance", list.Services, maxUnknown)
+		}
+		return nil
+	})
 }

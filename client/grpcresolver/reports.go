@@ -20,13 +20,13 @@ type callReport struct {
 
 // record counts a try. Only [UnaryInterceptor] knows which tries belong together. Otherwise call is nil, and each try counts as a call.
 func (r *serviceResolver) record(call *callReport, try traffic.Try) {
-	recorder := r.options.recorder
-	if recorder == nil {
+	counter := r.options.counter
+	if counter == nil {
 		return
 	}
 	if call == nil {
-		recorder.RecordTry(r.service, try)
-		recorder.RecordCall(r.service, try.Latency, try.Result.Failed())
+		counter.AddTry(r.service, try)
+		counter.AddCall(r.service, try.Latency, try.Result.Failed())
 		return
 	}
 	call.mu.Lock()
@@ -34,7 +34,7 @@ func (r *serviceResolver) record(call *callReport, try traffic.Try) {
 	call.resolver, call.last = r, try
 	if try.Instance != nil { // A call with WaitForReady looks for an instance again and again.
 		try.Retry, call.sent = call.sent, true
-		recorder.RecordTry(r.service, try)
+		counter.AddTry(r.service, try)
 	}
 }
 
@@ -47,10 +47,10 @@ func (c *callReport) end(latency time.Duration, err error) {
 		return
 	}
 	if !c.sent {
-		r.options.recorder.RecordTry(r.service, c.last)
+		r.options.counter.AddTry(r.service, c.last)
 	}
 	if c.last.Latency == traffic.NotMeasured {
 		latency = traffic.NotMeasured
 	}
-	r.options.recorder.RecordCall(r.service, latency, err != nil && c.last.Result.Failed())
+	r.options.counter.AddCall(r.service, latency, err != nil && c.last.Result.Failed())
 }

@@ -10,14 +10,20 @@ import (
 
 	"github.com/musterhq/muster/client/grpcresolver"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
 
+type countingSource struct {
+	lb.Source
+	traffic.Counting
+}
+
 func TestCallsAreReported(t *testing.T) {
 	for _, interceptor := range []bool{false, true} {
 		reg := registry.New()
-		source := &traffictest.Source{Source: lb.Local(reg)}
+		source := &countingSource{Source: lb.Local(reg)}
 		dialing := []grpc.DialOption{}
 		if interceptor {
 			dialing = append(dialing, grpc.WithChainUnaryInterceptor(grpcresolver.UnaryInterceptor))
@@ -25,7 +31,7 @@ func TestCallsAreReported(t *testing.T) {
 		check := func(want string, opts ...grpcresolver.Option) {
 			t.Helper()
 			_, _ = call(t.Context(), healthpb.NewHealthClient(connect(t, source, dialing, opts...)))
-			source.Want(t, want)
+			traffictest.Want(t, source, want)
 		}
 		check("1 of 1 failed, 1 no_instance")
 		server := startServers(t, reg, "a")[0]

@@ -44,7 +44,7 @@ type options struct {
 	strategy      string
 	serviceConfig string
 	balancing     []lb.Option
-	recorder      traffic.Recorder // nil unless the source is one
+	counter       *traffic.Counter // nil unless the source reports calls
 }
 
 // newBalancer returns a balancer with the same defaults as that of package mesh.
@@ -111,7 +111,7 @@ func (b *builder) explainDeadline(
 // With [grpc.WithDisableServiceConfig], all calls fail: use [DialOptions] then.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: lb.Strategies()[0]}
-	o.recorder, _ = source.(traffic.Recorder)
+	o.counter = traffic.CounterOf(source)
 	for _, opt := range opts {
 		opt(o)
 	}

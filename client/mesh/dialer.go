@@ -28,7 +28,7 @@ type Dialer struct {
 
 	source   lb.Source
 	balancer *lb.Balancer
-	recorder traffic.Recorder // nil unless the source is one
+	counter  *traffic.Counter // nil unless the source reports calls
 }
 
 // NewDialer returns a dialer for the services of a source, which is usually a client.Client. The options are those of
@@ -40,8 +40,7 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mesh: %w", err)
 	}
-	recorder, _ := source.(traffic.Recorder)
-	return &Dialer{source: source, balancer: b, recorder: recorder}, nil
+	return &Dialer{source: source, balancer: b, counter: traffic.CounterOf(source)}, nil
 }
 
 // DialContext connects to an address, which is a host with or without a port. [WithServices] tells which hosts are
@@ -79,11 +78,11 @@ type dialResult struct {
 // dialService connects to a service. In the reports to the registry, a connection counts as a call.
 func (d *Dialer) dialService(ctx context.Context, network, service, tag string) (net.Conn, error) {
 	conn, err := d.tryInstances(ctx, network, service, tag)
-	if d.recorder != nil && (err == nil || !errors.Is(ctx.Err(), context.Canceled)) {
+	if d.counter != nil && (err == nil || !errors.Is(ctx.Err(), context.Canceled)) {
 		if _, tried := errors.AsType[*TryError](err); err != nil && !tried {
-			d.recorder.RecordTry(service, traffic.NoInstance())
+			d.counter.AddTry(service, traffic.NoInstance())
 		}
-		d.recorder.RecordCall(service, traffic.NotMeasured, err != nil)
+		d.counter.AddCall(service, traffic.NotMeasured, err != nil)
 	}
 	return conn, err
 }
@@ -111,8 +110,8 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 			retry := q.Tried.Len() > 1
 			go func() {
 				r := d.dialInstance(ctx, network, call)
-				if d.recorder != nil {
-					d.recorder.RecordTry(service, traffic.Try{Outcome: r.outcome, Instance: call.Instance(), Latency: traffic.NotMeasured, Retry: retry})
+				if d.counter != nil {
+					d.counter.AddTry(service, traffic.Try{Outcome: r.outcome, Instance: call.Instance(), Latency: traffic.NotMeasured, Retry: retry})
 				}
 				results <- r
 			}()

@@ -41,7 +41,7 @@ func (c *call) latencySince(start time.Time) time.Duration {
 // recordHeaders is called when a try has its response headers, or else an error and what [try.resultOf] says about it.
 func (t *try) recordHeaders(err error, judged lb.Result) {
 	c, r := t.call, &t.report
-	if c.transport.recorder == nil || r.decided.Swap(true) {
+	if c.transport.counter == nil || r.decided.Swap(true) {
 		return
 	}
 	r.Instance, r.Latency = t.picked.Instance(), c.latencySince(t.start)
@@ -62,7 +62,7 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 		r.Outcome = traffic.OutcomeOfError(err, t.sending.connected)
 	}
 	if !r.waitsForBody {
-		c.transport.recorder.RecordTry(c.service.name, r.Try)
+		c.transport.counter.AddTry(c.service.name, r.Try)
 	}
 }
 
@@ -80,14 +80,14 @@ func (t *try) isCallerTimeout() bool {
 
 // recordAbandoned counts a timeout as soon as the caller leaves, because the try can wait much longer. Any goroutine may call it.
 func (t *try) recordAbandoned() {
-	c, recorder := t.call, t.call.transport.recorder
-	if recorder == nil || t.report.decided.Load() || !t.isCallerTimeout() || t.report.decided.Swap(true) {
+	c, counter := t.call, t.call.transport.counter
+	if counter == nil || t.report.decided.Load() || !t.isCallerTimeout() || t.report.decided.Swap(true) {
 		return
 	}
 	try := traffic.Try{Outcome: callerTimeout, Instance: t.picked.Instance(), Latency: time.Since(t.start), Retry: t.report.Retry}
-	recorder.RecordTry(c.service.name, try)
+	counter.AddTry(c.service.name, try)
 	if !c.recorded.Swap(true) {
-		recorder.RecordCall(c.service.name, time.Since(c.start), true)
+		counter.AddCall(c.service.name, time.Since(c.start), true)
 	}
 }
 
@@ -114,26 +114,26 @@ func (t *try) recordBody(err error) {
 	case t.isStalled():
 		r.Outcome = traffic.Outcome{Result: api.ResultTimeout, Cause: "timeout during the response"}
 	}
-	c.transport.recorder.RecordTry(c.service.name, r.Try)
+	c.transport.counter.AddTry(c.service.name, r.Try)
 	if r.endsCall {
-		c.transport.recorder.RecordCall(c.service.name, r.callLatency, r.Result.Failed())
+		c.transport.counter.AddCall(c.service.name, r.callLatency, r.Result.Failed())
 	}
 }
 
 // record counts a call with the result that its caller gets.
 func (c *call) record(r result) {
-	recorder, latency := c.transport.recorder, c.latencySince(c.start)
+	counter, latency := c.transport.counter, c.latencySince(c.start)
 	switch {
-	case recorder == nil || c.recorded.Swap(true):
+	case counter == nil || c.recorded.Swap(true):
 	case r.try != nil && r.try.report.waitsForBody:
 		r.try.report.endsCall, r.try.report.callLatency = true, latency
 	case r.try != nil && r.try.report.Result != "":
-		recorder.RecordCall(c.service.name, latency, r.try.report.Result.Failed())
+		counter.AddCall(c.service.name, latency, r.try.report.Result.Failed())
 	case r.invalid || errors.Is(c.ended(), context.Canceled):
 	default:
 		if r.try == nil {
-			recorder.RecordTry(c.service.name, traffic.NoInstance())
+			counter.AddTry(c.service.name, traffic.NoInstance())
 		}
-		recorder.RecordCall(c.service.name, latency, true)
+		counter.AddCall(c.service.name, latency, true)
 	}
 }

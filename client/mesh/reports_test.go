@@ -10,11 +10,17 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/traffictest"
+	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 )
 
-func (s *testService) reportingTransport(opts ...Option) (*Transport, *traffictest.Source) {
-	source := &traffictest.Source{Source: lb.Local(s.registry)}
+type countingSource struct {
+	lb.Source
+	traffic.Counting
+}
+
+func (s *testService) reportingTransport(opts ...Option) (*Transport, *countingSource) {
+	source := &countingSource{Source: lb.Local(s.registry)}
 	transport := NewTransport(source, opts...)
 	s.t.Cleanup(func() { _ = transport.Close() })
 	return transport, source
@@ -79,7 +85,7 @@ func TestReportedResults(t *testing.T) {
 				ctx, _ = WithAbandon(ctx)
 			}
 			callAndRead(transport, newRequest(t, "POST", p.url(), nil).WithContext(ctx))
-			source.Want(t, test.want)
+			traffictest.Want(t, source, test.want)
 		})
 	}
 }
@@ -95,10 +101,10 @@ func TestAbandonedCallIsReportedAtOnce(t *testing.T) {
 			ctx, abandon := WithAbandon(t.Context())
 			time.AfterFunc(after, func() {
 				abandon()
-				source.Want(t, want)
+				traffictest.Want(t, source, want)
 			})
 			callAndRead(transport, newRequest(t, "POST", p.url(), nil).WithContext(ctx))
-			source.Want(t, "")
+			traffictest.Want(t, source, "")
 		})
 	}
 }
@@ -118,10 +124,10 @@ func TestReportsShowWhatRetriesHide(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.Body.Close()
-	source.Want(t, "0 of 1 failed, 1 retries, 1 5xx, 1 success, p1: status 503")
+	traffictest.Want(t, source, "0 of 1 failed, 1 retries, 1 5xx, 1 success, p1: status 503")
 
 	callAndRead(transport, newRequest(t, "GET", "http://payments/", nil, "Invalid Header", "x"))
-	source.Want(t, "")
+	traffictest.Want(t, source, "")
 }
 
 func TestReportsOfConnections(t *testing.T) {
@@ -132,11 +138,11 @@ func TestReportsOfConnections(t *testing.T) {
 		dialer, _ := NewDialer(source)
 		defer dialer.Close()
 		callAndRead(transport, newRequest(t, "GET", "http://payments/", nil).WithContext(NoRetry(t.Context())))
-		source.Want(t, want)
+		traffictest.Want(t, source, want)
 		if conn, err := dialer.DialService(t.Context(), "payments"); err == nil {
 			conn.Close()
 		}
-		source.Want(t, want)
+		traffictest.Want(t, source, want)
 	}
 	check("1 of 1 failed, 1 no_instance")
 	s.register("127.0.0.1:1")

@@ -63,7 +63,7 @@ type Transport struct {
 	pools     *pools
 	direct    *http.Transport // for hosts that are not services
 	telemetry *telemetry
-	recorder  traffic.Recorder // nil unless the source is one
+	counter   *traffic.Counter // nil unless the source reports calls
 
 	services sync.Map // name to *service, for the services that are in use
 	closed   atomic.Bool
@@ -100,7 +100,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	}
 	t.pools = &pools{base: t.direct.Clone(), services: map[string]map[endpoint]*pool{}}
 	t.pools.cache, _ = source.(lb.Cache)
-	t.recorder, _ = source.(traffic.Recorder)
+	t.counter = traffic.CounterOf(source)
 	var err error
 	if t.telemetry, err = newTelemetry(&o, t.calledServices); err != nil {
 		return nil, err

@@ -10,13 +10,21 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
-// Recorder is a source of instances that also records the calls to them. The client of the SDK is one.
-type Recorder interface {
-	RecordCall(service string, latency time.Duration, failed bool)
-	RecordTry(service string, try Try)
+// Counting gives a [Counter] to the type that embeds it, and adds nothing to the public API of that type. The client of the SDK embeds it.
+type Counting struct{ calls Counter }
+
+func (c *Counting) counter() *Counter { return &c.calls }
+
+// CounterOf returns the counter of a source of instances, or nil unless the source embeds [Counting].
+func CounterOf(source any) *Counter {
+	if s, ok := source.(interface{ counter() *Counter }); ok {
+		return s.counter()
+	}
+	return nil
 }
 
 // NotMeasured is the latency of a call whose duration says nothing about the service, such as a stream.
@@ -54,6 +62,9 @@ const (
 
 // Counter counts the calls and tries of one client. The zero value is ready to use. Its methods are safe for concurrent use.
 type Counter struct {
+	// FirstCall is notified of the first call to each service. It can be nil. Set it before the first use.
+	FirstCall chan struct{}
+
 	services sync.Map // name to *serviceCounts
 	len      atomic.Int64
 }
@@ -124,11 +135,11 @@ func (c *Counter) service(name string) *serviceCounts {
 	return value.(*serviceCounts)
 }
 
-// Add counts a call, and reports whether it is the first one to the service.
-func (c *Counter) Add(service string, latency time.Duration, failed bool) (first bool) {
+// AddCall counts a call.
+func (c *Counter) AddCall(service string, latency time.Duration, failed bool) {
 	s := c.service(service)
 	if s == nil {
-		return false
+		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,8 +147,10 @@ func (c *Counter) Add(service string, latency time.Duration, failed bool) (first
 	if failed {
 		s.failed++
 	}
-	first, s.called = !s.called, true
-	return first
+	if !s.called {
+		s.called = true
+		concurrent.Notify(c.FirstCall)
+	}
 }
 
 // AddTry counts a try. It is reported together with the next call.

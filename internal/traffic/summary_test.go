@@ -28,7 +28,7 @@ func (c *caller) call(times int, id, version string, status int) {
 	i := &registry.Instance{ID: id, Metadata: map[string]string{"version": version}}
 	for range times {
 		c.counter.AddTry("payments", Try{Outcome: OutcomeOfStatus(status), Instance: i, Latency: time.Duration(status) * time.Millisecond})
-		c.counter.Add("payments", time.Millisecond, status >= 500)
+		c.counter.AddCall("payments", time.Millisecond, status >= 500)
 	}
 }
 

@@ -173,8 +173,8 @@ func TestCounterLosesNoConcurrentCall(t *testing.T) {
 	for n := range 4 {
 		callers.Go(func() {
 			for range 1000 {
-				c.Add("payments", time.Hour, n == 0)
-				c.Add("not a name", 0, false)
+				c.AddCall("payments", time.Hour, n == 0)
+				c.AddCall("not a name", 0, false)
 			}
 		})
 	}
@@ -197,6 +197,6 @@ func BenchmarkCounterAdd(b *testing.B) {
 	var c Counter
 	b.ReportAllocs()
 	for b.Loop() {
-		c.Add("payments", 3*time.Millisecond, false)
+		c.AddCall("payments", 3*time.Millisecond, false)
 	}
 }

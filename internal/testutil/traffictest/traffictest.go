@@ -7,35 +7,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/traffic"
-	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/registry"
 )
 
-// Source is a source of instances that counts calls and tries like the client of the SDK.
-type Source struct {
-	lb.Source
-	counter traffic.Counter
-}
-
-// RecordCall implements [traffic.Recorder].
-func (s *Source) RecordCall(service string, latency time.Duration, failed bool) {
-	s.counter.Add(registry.FoldName(service), latency, failed)
-}
-
-// RecordTry implements [traffic.Recorder].
-func (s *Source) RecordTry(service string, try traffic.Try) {
-	s.counter.AddTry(registry.FoldName(service), try)
-}
-
-// Want takes the next report, and compares it with a text such as "0 of 1 failed, 1 retries, 1 5xx, 1 success, p1: status 503".
-func (s *Source) Want(t testing.TB, want string) {
+// Want takes the next report of a source, and compares it with a text such as "0 of 1 failed, 1 retries, 1 5xx, 1 success, p1: status 503".
+func Want(t testing.TB, source any, want string) {
 	t.Helper()
 	var parts []string
-	reports := s.counter.TakeReports("caller")
+	reports := traffic.CounterOf(source).TakeReports("caller")
 	for _, r := range reports {
 		parts = append(parts, fmt.Sprintf("%d of %d failed", r.Failed, r.Count))
 		if r.Retries > 0 {
