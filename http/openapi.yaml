@@ -951,6 +951,21 @@ paths:
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: '#/components/responses/Problem'}
 
+  /metrics/services:
+    get:
+      operationId: getServiceMetrics
+      tags: [discovery]
+      summary: Get the metrics of the services
+      description: >-
+        The instances and the recent calls of each service, for the whole cluster. Fails with `too_stale` if the state of the node may be
+        more than 5 s old. Shows the services that the caller may read. Permission: any token.
+      responses:
+        '200':
+          description: The metrics in the format of Prometheus.
+          headers: *readHeaders
+          content: {text/plain: {schema: {type: string}}}
+        default: {$ref: '#/components/responses/Problem'}
+
   /v1/openapi.yaml:
     get:
       operationId: getOpenAPI

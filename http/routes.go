@@ -90,6 +90,7 @@ func (h *handler) routes() []route {
 		{"healthz", get, api.PathHealthz, maxBody, noParams(h.healthz)},
 		{"readyz", get, api.PathReadyz, maxBody, h.readyz},
 		{"metrics", get, api.PathMetrics, maxBody, noParams(h.showMetrics)},
+		{"service_metrics", get, api.PathServiceMetrics, maxBody, noParams(h.showServiceMetrics)},
 		{"openapi", get, api.PathOpenAPI, maxBody, noParams(showOpenAPI)},
 
 		{"dashboard", get, "/ui/{file:.*}", maxBody, h.dashboard},

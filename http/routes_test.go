@@ -130,7 +130,7 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 			t.Errorf("status %d: %s; want 200, 201 or 204", r.Code, r.Body)
 		}
 		r.wantCommonHeaders()
-		if r.Code != 204 && name != "metrics" && name != "save_snapshot" && name != "openapi" {
+		if r.Code != 204 && name != "metrics" && name != "service_metrics" && name != "save_snapshot" && name != "openapi" {
 			r.wantHeader("Content-Type", api.TypeJSON)
 		}
 	})

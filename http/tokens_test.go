@@ -62,7 +62,8 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"healthz": "nothing", "readyz": "nothing", "openapi": "nothing",
 		"me": "any token", "cluster": "any token", "self": "any token",
 		"services": "any token", "maintenance": "any token", // see TestListsShowOnlyReadableServices
-		"acknowledge": "any token", "end_watch": "any token", // see node.TestOnlyItsOwnerAcknowledgesAWatch
+		"service_metrics": "any token",                           // see TestServiceMetricsShowOnlyReadableServices
+		"acknowledge":     "any token", "end_watch": "any token", // see node.TestOnlyItsOwnerAcknowledgesAWatch
 	}
 	// The fewest permissions that are enough, and all that are not.
 	others := writes("pay", "payments-*", "orders")

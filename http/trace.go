@@ -19,7 +19,7 @@ const maxTracedPath = 1 << 10
 // Neither have unknown paths, which may contain a secret.
 func isTraced(route string) bool {
 	switch route {
-	case "heartbeat", "heartbeats", consul.RouteReport, "watch", "acknowledge", "end_watch", "metrics",
+	case "heartbeat", "heartbeats", consul.RouteReport, "watch", "acknowledge", "end_watch", "metrics", "service_metrics",
 		routeUnmatched, "consul_unmatched", "consul_missing":
 		return false
 	}

@@ -46,6 +46,7 @@ func TestWhichRequestsAreTraced(t *testing.T) {
 		{"GET", "/v1/watch?unknown=1", "", sampled, ""},
 		{"GET", "/healthz", "", sampled, ""},
 		{"GET", "/metrics", "", sampled, ""},
+		{"GET", "/metrics/services", "", sampled, ""},
 		{"GET", "/ui/", "", sampled, ""},
 		{"POST", "/v1/unknown", "", sampled, ""},
 		{"UNKNOWN", "/v1/agent/self", "", sampled, ""},

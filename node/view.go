@@ -93,9 +93,14 @@ func (v View) Instance(service, id string) (*registry.Instance, error) {
 }
 
 // Services yields the services, sorted by name.
-func (v View) Services() iter.Seq[*catalog.Service] {
+func (v View) Services() iter.Seq[*catalog.Service] { return v.readable(v.state.Services()) }
+
+// RemovedServices yields the services that have lost their last instance, as far as this node remembers them.
+func (v View) RemovedServices() iter.Seq[*catalog.Service] { return v.readable(v.state.Tombstones()) }
+
+func (v View) readable(services iter.Seq[*catalog.Service]) iter.Seq[*catalog.Service] {
 	return func(yield func(*catalog.Service) bool) {
-		for s := range v.state.Services() {
+		for s := range services {
 			if v.mayRead(s.Name()) && !yield(s) {
 				return
 			}

@@ -30,8 +30,9 @@ const (
 	PathReadyz      = "/readyz"
 	PathMetrics     = "/metrics"
 
-	PathMaintenances = "/v1/maintenance"
-	PathHosts        = "/v1/hosts"
+	PathServiceMetrics = "/metrics/services"
+	PathMaintenances   = "/v1/maintenance"
+	PathHosts          = "/v1/hosts"
 )
 
 // PathService returns the path of a service. Here and in all other paths, a slash in a name is escaped as %2F.

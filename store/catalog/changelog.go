@@ -55,6 +55,9 @@ func (s *State) Tombstone(name string) *Service {
 	return service
 }
 
+// Tombstones yields all that [State.Tombstone] finds, sorted by name.
+func (s *State) Tombstones() iter.Seq[*Service] { return values(s.log.tombstones) }
+
 func (s *State) serviceOrTombstone(name string) *Service {
 	return cmp.Or(s.Service(name), s.Tombstone(name))
 }
@@ -72,7 +75,7 @@ func (s *State) ChangedSince(index uint64) []*Service {
 			seen[name] = true
 		}
 	} else {
-		for _, services := range []iter.Seq[*Service]{s.Services(), values(s.log.tombstones)} {
+		for _, services := range []iter.Seq[*Service]{s.Services(), s.Tombstones()} {
 			for service := range services {
 				if service.index > index {
 					changed = append(changed, service)
@@ -167,7 +170,7 @@ func (s *State) limitChangeLogs() {
 	if s.log.bytes <= limit {
 		return
 	}
-	oldest := slices.AppendSeq(slices.Collect(s.Services()), values(s.log.tombstones))
+	oldest := slices.AppendSeq(slices.Collect(s.Services()), s.Tombstones())
 	oldest = slices.DeleteFunc(oldest, func(service *Service) bool { return service.changes.bytes() == 0 })
 	slices.SortFunc(oldest, func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
 	s.services, s.log.tombstones = clone(s.services), clone(s.log.tombstones)

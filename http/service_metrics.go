@@ -1,0 +1,123 @@
+package http
+
+import (
+	"bytes"
+	"context"
+	nethttp "net/http"
+	"time"
+
+	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/common/expfmt"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	// maxMetricsAge is how old the state may be. A node that is cut off refuses the scrape, because old figures could hide an outage.
+	maxMetricsAge = 5 * time.Second
+
+	// removedServiceTime is how long a service is shown after it has lost its last instance, so that an alert can fire.
+	// It is shown for longer if it still gets calls.
+	removedServiceTime = time.Hour
+
+	// sampleMemory is the memory of one sample and its line of text, without the name of the service.
+	sampleMemory = 400
+)
+
+// showServiceMetrics returns the instances and the recent calls of each service that the caller may read, for the whole cluster.
+func (h *handler) showServiceMetrics(w *response, r *nethttp.Request) error {
+	calls, err := h.node.Calls(r.Context(), w.caller, "", traffic.RecentWindow) // waits for other nodes, so it runs outside the limit cpu
+	if err != nil {
+		return err
+	}
+	view, err := w.describe(h.node.Read(r.Context(), w.caller, node.Consistency{MaxStale: new(maxMetricsAge)}))
+	if err != nil {
+		return err
+	}
+	var body []byte
+	err = h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
+		body, err = encodeServiceMetrics(ctx, w.caller, view, calls)
+		return err
+	})
+	if err == nil {
+		w.writeBody(nethttp.StatusOK, string(expfmt.NewFormat(expfmt.TypeTextPlain)), body)
+	}
+	return err
+}
+
+// encodeServiceMetrics takes all names from the registry, so calls to invented names create no time series.
+func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.View, calls api.CallList) ([]byte, error) {
+	callsTo := map[string]api.CallStats{}
+	for _, c := range calls.Services {
+		callsTo[c.Service] = c.CallStats
+	}
+	services, err := view.Summaries(ctx, registry.Query{})
+	if err != nil {
+		return nil, err
+	}
+	for s := range view.RemovedServices() {
+		if time.Since(s.ChangedAt().Time()) < removedServiceTime || callsTo[s.Name()].Rate > 0 {
+			services = append(services, api.ServiceSummary{Name: s.Name()})
+		}
+	}
+
+	instances := newGauge("muster_service_instances", "Instances of the service by status.")
+	rate := newGauge("muster_service_calls_per_second", "Recent calls to the service, as callers have reported them.")
+	failed := newGauge("muster_service_failed_calls_per_second", "Recent calls to the service that failed after all retries.")
+	retries := newGauge("muster_service_retry_ratio", "Share of retries and hedged tries in the recent tries at the service.")
+	p99 := newGauge("muster_service_call_p99_seconds", "99th percentile of the duration of recent calls to the service.")
+	missing := newGauge("muster_service_calls_missing_nodes", "Nodes that did not respond. The calls reported to them are missing.")
+	missing.add(float64(len(calls.MissingNodes)))
+	for _, s := range services {
+		name := registry.FoldName(s.Name)
+		c, samples := callsTo[name], 4
+		service := label("service", name)
+		instances.add(float64(s.Healthy), service, label("status", "healthy"))
+		instances.add(float64(s.Unhealthy), service, label("status", "unhealthy"))
+		instances.add(float64(s.Unknown), service, label("status", "unknown"))
+		instances.add(float64(s.Maintenance), service, label("status", "maintenance"))
+		if c.Rate > 0 {
+			rate.add(c.Rate, service)
+			failed.add(c.Rate*c.Failed, service)
+			retries.add(c.Retries, service)
+			samples += 3
+		}
+		if c.P99 > 0 {
+			p99.add(time.Duration(c.P99).Seconds(), service)
+			samples++
+		}
+		if err := caller.Reserve(nil, samples*(sampleMemory+len(name))); err != nil {
+			return nil, err
+		}
+	}
+	return encodeGauges(instances, rate, failed, retries, p99, missing)
+}
+
+// gauge has the samples of one metric for one response. A prometheus.Registry would also copy, check and sort them all.
+type gauge struct{ *dto.MetricFamily }
+
+func newGauge(name, help string) gauge {
+	return gauge{&dto.MetricFamily{Name: &name, Help: &help, Type: dto.MetricType_GAUGE.Enum()}}
+}
+
+func (g gauge) add(value float64, labels ...*dto.LabelPair) {
+	g.Metric = append(g.Metric, &dto.Metric{Label: labels, Gauge: &dto.Gauge{Value: &value}})
+}
+
+func label(name, value string) *dto.LabelPair { return &dto.LabelPair{Name: &name, Value: &value} }
+
+func encodeGauges(gauges ...gauge) ([]byte, error) {
+	var text bytes.Buffer
+	for _, g := range gauges {
+		if len(g.Metric) == 0 {
+			continue // The encoder refuses a metric without samples.
+		}
+		if _, err := expfmt.MetricFamilyToText(&text, g.MetricFamily); err != nil {
+			return nil, err
+		}
+	}
+	return text.Bytes(), nil
+}
