@@ -53,7 +53,8 @@ func TestMetricsOfANode(t *testing.T) {
 		for _, file := range []string{"deploy/prometheus/alerts.yml", "deploy/grafana/muster.json"} {
 			for _, name := range names.FindAllString(readRepositoryFile(t, file), -1) {
 				ofProxy := strings.HasPrefix(name, "muster_proxy_") || name == "muster_service" // a label
-				if !exists[suffix.ReplaceAllString(name, "")] && !ofProxy {
+				ofServices := strings.HasPrefix(name, "muster_service_")                        // Package http checks these.
+				if !exists[suffix.ReplaceAllString(name, "")] && !ofProxy && !ofServices {
 					t.Errorf("%s uses %s, which does not exist", file, name)
 				}
 			}

@@ -26,7 +26,7 @@ func (p *process) tokenCreate() *cobra.Command {
 NAME identifies the client in the history and in logs. To rotate a token, create another with the same name, write it to the token
 file of the client, and revoke the old one.`,
 		Example: `  muster token create shop --write shop --read 'pay*' --tls-dir pki/operator -o json | jq -r .secret > shop.token
-  muster token create prometheus --metrics --expires 30d --tls-dir pki/operator`,
+  muster token create prometheus --metrics --read '*' --expires 30d --tls-dir pki/operator`,
 		Args: exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]

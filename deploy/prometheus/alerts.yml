@@ -63,6 +63,44 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has another state than other nodes."}
+      - alert: MusterServiceMetricsMissing
+        # The job is missing, all its scrapes fail, or its token may read no service.
+        expr: absent(muster_service_instances{job="muster-services"}) and on () muster_registry_services{job="muster"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Alerts for services can't fire. Check the job {{ $labels.job }}, and that its token may read the services."}
+
+  # These need /metrics/services, with one job for each cluster. Every node serves the figures of the whole cluster, so they take
+  # the maximum. The parts with ALERTS keep an alert firing while no node responds, for example during an election.
+  - name: muster-services
+    rules:
+      - alert: MusterServiceDown
+        expr: |
+          max by (job, service) (muster_service_instances{status="healthy"}) == 0
+          or (
+            max by (job, service) (ALERTS{alertname="MusterServiceDown", alertstate="firing"})
+            and on (job) max by (job) (up) == 0
+          )
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.service }} has no healthy instance. Run 'muster why {{ $labels.service }}'."}
+      - alert: MusterServiceCallsFail
+        # The second line ignores a single failed call, which stays in the figures of a large registry for 5 minutes.
+        # A node that stops loses its call reports. So the alert also keeps firing for 2 minutes, until the callers have reported again.
+        expr: |
+          max by (job, service) (muster_service_failed_calls_per_second) / max by (job, service) (muster_service_calls_per_second) >= 0.01
+          and max by (job, service) (muster_service_failed_calls_per_second) > 0.01
+          or (
+            max by (job, service) (ALERTS{alertname="MusterServiceCallsFail", alertstate="firing"})
+            and on (job) max by (job) (up) == 0
+          ) or (
+            max by (job, service) (ALERTS{alertname="MusterServiceCallsFail", alertstate="firing"})
+            and max by (job, service) (max_over_time(muster_service_failed_calls_per_second[2m]))
+              / max by (job, service) (max_over_time(muster_service_calls_per_second[2m])) >= 0.01
+          )
+        for: 3m
+        labels: {severity: critical}
+        annotations: {summary: "At least 1% of the calls to {{ $labels.service }} fail. Run 'muster calls {{ $labels.service }}'."}
 
   # Proxies may have any job.
   - name: muster-proxy

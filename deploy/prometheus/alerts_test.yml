@@ -82,3 +82,101 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: alone}
             exp_annotations: {summary: The proxy alone can't reach the registry. It still calls the instances that it knows.}
+
+  - name: all instances go into maintenance in one of two clusters, while n3 is cut off
+    interval: 1m
+    input_series:
+      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="web", status="healthy"}', values: 2 0 0 0 2}
+      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="web", status="maintenance"}', values: 0 2 2 2 0}
+      - {series: 'muster_service_instances{job="muster-services", instance="n2", service="web", status="healthy"}', values: 2 0 0 0 2}
+      - {series: 'muster_service_instances{job="muster-services", instance="n3", service="web", status="healthy"}', values: 2 stale}
+      - {series: 'muster_service_instances{job="eu-services", instance="m1", service="web", status="healthy"}', values: 2x4}
+      - {series: 'up{job="muster-services", instance="n1"}', values: 1x4}
+      - {series: 'up{job="muster-services", instance="n3"}', values: 1 0x3}
+    alert_rule_test:
+      - {alertname: MusterServiceDown, eval_time: 1m45s, exp_alerts: []}
+      - alertname: MusterServiceDown
+        eval_time: 2m
+        exp_alerts: &down
+          - exp_labels: {severity: critical, job: muster-services, service: web}
+            exp_annotations: {summary: "web has no healthy instance. Run 'muster why web'."}
+      - {alertname: MusterServiceDown, eval_time: 4m, exp_alerts: []}
+      - {alertname: MusterNodeNotReady, eval_time: 4m, exp_alerts: []}
+
+  - name: alerts keep firing while no node responds, and end when the service is retired
+    interval: 1m
+    input_series:
+      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="web", status="healthy"}', values: 0x4 stale _ _ _ 0 stale}
+      - {series: 'muster_service_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 5x4 stale _ _ _ 5 stale}
+      - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 5x4 stale _ _ _ 5 stale}
+      - {series: 'up{job="muster-services", instance="n1"}', values: 1x4 0x3 1x3}
+    alert_rule_test:
+      - {alertname: MusterServiceDown, eval_time: 8m, exp_alerts: *down}
+      - {alertname: MusterServiceDown, eval_time: 9m, exp_alerts: *down}
+      - {alertname: MusterServiceDown, eval_time: 10m, exp_alerts: []}
+      - alertname: MusterServiceCallsFail
+        eval_time: 8m
+        exp_alerts: &failing
+          - exp_labels: {severity: critical, job: muster-services, service: web}
+            exp_annotations: {summary: "At least 1% of the calls to web fail. Run 'muster calls web'."}
+      - {alertname: MusterServiceCallsFail, eval_time: 9m, exp_alerts: *failing}
+      - {alertname: MusterServiceCallsFail, eval_time: 12m, exp_alerts: []}
+
+  - name: no alert begins while no node responds
+    interval: 1m
+    input_series:
+      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="web", status="healthy"}', values: 0 stale}
+      - {series: 'muster_service_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 5 stale}
+      - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 5 stale}
+      - {series: 'up{job="muster-services", instance="n1"}', values: 1 0x4}
+    alert_rule_test:
+      - {alertname: MusterServiceDown, eval_time: 4m, exp_alerts: []}
+      - {alertname: MusterServiceCallsFail, eval_time: 4m, exp_alerts: []}
+
+  - name: calls fail, their reports are lost with a node, and later few calls fail
+    interval: 1m
+    input_series:
+      - {series: 'muster_service_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 100x4 stale 100x4}
+      - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 2x4 stale 2 0.5x3}
+      - {series: 'muster_service_calls_per_second{job="muster-services", instance="n2", service="web"}', values: 100x4 stale}
+      - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n2", service="web"}', values: 2x4 stale}
+      - {series: 'up{job="muster-services", instance="n1"}', values: 1x10}
+    alert_rule_test:
+      - {alertname: MusterServiceCallsFail, eval_time: 4m, exp_alerts: *failing}
+      - {alertname: MusterServiceCallsFail, eval_time: 5m30s, exp_alerts: *failing}
+      - {alertname: MusterServiceCallsFail, eval_time: 6m, exp_alerts: *failing}
+      - {alertname: MusterServiceCallsFail, eval_time: 9m, exp_alerts: []}
+
+  - name: a node that lacks most reports sees only failed calls
+    interval: 1m
+    input_series:
+      - {series: 'muster_service_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 200x4}
+      - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 1x4}
+      - {series: 'muster_service_calls_per_second{job="muster-services", instance="n2", service="web"}', values: 1x4}
+      - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n2", service="web"}', values: 1x4}
+    alert_rule_test:
+      - {alertname: MusterServiceCallsFail, eval_time: 4m, exp_alerts: []}
+
+  - name: the only call of a quiet service fails, in a large registry
+    interval: 1m
+    input_series:
+      - {series: 'muster_service_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 0.2 0.2 0.015 0.008 0.005 stale}
+      - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 0.2 0.2 0.015 0.008 0.005 stale}
+      - {series: 'up{job="muster-services", instance="n1"}', values: 1x4}
+    alert_rule_test:
+      - {alertname: MusterServiceCallsFail, eval_time: 2m45s, exp_alerts: []}
+      - {alertname: MusterServiceCallsFail, eval_time: 3m, exp_alerts: []}
+
+  - name: the registry is empty, then its services are scraped, and then they are not
+    interval: 1m
+    input_series:
+      - {series: 'muster_registry_services{job="muster", instance="n1"}', values: 0x6 1x13}
+      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="web", status="healthy"}', values: _x7 1x6 stale}
+    alert_rule_test:
+      - {alertname: MusterServiceMetricsMissing, eval_time: 6m, exp_alerts: []}
+      - {alertname: MusterServiceMetricsMissing, eval_time: 13m, exp_alerts: []}
+      - alertname: MusterServiceMetricsMissing
+        eval_time: 19m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: muster-services}
+            exp_annotations: {summary: "Alerts for services can't fire. Check the job muster-services, and that its token may read the services."}

@@ -117,7 +117,11 @@ func TestComposeCluster(t *testing.T) {
 	t.Run("Prometheus", func(t *testing.T) {
 		requireTools(t, "prometheus")
 		e.up(t, "prometheus")
-		for path, want := range map[string]string{`query?query=sum(muster_ready{job="muster"})`: `,"3"]`, "rules": "MusterWritesFail"} {
+		for path, want := range map[string]string{
+			`query?query=sum(muster_ready{job="muster"})`: `,"3"]`,
+			`query?query=sum(up{job="muster-services"})`:  `,"3"]`,
+			"rules": "MusterWritesFail",
+		} {
 			await(t, func() error {
 				response, err := testcluster.Get(t.Context(), "http://127.0.0.1:9090/api/v1/"+path)
 				if err == nil && !strings.Contains(string(response.Body), want) {

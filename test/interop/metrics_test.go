@@ -53,6 +53,14 @@ func TestPromtoolAcceptsTheMetrics(t *testing.T) {
 					t.Errorf("%s: got %s, want no remarks", base, remarks)
 				}
 			}
+			testutil.Eventually(t, timeout, func() error {
+				response, err := testcluster.Get(t.Context(), cluster.Leader().HTTP+"/metrics/services")
+				if err != nil || !bytes.Contains(response.Body, []byte("_p99_seconds{")) {
+					return errors.Join(err, fmt.Errorf("got %s, want metrics of calls", response.Body))
+				}
+				promtool(t, response.Body, "check", "metrics")
+				return nil
+			})
 		})
 	}
 }
@@ -106,6 +114,41 @@ func TestPrometheusEvaluatesTheDashboardAndTheAlerts(t *testing.T) {
 			awaitResult(t, selector)
 		}
 	}
+}
+
+// The rules are unchanged, so this test takes about four minutes.
+func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
+	cluster := startWithTraffic(t, testcluster.Secure)
+	startPrometheus(t, cluster)
+	testcluster.Batch(t, cluster.Leader().HTTP, []string{
+		`{"register": {"service": "expired", "id": "a", "address": "127.0.0.4", "port": 8080, "lease": {"ttl": "10s"}}}`,
+		`{"register": {"service": "removed", "id": "a", "address": "127.0.0.4", "port": 8080}}`,
+		`{"register": {"service": "orders", "id": "b", "address": "127.0.0.4", "port": 8080}}`, // Its other instance comes and goes.
+	})
+	testcluster.Batch(t, cluster.Leader().HTTP, []string{`{"deregister": {"service": "removed", "id": "a"}}`})
+	checkAlerts := func() error {
+		samples, err := query(t, `ALERTS{alertname=~"MusterService.*", alertstate="firing"}`)
+		var got []string
+		for _, s := range samples {
+			got = append(got, s.Metric["alertname"]+" "+s.Metric["service"])
+		}
+		slices.Sort(got)
+		want := []string{"MusterServiceCallsFail broken", "MusterServiceDown expired", "MusterServiceDown removed"}
+		if !slices.Equal(got, want) {
+			time.Sleep(time.Second) // leaves the CPUs to the other processes
+			return errors.Join(err, fmt.Errorf("got the alerts %q, want %q", got, want))
+		}
+		return nil
+	}
+	testutil.Eventually(t, 5*time.Minute, checkAlerts)
+
+	cluster.Leader().Kill()
+	awaitResult(t, `min_over_time(muster_service_calls_missing_nodes[10s]) == 1`)
+	must(t, checkAlerts())
+
+	cluster.Leader().Kill() // The last node has no quorum, and refuses the scrapes.
+	awaitResult(t, `max(max_over_time(up{job="muster-services"}[5s])) == 0`)
+	must(t, checkAlerts())
 }
 
 func TestDashboardPanelsAreCompleteAndDoNotOverlap(t *testing.T) {
@@ -184,12 +227,12 @@ func submatches(pattern, text string) (found []string) {
 // startPrometheus starts a Prometheus that has the alerts, and scrapes a secure cluster and the proxy.
 func startPrometheus(t *testing.T, cluster *testcluster.Processes) {
 	t.Helper()
-	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus", auth.Permissions{Metrics: true})
+	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus", auth.Permissions{Metrics: true, Read: auth.Patterns{"*"}})
 	alerts, err := filepath.Abs(alertsFile)
 	must(t, err)
 	config := filepath.Join(t.TempDir(), "prometheus.yml")
 	testutil.WriteFile(t, config, fmt.Sprintf(`
-global: {scrape_interval: 1s}
+global: {scrape_interval: 1s, evaluation_interval: 1s}
 rule_files: [%q]
 scrape_configs:
   - job_name: muster
@@ -197,6 +240,12 @@ scrape_configs:
     tls_config: {ca_file: %q}
     authorization: {credentials: %q}
     static_configs: [{targets: [%s]}]
+  - job_name: muster-services
+    metrics_path: /metrics/services
+    scheme: https
+    tls_config: {ca_file: %[2]q}
+    authorization: {credentials: %[3]q}
+    static_configs: [{targets: [%[4]s]}]
   - job_name: proxy
     static_configs: [{targets: [%s]}]
 `, alerts, filepath.Join(cluster.Nodes[0].OperatorDir(), auth.CAFile), token.Secret,
