@@ -10,7 +10,9 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"testing"
+	"time"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
@@ -22,7 +24,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	registerShop(t, n2.HTTP)
 	b.open(testutil.StartBalancer(t, n1.HTTP, n2.HTTP, n3.HTTP) + "/ui#/cluster")
-	b.await("h1", `Yes, one more node\.$`)
+	b.await("h1", `Yes, one node may fail\.$`)
 	b.click("#transfer")
 	b.await(".feed", `became the leader n\d transferred leadership`)
 	// Behind a balancer, the page must ask for the age of the node that serves its watch.
@@ -34,7 +36,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	})
 
 	b.open(n2.HTTP + "/ui/#/cluster")
-	b.await(".questions", `Each node is in a zone of its own\. Same state everywhere\? Yes`)
+	b.await(".questions", `Each node is in a different zone\. Do all nodes have the same data\? Yes.* runs without TLS`)
 	b.inspect("cluster")
 
 	n3.Kill()
@@ -43,6 +45,8 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.inspect("state-node-down")
 	b.show("services")
 	b.await("#notice", `^n3 does not respond\. The cluster works`)
+	b.await(".incomplete", "^The call reports of n3 are missing")
+	b.await("h1", "^All 48 services are registered")
 
 	n1.Kill()
 	b.await("#notice", `^The cluster has no leader since .* which is \d+ s old.* n1 and n3 do not respond`)
@@ -84,7 +88,7 @@ func TestNodeThatIsCutOffFromTheLeader(t *testing.T) {
 	c.Network.Isolate(c.Nodes[follower].PeerAddr(), c.Nodes[leader].PeerAddr())
 	register(t, c.URL(leader), instances("web", 3)...)
 	b.await("#notice", `sends no new data\. You see the state of .*Open on n\d Open on n\d$`)
-	b.await("h1", "^payments was healthy")
+	b.await("h1", "^payments was ")
 	b.inspect("state-stale")
 
 	c.Restart(follower)
@@ -119,13 +123,14 @@ func TestUnhealthyNodeIsShownWithItsProblem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	expired := &auth.Status{ExpiresAt: time.Now().Add(-time.Hour), CAExpiresAt: time.Now().Add(time.Hour), ReloadError: "tls.key is empty"}
 	mux := http.NewServeMux()
 	mux.Handle("GET /", httputil.NewSingleHostReverseProxy(target))
 	mux.HandleFunc("GET /v1/cluster", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(api.Cluster{ID: "C1", Leader: "n1", Writes: api.Writes{Available: true}, Nodes: []api.Node{
 			{ID: "n1", Role: "voter", State: api.StateLeader, Health: api.NodeHealthy},
 			{ID: "n2", Role: "voter", State: "follower", Health: api.NodeHealthy},
-			{ID: "n3", Role: "voter", State: api.StateUnknown, Health: api.NodeUnhealthy, Problem: "its certificate has expired"},
+			{ID: "n3", Role: "voter", State: api.StateUnknown, Health: api.NodeUnhealthy, Problem: "its certificate has expired", TLS: expired},
 		}})
 	})
 	proxy := httptest.NewServer(mux)
@@ -135,6 +140,7 @@ func TestUnhealthyNodeIsShownWithItsProblem(t *testing.T) {
 	b.open(proxy.URL + "/ui/#/cluster")
 	b.await("h1", `No\. It needs 2 of 3 nodes and has 2\.$`)
 	b.await(".questions", `n3 is unhealthy: its certificate has expired\.`)
+	b.await(".questions", `No\. The certificate of n3 has expired\. Renew it now\..* tls.key is empty$`)
 	b.show("services")
 	b.await("#notice", `^n3 is unhealthy\..*The cause: its certificate has expired\.`)
 }

@@ -4,7 +4,6 @@ package dashboard
 
 import (
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -22,10 +21,10 @@ import (
 func reportSteadyCalls(t *testing.T, node, from, to string, period time.Duration, rate, failedPercent uint64) {
 	t.Helper()
 	count := rate * uint64(period.Seconds())
-	send(t, http.MethodPost, node+"/v1/heartbeats", encode(t, api.HeartbeatRequest{Calls: []api.CallReport{{
+	reportCalls(t, node, api.CallReport{
 		From: from, To: to, Period: registry.Duration(period), Count: count, Failed: count * failedPercent / 100,
 		Latencies: []api.LatencyBucket{{UpTo: registry.Duration(100 * time.Millisecond), Count: count}},
-	}}}))
+	})
 }
 
 func TestPlotsShowCallsAndStatusChanges(t *testing.T) {
@@ -36,26 +35,21 @@ func TestPlotsShowCallsAndStatusChanges(t *testing.T) {
 	b.await(".services", `payments 3 of 3 .*No calls to it are known\.`)
 	reportSteadyCalls(t, node, "web", "payments", 3*time.Minute, 20, 5)
 	report(t, node, "payments", "p2", registry.Unhealthy, "")
-	b.await(".partly .measure", `^20/s 5% 100 ms$`)
-	b.await(".partly .measure .change.unhealthy", "")
+	b.await(".failing .measure", `^\d+/s 5% 100 ms$`)
+	b.await(".failing .measure .change.unhealthy", "")
 	b.await(".no-calls", `^No calls to it are known\. It calls payments\.$`)
 	b.inspect("plots-overview")
 
-	b.click(".partly a")
-	b.await(".plots", `^Calls in the last 5 min.* Calls per second 20/s .* Failed calls 5% .* Latency, p99 100 ms `)
+	b.click(".failing a")
+	b.await(".plots", `^Calls since .* Calls per second 20/s .* Failed calls 5% .* Latency, p99 100 ms `)
 	b.await(".plot .change.unhealthy", "")
 	b.inspect("plots-service")
 
-	// The reports begin three minutes ago. The time before is a gap.
-	if left := eval[float64](b, "document.querySelector('.curve .values').getBBox().x"); left < 10 || left > 45 {
-		t.Errorf("the curve begins at %.0f%% of the plot, want about 40%%", left)
-	}
 	eval[bool](b, "document.querySelector('[role=slider]').focus(), true")
-	b.press(kb.Home)
-	b.await(".plots", `Calls per second – .* no report\.$`)
-	b.press(strings.Repeat(kb.ArrowRight, 15))
+	b.press(kb.Home + strings.Repeat(kb.ArrowRight, 2))
 	b.await(`[aria-valuetext*="Calls per second: 20/s; Failed calls: 5%; Latency, p99: 100 ms"]`, "")
 	b.press(kb.End)
+	b.await(".plots", `Calls per second – .* no report\.`)
 	const readout = "new Promise(requestAnimationFrame).then(() => document.querySelector('.plots > p').innerText)"
 	for steps := 0; !strings.Contains(eval[string](b, readout), "p2 unhealthy"); steps++ {
 		if steps == 30 {
@@ -64,8 +58,8 @@ func TestPlotsShowCallsAndStatusChanges(t *testing.T) {
 		b.press(kb.ArrowLeft)
 	}
 
-	middle := eval[[]float64](b, "(r => [r.x + r.width / 2, r.y + 10])(document.querySelector('.plot').getBoundingClientRect())")
-	run(b, chromedp.MouseEvent("mouseMoved", middle[0], middle[1]))
+	early := eval[[]float64](b, "(r => [r.x + r.width / 4, r.y + 10])(document.querySelector('.plot').getBoundingClientRect())")
+	run(b, chromedp.MouseEvent("mouseMoved", early[0], early[1]))
 	b.await(".plots", `Calls per second 20/s `)
 	b.inspect("plots-cursor")
 }
@@ -102,7 +96,7 @@ func TestOnlyFewServicesHavePlots(t *testing.T) {
 	}
 	b.open(node)
 	b.await(".services [data-step]", `^(service-\d+ ?){30}$`)
-	b.await(".measure", "16,821/s")
+	b.await(`.measure [aria-label="at most 16,821/s"]`, "")
 	b.inspect("plots-30-services")
 	b.click("th.measure button")
 	b.await(".services [data-step]", `^service-29 service-28 `)
@@ -117,7 +111,7 @@ func TestPlotsCountOnlyReadableCallers(t *testing.T) {
 	reportSteadyCalls(t, node.operator, "payments", "fares", 5*time.Minute, 50, 0)
 	b.open(node.url)
 	b.signIn(node.createToken("team", auth.Permissions{Read: auth.Patterns{"fare*"}}).Secret)
-	b.await("td.measure", "^3/s 0% 100 ms$")
+	b.await(`.measure [aria-label="at most 3/s"]`, "")
 	b.show("services/fares")
 	b.await(".plots", `Your token shows only fare\*\..* Calls per second 3/s`)
 }

@@ -91,25 +91,32 @@ func report(t testing.TB, node, service, id string, status registry.Status, outp
 		encode(t, api.HealthReport{Status: status, Output: output}))
 }
 
-// machine responds to the health checks at one address, until it is closed or unresponsive.
+func reportCalls(t testing.TB, node string, reports ...api.CallReport) {
+	t.Helper()
+	send(t, http.MethodPost, node+"/v1/heartbeats", encode(t, api.HeartbeatRequest{Calls: reports}))
+}
+
+// machine responds to the requests at one address, until it is closed or unresponsive.
 type machine struct {
 	http.Server
 	address      *net.TCPAddr
+	status       atomic.Int32
 	unresponsive atomic.Bool
 }
 
-func newMachine(t testing.TB, ip string, status int) *machine {
+func newMachine(t testing.TB, ip string, status int32) *machine {
 	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", ip+":0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	m := &machine{address: listener.Addr().(*net.TCPAddr)}
+	m.status.Store(status)
 	m.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if m.unresponsive.Load() {
 			<-r.Context().Done()
 		}
-		w.WriteHeader(status)
+		w.WriteHeader(int(m.status.Load()))
 	})
 	go func() { _ = m.Serve(listener) }()
 	t.Cleanup(func() { _ = m.Close() })

@@ -20,11 +20,12 @@ import (
 )
 
 func TestServicesChangeWithoutReload(t *testing.T) {
+	t.Parallel()
 	b := newBrowser(t)
 	node := startNode(t)
 	b.open(node)
 	b.await("h1", `^Nothing is registered yet\.$`)
-	b.await("header", `Cluster Live from n1 \?$`) // An insecure cluster has no user.
+	b.await("header", `Cluster dc1 · \w{6} Live from n1 \?$`) // An insecure cluster has no user.
 	b.await("#curl code", "^curl 'http")
 	b.inspect("state-empty")
 
@@ -56,7 +57,7 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	b.await("h1", "^There is no service")
 	b.show("services")
 	b.await("h1", `^team/payments is down\.$`)
-	b.await(".down", "^team/payments 0 of 0 .*no instance is left")
+	b.await(".down", "^team/payments 0 of 0 .*no instance is registered")
 }
 
 func TestOldDataDoesNotLookHealthy(t *testing.T) {
@@ -140,16 +141,16 @@ func TestOutageIsExplained(t *testing.T) {
 	b.await(".focus h2", "^payments$")
 
 	b.show("services")
-	b.await("h1", `^refunds is down\. 5 more have lost instances\.$`)
+	b.await("h1", `^refunds is down\. Calls to 3 services fail\. 2 other services have lost instances\.$`)
 	b.await(".lead", `^All 7 instances at 127\.2\.0\.31 have failed.*Look at that machine first\.$`)
-	b.await(".services", "[23] unresponsive, but kept")
+	b.await(".services", "[23] instances unresponsive but kept")
 	b.await(".feed", `7 instances failed all at 127\.2\.0\.31`)
 	b.inspect("overview")
 	b.click(".lead button")
 	b.await(".tools .count", "^5 services$")
 
 	b.show("services/payments")
-	b.await("h1", "^payments 6 of 9 instances available$")
+	b.await("h1", `^payments 2\.1% of calls fail, 6 of 9 instances available$`)
 	b.await(".lead", `^2 instances at 127\.2\.0\.31 refuse connections since .* p9 is in maintenance: kernel update\.$`)
 	b.await(".instances [data-step]", "^p5 p8 p2 p3 p9 p6 p1 p4 p7$")
 	b.await(".relations", `^Called by booking and checkout\. Calls .* No client watches it\.$`)
@@ -205,7 +206,7 @@ func TestKeyboard(t *testing.T) {
 	b.await(".services [data-step]", "^web payments ledger$")
 
 	b.press("?")
-	b.await("dialog[open]", "Single letters")
+	b.await("dialog[open]", "Single-letter")
 	b.inspect("help")
 	b.click("#single")
 	b.press(kb.Escape + "j" + kb.ArrowDown)
@@ -248,6 +249,7 @@ func TestNoPermission(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.Handle("GET /muster/", http.StripPrefix("/muster", httputil.NewSingleHostReverseProxy(target)))
 	mux.Handle("GET /muster/v1/me", respondWith(http.StatusOK, `{"name": "ana", "rights": {"read": ["fare*"], "write": ["fares"]}}`))
+	mux.Handle("GET /muster/v1/calls", respondWith(http.StatusForbidden, `{"code": "forbidden"}`))
 	mux.Handle("PUT /", respondWith(http.StatusForbidden, `{"code": "forbidden", "detail": "the token has expired"}`))
 	proxy := httptest.NewServer(mux)
 	defer proxy.Close()
@@ -262,6 +264,11 @@ func TestNoPermission(t *testing.T) {
 	b.press(kb.Enter)
 	b.await("[role=alert]", "the token has expired")
 	b.await("h1", "all 2 instances available")
+
+	// Without the calls, the page can't know that the services are healthy.
+	b.show("services")
+	b.await(".incomplete", "^The latest calls could not be loaded")
+	b.await("h1", `^All 2 services are registered\.$`)
 }
 
 func TestInstancesOfConsulsAPIAreShown(t *testing.T) {

@@ -191,6 +191,7 @@ func TestTokenWithFewPermissionsCausesNoRefusals(t *testing.T) {
 	b.await("main", "^No calls .* Your token shows only fare")
 	b.show("cluster")
 	b.await(".rail", "need a token that was created with --metrics")
+	b.await(".questions", "Only operators may see them")
 	b.inspect("limited-cluster")
 	b.show("services/fares")
 	b.await(".switch:disabled", "")
@@ -205,6 +206,10 @@ func TestNoFormWithCertificateOrPlainHTTP(t *testing.T) {
 	node := startSecureNode(t)
 	b.open(node.operator)
 	b.await("header", `Live from n1 Signed in as ana \?$`)
+	b.show("cluster")
+	b.await(".questions", `Yes\. The certificate of n1 expires first, in \d+ d\.$`)
+	b.await(".nodes", `Certificate expires \w+ \d+, \d{4} CA expires \w+ \d+, \d{4}$`)
+	b.inspect("secure-cluster")
 
 	proxy, _ := node.proxy()
 	b.open(strings.Replace(proxy, "127.0.0.1", "remote.test", 1))

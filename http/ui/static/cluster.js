@@ -10,6 +10,7 @@ import {adviceWithoutLeader, quorumOf, responds, unavailable, votersOf} from './
 import {nodeIsDown, nodeName, poll, pollCluster, state, user} from './state.js';
 
 const MAX_LOST_LEADERS = 2; // in a day, for a cluster that counts as stable
+const EXPIRY_WARNING = 30 * DAY; // as in muster doctor
 
 const names = nodes => list(nodes.map(node => node.id));
 const maySeeEvents = () => user()?.rights.metrics ?? true;
@@ -29,8 +30,8 @@ export function cluster(view) {
   const questions = c.leader ? questionsWithLeader(c, events) : questionsWithoutLeader(c, events);
   return h('div', {class: 'page split'},
     h('section', {},
-      h('h1', {}, h('span', {}, 'Can it survive another failure? '), survival(c)),
-      definitions('questions', nodeIsDown() ? [] : questions),
+      h('h1', {}, h('span', {}, 'Can the cluster survive a node failure? '), survival(c)),
+      definitions('questions', nodeIsDown() ? [] : [...questions, ['Are the certificates valid?', certificateAnswer(c)]]),
       nodeTable(view, c),
       view.failure && h('p', {class: 'error rest', role: 'alert'}, view.failure)),
     feed(view, 'What happened',
@@ -48,8 +49,8 @@ function survival(c) {
     const running = voters.filter(responds).length;
     return running < quorumOf(c) ? has(running) : 'Unknown. It has no leader.';
   }
-  if (c.failure_tolerance === 1) return 'Yes, one more node.';
-  if (c.failure_tolerance > 1) return `Yes, ${c.failure_tolerance} more nodes.`;
+  if (c.failure_tolerance === 1) return 'Yes, one node may fail.';
+  if (c.failure_tolerance > 1) return `Yes, ${c.failure_tolerance} nodes may fail.`;
   if (voters.length < 3) return `No. It has ${count(voters.length, 'voter')} and needs 3 for that.`;
   return has(voters.filter(isHealthyVoter).length);
 }
@@ -58,22 +59,22 @@ function questionsWithoutLeader(c, events) {
   const last = events?.find(event => event.type === 'leader_elected');
   const known = state.confirmedAt ? `at ${exactClock(state.confirmedAt)}` : 'then';
   return [
-    ['No leader since when?', c.leader_since &&
+    ['When was the leader lost?', c.leader_since &&
       [exactClock(c.leader_since), '.', last && ` The last leader was ${last.node}, in term ${last.term}.`]],
     ['What works?', state.watching ? `Discovery, from what was known ${known}. Nothing can be written.` :
       `Nothing on ${nodeName()}, until it has caught up with a leader.`],
-    ['What helps?', adviceWithoutLeader(c)],
+    ['What should I do?', adviceWithoutLeader(c)],
   ];
 }
 
 const questionsWithLeader = (c, events) => [
   ['What is wrong?', c.nodes.map(nodeProblem).filter(Boolean).join(' ')],
   ['Do writes work?', c.writes.reason && `${c.writes.available ? 'Yes' : 'No'}. ${sentence(c.writes.reason)}`],
-  ['And a whole zone?', c.failure_tolerance > 0 && zoneAnswer(c)],
-  ['Same state everywhere?', c.nodes.length > 1 && stateAnswer(c)],
-  ['Is it stable?', events ? stabilityAnswer(c, events) : maySeeEvents() && '…'],
-  ['Is there disk space?', diskAnswer(c.nodes.filter(node => node.disk_size))],
-  ['Same version everywhere?', versionAnswer(c.nodes.filter(node => node.version))],
+  ['Can it survive a zone failure?', c.failure_tolerance > 0 && zoneAnswer(c)],
+  ['Do all nodes have the same data?', c.nodes.length > 1 && stateAnswer(c)],
+  ['Is the leader stable?', events ? stabilityAnswer(c, events) : maySeeEvents() && '…'],
+  ['Is there enough disk space?', diskAnswer(c.nodes.filter(node => node.disk_size))],
+  ['Do all nodes run one version?', versionAnswer(c.nodes.filter(node => node.version))],
 ];
 
 function nodeProblem({id, health, health_since: since, problem}) {
@@ -91,8 +92,8 @@ function zoneAnswer(c) {
   if (voters.some(node => !node.zone)) return 'Unknown. Start each node with --zone to find out.';
   const zones = Map.groupBy(voters, node => node.zone);
   const critical = [...zones].find(([, nodes]) => nodes.length > c.failure_tolerance);
-  if (critical) return ['No. ', names(critical[1]), ` are in ${critical[0]}, and the others are no majority.`];
-  return zones.size === voters.length ? 'Yes. Each node is in a zone of its own.' : 'Yes. A majority always remains.';
+  if (critical) return ['No. ', names(critical[1]), ` are in ${critical[0]}, and the other nodes are not a majority.`];
+  return zones.size === voters.length ? 'Yes. Each node is in a different zone.' : 'Yes. A majority always remains.';
 }
 
 function stateAnswer(c) {
@@ -110,7 +111,7 @@ function stabilityAnswer(c, events) {
   const lost = elections.filter(event => event.cause === 'lost').length;
   return [
     lost > MAX_LOST_LEADERS ? 'No. ' : 'Yes. ',
-    `${c.leader} leads${c.leader_since ? ' since ' + clock(c.leader_since) : ''}, term ${c.term}. `,
+    `${c.leader} has been the leader${c.leader_since ? ' since ' + clock(c.leader_since) : ''} (term ${c.term}). `,
     `${count(elections.length, 'election')} ${period}`, lost > 0 && `, ${lost} after the loss of a leader`, '.',
   ];
 }
@@ -129,15 +130,41 @@ function versionAnswer(nodes) {
   return ['No. ', versions.map(users), 'New features wait for the last upgrade.'];
 }
 
+const timeLeft = expiry => Date.parse(expiry) - now();
+
+function certificateAnswer(c) {
+  const nodes = c.nodes.filter(node => node.tls);
+  if (!nodes.length) {
+    return user() && (user().identity ? 'Only operators may see them.' : 'There are none. The cluster runs without TLS and tokens.');
+  }
+  const [first] = nodes.flatMap(({id, tls}) => [
+    {name: `The certificate of ${id}`, left: timeLeft(tls.expires_at)},
+    {name: `The CA of ${id}`, left: timeLeft(tls.ca_expires_at)},
+  ]).sort((a, b) => a.left - b.left);
+  const unknown = c.nodes.filter(node => !node.tls);
+  const verdict = unknown.length ? ['Unknown for ', names(unknown)] : 'Yes';
+  return [
+    first.left > 0 ? [verdict, `. ${first.name} expires first, in ${duration(first.left)}.`] : `No. ${first.name} has expired.`,
+    first.left < EXPIRY_WARNING && h('span', {class: 'error'}, ' Renew it now.'),
+    nodes.map(({id, tls}) => tls.reload_error &&
+      h('p', {class: 'error'}, `${id} can’t load a changed file, so its next start would fail: ${tls.reload_error}`)),
+  ];
+}
+
 // Nodes
+
+function expiryDate(expiry) {
+  const date = new Date(expiry).toLocaleDateString('en', {dateStyle: 'medium'});
+  return h('div', {class: timeLeft(expiry) < EXPIRY_WARNING && 'error'}, time(expiry, () => date));
+}
 
 function nodeTable(view, c) {
   const newest = Math.max(...c.nodes.map(node => node.applied_index));
   const applied = index => [number(index), index < newest && h('span', {}, ` ${number(newest - index)} behind`)];
   const rows = {
     'Role': node => role(view, c, node),
-    'If it fails': node => effectOfFailure(c, node),
-    'Applied': node => responds(node) && applied(node.applied_index),
+    'If this node fails': node => effectOfFailure(c, node),
+    'Applied index': node => responds(node) && applied(node.applied_index),
     'Last contact': lastContact,
     'Disk free': node => node.disk_size && [bytes(node.disk_free), ' ', h('span', {}, `of ${bytes(node.disk_size)}`)],
     'Started': node => node.started_at && time(node.started_at, exactClock),
@@ -145,6 +172,10 @@ function nodeTable(view, c) {
     'Zone': node => node.zone ?? h('span', {}, 'none'),
     'Address': node => h('code', {}, node.http?.replace('http://', '')),
   };
+  if (c.nodes.some(node => node.tls)) {
+    rows['Certificate expires'] = ({tls}) => tls && expiryDate(tls.expires_at);
+    rows['CA expires'] = ({tls}) => tls && expiryDate(tls.ca_expires_at);
+  }
   const head = node => columnHead(h('div', {class: 'name'}, mark(nodeCondition(node)), h('b', {}, node.id)));
   return h('table', {class: 'nodes', 'aria-label': 'Nodes'},
     h('thead', {}, h('tr', {}, h('td'), c.nodes.map(head))),
@@ -161,7 +192,7 @@ function role(view, c, node) {
   }
   if (node.health === 'stopped' || node.health === 'unhealthy') return node.health;
   if (nodeCondition(node) === 'unhealthy') return 'does not respond';
-  if (node.role !== 'voter') return 'follower without a vote';
+  if (node.role !== 'voter') return 'non-voting follower';
   if (node.state !== 'leader') return node.state;
   const possible = c.nodes.filter(isHealthyVoter).length > 1 && !nodeIsDown() && user()?.rights.operator;
   const label = view.transferredTerm === c.term ? 'Transferring…' : 'Transfer leadership';
@@ -170,17 +201,17 @@ function role(view, c, node) {
 
 function effectOfFailure(c, node) {
   if (nodeIsDown()) return '';
-  if (node.health === 'unhealthy') return 'The cluster does not count on it.';
-  if (!responds(node)) return 'It may have. Start it, or check its network.';
-  if (!c.leader) return 'Discovery on it ends too.';
+  if (node.health === 'unhealthy') return 'No change: it is already unhealthy.';
+  if (!responds(node)) return 'No change: it is already unreachable.';
+  if (!c.leader) return 'It stops serving discovery.';
   if (!isHealthyVoter(node)) return 'Its clients move to other nodes.';
   if (!c.failure_tolerance) return 'Writes fail until a node is back.';
-  if (node.state === 'leader') return 'Another node leads after about a second. Writes wait, reads go on.';
-  return 'Its clients move to other nodes.' + (c.failure_tolerance === 1 ? ' No other may fail then.' : '');
+  if (node.state === 'leader') return 'Another node leads after about a second. Writes wait, reads continue.';
+  return 'Its clients move to other nodes.' + (c.failure_tolerance === 1 ? ' A second failure would stop writes.' : '');
 }
 
 function lastContact(node) {
-  if (node.id === nodeName()) return 'sends you the data';
+  if (node.id === nodeName()) return 'serves this page';
   if (nodeIsDown()) return '';
   if (node.state === 'leader') return 'just now';
   if (!node.last_contact) return node.health_since && `${duration(now() - Date.parse(node.health_since))} ago`;
@@ -207,7 +238,7 @@ function eventEntry(event) {
   const cause = {
     transferred: `${event.previous_leader} transferred leadership`,
     lost: `the leader ${event.previous_leader} was lost`,
-    after_crash: 'it had announced no stop',
+    after_crash: 'it had not shut down cleanly',
   }[event.cause];
   return feedEntry(time(event.time, exactClock), condition, [event.node, ' ', what],
     [cause, event.reason].filter(Boolean).join(': '),

@@ -83,10 +83,17 @@ export const columnHead = (label, className) => h('th', {scope: 'col', class: cl
 export const groupRow = (title, detail) =>
   h('tr', {class: 'group'}, h('th', {colspan: 6, scope: 'rowgroup'}, title, ' ', h('span', {}, detail)));
 
+const MAX_TAGS = 3;
+
+/** The first tags of a list. The tooltip has all. */
+export const tagList = (tags = []) => tags.length > 0 && h('div', {class: 'tags', title: tags.join('\n')},
+  tags.slice(0, MAX_TAGS).map(tag => h('span', {}, tag)),
+  tags.length > MAX_TAGS && `+${number(tags.length - MAX_TAGS)}`);
+
 // Marks
 
 export const CONDITION_WORDS = {
-  healthy: 'healthy', warning: 'warning', unhealthy: 'unhealthy', unknown: 'unknown',
+  healthy: 'healthy', warning: 'warning', unhealthy: 'unhealthy', failing: 'failing', unknown: 'unknown',
   maintenance: 'in maintenance', absent: 'no longer registered',
 };
 
@@ -95,6 +102,7 @@ const SHAPES = {
   healthy: [['healthy', 0, 0, 4, 16]],
   warning: [['warning', 0, 0, 4, 4], ['warning', 0, 6, 4, 10]],
   unhealthy: [['gone', 0, 0, 4, 16], ['unhealthy', -1, 11, 6, 5]],
+  failing: [['unhealthy', -1, 0, 6, 10], ['unhealthy', -1, 12, 6, 4]],
   maintenance: [['maintenance', 0.5, 0.5, 3, 15]],
   unknown: [['unknown', 0, 0, 4, 4], ['unknown', 0, 6, 4, 4], ['unknown', 0, 12, 4, 4]],
   absent: [['unknown', -1, 13, 6, 3]],
@@ -139,9 +147,10 @@ function inProportion(conditions, limit) {
 }
 
 export const legend = () => definitions('legend', [
-  [[mark('healthy'), 'Healthy'], 'clients get it'],
-  [[mark('warning'), 'Warning'], 'clients get it, but a check warns'],
-  [[mark('unhealthy'), 'Unhealthy'], 'clients don’t get it'],
-  [[mark('maintenance'), 'Maintenance'], 'taken out by hand'],
+  [[mark('healthy'), 'Healthy'], 'receives calls'],
+  [[mark('warning'), 'Warning'], 'receives calls, but a check warns'],
+  [[mark('failing'), 'Failing'], 'passes its checks, but fails requests'],
+  [[mark('unhealthy'), 'Unhealthy'], 'receives no calls'],
+  [[mark('maintenance'), 'Maintenance'], 'disabled by a user'],
   [[mark('unknown'), 'Unknown'], 'no check has a result yet'],
 ]);

@@ -1,14 +1,15 @@
 // Works out what is wrong with instances, services and machines.
 
 import {memoize} from './dom.js';
-import {compareNames, distinct, subject} from './format.js';
-import {state} from './state.js';
+import {compareNames, distinct, list, percent, subject} from './format.js';
+import {callsTo, state} from './state.js';
 
-/** The conditions of an instance, the worst first. */
-export const CONDITIONS = ['unhealthy', 'unknown', 'warning', 'maintenance', 'healthy'];
+/** The conditions of an instance, the worst first. A failing instance passes its checks, but the tries of its callers fail. */
+export const CONDITIONS = ['unhealthy', 'failing', 'unknown', 'warning', 'maintenance', 'healthy'];
 
 export function conditionOf(instance) {
   if (instance.maintenance.enabled) return 'maintenance';
+  if (instance.failsWith && instance.status === 'healthy') return 'failing';
   const warns = instance.status === 'healthy' && instance.checks?.some(check => check.status === 'warning');
   return warns ? 'warning' : instance.status;
 }
@@ -19,7 +20,7 @@ export const isAvailable = instance => instance.status === 'healthy' && !instanc
 // A new instance that waits for its first check is no loss.
 const isStarting = instance => !instance.reported && instance.checks?.some(c => c.status === 'unknown' && !c.output);
 
-/** Reports whether so many calls have failed that they are shown in red. */
+/** Reports whether at least 1% of the calls fail. The CLI has the same rule. */
 export const isFailing = calls => calls.failed >= 0.01;
 
 export const ids = instances => instances.map(instance => instance.id);
@@ -32,10 +33,10 @@ export function conditionSince(instance) {
 
 export const earliest = instances => instances.reduce((time, i) => Math.min(time, conditionSince(i)), Infinity);
 
-/** Sorts the instances of a service by condition and zone. Its group is down, partly, maintenance or healthy. */
+/** Sorts the instances of a service by condition and zone. Its group is down, failing (its calls fail), partly, maintenance or healthy. */
 const summarize = memoize(service => {
   const all = [...service.instances.values()];
-  const {unhealthy = [], unknown = [], warning = [], maintenance = []} = Object.groupBy(all, conditionOf);
+  const {unhealthy = [], failing = [], unknown = [], warning = [], maintenance = []} = Object.groupBy(all, conditionOf);
   const preserved = warning.filter(instance => instance.checks.some(check => check.preserved));
   const available = all.filter(isAvailable);
   const zones = [...Map.groupBy(all, instance => instance.zone ?? '')].sort(([a], [b]) => compareNames(a, b));
@@ -43,16 +44,48 @@ const summarize = memoize(service => {
 
   let group = 'healthy';
   if (!available.length) group = 'down';
-  else if (unhealthy.length || !unknown.every(isStarting) || preserved.length) group = 'partly';
+  else if (service.failingCalls) group = 'failing';
+  else if (unhealthy.length || failing.length || !unknown.every(isStarting) || preserved.length) group = 'partly';
   else if (maintenance.length) group = 'maintenance';
   const label = all[0]?.display_name ?? service.name;
-  return {name: service.name, label, all, available, unhealthy, unknown, warning, maintenance, preserved, zones, changed, group};
+  return {...service, label, all, available, unhealthy, failing, unknown, warning, maintenance, preserved, zones, changed, group};
 });
 
-/** Returns the summary of a service by name. If the service is not registered, it is down and has no instances. */
-export const summaryOf = name => summarize(state.services.get(name) ?? {name, instances: new Map()});
+// Adds the reported failures to a service. Without failures it stays the same object, so its summary is not computed again.
+const withFailures = memoize(calls => memoize(service => {
+  const failing = calls.instances.filter(({id, failing}) => failing && service.instances.has(id));
+  if (!failing.length && !isFailing(calls)) return service;
+  const instances = new Map(service.instances);
+  for (const {id, cause} of failing) instances.set(id, {...instances.get(id), failsWith: cause || 'an unknown cause'});
+  return {...service, instances, failingCalls: isFailing(calls) && calls};
+}));
 
-export const summarizeAll = () => [...state.services.values()].map(summarize);
+/** Returns the summary of a service by name. If the service is not registered, it is down and has no instances. */
+export function summaryOf(name) {
+  const service = state.services.get(name) ?? {name, instances: new Map()};
+  const calls = callsTo(name);
+  return summarize(calls ? withFailures(calls)(service) : service);
+}
+
+export const summarizeAll = () => [...state.services.keys()].map(summaryOf);
+
+/** The results of a try that count as failures, in words. */
+export const FAILED_RESULTS = {
+  '5xx': 'status 5xx', '429': 'status 429', 'refused': 'no connection', 'broken': 'broken connection', 'timeout': 'timeout',
+  'no_instance': 'no instance available',
+};
+
+/** Names the causes of failed tries, the most frequent first. */
+export const causesOf = ({results}) => Object.keys(FAILED_RESULTS)
+  .filter(result => results[result] > 0)
+  .sort((a, b) => results[b] - results[a])
+  .map(result => FAILED_RESULTS[result]);
+
+export const failedShare = calls => `${percent(calls.failed)} of calls fail`;
+
+/** Returns a text such as "p1 and p2 fail with status 503" for each cause of failing instances. */
+export const describeFailing = failing => [...Map.groupBy(failing, instance => instance.failsWith)].map(([cause, same]) =>
+  `${list(ids(same)).join('')} ${same.length > 1 ? 'fail' : 'fails'} with ${cause}`);
 
 // Why an instance is unhealthy, for one instance and for several.
 const FAILURES = {
@@ -85,16 +118,22 @@ export function placeOf(instances) {
 }
 
 /** Says in a few words what is wrong with a service. */
-export const problemsOf = memoize(({all, unhealthy, unknown, preserved, maintenance}) => {
-  if (!all.length) return 'no instance is left';
-  const parts = failures(unhealthy).map(({verbs, instances, place}) => subject(ids(instances), ...verbs) + place);
-  if (preserved.length) parts.push(subject(ids(preserved), 'unresponsive, but kept'));
+export const problemsOf = memoize(({all, failingCalls, failing, unhealthy, unknown, preserved, maintenance}) => {
+  const parts = [];
+  if (failingCalls) {
+    const cause = all.length > 0 && !failing.length && causesOf(failingCalls)[0];
+    parts.push(failedShare(failingCalls) + (cause ? ` (${cause})` : ''));
+  }
+  if (!all.length) parts.push('no instance is registered');
+  parts.push(...describeFailing(failing));
+  parts.push(...failures(unhealthy).map(({verbs, instances, place}) => subject(ids(instances), ...verbs) + place));
+  if (preserved.length) parts.push(subject(ids(preserved), 'unresponsive but kept available'));
   if (unknown.length) parts.push(subject(ids(unknown), 'has an unknown status', 'have an unknown status'));
   if (maintenance.length) {
     const reason = !parts.length && maintenance.length === 1 && maintenance[0].maintenance.reason;
     parts.push(subject(ids(maintenance), 'in maintenance') + (reason ? ': ' + reason : ''));
   }
-  return parts.join(', ');
+  return parts.join('; ');
 });
 
 /**

@@ -12,7 +12,7 @@ const CHART_MINUTES = 30;
 const RULES = {
   registered: 'registered',
   deregistered: 'deregistered',
-  maintenance: 'taken out by hand',
+  maintenance: 'put into maintenance',
   lease_expired: 'sent no heartbeat',
   lease_revived: 'sent heartbeats again',
   lease_reaped: 'removed after the lease expired',
@@ -20,7 +20,7 @@ const RULES = {
   check_failed: 'failed a check',
   check_silent: 'stopped responding',
   restored: 'restored from a snapshot',
-  host: 'followed a check of the host',
+  host: 'changed status with its host',
 };
 
 /** Reports whether the registry has removed an instance because of a check, and not because of its lease. */

@@ -5,14 +5,14 @@ import {callGraph} from './calls.js';
 import {cluster, nodeCondition} from './cluster.js';
 import {button, copyable, href, mark} from './components.js';
 import {$, h, patch, redraw} from './dom.js';
-import {SECOND, exactClock} from './format.js';
+import {SECOND, distinct, exactClock} from './format.js';
 import {handleKeys, showHelp} from './keyboard.js';
 import {notReady, notice} from './notices.js';
 import {overview} from './overview.js';
 import {service} from './service.js';
 import {account, curl, leave, leaving, signIn} from './session.js';
 import {
-  OUTPUT_INTERVAL, isLive, isSignedOut, pollCluster, refreshOutputs, setUser, state, thisNode, user, watchServices,
+  CALLS_PATH, OUTPUT_INTERVAL, isLive, isSignedOut, pollCluster, refreshOutputs, setUser, state, thisNode, user, watchServices,
 } from './state.js';
 
 // What the user did in each view, by its address: search, open rows, scroll position, focus. Going back restores it.
@@ -34,7 +34,7 @@ function route(view, [section, name, next]) {
   const ready = state.services && !state.watchError?.denied;
   if (section === 'cluster') return [cluster(view), 'cluster'];
   if (!ready) return [notReady(), 'cluster/self'];
-  if (section === 'calls') return [callGraph(view, name, next), 'calls'];
+  if (section === 'calls') return [callGraph(view, name, next), CALLS_PATH];
   if (name) return [service(view, name), servicePath(name) + '?status=any'];
   return [overview(view), 'services'];
 }
@@ -50,10 +50,20 @@ function topBar(section) {
       tab('calls', 'Calls'),
       tab('cluster', 'Cluster',
         h('span', {id: 'nodes', role: 'img', 'aria-label': health, title: health}, nodes.map(mark)))),
+    clusterName(),
     h('p', {id: 'fresh'}, thisNode() && freshness()),
     account(),
-    button('?', showHelp, {id: 'show-help', 'aria-label': 'Keys and marks'}),
+    button('?', showHelp, {id: 'show-help', 'aria-label': 'Shortcuts and legend'}),
   ];
+}
+
+// Many clusters keep the default data center, so the random end of the id tells them apart.
+function clusterName() {
+  const {id, nodes} = pollCluster().data ?? {};
+  if (!id) return null;
+  const datacenters = distinct(nodes.map(node => node.datacenter).filter(Boolean)).join(', ') || 'dc1';
+  return h('p', {key: 'cluster', id: 'cluster-name', title: `Cluster ${id}`},
+    h('span', {}, 'Cluster '), h('b', {}, datacenters), h('span', {}, ' · ', id.slice(-6)));
 }
 
 function freshness() {
@@ -64,7 +74,7 @@ function freshness() {
   const readOnly = user()?.rights.write.length === 0;
   return [
     h('b', {class: !live && 'old'}, text),
-    h('span', {}, ` from ${thisNode().id}`, readOnly && ', you may look but not change'),
+    h('span', {}, ` from ${thisNode().id}`, readOnly && ', read-only'),
   ];
 }
 
@@ -83,7 +93,7 @@ function draw() {
   patch($('header'), topBar(path[0]));
   patch($('#notice'), notice(path[0]));
   patch($('#main'), h('div', {key: address}, content));
-  patch($('#curl'), h('span', {}, 'This page as a call'), copyable(curl(apiPath)));
+  patch($('#curl'), h('span', {}, 'Get this data from the API'), copyable(curl(apiPath)));
 
   const headline = [$('#notice h2'), $('h1')].map(heading => heading?.textContent.trim()).filter(Boolean).join(' ');
   patch($('#announcement'), headline);

@@ -4,7 +4,7 @@ import {now} from './api.js';
 import {command, href, link, mark, message} from './components.js';
 import {h} from './dom.js';
 import {duration, exactClock, list, number, sentence} from './format.js';
-import {hasNoLeader, isStale, may, nodeIsDown, nodeName, pollCluster, state, thisNode, user} from './state.js';
+import {hasNoLeader, isStale, may, nodeIsDown, nodeName, pollCalls, pollCluster, state, thisNode, user} from './state.js';
 
 /** Reports whether a node of the cluster has responded to the node that serves the page. */
 export const responds = node => node.state !== 'unknown';
@@ -29,23 +29,23 @@ function shownState() {
 export function notice(viewName) {
   const cluster = pollCluster().data;
   if (nodeIsDown()) {
-    return banner(`${nodeName()} does not respond.`, state.services && `${shownState()} What changed since is missing here.`,
-      'The page goes on by itself when the node is back. Other nodes may work.', openOn(otherNodes()));
+    return banner(`${nodeName()} does not respond.`, state.services && `${shownState()} Later changes are not shown.`,
+      'The page reconnects when the node is back. Other nodes may work.', openOn(otherNodes()));
   }
   if (!state.services || !cluster || viewName === 'cluster') return null;
   const seeCluster = h('a', {class: 'button', href: href('cluster')}, 'See the cluster');
   if (hasNoLeader()) {
     return banner(`The cluster has no leader${cluster.leader_since ? ' since ' + exactClock(cluster.leader_since) : ''}.`,
-      `${shownState()} Discovery goes on from it. Registrations, heartbeats and switches fail.`,
+      `${shownState()} Discovery still uses that state. Registrations, heartbeats and other writes fail.`,
       adviceWithoutLeader(cluster), seeCluster);
   }
   if (isStale()) {
     const reason = cluster.writes.reason ?? state.watchError?.message;
-    return banner(`${nodeName()} sends no new data.`, `${shownState()} What changed since is missing here.`,
-      [reason && sentence(reason) + ' ', 'The other nodes may know more.'], openOn(otherNodes()));
+    return banner(`${nodeName()} sends no new data.`, `${shownState()} Later changes are not shown.`,
+      [reason && sentence(reason) + ' ', 'The other nodes may have newer data.'], openOn(otherNodes()));
   }
   if (!cluster.writes.available) {
-    return banner(`Writes through ${nodeName()} fail.`, 'Discovery goes on.', sentence(cluster.writes.reason), seeCluster);
+    return banner(`Writes through ${nodeName()} fail.`, 'Discovery still works.', sentence(cluster.writes.reason), seeCluster);
   }
   const unhealthy = votersOf(cluster).find(node => node.health === 'unhealthy');
   if (unhealthy && !cluster.failure_tolerance) {
@@ -54,8 +54,8 @@ export function notice(viewName) {
   }
   const unresponsive = votersOf(cluster).filter(node => !responds(node));
   if (unresponsive.length && !cluster.failure_tolerance) {
-    return banner(doNotRespond(unresponsive), 'The cluster works, but it does not survive another failure.',
-      'Start what is stopped, or check the network.', seeCluster);
+    return banner(doNotRespond(unresponsive), 'The cluster works, but it would not survive another failure.',
+      'Start the stopped nodes, or check the network.', seeCluster);
   }
   return null;
 }
@@ -86,7 +86,7 @@ export function notReady() {
   const reason = pollCluster().data?.writes.reason;
   if (target > applied) {
     return message(`${nodeName()} is catching up.`,
-      h('p', {}, `It has applied ${number(applied)} of ${number(target)} entries. What it has is old, so it shows nothing ` +
+      h('p', {}, `It has applied ${number(applied)} of ${number(target)} entries. Its data is old, so it shows nothing ` +
         'until it is done. Don’t restart it.'),
       h('progress', {max: target, value: applied, 'aria-label': 'Entries applied'}),
       reason && h('p', {}, sentence(reason)),
@@ -94,7 +94,7 @@ export function notReady() {
   }
   return message(`${nodeName()} is not ready.`,
     h('p', {}, sentence(reason ?? error.message)),
-    h('p', {}, 'What it has may be old, so it shows nothing until it has caught up with a leader. ',
+    h('p', {}, 'Its data may be old, so it shows nothing until it has caught up with a leader. ',
       link('See the cluster', href('cluster')), '.'),
     elsewhere);
 }
@@ -117,11 +117,18 @@ export function noPermission(what, needs) {
   const {name = 'anonymous', rights} = user() ?? {};
   const readable = rights?.read.filter(pattern => pattern !== '*') ?? [];
   return message(`You may not see ${what}.`,
-    h('p', {}, `You are signed in as ${name}.`, readable.length > 0 && [' That name may read ', list(readable), '.']),
+    h('p', {}, `You are signed in as ${name}.`, readable.length > 0 && [' You may read ', list(readable), '.']),
     h('p', {}, 'The operators of this cluster can give you access. Send them this line:'),
     command(`${name} needs ${needs}`),
     h('p', {}, link('Back to the services you may see', href('services'))));
 }
 
+/** Warns that failing calls may be unknown to the page. */
+export function callsWarning() {
+  const {data, error} = pollCalls();
+  const problem = error ? 'The latest calls could not be loaded.' : data && missingReports(data);
+  return problem && h('p', {key: 'incomplete', class: 'incomplete'}, problem, ' Failing calls may not be shown.');
+}
+
 /** Names the nodes whose call reports a response of the API lacks. */
-export const missingReports = ({missing_nodes: nodes}) => nodes.length > 0 && [' Reports to ', list(nodes), ' are missing.'];
+export const missingReports = ({missing_nodes: nodes}) => nodes.length > 0 && [' The call reports of ', list(nodes), ' are missing.'];

@@ -3,27 +3,31 @@
 import {now, url} from './api.js';
 import {
   age, button, columnHead, command, groupRow, href, legend, mark, message, rowLink, searchField, searchText, searchWords,
-  serviceLink, strip,
+  serviceLink, strip, tagList,
 } from './components.js';
-import {earliest, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
+import {earliest, isFailing, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {overviewFeed, removedByCheck} from './feed.js';
-import {HOUR, MINUTE, clock, compareNames, count, duration, list, number} from './format.js';
-import {readLimit} from './notices.js';
+import {HOUR, MINUTE, clock, compareNames, count, distinct, duration, list, number} from './format.js';
+import {callsWarning, readLimit} from './notices.js';
 import {MEASURES, axisFor, currentPoint, plotCells, seriesProblem} from './plots.js';
 import {curl} from './session.js';
-import {MAX_SERIES, calls, historyOfAll, isLive, may, pointsOf, pollSeries, state} from './state.js';
+import {
+  MAX_SERIES, calledServices, calls, callsTo, callsWindow, hasAllCalls, historyOfAll, isLive, may, pointsOf, pollSeries, state,
+} from './state.js';
 
 const MAX_ROWS = 100; // of the table, until the user asks for more
 const MAX_HEALTHY = 200; // likewise, of the list of healthy services
 const MAX_TALL_ROWS = 10; // With more services, the plots are one line high.
 
-const GROUPS = {down: 'Down', partly: 'Partly down', maintenance: 'In maintenance', healthy: 'Healthy'};
+const GROUPS = {down: 'Down', failing: 'Failing', partly: 'Partly down', maintenance: 'In maintenance', healthy: 'Healthy'};
 
 const byName = (a, b) => compareNames(a.name, b.name);
 const share = ({available, all}) => available.length / (all.length || 1);
 const byShare = (a, b) => share(a) - share(b);
 const byGroup = (a, b) => Object.keys(GROUPS).indexOf(a.group) - Object.keys(GROUPS).indexOf(b.group);
+const byFailedCalls = (a, b) => (b.failingCalls?.failed ?? 0) - (a.failingCalls?.failed ?? 0);
+const worstFirst = (a, b) => byGroup(a, b) || byFailedCalls(a, b) || b.failing.length - a.failing.length || byShare(a, b);
 
 const callersByService = memoize(calls => Map.groupBy(calls, call => call.to));
 const callerCount = summary => callersByService(calls()).get(summary.name)?.length ?? 0;
@@ -47,18 +51,20 @@ const PLOT_COLUMNS = [
   ...MEASURES.map(({head, field}) => ({label: head, className: 'measure', compare: (a, b) => latest(b, field) - latest(a, field)})),
   COLUMNS.at(-1),
 ];
-const latest = ({name}, field) => currentPoint(pointsOf(name))?.[field] ?? -1;
+const latest = ({name}, field) => currentPoint(name)?.[field] ?? -1;
 
 const transitionsByService = memoize(transitions => Map.groupBy(transitions, t => t.service));
 
 function plotsOf(all) {
-  const series = pollSeries(all.map(s => s.name));
+  const names = all.map(s => s.name);
+  const series = pollSeries(names);
   const className = all.length > MAX_TALL_ROWS ? 'with-plots compact' : 'with-plots';
-  return {series, className, axis: axisFor(...all.map(s => pointsOf(s.name)))};
+  const latestLoss = historyOfAll().transitions.find(t => t.to === 'unhealthy');
+  return {series, className, axis: axisFor(names, latestLoss)};
 }
 
 export function overview(view) {
-  const all = [...summarizeAll(), ...expiredServices().map(t => summaryOf(t.service))].sort(byName);
+  const all = [...summarizeAll(), ...missingServices().map(summaryOf)].sort(byName);
   const history = historyOfAll();
   if (!all.length && !history.transitions.length) return may('write', 'hello') ? firstSteps() : nothingToSee();
 
@@ -71,19 +77,20 @@ export function overview(view) {
   const grouped = !filtered && !view.column;
   const listsHealthy = grouped && !plots;
   const rows = listsHealthy ? all.filter(s => s.group !== 'healthy') : (groups[view.group] ?? all).filter(s => matches(s, words));
-  rows.sort((a, b) => view.column ? view.column.compare(a, b) * view.direction : byGroup(a, b) || byShare(a, b));
+  rows.sort((a, b) => view.column ? view.column.compare(a, b) * view.direction : worstFirst(a, b));
 
   return h('div', {class: 'page split'},
     h('section', {},
       h('h1', {}, headline(all, groups)),
       h('p', {class: 'lead'}, whereToLook(view, all, groups, failedMachines), ' ', readLimit()),
+      callsWarning(),
       h('div', {class: 'tools'},
         searchField(view, 'Find services', 'Name, tag, instance or address'),
         tabs(view, all, groups),
         h('span', {class: 'count', role: 'status'}, filtered && count(rows.length, 'service'))),
       table(view, rows, grouped, plots),
       plots && rows.length > 0 && h('p', {key: 'plots', class: 'rest count'},
-        `Calls to each service as its callers saw them: the latest figure, and the last ${duration(plots.axis.end - plots.axis.begin)}.`,
+        `Calls to each service, after retries. Figures cover the last ${callsWindow()}, plots ${duration(plots.axis.end - plots.axis.begin)}.`,
         seriesProblem(plots.series)),
       filtered && !rows.length && h('p', {key: 'none', class: 'rest count'},
         'No service matches. The search looks at names, tags, versions, zones, instance ids and addresses.'),
@@ -98,22 +105,32 @@ const matches = (summary, words) => words.every(word =>
 const expiredServices = () => [...latestTransitions().values()]
   .filter(t => t.cause.rule === 'lease_reaped' && now() - t.time < HOUR && !state.services.has(t.service));
 
-function headline(all, {down, partly}) {
-  const names = down.map(s => s.name);
+// The names of services that are not registered but should be: their leases have expired, or calls to them fail.
+const missingServices = () => distinct([...expiredServices(), ...calledServices().filter(isFailing)].map(s => s.service))
+  .filter(name => !state.services.has(name));
+
+function headline(all, {down, failing, partly}) {
+  const named = services => services.length > 2 ? count(services.length, 'service') : list(services.map(s => serviceLink(s.name)));
+  const {retried = [], lost = []} = Object.groupBy(partly, s => s.failing.length ? 'retried' : 'lost');
   const parts = [];
-  if (names.length > 3) parts.push(`${number(names.length)} services are down. `);
-  else if (names.length) parts.push(list(names.map(serviceLink)), names.length === 1 ? ' is down. ' : ' are down. ');
-  if (partly.length) {
-    const words = names.length ? ['more has', 'more have'] : ['service has', 'services have'];
-    parts.push(`${count(partly.length, ...words)} lost instances.`);
+  if (down.length) parts.push(named(down), down.length === 1 ? ' is down. ' : ' are down. ');
+  if (failing.length) parts.push('Calls to ', named(failing), ' fail. ');
+  if (retried.length) {
+    const one = retried.flatMap(s => s.failing).length === 1;
+    parts.push(one ? 'An instance of ' : 'Instances of ', named(retried), one ? ' is failing. ' : ' are failing. ');
+  }
+  if (lost.length) {
+    const words = parts.length ? ['other service has', 'other services have'] : ['service has', 'services have'];
+    parts.push(`${count(lost.length, ...words)} lost instances.`);
   }
   if (parts.length) return parts;
   if (!all.length) return 'Nothing is registered now.';
-  if (all.length === 1) return [serviceLink(all[0].name), isLive() ? ' is healthy.' : ' was healthy.'];
-  return `All ${number(all.length)} services ${isLive() ? 'are' : 'were'} healthy.`;
+  const verdict = hasAllCalls() ? 'healthy' : 'registered'; // Checks alone do not show that a service works.
+  if (all.length === 1) return [serviceLink(all[0].name), ` ${isLive() ? 'is' : 'was'} ${verdict}.`];
+  return `All ${number(all.length)} services ${isLive() ? 'are' : 'were'} ${verdict}.`;
 }
 
-function whereToLook(view, all, {down, partly}, failedMachines) {
+function whereToLook(view, all, {down, failing, partly}, failedMachines) {
   function outage([place, instances], preposition, kind) {
     function show() {
       view.search = place;
@@ -133,7 +150,8 @@ function whereToLook(view, all, {down, partly}, failedMachines) {
   if (expired) {
     return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}${removedByCheck(expired.cause) ? ': a check had failed for too long' : ': no heartbeat'}.`];
   }
-  const [worst] = [...down, ...partly].sort(byShare);
+  const [worst] = [...down, ...failing, ...partly].sort(worstFirst);
+  if (worst?.failingCalls || worst?.failing.length) return ['Look at ', serviceLink(worst.name), ` first: ${problemsOf(worst)}.`];
   if (worst) {
     const failed = [...worst.unhealthy, ...worst.preserved, ...worst.unknown];
     const since = earliest(failed.length ? failed : worst.maintenance);
@@ -195,11 +213,13 @@ function sortableHead(view, column) {
 }
 
 const marksCell = memoize(summary => h('td', {}, summary.all.length > 0 && strip(summary)));
+const tagsOf = memoize(({all}) => tagList(distinct(all.flatMap(instance => instance.tags ?? [])).sort(compareNames)));
 
 function callCells({name}, {series, axis}) {
-  if (pointsOf(name).length) return plotCells(pointsOf(name), transitionsByService(historyOfAll().transitions).get(name) ?? [], axis);
+  const transitions = transitionsByService(historyOfAll().transitions).get(name) ?? [];
+  if (callsTo(name) || pointsOf(name).length) return plotCells(name, transitions, axis);
   const callees = calls().filter(call => call.from === name).map(call => call.to);
-  let text = callersByService(calls()).has(name) ? 'Waiting for more reports.' : 'No calls to it are known.';
+  let text = 'No calls to it are known.';
   if (callees.length) text += ` It calls ${list(callees, 3).join('')}.`;
   return h('td', {class: 'no-calls count', colspan: MEASURES.length}, series.data && text);
 }
@@ -214,7 +234,7 @@ function row(summary, plots) {
   const why = h('td', {class: 'why'}, problemsOf(summary));
   const when = h('td', {class: 'num when'}, changed > 0 && age(changed));
   return h('tr', {key: summary.name, class: className, 'data-go': true, onclick},
-    h('th', {scope: 'row'}, rowLink(summary.label, target)),
+    h('th', {scope: 'row'}, rowLink(summary.label, target), tagsOf(summary)),
     h('td', {class: 'num available'}, h('b', {}, number(summary.available.length)), ` of ${number(summary.all.length)}`),
     marksCell(summary),
     plots ? [callCells(summary, plots), when, why] : [why, h('td', {class: 'num wide'}, callerCount(summary) || ''), when]);
@@ -245,6 +265,6 @@ function firstSteps() {
     h('p', {}, 'Or register over HTTP:'),
     command(`${curl('services/hello/instances/h1', '-X PUT ')} -d '{"address": "127.0.0.1", "port": 8000}'`),
     h('p', {class: 'wait'}, mark('unknown'), 'Waiting for the first instance. It shows up here within a second.'),
-    h('h2', {}, 'How to read what you will see'),
+    h('h2', {}, 'Legend'),
     legend());
 }

@@ -4,13 +4,11 @@ import {now} from './api.js';
 import {CONDITION_WORDS, mark} from './components.js';
 import {CONDITIONS, isFailing} from './diagnosis.js';
 import {h, redraw} from './dom.js';
-import {MINUTE, SECOND, clock, count, distinct, duration, exactClock, figure, list, percent} from './format.js';
-import {missingReports, readLimit} from './notices.js';
-import {SERIES_SPAN, calls, pointsOf, pollSeries} from './state.js';
+import {MINUTE, SECOND, clock, count, distinct, exactClock, figure, list, parseDuration, percent} from './format.js';
+import {readLimit} from './notices.js';
+import {SERIES_SPAN, callsTo, pointsOf, pollSeries} from './state.js';
 
 const STEP = 10 * SECOND; // of the points
-const MIN_SPAN = 5 * MINUTE;
-const MAX_AGE = 130 * SECOND; // of a point that counts as current. With one report a minute, the latest is up to 121 s old.
 const LABEL_WIDTH = 24; // of the text at a status change, in percent of the plot
 
 /** What is plotted. The top of a scale is at least minTop, so that a single failure does not look like an outage. */
@@ -20,18 +18,29 @@ export const MEASURES = [
   {field: 'p99', label: 'Latency, p99', head: 'p99', format: figure, unit: ' ms', minTop: 1},
 ];
 
-/** Returns the last point if it is recent. */
-export const currentPoint = points => now() - points.at(-1)?.end < MAX_AGE ? points.at(-1) : undefined;
+/** Returns the recent totals of a service in the form of a point. They are the figures that decide whether its calls fail. */
+export function currentPoint(name) {
+  const totals = callsTo(name);
+  return totals && {...totals, p99: parseDuration(totals.p99) || null};
+}
 
-/** Returns the time axis for lists of points. It grows from five minutes while the page is open. x is in percent. */
-export function axisFor(...lists) {
-  const end = Math.ceil(now() / STEP) * STEP;
-  const begin = Math.max(end - SERIES_SPAN, Math.min(end - MIN_SPAN, ...lists.map(points => points[0]?.begin ?? end)));
+const stepOf = time => Math.floor(time / STEP) * STEP;
+
+/**
+ * Returns the time axis for the plots of some services. It reaches from their first point to the last, so that even one point fills
+ * a plot. It ends later to show the latest transition, or if the calls have stopped. x is in percent.
+ */
+export function axisFor(services, latestTransition) {
+  const lists = services.map(pointsOf).filter(points => points.length);
+  const called = lists.length > 0 && services.some(callsTo);
+  const lastEnd = called ? Math.max(...lists.map(points => points.at(-1).end)) : stepOf(now());
+  const end = Math.max(lastEnd, stepOf(latestTransition?.time ?? 0) + STEP);
+  const begin = Math.max(end - SERIES_SPAN, Math.min(end - STEP, ...lists.map(points => points[0].begin)));
   return {begin, end, x: time => Math.max(0, (time - begin) / (end - begin) * 100)};
 }
 
 /** Says why the plots may lack data. */
-export const seriesProblem = ({data, error}) => error ? ' The latest calls could not be loaded.' : data && missingReports(data);
+export const seriesProblem = ({error}) => error && ' The plots could not be updated.';
 
 const valueText = (point, {field, format, unit}) => (point?.[field] ?? null) === null ? '–' : format(point[field]) + unit;
 const valueClass = (point, {field}) => field === 'failed' && point && isFailing(point) && 'error';
@@ -70,7 +79,7 @@ const horizontal = y => h('line', {class: 'grid', x1: 0, x2: '100%', y1: y + '%'
 // Returns the status changes on an axis, one for each step, the newest first. Each has the worst condition of its step.
 function statusChanges(transitions, axis) {
   const shown = transitions.filter(t => t.time >= axis.begin && t.from !== t.to);
-  return [...Map.groupBy(shown, t => Math.floor(t.time / STEP) * STEP)].map(([step, all]) => {
+  return [...Map.groupBy(shown, t => stepOf(t.time))].map(([step, all]) => {
     const checked = all.filter(t => t.to !== 'unknown' || t.from !== 'absent'); // A new instance waits for its first check.
     const byCondition = Map.groupBy(checked.length ? checked : all, t => t.to);
     const conditions = ['unhealthy', 'absent', ...CONDITIONS.slice(1)].filter(condition => byCondition.has(condition));
@@ -83,8 +92,9 @@ function statusChanges(transitions, axis) {
 }
 
 /** The cells of a row of the overview: the current value of each measure, and a small plot that marks lost instances. */
-export function plotCells(points, transitions, axis) {
-  const current = currentPoint(points);
+export function plotCells(name, transitions, axis) {
+  const points = pointsOf(name);
+  const current = currentPoint(name);
   const losses = statusChanges(transitions, axis).filter(change => change.condition === 'unhealthy');
   return MEASURES.map(measure => {
     const values = points.map(point => point[measure.field]).filter(value => value !== null);
@@ -100,11 +110,11 @@ export function plotCells(points, transitions, axis) {
 export function servicePlots(view, name, transitions) {
   const series = pollSeries([name]);
   const points = pointsOf(name);
-  if (!points.length && !calls().some(call => call.to === name)) return null;
-  const axis = axisFor(points);
+  if (!points.length) return series.error && h('p', {key: 'plots', class: 'count'}, seriesProblem(series));
+  const axis = axisFor([name], transitions[0]);
   const changes = statusChanges(transitions, axis);
-  const within = time => Math.min(Math.max(Math.floor(time / STEP) * STEP, axis.begin), axis.end - STEP);
-  const step = view.step ? within(view.step) : points.at(-1)?.begin ?? axis.end - STEP;
+  const within = time => Math.min(Math.max(stepOf(time), axis.begin), axis.end - STEP);
+  const step = view.step ? within(view.step) : points.at(-1).begin;
   const point = points.find(point => point.begin === step);
   const period = `${exactClock(step)} to ${exactClock(step + STEP)}`;
   const events = list(changes.find(change => change.step === step)?.texts ?? []).join('');
@@ -125,11 +135,12 @@ export function servicePlots(view, name, transitions) {
     event.preventDefault();
     choose(time);
   }
+  const tickLabel = tickInterval(axis) < MINUTE ? exactClock : clock;
   const cursor = view.step &&
     h('rect', {class: 'cursor', x: axis.x(step) + '%', width: axis.x(axis.begin + STEP) + '%', height: '100%'});
 
   return h('section', {key: 'plots', class: 'plots'},
-    h('h2', {}, 'Calls ', h('span', {}, `in the last ${duration(axis.end - axis.begin)}, as callers saw them.`,
+    h('h2', {}, 'Calls ', h('span', {}, `since ${exactClock(axis.begin)}, after retries.`,
       seriesProblem(series), ' ', readLimit())),
     h('div', {
       role: 'slider', tabindex: 0, 'aria-label': 'Time in the plots', 'aria-valuemin': axis.begin, 'aria-valuemax': axis.end - STEP,
@@ -141,15 +152,18 @@ export function servicePlots(view, name, transitions) {
     MEASURES.map(measure => largePlot(measure, points, point, axis, [
       cursor, changes.map(change => vertical('change ' + change.condition, change.x)),
     ])),
-    h('svg', {class: 'times'}, ticks(axis).map(tick => h('text', {x: axis.x(tick) + '%', y: 16}, clock(tick))))),
-    h('p', {class: 'count'}, `Values of ${period}`, !point && ': no report', '. ', events && h('b', {}, events)));
+    h('svg', {class: 'times'}, ticks(axis).map(tick => h('text', {x: axis.x(tick) + '%', y: 16}, tickLabel(tick))))),
+    h('p', {class: 'count'}, `Values from ${period}`, !point && ': no report', '. ', events && h('b', {}, events)));
 }
 
+const tickInterval = ({begin, end}) =>
+  [STEP, 30 * SECOND, MINUTE, 2 * MINUTE].find(interval => end - begin <= 4 * interval) ?? 5 * MINUTE;
+
 function ticks({begin, end, x}) {
-  const interval = end - begin > 15 * MINUTE ? 5 * MINUTE : Math.ceil((end - begin) / (6 * MINUTE)) * MINUTE;
+  const interval = tickInterval({begin, end});
   const all = [];
   for (let tick = Math.ceil(begin / interval) * interval; x(tick) < 98; tick += interval) all.push(tick);
-  return all;
+  return all.filter(tick => x(tick) > 2);
 }
 
 function largePlot(measure, points, point, axis, overlay) {

@@ -3,19 +3,20 @@
 import {now, servicePath, write} from './api.js';
 import {
   CONDITION_WORDS, age, availability, button, columnHead, definitions, groupRow, hostPort, href, link, mark,
-  searchField, searchText, searchWords, serviceLink,
+  searchField, searchText, searchWords, serviceLink, tagList,
 } from './components.js';
 import {
-  CONDITIONS, conditionOf, conditionSince, earliest, failures, ids, isAvailable, isUnresponsive, outages, placeOf,
-  summarizeAll, summaryOf,
+  CONDITIONS, causesOf, conditionOf, conditionSince, describeFailing, earliest, failedShare, failures, ids, isAvailable,
+  isUnresponsive, outages, placeOf, summarizeAll, summaryOf,
 } from './diagnosis.js';
 import {h, isInUse, memoize, redraw, redrawAndFocus} from './dom.js';
 import {serviceFeed} from './feed.js';
 import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, subject}
   from './format.js';
-import {noPermission} from './notices.js';
+import {callsWarning, noPermission} from './notices.js';
 import {servicePlots} from './plots.js';
-import {calls, hasNoLeader, historyOf, may, nodeIsDown, poll, state} from './state.js';
+import {calls, callsTo, hasNoLeader, historyOf, may, nodeIsDown, poll, state} from './state.js';
+import {triesOf} from './tries.js';
 
 const SEARCH_ABOVE = 30; // instances
 const LARGE_ABOVE = 100; // instances; a large service lists only the first ones in trouble
@@ -28,51 +29,62 @@ export function service(view, name) {
     return noPermission(name, watchers.error?.needs ?? `read on service ${name}`);
   }
   const history = historyOf(name);
-  const summary = state.services.has(name) && summaryOf(name);
-  if (!state.services.get(name)?.instances.has(view.form?.id)) view.form = null;
+  const summary = summaryOf(name);
+  const registered = summary.all.length > 0;
+  if (!summary.instances.has(view.form?.id)) view.form = null;
   return h('div', {class: 'page split'},
     h('section', {},
-      h('h1', {}, summary ? headline(summary) : `There is no service “${name}”.`),
+      h('h1', {}, registered || summary.failingCalls ? headline(summary) : `There is no service “${name}”.`),
       h('p', {class: 'lead'},
-        summary ? explanation(summary) : 'Nothing is registered under that name. This page shows it when it registers.'),
+        registered ? explanation(summary) : 'Nothing is registered under that name. This page shows it when it registers.'),
+      callsWarning(),
       h('p', {class: 'relations'}, relations(name), watchers.data && watcherList(view, watchers.data.watchers)),
+      triesOf(name),
       servicePlots(view, name, history.transitions),
-      summary && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {class: 'tools'},
-        searchField(view, 'Find instances', `One of ${number(summary.all.length)}: id or address`)),
-      summary && table(view, summary, history)),
+      registered && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {class: 'tools'},
+        searchField(view, 'Find instances', 'Id, tag or address')),
+      registered && table(view, summary, history)),
     serviceFeed(view, history));
 }
 
 // The summary in words
 
-function headline({label, all, available}) {
+function headline({label, all, available, failing, failingCalls}) {
+  const trouble = failingCalls ? failedShare(failingCalls) : failing.length > 0 && `${count(failing.length, 'instance')} failing`;
+  if (trouble) {
+    const lost = available.length < all.length && `, ${number(available.length)} of ${count(all.length, 'instance')} available`;
+    return [label, ' ', h('span', {class: 'none'}, trouble), h('span', {}, lost)];
+  }
   const share = available.length === all.length && all.length > 1 ? 'all' : `${number(available.length)} of`;
   return [label, ' ', h('span', {class: !available.length && 'none'}, `${share} ${count(all.length, 'instance')} available`)];
 }
 
 const callersOf = name => calls().filter(call => call.to === name).map(call => call.from);
 
-function explanation({name, available, unhealthy, unknown, preserved, maintenance, changed}) {
-  const sentences = [];
+function explanation({name, available, failing, failingCalls, unhealthy, unknown, preserved, maintenance, changed}) {
+  const sentences = describeFailing(failing).map(text => text + '.');
+  const causes = failingCalls ? causesOf(failingCalls) : [];
+  if (causes.length && !failing.length) sentences.push(`Causes of the failures: ${causes.join(', ')}.`);
+  if (failing.length && !failingCalls) sentences.push(`After retries, ${failedShare(callsTo(name))}.`);
   const unresponsiveZones = new Set(preserved.map(instance => instance.zone));
   const takenOut = new Set(unhealthy.filter(instance => unresponsiveZones.has(instance.zone) && isUnresponsive(instance)));
   if (preserved.length) {
     const unresponsive = [...preserved, ...takenOut];
     sentences.push(`${count(unresponsive.length, 'instance')}${placeOf(unresponsive)} stopped responding at the same time.`,
       'That looks like a broken network, not like crashes,',
-      `so Muster took out ${number(takenOut.size)} and keeps ${number(preserved.length)}. Look at the network first.`);
+      `so Muster marked ${number(takenOut.size)} as unhealthy and keeps ${number(preserved.length)} available. Look at the network first.`);
   }
   for (const {verbs: [one, many], instances, place} of failures(unhealthy.filter(instance => !takenOut.has(instance)))) {
-    const what = subject(ids(instances), `${place} ${one}`.trim(), `instances${place} ${many}`);
+    const what = subject(ids(instances), `${place} ${one}`.trim(), `${place} ${many}`.trim());
     sentences.push(`${what} since ${exactClock(earliest(instances))}.`);
   }
   const machines = outages(summarizeAll(), 'address');
   const machine = unhealthy.find(instance => machines.has(instance.address))?.address;
   if (machine) sentences.push(`Nothing else works at ${machine} either: look at that machine.`);
-  if (unknown.length) sentences.push(`${subject(ids(unknown), 'has', 'instances have')} an unknown status.`);
+  if (unknown.length) sentences.push(`${subject(ids(unknown), 'has', 'have')} an unknown status.`);
   if (maintenance.length) {
     const reason = maintenance.length === 1 && maintenance[0].maintenance.reason;
-    sentences.push(`${subject(ids(maintenance), 'is', 'instances are')} in maintenance${reason ? ': ' + reason : ''}.`);
+    sentences.push(`${subject(ids(maintenance), 'is', 'are')} in maintenance${reason ? ': ' + reason : ''}.`);
   }
   if (!available.length) {
     const callers = list(callersOf(name)).join('');
@@ -87,7 +99,7 @@ function relations(name) {
   const callers = callersOf(name);
   const callees = calls().filter(call => call.from === name).map(call => call.to);
   return [
-    callers.length ? ['Called by ', links(callers), '. '] : 'No calls to it are known. ',
+    callers.length ? ['Called by ', links(callers), '. '] : !callsTo(name) && 'No calls to it are known. ',
     callees.length > 0 && ['Calls ', links(callees), '. '],
     callers.length + callees.length > 0 && [link('See the calls', href('calls', name)), '. '],
   ];
@@ -112,8 +124,6 @@ const byTrouble = (a, b) => severity(a) - severity(b) || compareNames(a.id, b.id
 const zonesByTrouble = memoize(({zones}) => zones
   .map(([zone, instances]) => [zone, instances.toSorted(byTrouble)])
   .sort(([, [a]], [, [b]]) => severity(a) - severity(b)));
-
-const totalWeight = memoize(({available}) => available.reduce((sum, instance) => sum + instance.weight, 0));
 
 const usualVersion = memoize(({all}) =>
   [...Map.groupBy(all, instance => instance.metadata?.version)].sort(([, a], [, b]) => b.length - a.length)[0][0]);
@@ -148,7 +158,7 @@ function table(view, summary, history) {
   if (!zones.length) return h('p', {class: 'rest count'}, 'No instance matches.');
   const axis = timeAxis(summary, history);
   function rowsOf(id, zone) {
-    const instance = state.services.get(summary.name).instances.get(id);
+    const instance = summary.instances.get(id);
     if (!instance) return wideRow('gone', `${id} is no longer registered.`, '.' + id);
     if ((instance.zone ?? '') !== zone) return wideRow('gone', `${id} has moved to another zone.`, '.' + id);
     return [
@@ -160,7 +170,7 @@ function table(view, summary, history) {
   }
   return h('table', {class: 'instances', 'aria-label': 'Instances'},
     h('thead', {}, h('tr', {},
-      columnHead('Instance'), columnHead(axisLabels(axis), 'hour'), columnHead('Now'),
+      columnHead('Instance'), columnHead(axisLabels(axis), 'hour'), columnHead('Status'),
       columnHead('Weight', 'num'), columnHead('Lease', 'num lease'), columnHead('Maintenance', 'num'))),
     zones.map(zone => h('tbody', {key: zone.zone},
       (zone.zone || summary.zones.length > 1) && groupRow(zone.zone || 'No zone', availability(zone.all)),
@@ -175,7 +185,7 @@ function showMore(view, {zone, shown, hidden}) {
   const trouble = hidden.filter(instance => conditionOf(instance) !== 'healthy').length;
   const left = trouble || hidden.length;
   const more = Math.min(MORE_ROWS, left);
-  const label = `Show ${more < left ? more + ' of ' : ''}${number(left)} ${trouble ? 'more in trouble' : 'healthy ones'}`;
+  const label = `Show ${more < left ? more + ' of ' : ''}${number(left)} ${trouble ? 'more with problems' : 'healthy ones'}`;
   return button(label, () => view.limits.set(zone, shown.length + more));
 }
 
@@ -183,18 +193,19 @@ function row(view, summary, instance, hour) {
   const {id, lease, weight} = instance;
   const condition = conditionOf(instance);
   const version = instance.metadata?.version;
-  const share = Math.round(100 * weight / totalWeight(summary)) || '<1';
   const opened = view.opened === id;
   return h('tr', {key: id, class: condition},
     h('th', {scope: 'row'}, h('div', {class: 'name'}, mark(condition), h('div', {},
       button(id, () => view.opened = !opened && id, {class: 'inline', 'data-step': id, 'aria-expanded': String(opened)}),
       version && version !== usualVersion(summary) && h('span', {class: 'version'}, ' ' + version),
-      h('code', {}, hostPort(instance))))),
+      h('code', {}, hostPort(instance)),
+      tagList(instance.tags)))),
     h('td', {class: 'hour'}, hour),
     h('td', {class: 'now'},
-      h('b', {}, CONDITION_WORDS[condition]), ' ', h('span', {}, age(conditionSince(instance))),
+      h('b', {}, CONDITION_WORDS[condition]), ' ',
+      condition === 'failing' ? `with ${instance.failsWith}` : h('span', {}, age(conditionSince(instance))),
       h('span', {class: 'output'}, evidence(instance))),
-    h('td', {class: 'num two-lines'}, weight, h('span', {}, isAvailable(instance) ? `${share}% share` : 'no share')),
+    h('td', {class: 'num weight'}, weight),
     h('td', {class: 'num two-lines lease'},
       lease ? duration(parseDuration(lease.ttl)) : h('span', {}, 'none'),
       instance.expired && h('span', {}, expiry(lease))),
@@ -263,8 +274,9 @@ function axisLabels({begin, end, span, step, ticks, x}) {
 function periods(instance, history, end) {
   const transitions = byInstance(history.transitions).get(instance.id) ?? [];
   const past = transitions.map((t, n) => [transitions[n + 1]?.time ?? history.completeSince, t.time, t.from]);
-  const since = conditionSince(instance);
-  return [...past.reverse(), [instance.since, since, 'healthy'], [since, end, conditionOf(instance)]];
+  const byChecks = {...instance, failsWith: null}; // Reports do not say since when an instance fails.
+  const since = conditionSince(byChecks);
+  return [...past.reverse(), [instance.since, since, 'healthy'], [since, end, conditionOf(byChecks)]];
 }
 
 function timeline({begin, end, step, ticks, x}, instance, history) {
@@ -318,10 +330,10 @@ function maintenanceForm(view, summary, instance) {
     if (event.key === 'Escape') close();
   }
   return h('form', {key: instance.id, onsubmit, onkeydown},
-    h('label', {for: 'reason'}, `Why take ${instance.id} out?`),
+    h('label', {for: 'reason'}, `Reason for the maintenance of ${instance.id}`),
     h('input', {id: 'reason', placeholder: 'kernel update, back by 04:00', maxlength: 200, 'aria-describedby': 'effect'}),
-    h('button', {class: 'button main'}, `Take out ${instance.id}`),
-    button('Leave it in', close, {class: 'button'}),
+    h('button', {class: 'button main'}, 'Start maintenance'),
+    button('Cancel', close, {class: 'button'}),
     h('p', {id: 'effect'}, effectOfMaintenance(summary, instance), ' The process itself is not stopped.'));
 }
 

@@ -1,8 +1,8 @@
 // What the page knows. One watch keeps services and transitions up to date. Everything else is polled.
 
 import {now, read, watch} from './api.js';
-import {redraw} from './dom.js';
-import {MINUTE, SECOND, parseDuration} from './format.js';
+import {memoize, redraw} from './dom.js';
+import {MINUTE, SECOND, duration, parseDuration} from './format.js';
 
 const MAX_TRANSITIONS = 5000; // in a history
 const MAX_LIVE_AGE = 5 * SECOND; // of data that counts as live
@@ -59,8 +59,6 @@ export const thisNode = () => pollSelf().data;
 export const nodeName = () => thisNode()?.id ?? 'The node';
 export const nodeIsDown = () => Boolean(pollSelf().error && !pollSelf().error.denied);
 export const pollCluster = () => poll('cluster', SECOND);
-export const pollCalls = () => poll('calls', 5 * SECOND);
-export const calls = () => pollCalls().data?.calls ?? [];
 
 export function user() {
   if (performance.now() >= me.due) refresh(me, 'me', MINUTE);
@@ -91,6 +89,29 @@ export function may(permission, service) {
   const matches = pattern => pattern.endsWith('*') ? service.startsWith(pattern.slice(0, -1)) : pattern === service;
   return user()?.rights[permission].some(pattern => matches(pattern.toLowerCase())) ?? true;
 }
+
+// Recent calls
+
+export const CALLS_PATH = 'calls?window=1m';
+const MANY_SERVICES = 100; // With more, the response is large, so it is read less often.
+
+export const pollCalls = () => poll(CALLS_PATH, (state.services?.size > MANY_SERVICES ? 5 : 2) * SECOND);
+export const calls = () => pollCalls().data?.calls ?? [];
+export const calledServices = () => pollCalls().data?.services ?? [];
+
+const byService = memoize(({services}) => new Map(services.map(totals => [totals.service, totals])));
+
+/** Returns the totals of all calls to a service, or undefined if none are known. */
+export function callsTo(service) {
+  const {data} = pollCalls();
+  return data && byService(data).get(service);
+}
+
+/** Reports whether the page has the latest reports of all nodes. */
+export const hasAllCalls = () => !pollCalls().error && pollCalls().data?.missing_nodes.length === 0;
+
+/** Returns the time that the figures cover, as text. It is longer in a large registry. */
+export const callsWindow = () => duration(parseDuration(pollCalls().data?.window ?? '1m'));
 
 // Calls over time
 

@@ -1,0 +1,40 @@
+// The tries of the calls to a service: by result, by version, and the instances at which they failed.
+
+import {columnHead} from './components.js';
+import {FAILED_RESULTS, isFailing} from './diagnosis.js';
+import {h} from './dom.js';
+import {figure, number, parseDuration, percent} from './format.js';
+import {callsTo, callsWindow} from './state.js';
+
+const RESULTS = {'success': 'success', '4xx': 'status 4xx', ...FAILED_RESULTS};
+
+/** The section for the page of a service, or null if no caller has reported tries. */
+export function triesOf(name) {
+  const calls = callsTo(name);
+  const results = Object.entries(calls?.results ?? {}).sort(([, a], [, b]) => b - a);
+  const total = results.reduce((sum, [, tries]) => sum + tries, 0);
+  if (!total) return null;
+
+  const resultRow = ([result, tries]) =>
+    [RESULTS[result] ?? result, number(tries), redIf(result in FAILED_RESULTS, percent(tries / total))];
+  return h('section', {key: 'tries', class: 'tries'},
+    h('h2', {}, 'Tries ', h('span', {}, `in the last ${callsWindow()}. ${percent(calls.retries)} were retries.`)),
+    h('div', {},
+      table(['Result', 'Tries', 'Share'], results.map(resultRow)),
+      calls.versions.some(v => v.version) && table(['Version', 'Share', 'Failed', 'p99'], calls.versions.map(versionRow)),
+      calls.instances.length > 0 && table(['Instance and last failure', 'Failed'], calls.instances.map(instanceRow))));
+}
+
+const redIf = (red, text) => h('span', {class: red && 'error'}, text);
+
+function versionRow(tries) {
+  const p99 = parseDuration(tries.p99);
+  return [tries.version || 'no version', percent(tries.share), redIf(isFailing(tries), percent(tries.failed)), p99 ? `${figure(p99)} ms` : '–'];
+}
+
+const instanceRow = ({id, cause, failing, failed_tries: tries}) => [[id, ': ', redIf(failing, cause)], number(tries)];
+
+const table = (heads, rows) => h('table', {'aria-label': heads[0]},
+  h('thead', {}, h('tr', {}, heads.map((head, n) => columnHead(head, n > 0 && 'num')))),
+  h('tbody', {}, rows.map(([name, ...figures]) =>
+    h('tr', {}, h('th', {scope: 'row'}, name), figures.map(value => h('td', {class: 'num'}, value))))));
