@@ -45,7 +45,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.inspect("state-node-down")
 	b.show("services")
 	b.await("#notice", `^n3 does not respond\. The cluster works`)
-	b.await(".incomplete", "^The call reports of n3 are missing")
+	b.await(".caution", "^The call reports of n3 are missing")
 	b.await("h1", "^All 48 services are registered")
 
 	n1.Kill()

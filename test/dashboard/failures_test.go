@@ -45,6 +45,7 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	b.await("h1, title", `^Calls to payments fail\. · Muster Calls to payments fail\.$`)
 	b.await(".tabs", "Down 0 Failing 1 Partly down 0 In maintenance 0 Healthy 3$")
 	b.await(".services .failing", "^payments canary pci 4 of 4 .* 10% of calls fail; p4 fails with status 500$")
+	b.await(".caution", `^Failed tries in the last 60 s: o1 of orders \(status 502\)\.$`)
 	// The points fill the plot from 0 to 100%.
 	b.await(`.failing .values[d^="M0 "][d$="H100"]`, "")
 	b.inspect("failing-overview")
@@ -73,6 +74,7 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	})
 	b.show("services/ledger")
 	b.await(".tries", "<img/src=x>W+ .* l1: <img/src=x>W+")
+	b.await(".lead", `^l1 fails with <img.* After retries, 0% of calls fail\.$`)
 	b.await(".tags", `\+17$`)
 	b.inspect("state-long-cause")
 	b.show("services/search")

@@ -267,7 +267,7 @@ func TestNoPermission(t *testing.T) {
 
 	// Without the calls, the page can't know that the services are healthy.
 	b.show("services")
-	b.await(".incomplete", "^The latest calls could not be loaded")
+	b.await(".caution", "^The latest calls could not be loaded")
 	b.await("h1", `^All 2 services are registered\.$`)
 }
 

@@ -127,7 +127,7 @@ export function noPermission(what, needs) {
 export function callsWarning() {
   const {data, error} = pollCalls();
   const problem = error ? 'The latest calls could not be loaded.' : data && missingReports(data);
-  return problem && h('p', {key: 'incomplete', class: 'incomplete'}, problem, ' Failing calls may not be shown.');
+  return problem && h('p', {key: 'incomplete', class: 'caution'}, problem, ' Failing calls may not be shown.');
 }
 
 /** Names the nodes whose call reports a response of the API lacks. */

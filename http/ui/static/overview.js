@@ -15,6 +15,7 @@ import {curl} from './session.js';
 import {
   MAX_SERIES, calledServices, calls, callsTo, callsWindow, hasAllCalls, historyOfAll, isLive, may, pointsOf, pollSeries, state,
 } from './state.js';
+import {failedTries} from './tries.js';
 
 const MAX_ROWS = 100; // of the table, until the user asks for more
 const MAX_HEALTHY = 200; // likewise, of the list of healthy services
@@ -83,6 +84,7 @@ export function overview(view) {
     h('section', {},
       h('h1', {}, headline(all, groups)),
       h('p', {class: 'lead'}, whereToLook(view, all, groups, failedMachines), ' ', readLimit()),
+      failedTries(calledServices()),
       callsWarning(),
       h('div', {class: 'tools'},
         searchField(view, 'Find services', 'Name, tag, instance or address'),

@@ -157,7 +157,7 @@ export function servicePlots(view, name, transitions) {
 }
 
 const tickInterval = ({begin, end}) =>
-  [STEP, 30 * SECOND, MINUTE, 2 * MINUTE].find(interval => end - begin <= 4 * interval) ?? 5 * MINUTE;
+  [STEP, 20 * SECOND, 30 * SECOND, MINUTE, 2 * MINUTE].find(interval => end - begin <= 4 * interval) ?? 5 * MINUTE;
 
 function ticks({begin, end, x}) {
   const interval = tickInterval({begin, end});

@@ -16,7 +16,7 @@ import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, 
 import {callsWarning, noPermission} from './notices.js';
 import {servicePlots} from './plots.js';
 import {calls, callsTo, hasNoLeader, historyOf, may, nodeIsDown, poll, state} from './state.js';
-import {triesOf} from './tries.js';
+import {failedTries, triesOf} from './tries.js';
 
 const SEARCH_ABOVE = 30; // instances
 const LARGE_ABOVE = 100; // instances; a large service lists only the first ones in trouble
@@ -37,6 +37,7 @@ export function service(view, name) {
       h('h1', {}, registered || summary.failingCalls ? headline(summary) : `There is no service “${name}”.`),
       h('p', {class: 'lead'},
         registered ? explanation(summary) : 'Nothing is registered under that name. This page shows it when it registers.'),
+      callsTo(name) && failedTries([callsTo(name)]),
       callsWarning(),
       h('p', {class: 'relations'}, relations(name), watchers.data && watcherList(view, watchers.data.watchers)),
       triesOf(name),

@@ -1,12 +1,27 @@
 // The tries of the calls to a service: by result, by version, and the instances at which they failed.
 
-import {columnHead} from './components.js';
-import {FAILED_RESULTS, isFailing} from './diagnosis.js';
+import {columnHead, serviceLink} from './components.js';
+import {FAILED_RESULTS, isAvailable, isFailing} from './diagnosis.js';
 import {h} from './dom.js';
-import {figure, number, parseDuration, percent} from './format.js';
-import {callsTo, callsWindow} from './state.js';
+import {figure, list, number, parseDuration, percent} from './format.js';
+import {callsTo, callsWindow, state} from './state.js';
 
 const RESULTS = {'success': 'success', '4xx': 'status 4xx', ...FAILED_RESULTS};
+
+/**
+ * Names available instances that have failed tries, but do not count as failing. Callers avoid an instance after its first failure,
+ * so the second one can take a minute.
+ */
+export function failedTries(services) {
+  const suspects = services.flatMap(({service, instances}) => instances.map(failures => ({service, ...failures})))
+    .filter(({service, id, failing}) => {
+      const instance = state.services.get(service)?.instances.get(id);
+      return !failing && instance && isAvailable(instance);
+    })
+    .sort((a, b) => b.failed_tries - a.failed_tries);
+  const names = suspects.map(({service, id, cause}) => [`${id} of `, serviceLink(service), ` (${cause})`]);
+  return names.length > 0 && h('p', {key: 'tries', class: 'caution'}, `Failed tries in the last ${callsWindow()}: `, list(names, 4), '.');
+}
 
 /** The section for the page of a service, or null if no caller has reported tries. */
 export function triesOf(name) {
@@ -29,7 +44,8 @@ const redIf = (red, text) => h('span', {class: red && 'error'}, text);
 
 function versionRow(tries) {
   const p99 = parseDuration(tries.p99);
-  return [tries.version || 'no version', percent(tries.share), redIf(isFailing(tries), percent(tries.failed)), p99 ? `${figure(p99)} ms` : '–'];
+  const failed = redIf(isFailing(tries), percent(tries.failed));
+  return [tries.version || 'no version', percent(tries.share), failed, p99 ? `${figure(p99)} ms` : '–'];
 }
 
 const instanceRow = ({id, cause, failing, failed_tries: tries}) => [[id, ': ', redIf(failing, cause)], number(tries)];
