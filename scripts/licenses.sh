@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prints the licences and notices of Go and of all modules that are linked into muster on Linux or macOS. Archives, packages and
-# the image contain this text. The script fails if a module has no licence. The dashboard contains no code or fonts of others.
+# Prints the licences and notices of Go, of the dashboard's layout library, and of all modules that are linked into muster on Linux or
+# macOS. Archives, packages and the image contain this text. The script fails if a module has no licence.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export LC_ALL=C
@@ -38,6 +38,9 @@ TEXT
 goroot=$(go env GOROOT)
 [[ -f $goroot/LICENSE || $goroot != */libexec ]] || goroot=${goroot%/libexec} # Homebrew moves the licence.
 component "The runtime and the standard library of $(go env GOVERSION)" https://go.dev/dl/ "$goroot" 1
+
+# dagre.esm.js includes @dagrejs/graphlib, which has the same licence text.
+component "@dagrejs/dagre 3.1.5, with @dagrejs/graphlib" https://github.com/dagrejs/dagre http/ui/static/dagre 1
 
 while read -r path version dir; do
 	component "$path $version" "https://pkg.go.dev/$path@$version" "$dir" 99
