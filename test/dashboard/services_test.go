@@ -73,6 +73,8 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 		`{"calls": [{"from": "web", "to": "payments", "period": "1m", "count": 60}]}`)
 	report(t, node, "payments", "p1", registry.Unhealthy, "")
 	b.open(node + "/ui/#/calls")
+	b.await("h1", `^payments is down\.$`)
+	b.show("calls/web")
 	b.await("h1", `It calls payments, which is down\.$`)
 	b.await(".calls:has(a) tbody", `0%$`) // The report has no latency.
 	b.show("calls/payments")
@@ -126,14 +128,15 @@ func TestOutageIsExplained(t *testing.T) {
 	b.await(".lead", "^287 instances available")
 	b.inspect("state-all-healthy")
 	b.show("calls")
-	b.await("h1", "^No calls of the last 5 minutes are known")
+	b.await("h1", "^No calls were reported in the last")
 
 	reportShopCalls(t, node)
 	fail()
 	send(t, http.MethodPut, instanceURL(node, "payments", "p9")+"/maintenance", `{"enabled": true, "reason": "kernel update"}`)
 	send(t, http.MethodPut, instanceURL(node, "timetable", "t2")+"/maintenance", `{"enabled": true, "reason": "schema change"}`)
 
-	b.await("h1", `^checkout fails 0\.9% of the calls it gets\. Of its own, all to refunds and 2\.1% to payments fail\.$`)
+	b.click(`.map [data-name="checkout"]`)
+	b.await("h1", `^0\.9% of the calls to checkout fail\. Its calls to refunds \(100%\) and payments \(2\.1%\) are failing\.$`)
 	b.inspect("calls")
 	b.press("j" + kb.ArrowRight + kb.ArrowRight)
 	b.await(":focus", "^ledger$")

@@ -1,11 +1,14 @@
-// The view of the calls between services, in columns: callers, one service, what it calls, and what one of those calls.
+// The view of the calls between services. It opens with the map. One service is shown in columns: its callers, the service,
+// what it calls, and what one of those calls.
 
-import {availability, columnHead, command, href, link, message, rowLink, searchField, strip} from './components.js';
-import {isFailing, summaryOf} from './diagnosis.js';
+import {availability, columnHead, command, href, link, message, rowLink, searchField, serviceLink, strip} from './components.js';
+import {ids, isFailing, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize} from './dom.js';
 import {compareNames, distinct, figure, list, parseDuration, percent} from './format.js';
+import {layoutOf, namesIn, pairKey} from './layout.js';
+import {problemOf, serviceMap} from './map.js';
 import {missingReports, readLimit, unavailable} from './notices.js';
-import {pollCalls, state} from './state.js';
+import {calledServices, callsTo, callsWindow, hasAllCalls, pollCalls, state} from './state.js';
 
 const RANKING_ROWS = 8;
 
@@ -16,17 +19,35 @@ const FOCUS_BOX = {top: HEAD_HEIGHT, height: 96};
 
 const hasLatency = call => call.failed < 1 && parseDuration(call.p99) > 0;
 const worstFirst = (a, b) => b.failed - a.failed || b.rate - a.rate;
-const sum = (calls, value) => calls.reduce((total, call) => total + value(call), 0);
 
-/** Shows the calls of a service, and those of its callee `next`. Both names are optional. */
+/** Shows the map, or the calls of a service and those of its callee `next`. Both names are optional. */
 export function callGraph(view, name, next) {
   const {data, error} = pollCalls();
   if (!data) return unavailable('the calls', error);
   if (!data.calls.length) return noCalls(data);
 
   const all = arrange(view, data.calls);
+  const {layout, reason} = name ? {} : layoutOf(data.calls);
+  const focused = reason ? view.name ??= firstService(all) : name;
+
+  return h('div', {class: 'page'},
+    h('h1', {}, focused ? serviceHeadline(focused, all) : mapHeadline(all)),
+    reason && h('p', {class: 'lead'}, 'The map is not shown. ', reason),
+    failedTries(calledServices().filter(({service}) => !name || service === name)),
+    h('div', {class: 'tools'},
+      serviceChooser(view, data.calls),
+      name && link('All services', href('calls')),
+      h('span', {class: 'count'}, `Calls of the last ${callsWindow()}, counted after retries.`, missingReports(data), ' ', readLimit())),
+    !focused && !layout && h('p', {class: 'lead count'}, 'Drawing the map …'),
+    focused && columns(all, focused, next),
+    layout && serviceMap(data.calls, layout),
+    (focused || layout) && h('div', {key: 'rankings', class: 'pair'},
+      ranking('Highest failure rates of all services', all.filter(isFailing), 'All failure rates are below 1%.'),
+      ranking('Slowest calls of all services', slowestFirst(data.calls), 'No latency was reported.')));
+}
+
+function columns(all, name, next) {
   const from = service => all.filter(call => call.from === service);
-  name ??= view.name ??= firstService(all);
   const callers = all.filter(call => call.to === name);
   const callees = from(name);
   const selected = callees.find(call => call.to === next) ?? callees.find(call => from(call.to).length);
@@ -34,29 +55,20 @@ export function callGraph(view, name, next) {
   const selectedRow = {top: HEAD_HEIGHT + callees.indexOf(selected) * ROW_HEIGHT, height: ROW_HEIGHT};
   const height = HEAD_HEIGHT + Math.max(callers.length, callees.length, further.length, 3) * ROW_HEIGHT;
 
-  return h('div', {class: 'page'},
-    h('h1', {}, headline(name, callers, callees)),
-    h('div', {class: 'tools'},
-      serviceChooser(view, data.calls),
-      h('span', {class: 'count'}, 'Last 5 minutes, as the callers saw it.', missingReports(data), ' ', readLimit())),
-    h('div', {class: 'graph'},
-      column(`Callers of ${name}`, callers, 'from'),
-      lines(callers, FOCUS_BOX, height, 'in'),
-      focusBox(name),
-      lines(callees, FOCUS_BOX, height, 'out'),
-      column(`${name} calls`, callees, 'to', selected),
-      lines(further, selectedRow, height, 'out'),
-      selected && column([link(selected.to, href('calls', selected.to)), ' calls'], further, 'to')),
-    h('div', {class: 'pair'},
-      ranking('Worst failures anywhere', all.filter(isFailing), 'No pair of services has 1% of failed calls or more.'),
-      ranking('Slowest calls anywhere', slowestFirst(data.calls), 'No latency is known.')));
+  return h('div', {class: 'graph'},
+    column(`Calls to ${name}`, callers, 'from'),
+    lines(callers, FOCUS_BOX, height, 'in'),
+    focusBox(name),
+    lines(callees, FOCUS_BOX, height, 'out'),
+    column(`Calls from ${name}`, callees, 'to', selected),
+    lines(further, selectedRow, height, 'out'),
+    selected && column(['Calls from ', link(selected.to, href('calls', selected.to))], further, 'to'));
 }
 
 // Returns the calls, the worst first. While a table is in use, the previous order is kept.
 function arrange(view, calls) {
-  const key = call => `${call.from} ${call.to}`;
-  if (!view.order || !isInUse('.page')) view.order = new Map(calls.toSorted(worstFirst).map((call, n) => [key(call), n]));
-  const position = call => view.order.get(key(call)) ?? view.order.size;
+  if (!view.order || !isInUse('.page')) view.order = new Map(calls.toSorted(worstFirst).map((call, n) => [pairKey(call), n]));
+  const position = call => view.order.get(pairKey(call)) ?? view.order.size;
   return calls.toSorted((a, b) => position(a) - position(b));
 }
 
@@ -69,25 +81,52 @@ function firstService(calls) {
   return (calls.find(isFailing) ?? calls.find(call => called.has(call.from)) ?? calls[0]).from;
 }
 
-// The figures cover minutes and arrive late, so they can look good for a service that has just gone down.
+// The figures cover a minute or more and arrive late, so they can look good for a service that has just gone down.
 const isDown = name => state.services.has(name) && summaryOf(name).group === 'down';
 
-function headline(name, callers, callees) {
-  const failed = sum(callers, call => call.rate * call.failed) / sum(callers, call => call.rate);
-  let incoming = `${name} responds to its callers.`;
-  if (isDown(name)) incoming = `${name} is down.`;
-  else if (!callers.length) incoming = `No calls to ${name} are known.`;
-  else if (failed === 1) incoming = `${name} fails every call it gets.`;
-  else if (failed >= 0.001) incoming = `${name} fails ${percent(failed)} of the calls it gets.`;
+const sentences = (...all) => all.filter(Boolean).join(' ');
+const few = names => list(names, 3).join('');
+const isOrAre = names => names.length > 1 ? 'are' : 'is';
 
-  const failing = callees.filter(isFailing).map(call => `${call.failed === 1 ? 'all' : percent(call.failed)} to ${call.to}`);
-  if (failing.length) return [incoming, ' Of its own, ', list(failing, 3), ' fail.'];
-  const down = callees.map(call => call.to).filter(isDown);
-  if (down.length) return [incoming, ' It calls ', list(down, 3), `, which ${down.length > 1 ? 'are' : 'is'} down.`];
-  return [incoming, callees.length > 0 && ' The services that it calls respond.'];
+function mapHeadline(calls) {
+  const names = [...state.services.keys()].sort(compareNames);
+  const {down = [], calls: failingInTotal = [], instance = []} = Object.groupBy(names, name => problemOf(name)?.kind);
+  const failing = distinct([...calls.filter(isFailing).map(call => call.to), ...failingInTotal]).filter(name => !isDown(name));
+  const problems = sentences(
+    down.length && `${few(down)} ${isOrAre(down)} down.`,
+    failing.length && `Calls to ${few(failing)} are failing.`,
+    instance.length && `${few(instance)} ${instance.length > 1 ? 'have failing instances' : 'has a failing instance'}.`);
+  if (problems) return problems;
+  if (!hasAllCalls()) return 'Some reports of calls are missing.';
+  return calls.every(call => !call.failed) ? 'All reported calls succeed.' : 'Less than 1% of the reported calls fail.';
 }
 
-const namesIn = memoize(calls => distinct(calls.flatMap(call => [call.from, call.to])).sort(compareNames));
+function serviceHeadline(name, calls) {
+  const totals = callsTo(name);
+  let incoming = `Calls to ${name} succeed.`;
+  if (isDown(name)) incoming = `${name} is down.`;
+  else if (!totals) incoming = `No calls to ${name} were reported.`;
+  else if (totals.failed >= 0.001) incoming = `${percent(totals.failed)} of the calls to ${name} fail.`;
+
+  const instances = ids(summaryOf(name).failing);
+  const outgoing = calls.filter(call => call.from === name);
+  const failing = outgoing.filter(isFailing).map(call => `${call.to} (${percent(call.failed)})`);
+  const down = outgoing.filter(call => !isFailing(call)).map(call => call.to).filter(isDown);
+  return sentences(
+    incoming,
+    failing.length && `Its calls to ${few(failing)} are failing.`,
+    down.length && `It calls ${few(down)}, which ${isOrAre(down)} down.`,
+    instances.length && `${few(instances)} ${isOrAre(instances)} failing.`);
+}
+
+// Callers avoid an instance after one failure, so it is named here before it counts as failing.
+// The line is always there, so that the map below it does not move.
+function failedTries(services) {
+  const all = services.flatMap(({service, instances}) => instances.map(instance => ({service, ...instance})))
+    .sort((a, b) => b.failing - a.failing || b.failed_tries - a.failed_tries)
+    .map(({service, id, cause}) => [`${id} of `, serviceLink(service), cause && ` (${cause})`]);
+  return h('p', {class: 'lead'}, all.length ? ['Tries have failed at ', list(all, 3), '.'] : 'Callers report no instance with failed tries.');
+}
 
 function serviceChooser(view, calls) {
   function onchange({target: {value}}) {
@@ -97,7 +136,7 @@ function serviceChooser(view, calls) {
     location.hash = href('calls', name);
   }
   return [
-    searchField(view, 'Show the calls of', 'Another service', {list: 'names', onchange}),
+    searchField(view, 'Show the calls of', 'Find a service', {list: 'names', onchange}),
     h('datalist', {id: 'names'}, namesIn(calls).map(name => h('option', {}, name))),
   ];
 }
@@ -150,21 +189,21 @@ function lines(calls, box, height, direction) {
 }
 
 function ranking(title, calls, empty) {
-  const row = call => h('tr', {key: `${call.from} ${call.to}`, class: isFailing(call) && 'unhealthy'},
+  const row = call => h('tr', {key: pairKey(call), class: isFailing(call) && 'unhealthy'},
     h('th', {scope: 'row'}, link(call.from, href('calls', call.from))),
     h('td', {}, link(call.to, href('calls', call.from, call.to))),
     figures(call));
   return h('section', {}, h('table', {class: 'edges'},
     h('caption', {}, title),
-    h('thead', {}, h('tr', {}, columnHead('Caller'), columnHead('Called'), figureHeads())),
+    h('thead', {}, h('tr', {}, columnHead('Caller'), columnHead('Service'), figureHeads())),
     h('tbody', {}, calls.length ? calls.slice(0, RANKING_ROWS).map(row) : emptyRow(5, empty))));
 }
 
-const noCalls = data => message('No calls of the last 5 minutes are known.',
+const noCalls = data => message(`No calls were reported in the last ${callsWindow()}.`,
   readLimit() && h('p', {}, readLimit(), ' A call is shown if you may read both of its services.'),
   h('p', {}, 'A node that stops loses the reports that it has received. Clients report again within a minute.',
     missingReports(data)),
-  h('p', {}, 'Applications report their calls by themselves if they make them through the Go SDK:'),
+  h('p', {}, 'Applications report their calls automatically if they use the proxy or the Go SDK:'),
   command('hc := &http.Client{Transport: mesh.NewTransport(c)}'),
   h('p', {}, 'To see an example, run:'),
   command('muster demo'));

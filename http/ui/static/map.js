@@ -1,0 +1,171 @@
+// The map of all services: a box for each, and an arrow from each caller to the service that it calls. Sizes are in pixels.
+
+import {href, mark, strip} from './components.js';
+import {isFailing, summaryOf} from './diagnosis.js';
+import {$, h, redraw} from './dom.js';
+import {compareNames, count, figure, number, percent} from './format.js';
+import {namesIn, pairKey} from './layout.js';
+import {callsTo, state} from './state.js';
+
+const MAX_UNCONNECTED = 50; // services in the list below the map
+const MARGIN = 24; // on both sides of the page, and once more for loops in the last column
+const MIN_GAP = 36; // between columns
+const MAX_GAP = 240;
+const MAX_BOX_WIDTH = 220;
+const HEAD_LENGTH = 8;
+
+const clamp = (value, min, max) => Math.max(min, Math.min(value, max));
+
+/** Returns the worst problem of a service, if it has one. */
+export function problemOf(name) {
+  const totals = callsTo(name);
+  const summary = state.services.has(name) && summaryOf(name);
+  if (summary.group === 'down') return {kind: 'down', style: 'unhealthy', text: 'down'};
+  if (totals && isFailing(totals)) return {kind: 'calls', style: 'unhealthy', text: `${percent(totals.failed)} of calls fail`};
+  if (summary.failing?.length) return {kind: 'instance', style: 'warning', text: count(summary.failing.length, 'failing instance')};
+  if (summary.unhealthy?.length) return {kind: 'checks', style: 'warning', text: `${number(summary.unhealthy.length)} unhealthy`};
+  return null;
+}
+
+// The boxes are ordinary links above a drawing of the arrows. The content security policy allows no style attributes.
+const positions = new CSSStyleSheet();
+document.adoptedStyleSheets.push(positions);
+addEventListener('resize', redraw);
+
+/** Draws the calls in a layout of layout.js. */
+export function serviceMap(calls, layout) {
+  const {places, box, height} = layout;
+  const columns = fitColumns(layout);
+  const width = columns.at(-1).right + MARGIN;
+  const drawn = calls.filter(call => places.has(call.from) && places.has(call.to));
+  const connected = new Set(namesIn(calls));
+  const boxes = [...places]
+    .filter(([name]) => connected.has(name) || state.services.has(name))
+    .sort(([, a], [, b]) => a.column - b.column || a.y - b.y);
+  positions.replaceSync(boxes.map(([, {column, y}], n) => {
+    const {left, right} = columns[column];
+    return `.map li:nth-child(${n + 1}) { left: ${left}px; top: ${y - box.height / 2}px; width: ${right - left}px; }`;
+  }).join('\n'));
+
+  const active = ($('.map a:hover') ?? $('.map a:focus-visible'))?.dataset.name;
+  const isActive = call => call.from === active || call.to === active;
+  const neighbours = new Set([active, ...namesIn(drawn.filter(isActive))]);
+  const maxRate = Math.max(1, ...drawn.map(call => call.rate));
+  const thickness = call => 1 + (box.tall ? 5 : 3.5) * Math.sqrt(call.rate / maxRate);
+  const arrows = drawn
+    .sort((a, b) => isActive(a) - isActive(b) || isFailing(a) - isFailing(b)) // The last one is on top.
+    .map(call => arrow(call, pointsOf(call, layout, columns), thickness(call), isActive(call)));
+
+  return [
+    width > $('#main').clientWidth && h('p', {class: 'count'}, 'Scroll sideways to see the whole map.'),
+    h('section', {class: classes('map', box.tall && 'tall', active && 'highlighted'), 'aria-label': 'Map of the services'},
+      h('div', {},
+        h('svg', {width, height, 'aria-hidden': 'true'}, arrows),
+        h('ul', {}, boxes.map(([name]) =>
+          h('li', {key: name, class: neighbours.has(name) && 'active'}, serviceBox(name, box.tall)))))),
+    legend(),
+    unconnected([...state.services.keys()].filter(name => !places.has(name))),
+  ];
+}
+
+const classes = (...names) => names.filter(Boolean).join(' ');
+
+const canvas = document.createElement('canvas').getContext('2d');
+const sum = numbers => numbers.reduce((a, b) => a + b, 0);
+
+// Returns the left and right edge of each column. Only the gaps depend on the window, so text keeps its size.
+function fitColumns({places, travel, box}) {
+  canvas.font = `${box.tall ? 'bold 14px' : '13px'} ${getComputedStyle(document.body).fontFamily}`;
+  const widths = Array.from(travel, () => box.minWidth);
+  for (const [name, {column}] of places) {
+    widths[column] = clamp(Math.ceil(canvas.measureText(name).width) + box.padding, widths[column], MAX_BOX_WIDTH);
+  }
+  // A gap with many steep arrows gets more of the free space.
+  const weights = widths.map((_, column) => column && Math.sqrt((travel[column] ?? 0) + box.height));
+  const free = $('#main').clientWidth - 3 * MARGIN - sum(widths) - MIN_GAP * (widths.length - 1);
+  const scale = Math.max(free / sum(weights), 0.5); // A map that does not fit scrolls.
+  let right = 0;
+  return widths.map((width, column) => {
+    const gap = column && Math.min(MIN_GAP + Math.floor(scale * weights[column]), MAX_GAP);
+    right += gap + width;
+    return {left: right - width, right};
+  });
+}
+
+function serviceBox(name, tall) {
+  const registered = state.services.has(name);
+  const problem = problemOf(name);
+  const rate = callsTo(name) && `${figure(callsTo(name).rate)} calls/s`;
+  const facts = [problem?.text, !registered && 'not registered', rate].filter(Boolean);
+  const description = [name, ...facts].join(', ');
+  return h('a', {
+    class: classes('box', problem?.style, !registered && 'unregistered'), title: description, 'aria-label': description,
+    href: href('calls', name), 'data-step': href('calls', name), 'data-name': name,
+    onpointerenter: redraw, onpointerleave: redraw, onfocus: redraw, onblur: redraw,
+  },
+  h('b', {}, name),
+  tall ? [registered && strip(summaryOf(name), 6), h('span', {}, facts[0] ?? 'no callers')] : problem && mark(problem.style));
+}
+
+// Returns the points [x, y] of an arrow from the caller to the called service.
+function pointsOf(call, layout, columns) {
+  const [from, to] = [layout.places.get(call.from), layout.places.get(call.to)];
+  const offset = layout.box.height / 3; // keeps other arrows apart from those that point to the right
+  if (from.column === to.column) {
+    const {right} = columns[from.column];
+    return [[right, from.y - offset], [right, to.y + offset]];
+  }
+  const forward = from.column < to.column;
+  const [first, last] = forward ? [from, to] : [to, from];
+  const route = layout.routes.get(pairKey(call)) ?? routeBetween(first, last, layout);
+  const shift = forward ? 0 : offset;
+  const points = [
+    [columns[first.column].right, first.y + shift],
+    ...route.flatMap(({column, y}) => [columns[column].left, columns[column].right].map(x => [x, y + shift / 3])),
+    [columns[last.column].left, last.y + shift],
+  ];
+  return forward ? points : points.reverse();
+}
+
+// Routes a pair that the layout does not know. Its arrow passes below the boxes that are in its way.
+function routeBetween(first, last, {places, box}) {
+  const clearance = (box.height + box.gap) / 2;
+  const route = [];
+  for (let column = first.column + 1; column < last.column; column++) {
+    const obstacle = [...places.values()].find(place => place.column === column && Math.abs(place.y - first.y) < clearance);
+    route.push({column, y: obstacle ? obstacle.y + clearance : first.y});
+  }
+  return route;
+}
+
+function arrow(call, points, width, active) {
+  const [tipX, tipY] = points.at(-1);
+  const [startX] = points[0];
+  const baseX = tipX > startX ? tipX - HEAD_LENGTH : tipX + HEAD_LENGTH;
+  const curves = [...points.slice(1, -1), [baseX, tipY]].map(([x, y], n) => {
+    const [previousX, previousY] = points[n];
+    const bendX = tipX === startX ? tipX + MARGIN : (previousX + x) / 2;
+    return `C${bendX},${previousY} ${bendX},${y} ${x},${y}`;
+  });
+  const headWidth = 5 + 1.7 * width;
+  return h('svg', {key: pairKey(call), class: classes('arrow', isFailing(call) && 'bad', active && 'active')},
+    h('title', {}, `${call.from} → ${call.to}: ${figure(call.rate)} calls/s, ${percent(call.failed)} failed`),
+    h('path', {class: 'line', d: `M${points[0]} ${curves.join(' ')}`, 'stroke-width': Math.max(width, isFailing(call) ? 2 : 1)}),
+    h('path', {d: `M${tipX},${tipY} L${baseX},${tipY - headWidth / 2} v${headWidth} z`}));
+}
+
+const legend = () => h('ul', {class: 'map-legend'},
+  h('li', {}, h('i', {class: 'line'}), 'Wider: more calls'),
+  h('li', {}, h('i', {class: 'line bad'}), '1% or more fail'),
+  h('li', {}, h('i', {class: 'box unhealthy'}), 'Down, or calls to it fail'),
+  h('li', {}, h('i', {class: 'box warning'}), 'An instance is failing or unhealthy'),
+  h('li', {}, h('i', {class: 'box unregistered'}), 'Not registered'));
+
+function unconnected(names) {
+  const {bad = [], good = []} = Object.groupBy(names.sort(compareNames), name => problemOf(name) ? 'bad' : 'good');
+  return names.length > 0 && h('section', {class: 'unconnected'},
+    h('h2', {}, 'Services without reported calls'),
+    h('ul', {},
+      [...bad, ...good].slice(0, MAX_UNCONNECTED).map(name => h('li', {key: name}, serviceBox(name))),
+      names.length > MAX_UNCONNECTED && h('li', {class: 'count'}, `and ${number(names.length - MAX_UNCONNECTED)} more`)));
+}
