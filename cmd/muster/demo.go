@@ -39,13 +39,14 @@ func (p *process) demo() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Run a cluster with sample services, and kill its leader",
-		Long: `Run three server processes and the sample services storefront, orders and payments on the loopback interface.
+		Long: `Run three server processes and eight sample services of a shop on the loopback interface.
 The services call each other through the SDK. A live line shows the calls. All data is deleted at exit.
 
 Keys, which are also read from a pipe:
   k  kill the leader with SIGKILL; it restarts after 10 s
   p  pause an instance of payments
-  r  resume the instance, and restart a killed node immediately
+  f  make an instance of payments fail with status 500, while its health check passes
+  r  repair the paused and the failing instance, and restart a killed node immediately
   t  print a recent trace, by preference one with a retry
   q  quit
 
@@ -221,7 +222,7 @@ const (
 	plainInterval   = 5 * time.Second // between two status lines without a terminal
 	maxRetryAge     = time.Minute     // of a trace with a retry that is preferred to the last trace
 
-	keyHelp      = "k kill the leader   p pause an instance   r resume   t trace   q quit"
+	keyHelp      = "k kill leader  p pause instance  f fail with 500  r repair  t trace  q quit"
 	ctrlC, ctrlD = 3, 4
 	clearLine    = "\r\x1b[K"
 )
@@ -271,7 +272,7 @@ func (p *process) runLiveDemo(ctx context.Context, cluster *demo.Cluster, sample
 func (d *liveDemo) printBox() {
 	urls := urlsOf(d.cluster.Nodes)
 	lines := []string{
-		"Muster demo: storefront calls orders, and orders calls payments",
+		"Muster demo: the eight services of a shop call each other",
 		"",
 		"Dashboard  " + urls[0] + "/ui/",
 		"Discover   curl " + urls[0] + "/v1/services/payments",
@@ -307,15 +308,15 @@ func (d *liveDemo) handleKey(ctx context.Context, key rune) (quit bool) {
 		} else {
 			d.eventf("%s is still paused. Press r first.", id)
 		}
+	case 'f':
+		if id, ok := d.samples.Fail(); ok {
+			d.eventf("%s now fails with status 500, but passes its health check.", id)
+			d.eventf("Find it with 'muster calls payments' or the dashboard. Press r to repair it.")
+		} else {
+			d.eventf("%s is still failing. Press r first.", id)
+		}
 	case 'r':
-		if id := d.samples.Resume(); id != "" {
-			d.eventf("Resumed %s.", id)
-		} else if len(d.restartAt) == 0 {
-			d.eventf("No instance is paused, and all nodes are running.")
-		}
-		for n := range d.restartAt {
-			d.restartAt[n] = time.Now()
-		}
+		d.repair()
 	case 't':
 		d.printTrace()
 	case 'h', '?':
@@ -324,6 +325,22 @@ func (d *liveDemo) handleKey(ctx context.Context, key rune) (quit bool) {
 		return true
 	}
 	return false
+}
+
+func (d *liveDemo) repair() {
+	resumed, repaired := d.samples.Resume(), d.samples.Repair()
+	if resumed != "" {
+		d.eventf("Resumed %s.", resumed)
+	}
+	if repaired != "" {
+		d.eventf("Repaired %s.", repaired)
+	}
+	if resumed == "" && repaired == "" && len(d.restartAt) == 0 {
+		d.eventf("No instance is paused or failing, and all nodes are running.")
+	}
+	for n := range d.restartAt {
+		d.restartAt[n] = time.Now()
+	}
 }
 
 func (d *liveDemo) printTrace() {

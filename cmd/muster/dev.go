@@ -315,7 +315,7 @@ func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Du
 	}
 	fmt.Fprintf(&b, "\nThe dashboard is at %s/ui/\n", first)
 	if d.demo {
-		b.WriteString("Sample services are running: storefront calls orders, and orders calls payments.\n")
+		b.WriteString("The sample services of a shop are running and call each other.\n")
 	}
 	if d.secure {
 		b.WriteString(d.tls.firstSteps(first, last))

@@ -39,7 +39,7 @@ func TestScreenshotsOfTheDemo(t *testing.T) {
 		return err
 	})
 	b.open(node)
-	b.await("h1", "^All 3 services are healthy")
+	b.await("h1", "^All 8 services are healthy")
 	press := func(key string) {
 		if _, err := io.WriteString(keys, key); err != nil {
 			t.Fatal(err)
@@ -56,6 +56,6 @@ func TestScreenshotsOfTheDemo(t *testing.T) {
 
 	press("r")
 	b.show("services")
-	b.await("h1", "^All 3 services are healthy")
+	b.await("h1", "^All 8 services are healthy")
 	b.inspect("demo-overview")
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -66,17 +67,19 @@ func (d *runningDemo) press(keys, want string) {
 	})
 }
 
-func (d *runningDemo) waitForStatus(id string, want registry.Status) {
+func (d *runningDemo) waitForStatus(id string, want registry.Status) (found *registry.Instance) {
 	d.t.Helper()
 	waitFor(d.t, func(ctx context.Context) error {
 		response, err := call(ctx, d.url(), apiclient.Discover("payments", apiclient.Query{Status: registry.StatusAny}))
 		for _, i := range response.Body.Instances {
 			if i.ID == id && i.Status == want {
+				found = i
 				return nil
 			}
 		}
 		return errors.Join(fmt.Errorf("%s is not %s", id, want), err)
 	})
+	return found
 }
 
 // checkCleanup returns an error if a file or a process of the demo is left.
@@ -130,15 +133,36 @@ func TestDemoExportsEachServiceUnderItsName(t *testing.T) {
 		for _, s := range collector.Spans() {
 			seen[s.Service] = true
 		}
-		if got, want := slices.Sorted(maps.Keys(seen)), []string{"orders", "payments", "registry", "storefront"}; !slices.Equal(got, want) {
+		want := strings.Fields("catalog email fraud inventory ledger orders payments registry storefront")
+		if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, want) {
 			return fmt.Errorf("got spans of %q, want %q", got, want)
 		}
 		return nil
 	})
+	d.checkFailingInstance()
 	d.press("q", "Stopped after")
 	if err := d.command.Wait(); err != nil {
 		t.Errorf("%v\n%s", err, d.readLog())
 	}
+}
+
+// checkFailingInstance lets an instance fail and repairs it. It is not a test of its own, which would need another demo.
+func (d *runningDemo) checkFailingInstance() {
+	d.t.Helper()
+	const failing = `(payments-\d) now fails`
+	d.press("f", failing)
+	id := regexp.MustCompile(failing).FindStringSubmatch(d.readLog())[1]
+	port := d.waitForStatus(id, registry.Healthy).Port
+	wantStatus := func(path string, want int) {
+		r, err := testcluster.Do(d.t.Context(), http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d%s", port, path), "")
+		if err != nil || r.Status != want {
+			d.t.Errorf("GET %s of %s: status %d, error %v, want %d", path, id, r.Status, err, want)
+		}
+	}
+	wantStatus("/", http.StatusInternalServerError)
+	wantStatus("/health", http.StatusOK)
+	d.press("r", "Repaired "+id)
+	wantStatus("/", http.StatusOK)
 }
 
 func TestDemoCleansUpAfterSignal(t *testing.T) {

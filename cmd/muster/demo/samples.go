@@ -29,7 +29,7 @@ import (
 )
 
 const (
-	callInterval = 10 * time.Millisecond
+	callInterval = 20 * time.Millisecond
 	callTimeout  = 10 * time.Second
 	hedgeAfter   = 100 * time.Millisecond
 	pollInterval = 50 * time.Millisecond
@@ -43,18 +43,39 @@ const (
 
 type sample struct {
 	name     string
-	calls    string        // the service that it calls for each request, if any
+	calls    []dependency
 	work     time.Duration // that a request takes
 	versions []string      // one for each instance
 }
 
+// dependency is a service that a sample calls.
+type dependency struct {
+	service string
+	every   uint64 // 1 for a call with each request, 5 for a call with every fifth
+}
+
+var shop = []sample{
+	{"storefront", []dependency{{"catalog", 2}, {"orders", 1}}, 0, []string{"5.0.2", "5.0.2"}},
+	{"catalog", []dependency{{"inventory", 3}}, time.Millisecond, []string{"3.1.0", "3.1.0"}},
+	{"orders", []dependency{{"inventory", 4}, {"payments", 1}, {"email", 20}}, time.Millisecond, []string{"1.8.0", "1.8.0", "1.8.0"}},
+	{
+		"payments", []dependency{{"fraud", 10}, {"ledger", 3}}, 3 * time.Millisecond,
+		[]string{"2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.4.0"},
+	},
+	{"inventory", nil, time.Millisecond, []string{"1.2.4", "1.2.4"}},
+	{"email", nil, 2 * time.Millisecond, []string{"0.9.1"}},
+	{"fraud", nil, 2 * time.Millisecond, []string{"4.0.0"}},
+	{"ledger", nil, time.Millisecond, []string{"2.0.3"}},
+}
+
 func (s sample) id(n int) string { return fmt.Sprintf("%s-%d", s.name, n+1) }
 
-// Samples are the services storefront, orders and payments in this process. Each calls the next, 100 times a second. Each
+// Samples are the services of a shop in this process. storefront starts 50 checkouts a second, which cause all calls. Each
 // instance has its own port and its own SDK client. The methods are not safe for concurrent use.
 type Samples struct {
 	instances []*instance
 	paused    *instance
+	failing   *instance
 	traces    *recorder
 
 	stopCalls context.CancelFunc
@@ -95,11 +116,7 @@ func StartSamples(ctx context.Context, nodes Registry, exporter *tracing.Exporte
 }
 
 func (s *Samples) startInstances(ctx context.Context, nodes Registry, exporter *tracing.Exporter) error {
-	for _, service := range []sample{
-		{"storefront", "orders", 0, []string{"5.0.2", "5.0.2"}},
-		{"orders", "payments", time.Millisecond, []string{"1.8.0", "1.8.0", "1.8.0"}},
-		{"payments", "", 3 * time.Millisecond, []string{"2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.4.0"}},
-	} {
+	for _, service := range shop {
 		for n := range service.versions {
 			i, err := startInstance(ctx, nodes, service, n, exporter.Provider(service.name, service.id(n), s.traces))
 			if err != nil {
@@ -109,16 +126,24 @@ func (s *Samples) startInstances(ctx context.Context, nodes Registry, exporter *
 		}
 	}
 	for _, i := range s.instances {
-		for i.service.calls != "" {
-			if found, _ := i.client.Discover(ctx, i.service.calls); len(found) >= len(s.instancesOf(i.service.calls)) {
-				break
-			}
-			if !concurrent.Sleep(ctx, pollInterval) {
-				return fmt.Errorf("not all instances of %s are healthy: %w", i.service.calls, ctx.Err())
+		for _, d := range i.service.calls {
+			if err := i.awaitInstances(ctx, d.service, len(s.instancesOf(d.service))); err != nil {
+				return err
 			}
 		}
 	}
 	return nil
+}
+
+func (i *instance) awaitInstances(ctx context.Context, service string, want int) error {
+	for {
+		if found, _ := i.client.Discover(ctx, service); len(found) >= want {
+			return nil
+		}
+		if !concurrent.Sleep(ctx, pollInterval) {
+			return fmt.Errorf("not all instances of %s are healthy: %w", service, ctx.Err())
+		}
+	}
 }
 
 func (s *Samples) instancesOf(service string) []*instance {
@@ -199,10 +224,36 @@ func (s *Samples) Pause() (id string, ok bool) {
 	if s.paused != nil {
 		return s.paused.id, false
 	}
-	// The callers prefer fast instances. One that they avoid at the moment could be paused without a retry to show.
-	s.paused = slices.MaxFunc(s.instancesOf("payments"), func(a, b *instance) int { return cmp.Compare(a.lastCall.Load(), b.lastCall.Load()) })
+	s.paused = s.lastCalled()
 	s.paused.resumed.Store(new(make(chan struct{})))
 	return s.paused.id, true
+}
+
+// lastCalled returns the working instance of payments that got the latest call. Callers prefer fast instances, so a fault of
+// another one might have no effect to show.
+func (s *Samples) lastCalled() *instance {
+	working := slices.DeleteFunc(s.instancesOf("payments"), func(i *instance) bool { return i == s.paused || i == s.failing })
+	return slices.MaxFunc(working, func(a, b *instance) int { return cmp.Compare(a.lastCall.Load(), b.lastCall.Load()) })
+}
+
+// Fail makes an instance of payments respond to all calls with status 500. Its health check still passes.
+// It returns the ID of the instance, and false if this instance was already failing.
+func (s *Samples) Fail() (id string, ok bool) {
+	if s.failing != nil {
+		return s.failing.id, false
+	}
+	s.failing = s.lastCalled()
+	s.failing.fails.Store(true)
+	return s.failing.id, true
+}
+
+// Repair undoes [Samples.Fail] and returns the ID of the instance, or "" if none is failing.
+func (s *Samples) Repair() (id string) {
+	if s.failing != nil {
+		s.failing.fails.Store(false)
+		id, s.failing = s.failing.id, nil
+	}
+	return id
 }
 
 // Resume continues the paused instance and returns its ID, or "" if none is paused.
@@ -239,6 +290,8 @@ type instance struct {
 	tracer   trace.Tracer
 	resumed  atomic.Pointer[chan struct{}] // closed at the end of a pause; nil if the instance is not paused
 	lastCall atomic.Int64                  // in Unix nanoseconds
+	requests atomic.Uint64
+	fails    atomic.Bool
 
 	toRegistry   http.Transport
 	client       *client.Client
@@ -323,7 +376,11 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/health" {
 		i.lastCall.Store(time.Now().UnixNano())
 		concurrent.Sleep(r.Context(), i.service.work)
-		if err := i.callNext(r.Context(), r.Header.Get("Idempotency-Key")); err != nil {
+		if i.fails.Load() {
+			http.Error(w, i.id+" fails on purpose", http.StatusInternalServerError)
+			return
+		}
+		if err := i.callDependencies(r.Context(), r.Header.Get("Idempotency-Key")); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
@@ -334,17 +391,28 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // checkout is a call of storefront, and the root of its trace.
 func (i *instance) checkout(ctx context.Context) error {
 	ctx, root := i.tracer.Start(ctx, rootSpan)
-	err := i.callNext(ctx, rand.Text())
+	err := i.callDependencies(ctx, rand.Text())
 	span.End(root, apiclient.Failure(err))
 	return err
 }
 
-// callNext calls the service that this instance depends on, if any. The idempotency key allows retries and hedges.
-func (i *instance) callNext(ctx context.Context, key string) error {
-	if i.service.calls == "" {
-		return nil
+// callDependencies calls the dependencies that are due for this request, one after the other.
+func (i *instance) callDependencies(ctx context.Context, key string) error {
+	n := i.requests.Add(1) - 1
+	for _, d := range i.service.calls {
+		if n%d.every != 0 {
+			continue
+		}
+		if err := i.call(ctx, d.service, key); err != nil {
+			return err
+		}
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+i.service.calls+"/", http.NoBody)
+	return nil
+}
+
+// call calls a service. The idempotency key allows retries and hedges.
+func (i *instance) call(ctx context.Context, service, key string) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+service+"/", http.NoBody)
 	if err != nil {
 		return err
 	}
@@ -356,7 +424,7 @@ func (i *instance) callNext(ctx context.Context, key string) error {
 	defer func() { _ = response.Body.Close() }()
 	body, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s responded with %s: %q", i.service.calls, response.Status, body)
+		err = fmt.Errorf("%s responded with %s: %q", service, response.Status, body)
 	}
 	return err
 }
