@@ -198,13 +198,12 @@ func (b *tryBody) blocked() bool { return b != nil && (b.cut.Load() || b.reading
 // responseBody ends its try when it has been read or closed. The context of the try must not be canceled before.
 type responseBody struct {
 	io.ReadCloser
-	try      *try
-	recorded atomic.Bool
+	try *try
 }
 
 func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if err != nil && !b.recorded.Swap(true) {
+	if err != nil {
 		b.try.recordBody(err)
 	}
 	switch r := b.try.response; {
@@ -219,9 +218,7 @@ func (b *responseBody) Read(p []byte) (int, error) {
 }
 
 func (b *responseBody) Close() error {
-	if !b.recorded.Swap(true) { // first, because closing makes a concurrent Read fail
-		b.try.recordBody(nil)
-	}
+	b.try.recordBody(nil) // first, because closing makes a concurrent Read fail
 	err := b.ReadCloser.Close()
 	b.try.end(nil, lb.Neutral)
 	return err

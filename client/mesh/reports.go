@@ -18,16 +18,22 @@ import (
 
 // tryReport is what the reports need to know about a try.
 type tryReport struct {
-	traffic.Try
-	decided atomic.Bool // by the response headers, or by a caller that has stopped waiting for them
+	latency         time.Duration
+	retry           bool
+	counted, failed bool // by the response headers
 
 	// waitsForBody means that the response began well, so the try counts at the end of its body. The body can still break off, and gRPC
 	// has its status there. A stream counts when it begins.
 	waitsForBody bool
+	endsCall     bool // whether the caller gets that response, so that the call counts then too
 
-	// These are set if the response of such a try is that of the call, before the caller gets it.
-	endsCall    bool
-	callLatency time.Duration
+	decided   atomic.Bool // by the response headers, or by a caller that has stopped waiting for them
+	bodyEnded atomic.Bool
+}
+
+func (t *try) record(o traffic.Outcome, latency time.Duration) {
+	c := t.call
+	c.transport.counter.AddTry(c.service.name, traffic.Try{Outcome: o, Instance: t.picked.Instance(), Latency: latency, Retry: t.report.retry})
 }
 
 // latencySince returns the latency of a call or a try, which ends with the response headers.
@@ -44,25 +50,27 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 	if c.transport.counter == nil || r.decided.Swap(true) {
 		return
 	}
-	r.Instance, r.Latency = t.picked.Instance(), c.latencySince(t.start)
+	r.latency = c.latencySince(t.start)
+	var o traffic.Outcome
 	switch canceled := c.isAbandoned() || err != nil && errors.Is(c.ended(), context.Canceled); {
 	case errors.Is(err, errLost) || errors.Is(err, errStreamRefused): // Another try has taken its place.
 	case canceled:
 		if err != nil && t.isCallerTimeout() {
-			r.Outcome = callerTimeout
+			o = callerTimeout
 		}
 	case err == nil:
-		r.Outcome = withGRPCStatus(traffic.OutcomeOfStatus(t.response.StatusCode), t.response.Header)
-		r.waitsForBody = r.Result == api.ResultSuccess && r.Latency != traffic.NotMeasured && t.response.Body != http.NoBody
+		o = withGRPCStatus(traffic.OutcomeOfStatus(t.response.StatusCode), t.response.Header)
+		r.waitsForBody = o.Result == api.ResultSuccess && r.latency != traffic.NotMeasured && t.response.Body != http.NoBody
 	case judged == lb.Expired: // The error can be a cause that the caller has chosen.
-		r.Outcome = traffic.OutcomeOfError(context.DeadlineExceeded, t.sending.connected)
+		o = traffic.OutcomeOfError(context.DeadlineExceeded, t.sending.connected)
 	case errors.Is(err, errClosedAgain):
-		r.Outcome = traffic.OutcomeOfError(err, true)
+		o = traffic.OutcomeOfError(err, true)
 	case judged != lb.Neutral:
-		r.Outcome = traffic.OutcomeOfError(err, t.sending.connected)
+		o = traffic.OutcomeOfError(err, t.sending.connected)
 	}
 	if !r.waitsForBody {
-		c.transport.counter.AddTry(c.service.name, r.Try)
+		r.counted, r.failed = o.Result != "", o.Result.Failed()
+		t.record(o, r.latency)
 	}
 }
 
@@ -84,8 +92,7 @@ func (t *try) recordAbandoned() {
 	if counter == nil || t.report.decided.Load() || !t.isCallerTimeout() || t.report.decided.Swap(true) {
 		return
 	}
-	try := traffic.Try{Outcome: callerTimeout, Instance: t.picked.Instance(), Latency: time.Since(t.start), Retry: t.report.Retry}
-	counter.AddTry(c.service.name, try)
+	t.record(callerTimeout, time.Since(t.start))
 	if !c.recorded.Swap(true) {
 		counter.AddCall(c.service.name, time.Since(c.start), true)
 	}
@@ -99,41 +106,43 @@ func withGRPCStatus(o traffic.Outcome, h http.Header) traffic.Outcome {
 	return o
 }
 
-// recordBody is called once, with the error that has ended the response body: io.EOF if it is complete, and nil if it was closed.
+// recordBody is called with the error that has ended the response body: io.EOF if it is complete, and nil if it was closed.
+// Only the first call has an effect.
 func (t *try) recordBody(err error) {
 	c, r := t.call, &t.report
-	if !r.waitsForBody {
+	if !r.waitsForBody || r.bodyEnded.Swap(true) {
 		return
 	}
+	o := traffic.Outcome{Result: api.ResultSuccess}
 	switch {
 	case err == nil:
 	case errors.Is(err, io.EOF):
-		r.Outcome = withGRPCStatus(r.Outcome, t.response.Trailer)
+		o = withGRPCStatus(o, t.response.Trailer)
 	case c.ended() == nil:
-		r.Outcome = traffic.Outcome{Result: api.ResultBroken, Cause: "incomplete response"}
+		o = traffic.Outcome{Result: api.ResultBroken, Cause: "incomplete response"}
 	case t.isStalled():
-		r.Outcome = traffic.Outcome{Result: api.ResultTimeout, Cause: "timeout during the response"}
+		o = traffic.Outcome{Result: api.ResultTimeout, Cause: "timeout during the response"}
 	}
-	c.transport.counter.AddTry(c.service.name, r.Try)
+	t.record(o, r.latency)
 	if r.endsCall {
-		c.transport.counter.AddCall(c.service.name, r.callLatency, r.Result.Failed())
+		c.transport.counter.AddCall(c.service.name, t.start.Sub(c.start)+r.latency, o.Result.Failed())
 	}
 }
 
 // record counts a call with the result that its caller gets.
 func (c *call) record(r result) {
-	counter, latency := c.transport.counter, c.latencySince(c.start)
+	counter := c.transport.counter
 	switch {
 	case counter == nil || c.recorded.Swap(true):
 	case r.try != nil && r.try.report.waitsForBody:
-		r.try.report.endsCall, r.try.report.callLatency = true, latency
-	case r.try != nil && r.try.report.Result != "":
-		counter.AddCall(c.service.name, latency, r.try.report.Result.Failed())
+		r.try.report.endsCall = true
+	case r.try != nil && r.try.report.counted:
+		counter.AddCall(c.service.name, c.latencySince(c.start), r.try.report.failed)
 	case r.invalid || errors.Is(c.ended(), context.Canceled):
 	default:
 		if r.try == nil {
 			counter.AddTry(c.service.name, traffic.NoInstance())
 		}
-		counter.AddCall(c.service.name, latency, true)
+		counter.AddCall(c.service.name, c.latencySince(c.start), true)
 	}
 }

@@ -61,7 +61,7 @@ func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err 
 			t.picked.Done(lb.Outcome{Result: lb.Neutral})
 		}
 	}
-	t.start, t.report.Retry = time.Now(), c.tries > 0
+	t.start, t.report.retry = time.Now(), c.tries > 0
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	t.cancel = cancel
 	ctx = c.transport.telemetry.startTry(ctx, t, c.tries)
@@ -112,7 +112,7 @@ func (t *try) send() result {
 	} else if response.Body == http.NoBody {
 		t.end(nil, lb.Success)
 	} else {
-		t.responseBody = responseBody{ReadCloser: response.Body, try: t}
+		t.responseBody = responseBody{response.Body, t}
 		response.Body = &t.responseBody
 	}
 	return result{try: t, response: response, sent: true}

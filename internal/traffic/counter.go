@@ -111,6 +111,11 @@ func (c *counts) buckets() (buckets []api.LatencyBucket) {
 
 // instanceTries describes the tries at an instance.
 type instanceTries struct {
+	// The last try since the last report, and where it was counted. The next one is usually the same, which saves two lookups.
+	instance *registry.Instance
+	result   api.Result
+	tries    *counts
+
 	failed    uint64    // since the last report
 	inARow    int       // failed tries since the last success
 	succeeded bool      // at any time
@@ -164,15 +169,13 @@ func (c *Counter) AddTry(service string, try Try) {
 	if try.Retry {
 		s.retries++
 	}
-	if !slices.Contains(api.Results, try.Result) {
-		return
+	switch {
+	case try.Result == "":
+	case try.Instance == nil:
+		s.triesOf(tryKey{result: try.Result}).add(try.Latency)
+	default:
+		s.addToInstance(&try)
 	}
-	k := tryKey{result: try.Result}
-	if try.Instance != nil {
-		k.version = try.Instance.Metadata["version"]
-		s.addToInstance(try.Instance.ID, try.Outcome)
-	}
-	s.triesOf(k).add(try.Latency)
 }
 
 func (s *serviceCounts) triesOf(k tryKey) *counts {
@@ -186,20 +189,24 @@ func (s *serviceCounts) triesOf(k tryKey) *counts {
 	return s.tries[k]
 }
 
-func (s *serviceCounts) addToInstance(id string, o Outcome) {
+func (s *serviceCounts) addToInstance(try *Try) {
+	id := try.Instance.ID
 	i := s.instances[id]
 	if i == nil {
-		if len(s.instances) >= maxTriedInstances || !registry.ValidName(id) {
-			return
-		}
 		i = &instanceTries{}
-		s.instances[id] = i
+		if len(s.instances) < maxTriedInstances && registry.ValidName(id) {
+			s.instances[id] = i
+		}
 	}
-	i.triedAt = s.since
-	if o.Result.Failed() {
+	if i.instance != try.Instance || i.result != try.Result {
+		i.instance, i.result, i.triedAt = try.Instance, try.Result, s.since
+		i.tries = s.triesOf(tryKey{try.Instance.Metadata["version"], try.Result})
+	}
+	i.tries.add(try.Latency)
+	if try.Result.Failed() {
 		i.failed++
 		i.inARow++
-		i.cause = cmp.Or(o.Cause, string(o.Result))
+		i.cause = try.Cause
 	} else {
 		i.inARow, i.succeeded = 0, true
 	}
@@ -249,7 +256,7 @@ func (s *serviceCounts) takeInstances() (named []api.InstanceFailures) {
 		} else if i.failed > 0 || i.failing() {
 			named = append(named, api.InstanceFailures{ID: id, FailedTries: i.failed, Cause: shorten(i.cause), Failing: i.failing()})
 		}
-		i.failed = 0
+		i.instance, i.tries, i.failed = nil, nil, 0
 	}
 	slices.SortFunc(named, func(a, b api.InstanceFailures) int {
 		return cmp.Or(cmp.Compare(b.FailedTries, a.FailedTries), s.instances[b.ID].triedAt.Compare(s.instances[a.ID].triedAt))
