@@ -18,7 +18,7 @@ import (
 const firstCallReport = 3 * time.Second
 
 // counting lets packages mesh and grpcresolver count their calls. The alias keeps the embedded field unexported.
-type counting = traffic.Counting
+type counting = traffic.Counting //nolint:unused // traffic.CounterOf uses it.
 
 // RecordCall counts a call to a service, so that the registry can show which applications call the service. Packages mesh and
 // grpcresolver do this for their calls; use it for other protocols. A negative latency means that it was not measured.

@@ -200,7 +200,7 @@ type Client struct {
 	tracer        callTracer
 	cache         *cache
 	registrations *registrations
-	counting
+	counting      //nolint:unused // traffic.CounterOf uses it.
 
 	ctx     context.Context // of the background work; ends with the cause [ErrClosed]
 	stop    context.CancelCauseFunc

@@ -1829,7 +1829,7 @@ components:
         retries: {type: number}
         p99: {$ref: '#/components/schemas/Duration'}
         results: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of tries with each result.}
-        versions: {type: array, items: {$ref: '#/components/schemas/VersionTries'}}
+        versions: {type: array, items: {$ref: '#/components/schemas/VersionTries'}, description: 'Beyond 20, the rarest are added up as `(other)`.'}
         instances: {type: array, items: {$ref: '#/components/schemas/InstanceFailures'}, description: 'At most 5, the worst first.'}
     VersionTries:
       type: object

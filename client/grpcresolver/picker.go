@@ -176,8 +176,14 @@ type reportingPicker struct {
 
 func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	picked, err := p.Picker.Pick(info)
-	if err != nil && !errors.Is(err, balancer.ErrNoSubConnAvailable) {
-		p.record(callOptionsOf(info.Ctx).report, traffic.NoInstance())
+	if err == nil {
+		return picked, nil
+	}
+	report, waits := callOptionsOf(info.Ctx).report, errors.Is(err, balancer.ErrNoSubConnAvailable)
+	if !waits || report != nil { // Only the interceptor learns whether a call has waited in vain.
+		p.record(report, traffic.NoInstance())
+	}
+	if !waits {
 		err = lb.AddCacheError(err, p.source, p.service)
 	}
 	return picked, err

@@ -32,7 +32,7 @@ func (r *serviceResolver) record(call *callReport, try traffic.Try) {
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	call.resolver, call.last = r, try
-	if try.Instance != nil { // A call with WaitForReady looks for an instance again and again.
+	if try.Instance != nil { // A call that waits for a connection looks for an instance again and again.
 		try.Retry, call.sent = call.sent, true
 		counter.AddTry(r.service, try)
 	}
@@ -43,7 +43,7 @@ func (c *callReport) end(latency time.Duration, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := c.resolver
-	if r == nil || status.Code(err) == codes.Canceled {
+	if r == nil || status.Code(err) == codes.Canceled || !c.sent && !isUnreachable(err) {
 		return
 	}
 	if !c.sent {
@@ -53,4 +53,9 @@ func (c *callReport) end(latency time.Duration, err error) {
 		latency = traffic.NotMeasured
 	}
 	r.options.counter.AddCall(r.service, latency, err != nil && c.last.Result.Failed())
+}
+
+// isUnreachable tells a call that got no connection from one that gRPC has refused to send, for example because it is too large.
+func isUnreachable(err error) bool {
+	return status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded
 }

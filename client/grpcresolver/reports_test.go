@@ -2,7 +2,10 @@ package grpcresolver_test
 
 import (
 	"context"
+	"net"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -50,4 +53,17 @@ func TestCallsAreReported(t *testing.T) {
 		}
 		check(calls+", 1 5xx, 1 success, a: gRPC status UNAVAILABLE", grpcresolver.WithServiceConfig(retryConfig))
 	}
+}
+
+func TestCallThatWaitsInVainIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := registry.New()
+		startServers(t, reg, "a")
+		source := &countingSource{Source: lb.Local(reg)}
+		hang := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, _ = call(ctx, dialWithOptions(t, "muster:///payments", source, []grpc.DialOption{hang}))
+		traffictest.Want(t, source, "1 of 1 failed, 1 no_instance")
+	})
 }

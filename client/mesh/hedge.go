@@ -127,7 +127,7 @@ func (g *tryGroup) responseDelay() time.Duration {
 	c := g.call
 	safe := c.req.Method == "" || c.req.Method == http.MethodGet || c.req.Method == http.MethodHead
 	delay := slowAfter(c.ctx, g.latest.start, slowResponse)
-	if safe && delay >= minSlowResponse && c.retriesLeft() > 0 && c.canHedge() && !c.isStream() {
+	if safe && delay >= minSlowResponse && c.retriesLeft() > 0 && c.canHedge() && !c.stream {
 		return delay
 	}
 	return never

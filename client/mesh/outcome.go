@@ -94,15 +94,11 @@ func (t *try) outcomeOf(r *http.Response) lb.Outcome {
 // resultOfBody returns what the end of a response body says about the instance. All streams of a server break when it
 // restarts. That says nothing about new ones.
 func (t *try) resultOfBody() lb.Result {
-	if t.isStalled() || t.request.Context().Err() == nil && !t.call.isAbandoned() && time.Since(t.start) < lb.FairTime {
+	stalled := t.response.ContentLength > 0 && errors.Is(t.call.ended(), context.DeadlineExceeded)
+	if stalled || t.request.Context().Err() == nil && !t.call.isAbandoned() && time.Since(t.start) < lb.FairTime {
 		return lb.ServerError
 	}
 	return lb.Neutral
-}
-
-// isStalled reports whether the deadline has passed during a response that is no stream.
-func (t *try) isStalled() bool {
-	return t.response.ContentLength > 0 && errors.Is(t.call.ended(), context.DeadlineExceeded)
 }
 
 // grpcStatusHeader is in the trailers of a response of gRPC, or in its headers if the response has no messages.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +17,15 @@ import (
 // This file counts calls and tries for the reports to the registry. The rules differ from those in outcome.go. A circuit breaker asks
 // whether the instance is at fault, and a report whether the caller got what it asked for.
 
+// callReport is what the reports need to know about a call.
+type callReport struct {
+	start       time.Time
+	streamTimer *time.Timer   // can be nil
+	grpcTimeout time.Duration // 0 for none
+	isGRPC      bool
+	recorded    atomic.Bool
+}
+
 // tryReport is what the reports need to know about a try.
 type tryReport struct {
 	latency         time.Duration
@@ -23,7 +33,7 @@ type tryReport struct {
 	counted, failed bool // by the response headers
 
 	// waitsForBody means that the response began well, so the try counts at the end of its body. The body can still break off, and gRPC
-	// has its status there. A stream counts when it begins.
+	// has its status there. A known stream counts when it begins; see also [call.mayBeStream].
 	waitsForBody bool
 	endsCall     bool // whether the caller gets that response, so that the call counts then too
 
@@ -38,7 +48,7 @@ func (t *try) record(o traffic.Outcome, latency time.Duration) {
 
 // latencySince returns the latency of a call or a try, which ends with the response headers.
 func (c *call) latencySince(start time.Time) time.Duration {
-	if c.isStream() {
+	if c.stream {
 		return traffic.NotMeasured
 	}
 	return time.Since(start)
@@ -54,6 +64,8 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 	var o traffic.Outcome
 	switch canceled := c.isAbandoned() || err != nil && errors.Is(c.ended(), context.Canceled); {
 	case errors.Is(err, errLost) || errors.Is(err, errStreamRefused): // Another try has taken its place.
+	case err != nil && c.grpcDeadlineIsOver():
+		o = traffic.OutcomeOfError(context.DeadlineExceeded, t.sending.connected)
 	case canceled:
 		if err != nil && t.isCallerTimeout() {
 			o = callerTimeout
@@ -80,10 +92,40 @@ const minCallerTimeout = 400 * time.Millisecond
 
 var callerTimeout = traffic.Outcome{Result: api.ResultTimeout, Cause: "the caller stopped waiting"}
 
-// isCallerTimeout reports whether a caller that leaves now counts as a timeout. A proxy does not know the deadline of its caller.
+// isCallerTimeout reports whether a caller that leaves now counts as a timeout. Only gRPC tells a proxy the deadline of its caller.
 // Without this rule, a service that hangs would seem to get no calls.
 func (t *try) isCallerTimeout() bool {
-	return t.call.options.abandoned != nil && t.call.latencySince(t.start) >= minCallerTimeout && !t.body.blocked()
+	c := t.call
+	return c.options.abandoned != nil && !c.isGRPC && c.latencySince(t.start) >= minCallerTimeout && !t.body.blocked()
+}
+
+var grpcTimeUnits = map[byte]string{'H': "h", 'M': "m", 'S': "s", 'm': "ms", 'u': "us", 'n': "ns"}
+
+// grpcTimeoutOf reports whether a request is one of gRPC, and returns its timeout or 0.
+func grpcTimeoutOf(r *http.Request) (timeout time.Duration, isGRPC bool) {
+	if r.Method != http.MethodPost || !strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+		return 0, false
+	}
+	if text := r.Header.Get("Grpc-Timeout"); text != "" {
+		last := len(text) - 1
+		timeout, _ = time.ParseDuration(text[:last] + grpcTimeUnits[text[last]])
+	}
+	return timeout, true
+}
+
+// grpcDeadlineIsOver allows for the time that the request took to get here. At the deadline, both sides only reset the stream.
+func (c *call) grpcDeadlineIsOver() bool {
+	return c.grpcTimeout > 0 && time.Since(c.start) >= c.grpcTimeout/4*3
+}
+
+// mayBeStream reports whether nothing limits a response. It then counts as a success after [lb.FairTime]. Otherwise an open
+// stream would be missing from the reports, and each restart of its server would be a failure.
+func (c *call) mayBeStream(r *http.Response) bool {
+	if r.ContentLength >= 0 || c.grpcTimeout > 0 {
+		return false
+	}
+	_, hasDeadline := c.ctx.Deadline()
+	return !hasDeadline
 }
 
 // recordAbandoned counts a timeout as soon as the caller leaves, because the try can wait much longer. Any goroutine may call it.
@@ -118,10 +160,12 @@ func (t *try) recordBody(err error) {
 	case err == nil:
 	case errors.Is(err, io.EOF):
 		o = withGRPCStatus(o, t.response.Trailer)
+	case errors.Is(c.ended(), context.DeadlineExceeded) || c.grpcDeadlineIsOver():
+		o = traffic.Outcome{Result: api.ResultTimeout, Cause: "timeout during the response"}
 	case c.ended() == nil:
 		o = traffic.Outcome{Result: api.ResultBroken, Cause: "incomplete response"}
-	case t.isStalled():
-		o = traffic.Outcome{Result: api.ResultTimeout, Cause: "timeout during the response"}
+	case c.isAbandoned() && t.response.ContentLength > 0 && t.isCallerTimeout():
+		o = callerTimeout
 	}
 	t.record(o, r.latency)
 	if r.endsCall {
@@ -135,7 +179,11 @@ func (c *call) record(r result) {
 	switch {
 	case counter == nil || c.recorded.Swap(true):
 	case r.try != nil && r.try.report.waitsForBody:
-		r.try.report.endsCall = true
+		t := r.try
+		t.report.endsCall = true
+		if c.mayBeStream(r.response) {
+			c.streamTimer = time.AfterFunc(lb.FairTime, func() { t.recordBody(nil) })
+		}
 	case r.try != nil && r.try.report.counted:
 		counter.AddCall(c.service.name, c.latencySince(c.start), r.try.report.failed)
 	case r.invalid || errors.Is(c.ended(), context.Canceled):

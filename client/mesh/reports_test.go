@@ -52,6 +52,7 @@ func TestReportedResults(t *testing.T) {
 		handler     http.HandlerFunc
 		cancelAfter time.Duration
 		proxy       bool
+		grpcTimeout string
 		want        string
 	}{
 		"200":                   {handler: respond(200), want: "0 of 1 failed, 1 success"},
@@ -65,7 +66,10 @@ func TestReportedResults(t *testing.T) {
 		"no response":           {handler: abort, want: "1 of 1 failed, 1 broken, p1: connection broken"},
 		"body breaks off":       {handler: afterHeaders(abort), want: "1 of 1 failed, 1 broken, p1: incomplete response"},
 		"body stalls":           {handler: afterHeaders(hang, "10"), want: "1 of 1 failed, 1 timeout, p1: timeout during the response"},
-		"caller ends a stream":  {handler: afterHeaders(hang), want: "0 of 1 failed, 1 success"},
+		"chunked body stalls":   {handler: afterHeaders(hang), want: "1 of 1 failed, 1 timeout, p1: timeout during the response"},
+		"stream breaks off":     {handler: afterHeaders(abort), proxy: true, want: "0 of 1 failed, 1 success"},
+		"gRPC is canceled":      {handler: hang, cancelAfter: time.Second, proxy: true, grpcTimeout: "1M"},
+		"gRPC deadline":         {handler: hang, cancelAfter: 195 * time.Millisecond, proxy: true, grpcTimeout: "200m", want: "1 of 1 failed, 1 timeout, p1: timeout"},
 		"deadline":              {handler: hang, want: "1 of 1 failed, 1 timeout, p1: timeout"},
 		"dial hangs":            {want: "1 of 1 failed, 1 timeout, p1: timeout while connecting"},
 		"canceled":              {handler: hang, cancelAfter: 2 * time.Second},
@@ -76,15 +80,22 @@ func TestReportedResults(t *testing.T) {
 	} {
 		inVirtualTime(t, name, func(t *testing.T, s *testService, p *protocol) {
 			transport, source := s.reportingTransport(WithBase(s.serveInMemory(p, test.handler)))
-			ctx, cancel := context.WithTimeoutCause(NoRetry(t.Context()), 4*time.Second, errors.New("too late"))
+			ctx, cancel := context.WithCancel(NoRetry(t.Context()))
 			defer cancel()
 			if test.cancelAfter > 0 {
 				time.AfterFunc(test.cancelAfter, cancel)
 			}
 			if test.proxy {
 				ctx, _ = WithAbandon(ctx)
+			} else {
+				ctx, cancel = context.WithTimeoutCause(ctx, 4*time.Second, errors.New("too late"))
+				defer cancel()
 			}
-			callAndRead(transport, newRequest(t, "POST", p.url(), nil).WithContext(ctx))
+			var header []string
+			if test.grpcTimeout != "" {
+				header = []string{"Content-Type", "application/grpc", "Grpc-Timeout", test.grpcTimeout}
+			}
+			callAndRead(transport, newRequest(t, "POST", p.url(), nil, header...).WithContext(ctx))
 			traffictest.Want(t, source, test.want)
 		})
 	}
@@ -140,7 +151,7 @@ func TestReportsOfConnections(t *testing.T) {
 		callAndRead(transport, newRequest(t, "GET", "http://payments/", nil).WithContext(NoRetry(t.Context())))
 		traffictest.Want(t, source, want)
 		if conn, err := dialer.DialService(t.Context(), "payments"); err == nil {
-			conn.Close()
+			_ = conn.Close()
 		}
 		traffictest.Want(t, source, want)
 	}

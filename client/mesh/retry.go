@@ -32,19 +32,20 @@ type call struct {
 	options    callOptions
 	tag        string // in the host
 	idempotent bool   // whether the request may be sent more than once
+	stream     bool   // whether the response will be a stream
 	tryTimeout time.Duration
 	maxRetries int
 	hedging    *Hedging // can be nil
 
-	start         time.Time
 	tried         lb.Tried     // instances that were tried; reset before they are tried a second time
 	noRepeat      bool         // whether the call ends when it has tried all instances
 	tries         int          // started tries, also those that were not sent
 	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
 	statusRetries int          // retries because of a status
 	notRetried    error        // what has prevented a retry; can be nil
-	recorded      atomic.Bool  // whether the call was counted for the reports
 	origin        origin       // here to save an allocation
+
+	callReport
 }
 
 // result is the result of a try. If no instance could be called, try is nil.
@@ -88,6 +89,8 @@ func newCall(t *Transport, s *service, req *http.Request) *call {
 		c.tag = tag
 	}
 	c.idempotent = c.options.idempotent || isIdempotent(req)
+	c.start, c.stream = time.Now(), c.options.stream || asksForStream(req)
+	c.grpcTimeout, c.isGRPC = grpcTimeoutOf(req)
 	c.tryTimeout = *cmp.Or(c.options.tryTimeout, &t.options.tryTimeout)
 	if !c.options.noRetry {
 		c.maxRetries, c.hedging = t.options.retries, t.options.hedging
@@ -104,14 +107,13 @@ func isIdempotent(req *http.Request) bool {
 	return len(req.Header["Idempotency-Key"]) > 0 || len(req.Header["X-Idempotency-Key"]) > 0
 }
 
-// isStream reports whether the response will be a stream, such as server-sent events or a WebSocket.
-func (c *call) isStream() bool {
-	return c.options.stream || slices.Contains(c.req.Header["Accept"], "text/event-stream") || len(c.req.Header["Upgrade"]) > 0
+// asksForStream reports whether a request asks for a stream, such as server-sent events or a WebSocket.
+func asksForStream(req *http.Request) bool {
+	return slices.Contains(req.Header["Accept"], "text/event-stream") || len(req.Header["Upgrade"]) > 0
 }
 
 // run tries until a response is good enough or no more retries are allowed.
 func (c *call) run() (*http.Response, error) {
-	c.start = time.Now()
 	c.service.budget.addCall()
 	best := c.tryWithHedges()
 	for last := best; c.prepareRetry(last); {
@@ -226,7 +228,7 @@ func (c *call) pick() (lb.Call, error) {
 
 func (c *call) pickUntried() (lb.Call, error) {
 	picked, err := c.service.balancer.Acquire(c.ctx, lb.Query{
-		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tag: c.tag, Tried: &c.tried, Stream: c.isStream(),
+		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tag: c.tag, Tried: &c.tried, Stream: c.stream,
 		Route: c.req.Method + " " + c.req.URL.Scheme + "://" + c.req.URL.Host + c.req.URL.Path,
 	})
 	c.transport.telemetry.picked(c.ctx, c.service.name, err)

@@ -142,6 +142,9 @@ func (t *try) end(err error, r lb.Result) {
 	t.once.Do(func() {
 		t.picked.Done(lb.Outcome{Err: err, Result: r, NoConnection: !t.sending.connected})
 		t.call.transport.telemetry.endTry(t, err)
+		if t.report.endsCall && t.call.streamTimer != nil {
+			t.call.streamTimer.Stop()
+		}
 		t.pool.release()
 		t.cancel(nil)
 	})

@@ -100,7 +100,7 @@ func (p *process) showCalls(list api.CallList, service string) string {
 	p.hintMissingReports(list)
 	window, _ := time.ParseDuration(list.Window)
 	if len(list.Calls) == 0 && len(list.Services) == 0 {
-		p.hintf("no calls of the last %s are known; only calls through the Go SDK or 'muster proxy' are reported", registry.Duration(window))
+		p.hintf("no calls were reported in the last %s; only the Go SDK and 'muster proxy' report them", registry.Duration(window))
 	}
 	sections := []string{showPairs(list.Calls)}
 	if service != "" && len(list.Services) > 0 {

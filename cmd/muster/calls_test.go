@@ -21,7 +21,7 @@ func reportCalls(t *testing.T, addr, reports string) {
 
 func TestCalls(t *testing.T) {
 	addr := serveCluster(t)
-	if r := run(t, addr, "calls").wantSuccess(); !strings.Contains(r.stderr, "no calls of the last 1m") {
+	if r := run(t, addr, "calls").wantSuccess(); !strings.Contains(r.stderr, "no calls were reported in the last 1m") {
 		t.Errorf("got %q, want a hint that there are no calls", r.stderr)
 	}
 	run(t, addr, "register Payments --address 127.0.0.1 --port 8080 --id p2").wantSuccess()

@@ -55,7 +55,7 @@ func (p *process) services() *cobra.Command {
 		Short: "List all services",
 		Long: `List all services with the numbers of their instances. With a filter, only the instances that match are counted.
 
-If calls were reported in the last minute, the table also has their rate and the share that failed. These count all instances.
+If calls were reported in the last minute, the table also has their rate and the share that failed. Filters do not apply to these.
 'muster calls' has the causes, and prints the figures as JSON.`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -97,7 +97,9 @@ func (p *process) discover() *cobra.Command {
 		Use:   "discover SERVICE",
 		Short: "List the instances of a service",
 		Long: `List the instances of a service that are healthy and not in maintenance. --status chooses another status, and
---status=any lists all instances, with the reason why they get no calls. The table shortens long tags and reasons; -o json does not.`,
+--status=any lists all instances, with the reason why they get no calls.
+
+To fit into 120 columns, the table shortens tags and reasons, but never an ID or an address. -o json has the full texts.`,
 		Example: `  muster discover payments
   muster discover payments --tag v2 --zone eu-1a
   muster discover payments --status any --filter 'metadata.version == "2.3.1"'`,

@@ -107,13 +107,24 @@ func countResults(tries []*total) map[api.Result]uint64 {
 	return results
 }
 
+// maxVersions is how many versions a summary names. Those with the fewest tries are added up as [otherVersions].
+const maxVersions = 20
+
 func summarizeVersions(tries []*total) []api.VersionTries {
 	byVersion := map[string][]*total{}
+	counts := map[string]float64{}
 	var all float64
 	for _, t := range tries {
 		if t.Result != api.ResultNoInstance {
 			byVersion[t.Name] = append(byVersion[t.Name], t)
+			counts[t.Name] += t.Count
 			all += t.Count
+		}
+	}
+	for n, version := range slices.SortedFunc(maps.Keys(counts), func(a, b string) int { return cmp.Compare(counts[b], counts[a]) }) {
+		if n >= maxVersions && version != otherVersions {
+			byVersion[otherVersions] = append(byVersion[otherVersions], byVersion[version]...)
+			delete(byVersion, version)
 		}
 	}
 	versions := []api.VersionTries{}

@@ -147,6 +147,11 @@ func TestReportsOfManyVersionsStayValid(t *testing.T) {
 	if tries != r.Count || r.Instances[0].ID != "p2" {
 		t.Errorf("got %d tries and %+v, want %d and p2 first", tries, r.Instances, r.Count)
 	}
+	m := NewMonitor(singleNode{})
+	m.Report("client", []api.CallReport{r}, 0)
+	if got := m.Calls(t.Context(), "", Window, func(_, _ string) bool { return true }).Services[0].Versions; len(got) != maxVersions {
+		t.Errorf("the summary has %d versions, want %d", len(got), maxVersions)
+	}
 	requests := Requests(slices.Repeat([]api.CallReport{r}, 100))
 	for _, reports := range requests {
 		if body, _ := json.Marshal(reports); len(body) >= 1<<20 || Validate(reports) != nil {
