@@ -96,7 +96,7 @@ func TestMap(t *testing.T) {
 	reportPairs(t, node, "web payments:90\npayments constructor:50:10 payments:1\nconstructor web:1 "+long+":5")
 	b.open(node + "/ui/#/calls")
 	b.await("h1", `^Calls to constructor are failing\. payments has a failing instance\.$`)
-	b.await(".lead", `^Tries have failed at p1 of payments \(status 503\)\.$`)
+	b.await(".lead", `^Instances with failed tries: p1 of payments \(status 503\)\.$`)
 	b.await(".map b", "^web payments constructor "+long+"$")
 	b.await(".map .box.warning", "^payments 1 failing instance$")
 	b.await(".map .box.unhealthy", "^constructor 10% of calls fail$")

@@ -92,9 +92,10 @@ function mapHeadline(calls) {
   const names = [...state.services.keys()].sort(compareNames);
   const {down = [], calls: failingInTotal = [], instance = []} = Object.groupBy(names, name => problemOf(name)?.kind);
   const failing = distinct([...calls.filter(isFailing).map(call => call.to), ...failingInTotal]).filter(name => !isDown(name));
+  const onlySomeCallers = failing.every(name => callsTo(name) && !isFailing(callsTo(name)));
   const problems = sentences(
     down.length && `${few(down)} ${isOrAre(down)} down.`,
-    failing.length && `Calls to ${few(failing)} are failing.`,
+    failing.length && `Calls ${onlySomeCallers ? 'of some callers ' : ''}to ${few(failing)} are failing.`,
     instance.length && `${few(instance)} ${instance.length > 1 ? 'have failing instances' : 'has a failing instance'}.`);
   if (problems) return problems;
   if (!hasAllCalls()) return 'Some reports of calls are missing.';
@@ -124,8 +125,8 @@ function serviceHeadline(name, calls) {
 function failedTries(services) {
   const all = services.flatMap(({service, instances}) => instances.map(instance => ({service, ...instance})))
     .sort((a, b) => b.failing - a.failing || b.failed_tries - a.failed_tries)
-    .map(({service, id, cause}) => [`${id} of `, serviceLink(service), cause && ` (${cause})`]);
-  return h('p', {class: 'lead'}, all.length ? ['Tries have failed at ', list(all, 3), '.'] : 'Callers report no instance with failed tries.');
+    .map(({service, id, cause}) => [`${id} of `, serviceLink(service), ` (${cause})`]);
+  return h('p', {class: 'lead'}, all.length ? ['Instances with failed tries: ', list(all, 3), '.'] : 'No failed tries were reported for any instance.');
 }
 
 function serviceChooser(view, calls) {

@@ -221,7 +221,7 @@ function callCells({name}, {series, axis}) {
   const transitions = transitionsByService(historyOfAll().transitions).get(name) ?? [];
   if (callsTo(name) || pointsOf(name).length) return plotCells(name, transitions, axis);
   const callees = calls().filter(call => call.from === name).map(call => call.to);
-  let text = 'No calls to it are known.';
+  let text = 'No incoming calls were reported.';
   if (callees.length) text += ` It calls ${list(callees, 3).join('')}.`;
   return h('td', {class: 'no-calls count', colspan: MEASURES.length}, series.data && text);
 }

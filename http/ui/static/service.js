@@ -100,7 +100,7 @@ function relations(name) {
   const callers = callersOf(name);
   const callees = calls().filter(call => call.from === name).map(call => call.to);
   return [
-    callers.length ? ['Called by ', links(callers), '. '] : !callsTo(name) && 'No calls to it are known. ',
+    callers.length ? ['Called by ', links(callers), '. '] : !callsTo(name) && 'No incoming calls were reported. ',
     callees.length > 0 && ['Calls ', links(callees), '. '],
     callers.length + callees.length > 0 && [link('See the calls', href('calls', name)), '. '],
   ];
