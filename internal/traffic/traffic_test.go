@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/memlimit"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -97,6 +98,9 @@ func BenchmarkFloodOfReports(b *testing.B) {
 
 // docs/reference/api-concepts.md promises this number.
 func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("it has one goroutine, and is slow with the race detector")
+	}
 	heap := func() int {
 		var stats runtime.MemStats
 		runtime.GC()
