@@ -47,7 +47,7 @@ func TestScreenshotsOfTheDemo(t *testing.T) {
 	}
 	time.Sleep(4 * time.Minute) // No screenshot is taken before the pause, because its CPU time would show in the latency.
 	press("p")
-	b.await(".partly", "^payments 5 of 6")
+	b.await(".partly", "^payments canary stable 5 of 6")
 	time.Sleep(40 * time.Second)
 	b.inspect("demo-overview-paused")
 	b.show("services/payments")
