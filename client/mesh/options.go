@@ -192,6 +192,7 @@ func NoRetry(ctx context.Context) context.Context {
 // A proxy needs that when it passes on a half-close of its caller, which many servers take for a cancellation.
 //
 // In the reports to the registry, such a call is a timeout if it is abandoned or canceled after 400 ms without a response.
+// A call of gRPC is judged by its own deadline instead.
 func WithAbandon(ctx context.Context) (_ context.Context, abandon func()) {
 	a := &abandonment{}
 	return withCallOption(ctx, func(o *callOptions) { o.abandoned = a }), func() {

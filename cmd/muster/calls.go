@@ -102,14 +102,14 @@ func (p *process) showCalls(list api.CallList, service string) string {
 	if len(list.Calls) == 0 && len(list.Services) == 0 {
 		p.hintf("no calls were reported in the last %s; only the Go SDK and 'muster proxy' report them", registry.Duration(window))
 	}
-	sections := []string{showPairs(list.Calls)}
+	var summary, versions string
 	if service != "" && len(list.Services) > 0 {
 		s := list.Services[0]
-		summary := fmt.Sprintf("%s in the last %s: %s calls/s, %s failed. %s of the tries were retries.\n",
+		summary = fmt.Sprintf("%s in the last %s: %s calls/s, %s failed. %s of the tries were retries.\n",
 			service, registry.Duration(window), figure(s.Rate), api.Percent(s.Failed), api.Percent(s.Retries))
-		sections = []string{summary, showPairs(list.Calls), showVersions(s)}
+		versions = showVersions(s)
 	}
-	sections = append(sections, showFailures(list.Services))
+	sections := []string{summary, showPairs(list.Calls), versions, showFailures(list.Services)}
 	return strings.Join(slices.DeleteFunc(sections, func(text string) bool { return text == "" }), "\n")
 }
 
@@ -197,7 +197,7 @@ func showFailures(services []api.ServiceCalls) string {
 	return narrowTable([]string{"SERVICE", "INSTANCE", "FAILED TRIES", "LAST CAUSE"}, rows, "SERVICE", "INSTANCE", "LAST CAUSE")
 }
 
-// figure returns a positive number with at least two significant digits.
+// figure rounds a positive number to an integer, or below 10 to two significant digits.
 func figure(x float64) string {
 	if x >= 10 {
 		return strconv.FormatFloat(x, 'f', 0, 64)

@@ -21,7 +21,7 @@ const (
 	ResultRefused     Result = "refused" // There was no connection.
 	ResultBroken      Result = "broken"  // The connection or the stream ended before the response was complete.
 	ResultTimeout     Result = "timeout"
-	ResultNoInstance  Result = "no_instance" // No instance was healthy, or all circuit breakers were open.
+	ResultNoInstance  Result = "no_instance" // None was healthy, all circuit breakers were open, or gRPC could connect to none.
 )
 
 // Results lists all results. Do not change it.

@@ -56,7 +56,7 @@ const (
 	// instance for many seconds after each failure. For an instance that has never succeeded, one try is enough.
 	failingAfter = 2
 
-	// otherVersions stands for the versions that do not fit into a report.
+	// otherVersions stands for the versions that do not fit into a report or a summary.
 	otherVersions = "(other)"
 )
 

@@ -56,7 +56,7 @@ const withFailures = memoize(calls => memoize(service => {
   const failing = calls.instances.filter(({id, failing}) => failing && service.instances.has(id));
   if (!failing.length && !isFailing(calls)) return service;
   const instances = new Map(service.instances);
-  for (const {id, cause} of failing) instances.set(id, {...instances.get(id), failsWith: cause || 'an unknown cause'});
+  for (const {id, cause} of failing) instances.set(id, {...instances.get(id), failsWith: cause});
   return {...service, instances, failingCalls: isFailing(calls) && calls};
 }));
 

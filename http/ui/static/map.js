@@ -1,7 +1,7 @@
 // The map of all services: a box for each, and an arrow from each caller to the service that it calls. Sizes are in pixels.
 
 import {href, mark, strip} from './components.js';
-import {isFailing, summaryOf} from './diagnosis.js';
+import {failedShare, isFailing, summaryOf} from './diagnosis.js';
 import {$, h, redraw} from './dom.js';
 import {compareNames, count, figure, number, percent} from './format.js';
 import {namesIn, pairKey} from './layout.js';
@@ -21,7 +21,7 @@ export function problemOf(name) {
   const totals = callsTo(name);
   const summary = state.services.has(name) && summaryOf(name);
   if (summary.group === 'down') return {kind: 'down', style: 'unhealthy', text: 'down'};
-  if (totals && isFailing(totals)) return {kind: 'calls', style: 'unhealthy', text: `${percent(totals.failed)} of calls fail`};
+  if (totals && isFailing(totals)) return {kind: 'calls', style: 'unhealthy', text: failedShare(totals)};
   if (summary.failing?.length) return {kind: 'instance', style: 'warning', text: count(summary.failing.length, 'failing instance')};
   if (summary.unhealthy?.length) return {kind: 'checks', style: 'warning', text: `${number(summary.unhealthy.length)} unhealthy`};
   return null;
