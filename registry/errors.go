@@ -11,6 +11,7 @@ var (
 	ErrServiceNotFound    = errors.New("service not found")
 	ErrInstanceNotFound   = errors.New("instance not found")
 	ErrCheckNotFound      = errors.New("check not found")
+	ErrPolicyNotFound     = errors.New("policy not found")
 	ErrNoHealthyInstances = errors.New("no healthy instances")
 	ErrPreconditionFailed = errors.New("precondition failed")
 	ErrSuperseded         = errors.New("a newer process has registered the instance")

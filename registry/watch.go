@@ -17,6 +17,7 @@ type Snapshot struct {
 	Index uint64
 
 	Instances []Instance // with any status, sorted by ID
+	Policy    *Policy    // nil if the service has none
 }
 
 // Change is a future change of a [Registry]. It is safe for concurrent use.

@@ -27,6 +27,7 @@ const (
 	CodeServiceNotFound      Code = "service_not_found"
 	CodeInstanceNotFound     Code = "instance_not_found"
 	CodeCheckNotFound        Code = "check_not_found"
+	CodePolicyNotFound       Code = "policy_not_found"
 	CodeNodeNotFound         Code = "node_not_found"
 	CodeWatchNotFound        Code = "watch_not_found"
 	CodeTokenNotFound        Code = "token_not_found"
@@ -82,6 +83,7 @@ var codes = []codeInfo{
 	{CodeServiceNotFound, http.StatusNotFound, "Service not found", registry.ErrServiceNotFound, false},
 	{CodeInstanceNotFound, http.StatusNotFound, "Instance not found", registry.ErrInstanceNotFound, false},
 	{CodeCheckNotFound, http.StatusNotFound, "Check not found", registry.ErrCheckNotFound, false},
+	{CodePolicyNotFound, http.StatusNotFound, "Policy not found", registry.ErrPolicyNotFound, false},
 	{CodeNodeNotFound, http.StatusNotFound, "Node not found", fault.ErrNodeNotFound, false},
 	{CodeWatchNotFound, http.StatusNotFound, "Watch not found", ErrWatchNotFound, false},
 	{CodeTokenNotFound, http.StatusNotFound, "Token not found", ErrTokenNotFound, false},

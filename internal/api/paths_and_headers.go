@@ -14,6 +14,7 @@ const (
 	PathHeartbeats  = "/v1/heartbeats"
 	PathCalls       = "/v1/calls"
 	PathCallSeries  = "/v1/calls/series"
+	PathPolicies    = "/v1/policies"
 	PathTargets     = "/v1/prometheus/targets"
 	PathWatch       = "/v1/watch"
 	PathCluster     = "/v1/cluster"
@@ -63,6 +64,11 @@ func PathHistory(service, id string) string {
 // PathMaintenance returns the path that switches the maintenance mode of an instance.
 func PathMaintenance(service, id string) string {
 	return PathInstance(service, id) + "/maintenance"
+}
+
+// PathPolicy returns the path of a service's policy.
+func PathPolicy(service string) string {
+	return PathPolicies + "/" + url.PathEscape(service)
 }
 
 // PathNode returns the path of a node, given by its name or Raft id.

@@ -48,7 +48,8 @@ type DiscoverResponse struct {
 	Service   string               `json:"service"`
 	Instances []*registry.Instance `json:"instances"` // ordered by id
 
-	Preserved *Preservation `json:"preserved,omitempty"` // nil if no instance is preserved
+	Preserved *Preservation    `json:"preserved,omitempty"` // nil if no instance is preserved
+	Policy    *registry.Policy `json:"policy,omitempty"`    // A watch sends a snapshot whenever it changes.
 }
 
 // Preservation explains that unresponsive instances stay healthy, because too many stopped responding at the same time.

@@ -144,14 +144,20 @@ func Deregister(service, id string, drain time.Duration) Call[api.DeregisterResp
 
 // DeregisterOwn is like [Deregister], but fails with [api.CodeSuperseded] if the instance has another registration ID.
 func DeregisterOwn(service, id, registrationID string, drain time.Duration) Call[api.DeregisterResponse] {
-	call := write(http.MethodDelete, api.PathInstance(service, id), nil)
-	call.query = queryOf(map[string]string{api.ParamRegistrationID: registrationID})
-	if drain != 0 {
-		call.query.Set(api.ParamDrain, drain.String())
-		call.timeout += drain
-		call.hedgeDelay += drain
-	}
+	call := write(http.MethodDelete, api.PathInstance(service, id), nil).withDrain(drain)
+	maps.Copy(call.query, queryOf(map[string]string{api.ParamRegistrationID: registrationID}))
 	return validated(call, func(d api.DeregisterResponse) bool { return d.Index > 0 })
+}
+
+// withDrain makes the node wait up to a time until the watches have acknowledged a write. It replaces the query.
+func (r request) withDrain(drain time.Duration) request {
+	r.query = url.Values{}
+	if drain != 0 {
+		r.query.Set(api.ParamDrain, drain.String())
+		r.timeout += drain
+		r.hedgeDelay += drain
+	}
+	return r
 }
 
 // DeregisterUnchanged deregisters an instance of any process, unless it has changed since it was read.

@@ -73,8 +73,10 @@ type request struct {
 	body    any    // encoded as JSON; nil for none
 	accept  string // media type of the response; empty for JSON
 	key     string // idempotency key; empty if the server does not remember the call
-	ifMatch uint64 // the modify index that the instance must have; 0 for any
 	timeout time.Duration
+
+	ifMatch  uint64 // the modify index that the instance or policy must have; 0 for any
+	ifAbsent bool   // whether it must not exist
 
 	kind       callKind
 	hedgeDelay time.Duration // see [localHedgeDelay]; 0 if the call is not hedged
@@ -139,6 +141,9 @@ func (r request) httpRequest(ctx context.Context, node *url.URL) (*http.Request,
 	}
 	if r.ifMatch != 0 {
 		request.Header.Set("If-Match", fmt.Sprintf(`"%d"`, r.ifMatch))
+	}
+	if r.ifAbsent {
+		request.Header.Set("If-None-Match", "*")
 	}
 	if r.key != "" {
 		request.Header.Set(api.HeaderIdempotencyKey, r.key)

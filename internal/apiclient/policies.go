@@ -1,0 +1,35 @@
+package apiclient
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+)
+
+// ListPolicies returns the policies of all services that the caller may read.
+func ListPolicies() Call[api.PolicyList] {
+	return Call[api.PolicyList]{Query{}.read(api.PathPolicies)}
+}
+
+// GetPolicy returns the policy of a service. Only Linearizable in the query applies.
+func GetPolicy(service string, q Query) Call[registry.Policy] {
+	r := Query{Linearizable: q.Linearizable}.read(api.PathPolicy(service))
+	return validated(r, func(p registry.Policy) bool { return p.ModifyIndex > 0 })
+}
+
+// SetPolicy replaces the policy that has p.ModifyIndex. If that is 0, the service must have no policy. The node waits for a drain as
+// for [Deregister].
+func SetPolicy(p registry.Policy, drain time.Duration) Call[api.PolicyResponse] {
+	r := write(http.MethodPut, api.PathPolicy(p.Service), p.Normalize()).withDrain(drain)
+	r.ifMatch, r.ifAbsent = p.ModifyIndex, p.ModifyIndex == 0
+	return validated(r, func(p api.PolicyResponse) bool { return p.ModifyIndex > 0 })
+}
+
+// DeletePolicy deletes a policy, unless it has changed since it was read. The node waits for a drain as for [Deregister].
+func DeletePolicy(p registry.Policy, drain time.Duration) Call[api.DeregisterResponse] {
+	r := write(http.MethodDelete, api.PathPolicy(p.Service), nil).withDrain(drain)
+	r.ifMatch = p.ModifyIndex
+	return validated(r, func(d api.DeregisterResponse) bool { return d.Index > 0 })
+}
