@@ -1,14 +1,15 @@
 package lb
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -67,14 +68,15 @@ func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry
 	if err != nil {
 		return registry.Instance{}, err
 	}
-	e := c.home.pick(Query{}, b.now())
-	if e == nil {
-		e = c.home.halfOpen()
+	if c.home.err != nil {
+		return registry.Instance{}, AddCacheError(c.home.err, b.source, c.session.name)
 	}
-	if e == nil {
-		return registry.Instance{}, c.noCandidate(c.home, c.home.rejection())
+	for _, g := range c.home.groupsFor(Query{}) {
+		if e := cmp.Or(g.pick(Query{}, b.now()), g.halfOpen()); e != nil {
+			return *e.instance.Load(), nil
+		}
 	}
-	return *e.instance.Load(), nil
+	return registry.Instance{}, c.noCandidate(c.home.groups[0].rejection())
 }
 
 // Pick chooses an instance for a call. The caller ends the call with done, which takes the error of the call. Further
@@ -126,7 +128,7 @@ func (s *session) addEvent(e Event) {
 
 // Query holds the options of one call. The zero value has none.
 type Query struct {
-	Key    string // determines the instance with the strategy "rendezvous", for example a user ID; empty means any instance
+	Key    string // such as a user ID; determines the version in a split, and the instance with the strategy "rendezvous"; can be empty
 	Tried  *Tried // instances that must not be chosen; can be nil
 	Zone   string // the preferred zone; empty means the zone of [WithZone]
 	Filter string // limits the call to the instances that match, see [WithFilter]; use only a few different ones
@@ -137,6 +139,9 @@ type Query struct {
 	// Route names what is called, such as a method and a path. One broken route can open the circuit breakers of all
 	// instances. So if no breaker admits a call with a route, the call still gets an instance where it is not known to fail.
 	Route string
+
+	// Header has the headers of the request, for the sticky value and the pin header of a [registry.Policy]. It can be nil.
+	Header http.Header
 }
 
 // Tried is the set of instances that a call has already tried, so that a retry goes to another instance. The zero value
@@ -168,8 +173,13 @@ type Service struct {
 
 // SetInstances replaces the instances, for a balancer without a source. Calls use them when it returns. Do not change them afterwards.
 func (s *Service) SetInstances(instances []registry.Instance) {
+	s.SetSnapshot(registry.Snapshot{Instances: instances})
+}
+
+// SetSnapshot is like [Service.SetInstances], but also sets the policy.
+func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 	if current, err := s.balancer.sessionOf(s.name); err == nil {
-		current.apply(instances, nil)
+		current.apply(snapshot, nil)
 	}
 }
 
@@ -186,21 +196,18 @@ func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	if err != nil {
 		return Call{}, err
 	}
-	view, now := c.viewFor(q), s.balancer.now()
-	if s.balancer.options.breaker != nil {
-		return c.acquireWithBreakers(ctx, view, q, now)
+	selected := c.selectionFor(q)
+	if selected.err != nil {
+		return Call{}, AddCacheError(selected.err, s.balancer.source, s.name)
 	}
-	if e := view.pick(q, now); e != nil {
-		return e.newCall(q, now, breaker.Permit{}), nil
-	}
-	return Call{}, c.noCandidate(view, nil)
+	call, err := c.acquire(ctx, selected, q, s.balancer.now())
+	call.policy = selected.policy
+	return call, err
 }
 
-func (c *candidates) noCandidate(v *view, rejection error) error {
+func (c *candidates) noCandidate(rejection error) error {
 	source, service := c.session.balancer.source, c.session.name
 	switch {
-	case v.err != nil:
-		return AddCacheError(v.err, source, service)
 	case rejection != nil:
 		return AddCacheError(fmt.Errorf("no instance of service %q accepts calls: %w", service, rejection), source, service)
 	case c.ejected > 0:

@@ -12,10 +12,11 @@ import (
 // maxServerErrors limits the errors in a row of an endpoint with a closed circuit breaker. Then calls prefer one with an open breaker.
 const maxServerErrors = 10
 
-// acquireWithBreakers chooses a half-open endpoint first: strategies avoid it because it has failed, so it would never
-// be probed.
-func (c *candidates) acquireWithBreakers(ctx context.Context, view *view, q Query, now time.Duration) (Call, error) {
-	if e := view.halfOpen(); e != nil && !q.Tried.Has(e.id) && e.breaker.Ready() {
+// acquire begins a call. The error is [ErrAllTried], or that of a circuit breaker.
+//
+// It chooses a half-open endpoint first: strategies avoid it because it has failed, so it would never be probed.
+func (v *view) acquire(ctx context.Context, q Query, now time.Duration) (Call, error) {
+	if e := v.halfOpen(); e != nil && !q.Tried.Has(e.id) && e.breaker.Ready() {
 		if call, err := e.tryBreaker(q, now); err == nil {
 			return call, nil
 		}
@@ -23,12 +24,15 @@ func (c *candidates) acquireWithBreakers(ctx context.Context, view *view, q Quer
 	// A breaker may have opened since the candidates were published. Then let the strategy choose again, and finally
 	// try all.
 	for range maxPicks {
-		e := view.pick(q, now)
+		e := v.pick(q, now)
 		if e == nil {
 			break
 		}
+		if e.breaker == nil {
+			return e.newCall(q, now, breaker.Permit{}), nil
+		}
 		if e.measured().consecutiveFailures >= maxServerErrors { // Its breaker ignores these errors, but an open one may work.
-			if other := view.lastResort(ctx, q); other != nil {
+			if other := v.lastResort(ctx, q); other != nil {
 				return other.newCall(q, now, breaker.Permit{}), nil
 			}
 		}
@@ -36,8 +40,8 @@ func (c *candidates) acquireWithBreakers(ctx context.Context, view *view, q Quer
 			return call, nil
 		}
 	}
-	var rejection error
-	for _, e := range view.all {
+	rejection := ErrAllTried
+	for _, e := range v.all {
 		if q.Tried.Has(e.id) {
 			continue
 		}
@@ -47,10 +51,7 @@ func (c *candidates) acquireWithBreakers(ctx context.Context, view *view, q Quer
 		}
 		rejection = err
 	}
-	if e := view.lastResort(ctx, q); e != nil {
-		return e.newCall(q, now, breaker.Permit{}), nil
-	}
-	return Call{}, c.noCandidate(view, rejection)
+	return Call{}, rejection
 }
 
 // tryBreaker begins a call if the circuit breaker of the endpoint admits it.
@@ -152,7 +153,7 @@ func (f *failedRoutes) fails(route string, timeLeft time.Duration, minCalls int)
 // lastResort returns an endpoint whose circuit breaker is not closed, but where a call may succeed, or nil.
 // See [Query.Route].
 func (v *view) lastResort(ctx context.Context, q Query) *endpoint {
-	if q.Route == "" || len(v.all) == 0 {
+	if q.Route == "" {
 		return nil
 	}
 	timeLeft := forever
@@ -163,7 +164,7 @@ func (v *view) lastResort(ctx context.Context, q Query) *endpoint {
 	start := rand.IntN(len(v.all))
 	for n := range v.all {
 		e := v.all[(start+n)%len(v.all)]
-		if q.Tried.Has(e.id) || e.breaker.State() == breaker.Closed {
+		if q.Tried.Has(e.id) || e.breakerState() == breaker.Closed {
 			continue
 		}
 		e.mu.Lock()

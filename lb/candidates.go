@@ -16,8 +16,8 @@ import (
 
 // candidates are the endpoints that calls can use. They are immutable, except for the measurements of the endpoints.
 type candidates struct {
-	home    *view
-	views   sync.Map // viewKey to *view: the other views that queries have asked for
+	home    *selection
+	others  sync.Map // viewKey to *selection: what other queries have asked for
 	ejected int      // instances that are no candidates because they are ejected
 	session *session
 	next    *registry.Change // makes the candidates outdated; nil without a [Snapshotter]
@@ -34,6 +34,7 @@ type pool struct {
 type poolKey struct {
 	filter    string
 	tag       string
+	group     string // empty unless a policy divides the endpoints
 	zone      string // empty for all zones
 	elsewhere bool   // all zones except this one
 }
@@ -41,7 +42,7 @@ type poolKey struct {
 // publish updates the ejections and publishes the candidates that result. The caller must hold s.mu.
 func (s *session) publish() {
 	c := &candidates{ejected: s.updateEjections(s.balancer.now()), session: s, next: s.next}
-	c.home = s.newView(viewKey{zone: s.options.zone})
+	c.home = s.newSelection(viewKey{zone: s.options.zone})
 	s.candidates.Store(c)
 }
 
@@ -107,10 +108,9 @@ func (s selector) String() string {
 	return strings.Join(parts, " and ")
 }
 
-// view divides the candidates that match a selector by their distance from a zone.
+// view divides the candidates of a group by their distance from a zone.
 type view struct {
-	all  []*endpoint
-	err  error // why there are none
+	all  []*endpoint // not empty
 	near pool
 	far  *pool   // nil without a preferred zone
 	stay float64 // the share of the calls that use near
@@ -120,24 +120,28 @@ type view struct {
 // elsewhere.
 const maxOverload = 1.4
 
-// newView returns the view for a key. Without instances in the zone, there is no preference. The caller must hold s.mu.
-func (s *session) newView(key viewKey) *view {
-	endpoints := s.home
-	if len(endpoints) == 0 {
-		return &view{err: s.emptyErr}
+// newSelection returns the candidates for a key. The caller must hold s.mu.
+func (s *session) newSelection(key viewKey) *selection {
+	if len(s.healthy) == 0 {
+		return &selection{err: s.emptyErr}
 	}
 	only := selector{tag: key.tag}
 	if key.filter != "" {
 		var err error
 		if only.filter, err = registry.CompileFilter(key.filter); err != nil {
-			return &view{err: err}
+			return &selection{err: err}
 		}
 	}
-	if only != (selector{}) {
-		if endpoints = s.subset(only); len(endpoints) == 0 {
-			return &view{err: s.noHealthyInstances(only)}
-		}
+	matching := slices.DeleteFunc(slices.Clone(s.healthy), func(e *endpoint) bool { return !only.match(e.instance.Load()) })
+	if len(matching) == 0 {
+		return &selection{err: s.noHealthyInstances(only)}
 	}
+	return s.divide(key, matching)
+}
+
+// newView returns the view of the subset of a group. Without instances in the zone, there is no preference. The caller must hold s.mu.
+func (s *session) newView(key viewKey, group string, ranked []*endpoint) *view {
+	endpoints := s.subset(ranked)
 	remaining := slices.DeleteFunc(slices.Clone(endpoints), func(e *endpoint) bool { return e.ejected })
 	if slices.ContainsFunc(remaining, func(e *endpoint) bool { return e.breakerState() != breaker.Open }) {
 		endpoints = remaining // Otherwise an instance that is ejected is better than none.
@@ -158,32 +162,32 @@ func (s *session) newView(key viewKey) *view {
 		}
 	}
 	if zone == "" || len(near) == 0 || len(far) == 0 {
-		return &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag}, endpoints)}
+		return &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group}, endpoints)}
 	}
-	v := &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, zone: zone}, near)}
-	v.far = new(s.newPool(poolKey{filter: key.filter, tag: key.tag, zone: zone, elsewhere: true}, far))
+	v := &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone}, near)}
+	v.far = new(s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone, elsewhere: true}, far))
 	// Assume that each zone makes as many calls as the others.
 	v.stay = nearWeight / totalWeight * float64(len(zones)) * maxOverload
 	return v
 }
 
-// viewFor returns the view for the zone, the filter and the tag of a query.
-func (c *candidates) viewFor(q Query) *view {
+// selectionFor returns the candidates for the zone, the filter and the tag of a query.
+func (c *candidates) selectionFor(q Query) *selection {
 	if q.Zone == "" && q.Filter == "" && q.Tag == "" {
 		return c.home
 	}
 	key := viewKey{cmp.Or(q.Zone, c.session.options.zone), q.Filter, strings.ToLower(q.Tag)}
-	if v, ok := c.views.Load(key); ok {
-		return v.(*view)
+	if v, ok := c.others.Load(key); ok {
+		return v.(*selection)
 	}
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
-	created := c.session.newView(key)
+	created := c.session.newSelection(key)
 	if created.err != nil && key.tag != "" {
 		return created // Tags come from host names. Made-up ones must not use up memory.
 	}
-	v, _ := c.views.LoadOrStore(key, created)
-	return v.(*view)
+	v, _ := c.others.LoadOrStore(key, created)
+	return v.(*selection)
 }
 
 // pick chooses an endpoint that has not been tried. It returns nil if there is none.
@@ -210,15 +214,10 @@ func rank(endpoints []*endpoint, clientID string) {
 	})
 }
 
-// subset returns the best ranked endpoints that match, sorted by ID. They become members.
-// The caller must hold s.mu.
-func (s *session) subset(only selector) (list []*endpoint) {
-	size := cmp.Or(s.options.subsetSize, len(s.healthy))
-	for _, e := range s.healthy {
-		if len(list) < size && only.match(e.instance.Load()) {
-			list = append(list, e)
-		}
-	}
+// subset returns the best of the ranked endpoints, sorted by ID. They become members. The caller must hold s.mu.
+func (s *session) subset(ranked []*endpoint) []*endpoint {
+	size := min(cmp.Or(s.options.subsetSize, len(ranked)), len(ranked))
+	list := slices.Clone(ranked[:size])
 	slices.SortFunc(list, func(a, b *endpoint) int { return cmp.Compare(a.id, b.id) })
 	for _, e := range list {
 		if !e.member {

@@ -16,6 +16,8 @@
 //     its first failed connection.
 //   - With the default strategy, a weight is a share of the calls. An instance that fails or hangs loses its calls, even if it has the
 //     highest weight, or fails faster than the others respond.
+//   - With every strategy, a version gets the share that the policy of its service gives it, as long as it accepts calls. A source
+//     that is no [Watcher] has no policies.
 //   - All state of a service is freed when the service is idle.
 //
 // The package makes no calls and no retries. Packages client/mesh and client/grpcresolver do, and use this package.

@@ -41,7 +41,7 @@ func WithFilter(expression string) Option { return func(o *options) { o.filter =
 
 // WithSubset limits this client to size instances of each service. Use it if connections from every client to every
 // instance are too many. The client ID determines the subset. If an instance comes or goes, at most one instance of the
-// subset changes. Each [Query.Filter] has its own subset, of the instances that match.
+// subset changes. Each [Query.Filter] has its own subset, of the instances that match. So has each group of a split.
 func WithSubset(size int, clientID string) Option {
 	return func(o *options) { o.subsetSize, o.clientID = size, clientID }
 }

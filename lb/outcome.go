@@ -64,9 +64,11 @@ func (o *Outcome) result(classify func(error) breaker.Outcome) Result {
 type Call struct {
 	endpoint *endpoint
 	permit   breaker.Permit // zero without a circuit breaker, or if it was bypassed
+	policy   *registry.Policy
 	route    string
 	start    time.Duration
 	stream   bool
+	pinned   bool
 
 	running   bool // until Done
 	responded bool // the outcome was counted
@@ -90,6 +92,12 @@ func (e *endpoint) newCall(q Query, now time.Duration, permit breaker.Permit) Ca
 
 // Instance returns the chosen instance. It is shared, so do not change it.
 func (c *Call) Instance() *registry.Instance { return c.endpoint.instance.Load() }
+
+// Policy returns the policy by which the instance was chosen, or nil. It is shared, so do not change it.
+func (c *Call) Policy() *registry.Policy { return c.policy }
+
+// Pinned reports whether the pin header of the policy has chosen the version.
+func (c *Call) Pinned() bool { return c.pinned }
 
 // ResponseStarted reports that the response has begun, for example that its headers have arrived. The outcome counts
 // now, however long the response is, and the call is no longer a load for its instance. The caller still has to call

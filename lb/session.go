@@ -34,12 +34,12 @@ type session struct {
 	mu        sync.Mutex
 	err       error               // why the instances are not known yet
 	instances []registry.Instance // as the source has reported them
+	policy    *registry.Policy    // can be nil
 	next      *registry.Change    // from the last snapshot of a [Snapshotter]
 	keeper    expired.Keeper
 	endpoints map[string]*endpoint // all registered instances by ID
 	healthy   []*endpoint          // ranked for the subset, if there is one
-	home      []*endpoint          // the subset for calls without a filter
-	members   []*endpoint          // home, and the subsets of the filters that calls have used since the last change
+	members   []*endpoint          // the subsets of all groups, also for the filters that calls have used since the last change
 	emptyErr  error                // why there are no members
 	rotations map[poolKey]*rotation
 	events    []Event // for the maintenance loop to deliver
@@ -140,19 +140,20 @@ func (s *session) awaitInstances(ctx context.Context) error {
 func (s *session) follow() {
 	for s.ctx.Err() == nil {
 		for snapshot, err := range Watch(s.ctx, s.balancer.source, s.name) {
-			s.apply(snapshot.Instances, err)
+			s.apply(snapshot, err)
 		}
 		concurrent.Sleep(s.ctx, pollInterval)
 	}
 }
 
 // apply takes over what the watch has yielded. If the source has failed, the instances stay in use.
-func (s *session) apply(instances []registry.Instance, err error) {
+func (s *session) apply(snapshot registry.Snapshot, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case err == nil || isEmpty(err):
-		s.setInstances(instances, err)
+		s.policy = snapshot.Policy
+		s.setInstances(snapshot.Instances, err)
 	case s.candidates.Load() == nil && s.ctx.Err() == nil:
 		if s.err == nil {
 			close(s.failed)
@@ -182,7 +183,7 @@ func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
 	}
 	if source, ok := s.balancer.source.(Snapshotter); ok {
 		if snapshot, next := source.CurrentSnapshot(s.name); next != nil {
-			instances, s.next = snapshot.Instances, next
+			instances, s.policy, s.next = snapshot.Instances, snapshot.Policy, next
 		}
 	}
 	s.instances = instances
@@ -224,7 +225,7 @@ func (s *session) setEndpoints(instances []registry.Instance) {
 	if s.options.subsetSize > 0 {
 		rank(s.healthy, s.options.clientID)
 	}
-	s.home = s.subset(selector{})
+	s.subset(s.healthy) // The ejections are updated before the groups exist.
 }
 
 // noHealthyInstances returns why none of the endpoints that match can be called.
@@ -262,9 +263,9 @@ func (s *session) maintain() {
 			if !s.used.Swap(false) && s.balancer.source != nil {
 				return
 			}
-			s.mu.Lock() // The filters, tags and zones of calls may be ever new. Those that are in use start again at a random instance.
+			s.mu.Lock() // Filters, tags, versions and zones may be ever new. Those that are in use start again at a random instance.
 			maps.DeleteFunc(s.rotations, func(p poolKey, _ *rotation) bool {
-				return p.filter != "" || p.tag != "" || p.zone != "" && p.zone != s.options.zone
+				return p.filter != "" || p.tag != "" || p.group != "" || p.zone != "" && p.zone != s.options.zone
 			})
 			s.mu.Unlock()
 		}

@@ -45,6 +45,9 @@ func isGRPC(protoMajor int, header http.Header) bool {
 // from "gRPC over HTTP2", section "Errors".
 func grpcStatus(err error) http.Header {
 	code := codes.Unavailable
+	if errors.Is(err, mesh.ErrPolicyTimeout) {
+		code = codes.DeadlineExceeded
+	}
 	if reset, ok := errors.AsType[http2.StreamError](err); ok {
 		switch reset.Code {
 		case http2.ErrCodeRefusedStream:

@@ -56,7 +56,7 @@ type Config struct {
 	// Zone is the zone whose instances are preferred, if it is not empty.
 	Zone string
 
-	// TryTimeout limits how long each try waits for the response headers. 0 means no limit.
+	// TryTimeout limits how long each try waits for the response headers. 0 means the limit of the service's policy, or none.
 	TryTimeout time.Duration
 
 	// Tracers records spans. If it is nil, the trace headers of a request pass unchanged.
@@ -141,9 +141,12 @@ func (p *Proxy) openMesh(c Config) error {
 	}
 	options := []mesh.Option{
 		mesh.WithStrategy(cmp.Or(c.Strategy, lb.Strategies()[0])), mesh.WithBalancer(balancing...),
-		mesh.WithTryTimeout(c.TryTimeout), mesh.WithOnChange(p.recordEvent),
+		mesh.WithOnChange(p.recordEvent),
 		mesh.WithPropagator(propagation.TraceContext{}),
 		mesh.WithTracerProvider(cmp.Or[trace.TracerProvider](c.Tracers, noop.NewTracerProvider())),
+	}
+	if c.TryTimeout != 0 {
+		options = append(options, mesh.WithTryTimeout(c.TryTimeout))
 	}
 	// These three start no goroutines before their first call, so an error leaves nothing to close.
 	var errs [3]error

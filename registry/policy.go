@@ -190,8 +190,8 @@ func (s Sticky) validate() error {
 
 // validateHTTPName accepts the name of a header or a cookie, and an empty string.
 func validateHTTPName(field, name string) error {
-	if strings.ContainsFunc(name, func(r rune) bool { return !isAlphanumeric(r) && !strings.ContainsRune("-_.", r) }) {
-		return invalid(field, "must have only letters, digits and the characters - _ . but is %.128q", name)
+	if strings.ContainsFunc(name, notTokenRune) {
+		return invalid(field, "%.128q is not a valid name in HTTP", name)
 	}
 	return validateLength(field, name, maxHeaderNameBytes)
 }

@@ -2,6 +2,7 @@ package registry
 
 import (
 	"cmp"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,7 +33,8 @@ type serviceVersion = version[*Instance]
 // registryVersion has the services by name. None of them is empty.
 type registryVersion struct {
 	version[*serviceVersion]
-	added *Change // the next addition of a service
+	added    *Change // the next addition of a service
+	policies map[string]*Policy
 }
 
 // treeDegree keeps the nodes of a tree small, because a change copies all nodes on its path.
@@ -62,7 +64,7 @@ func (v *version[T]) all(yield func(T) bool) {
 // New returns an empty Registry.
 func New() *Registry {
 	r := &Registry{retained: retainedMaintenances{}, manual: map[instanceKey]bool{}}
-	r.services.Store(&registryVersion{*newVersion[*serviceVersion](), newChange()})
+	r.services.Store(&registryVersion{*newVersion[*serviceVersion](), newChange(), map[string]*Policy{}})
 	return r
 }
 
@@ -218,6 +220,43 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 	return nil
 }
 
+// SetPolicy sets or replaces the policy of p.Service. Watchers get it while the service has instances. The error is [ErrInvalid].
+func (r *Registry) SetPolicy(p Policy) error {
+	p = p.Normalize()
+	if err := p.Validate(); err != nil {
+		return err
+	}
+	r.updatePolicy(p.Service, func(old *Policy, at Revision) *Policy { return at.SetPolicy(old, p) })
+	return nil
+}
+
+// DeletePolicy removes the policy of a service, if it has one.
+func (r *Registry) DeletePolicy(service string) {
+	r.updatePolicy(FoldName(service), func(*Policy, Revision) *Policy { return nil })
+}
+
+// updatePolicy replaces a policy by the result of change, at the next index. Nil stands for no policy.
+func (r *Registry) updatePolicy(name string, change func(old *Policy, at Revision) *Policy) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	services := *r.services.Load()
+	services.index++
+	next := change(services.policies[name], Revision{Index: services.index, Time: TimeOf(time.Now())})
+	if next == services.policies[name] {
+		return
+	}
+	services.policies = maps.Clone(services.policies)
+	if services.policies[name] = next; next == nil {
+		delete(services.policies, name)
+	}
+	if old := services.get(name); old != nil {
+		defer old.next.announce()
+		services.cloneTree()
+		services.Set(name, &serviceVersion{Map: old.Map, index: services.index, next: newChange()})
+	}
+	r.services.Store(&services)
+}
+
 // Discover returns the instances of a service that are healthy and not in maintenance, sorted by ID. The error is
 // [ErrServiceNotFound], or [ErrNoHealthyInstances] if none of its instances qualifies.
 func (r *Registry) Discover(service string) ([]Instance, error) {
@@ -259,5 +298,5 @@ func (r *Registry) Services() []string {
 	return names
 }
 
-// Index returns the index of the last change of any instance. The first change has the index 1.
+// Index returns the index of the last change of any instance or policy. The first change has the index 1.
 func (r *Registry) Index() uint64 { return r.services.Load().index }

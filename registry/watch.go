@@ -17,7 +17,7 @@ type Snapshot struct {
 	Index uint64
 
 	Instances []Instance // with any status, sorted by ID
-	Policy    *Policy    // nil if the service has none
+	Policy    *Policy    // nil if the service has no policy or no instances; shared like the tags
 }
 
 // Change is a future change of a [Registry]. It is safe for concurrent use.
@@ -49,7 +49,7 @@ func (v *registryVersion) snapshot(service string) (snapshot Snapshot, next *Cha
 	if s == nil {
 		return snapshot, v.added
 	}
-	snapshot.Index = s.index
+	snapshot.Index, snapshot.Policy = s.index, v.policies[service]
 	return snapshot, s.next
 }
 

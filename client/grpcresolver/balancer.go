@@ -60,9 +60,11 @@ type clientBalancer struct {
 	lb           *lb.Balancer // nil until the resolver has sent instances
 	service      *lb.Service
 	resolver     *serviceResolver
-	picker       *picker // the last one; can be nil
-	emptyErr     error   // why there are no instances
-	resolving    bool    // during UpdateClientConnState
+	picker       *picker              // the last one; can be nil
+	emptyErr     error                // why there are no instances
+	policy       *registry.Policy     // can be nil
+	unreadySince map[string]time.Time // for each version without a ready connection
+	resolving    bool                 // during UpdateClientConnState
 	state        connState
 	publishedAt  time.Time
 	publishedLen int // ready connections in the last picker
@@ -105,7 +107,7 @@ func (b *clientBalancer) beginUpdate(state *resolverState) (err error) {
 		}
 		b.service, b.resolver = b.lb.Service(state.resolver.service), state.resolver
 	}
-	b.emptyErr, b.resolving = state.emptyErr, true
+	b.emptyErr, b.policy, b.resolving = state.emptyErr, state.policy, true
 	return nil
 }
 
@@ -181,14 +183,14 @@ func (b *clientBalancer) publishAfter(delay time.Duration) {
 
 // updateInstances passes the instances to the [lb.Balancer]. Those without a ready connection are unhealthy. The caller must hold b.mu.
 func (b *clientBalancer) updateInstances() {
-	instances := make([]registry.Instance, len(b.state.children))
+	instances, awaited := make([]registry.Instance, len(b.state.children)), b.awaitedInstances()
 	for n, c := range b.state.children {
 		instances[n] = *instanceOf(c.Endpoint)
-		if c.State.ConnectivityState != connectivity.Ready {
+		if c.State.ConnectivityState != connectivity.Ready && !awaited[instances[n].ID] {
 			instances[n].Status, instances[n].Expired = registry.Unhealthy, false // With Expired, the balancer could keep it in use.
 		}
 	}
-	b.service.SetInstances(instances)
+	b.service.SetSnapshot(registry.Snapshot{Instances: instances, Policy: b.policy})
 }
 
 func (b *clientBalancer) Close() {

@@ -36,7 +36,7 @@ func withCallOption(ctx context.Context, set func(*callOptions)) context.Context
 }
 
 // WithKey returns a context whose calls have a key, for example a user ID. With the strategy "rendezvous", calls with
-// the same key go to the same instance.
+// the same key go to the same instance. If the policy of the service has a split, they go to the same version with any strategy.
 func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }

@@ -31,17 +31,18 @@ type picker struct {
 	balancer *clientBalancer
 	resolver *serviceResolver
 	service  *lb.Service
+	policy   *registry.Policy           // can be nil
 	conns    map[string]balancer.Picker // by instance ID
 	final    atomic.Bool                // false if another picker will follow, for example for a new connection
 }
 
-// newPicker returns a picker for the ready connections. The caller must hold b.mu.
+// newPicker returns a picker for the connections. The caller must hold b.mu.
 func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picker {
-	p := &picker{balancer: b, resolver: b.resolver, service: b.service, conns: make(map[string]balancer.Picker, len(children))}
+	p := &picker{balancer: b, resolver: b.resolver, service: b.service, policy: b.policy, conns: make(map[string]balancer.Picker, len(children))}
 	p.final.Store(true)
 	for _, c := range children {
 		switch c.State.ConnectivityState {
-		case connectivity.Ready:
+		case connectivity.Ready, connectivity.TransientFailure: // The picker of a failed connection returns its error.
 			p.conns[instanceOf(c.Endpoint).ID] = c.State.Picker
 		case connectivity.Idle, connectivity.Connecting:
 			p.final.Store(false)
@@ -54,7 +55,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	o := callOptionsOf(info.Ctx)
 	query := lb.Query{
 		Key: o.key, Zone: o.zone, Filter: o.filter, Route: info.FullMethodName,
-		Tried: o.tried, Stream: isStream(info),
+		Tried: o.tried, Stream: isStream(info), Header: headerFor(info.Ctx, p.policy),
 	}
 	call, err := p.service.Acquire(info.Ctx, query)
 	if err != nil && o.tried.Len() > 0 { // No other instance accepts the call.
@@ -72,7 +73,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	result, err := conn.Pick(info)
 	if err != nil {
 		call.Done(lb.Outcome{Result: lb.Neutral})
-		return balancer.PickResult{}, err
+		return balancer.PickResult{}, p.reject(err)
 	}
 	if o.tried != nil {
 		o.tried.Add(call.Instance().ID)
@@ -110,7 +111,9 @@ func (p *picker) doneFunc(ctx context.Context, call lb.Call, stream bool, connDo
 		call.Done(lb.Outcome{Err: info.Err, Result: result})
 		if result != lb.Neutral {
 			code := strconv.Itoa(int(status.Code(info.Err)))
-			try := traffic.Try{Outcome: traffic.OutcomeOfGRPC(code), Instance: call.Instance(), Latency: time.Since(start)}
+			try := traffic.Try{
+				Outcome: traffic.OutcomeOfGRPC(code), Instance: call.Instance(), Latency: time.Since(start), Policy: call.Policy(), Pinned: call.Pinned(),
+			}
 			if stream {
 				try.Latency = traffic.NotMeasured
 			}

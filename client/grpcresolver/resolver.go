@@ -210,6 +210,7 @@ type serviceResolver struct {
 
 	mu        sync.Mutex          // held during an update
 	instances []registry.Instance // as the source has reported them
+	policy    *registry.Policy    // can be nil
 	emptyErr  error               // why the source has none; can be nil
 	keeper    expired.Keeper
 }
@@ -229,7 +230,7 @@ func (r *serviceResolver) run(ctx context.Context) {
 			switch {
 			case err == nil, errors.Is(err, registry.ErrServiceNotFound), errors.Is(err, registry.ErrNoHealthyInstances):
 				r.mu.Lock()
-				r.instances, r.emptyErr, known = snapshot.Instances, err, true
+				r.instances, r.policy, r.emptyErr, known = snapshot.Instances, snapshot.Policy, err, true
 				r.mu.Unlock()
 				r.update()
 			case !known && ctx.Err() == nil: // Later, the last instances stay in use.
@@ -274,6 +275,7 @@ func (r *serviceResolver) healthy() ([]registry.Instance, error) {
 type resolverState struct {
 	resolver  *serviceResolver
 	endpoints []resolver.Endpoint
+	policy    *registry.Policy
 	emptyErr  error // why there are no instances
 }
 
@@ -289,7 +291,7 @@ func (r *serviceResolver) update() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	instances, emptyErr := r.healthy()
-	state := &resolverState{r, endpoints(instances), emptyErr}
+	state := &resolverState{r, endpoints(instances), r.policy, emptyErr}
 	_ = r.cc.UpdateState(resolver.State{
 		Endpoints: state.endpoints, ServiceConfig: r.config, Attributes: attributes.New(stateKey{}, state),
 	})

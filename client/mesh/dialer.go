@@ -21,7 +21,7 @@ import (
 
 // Dialer opens TCP connections to services by name, for databases, WebSockets and everything else that is not called
 // with a [Transport]. It chooses the instance to which it has the fewest open connections. An instance that can't be
-// reached is avoided by a circuit breaker. Its methods are safe for concurrent use.
+// reached is avoided by a circuit breaker. The split of a policy divides the connections. Its methods are safe for concurrent use.
 type Dialer struct {
 	// Base opens the connections. Change it only before the first dial.
 	Base net.Dialer
@@ -99,7 +99,7 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 		}
 	}()
 	o := callOptionsOf(ctx)
-	q := lb.Query{Tried: new(lb.Tried), Zone: o.zone, Filter: o.filter, Tag: tag, Stream: true, Dial: true, Route: network}
+	q := lb.Query{Tried: new(lb.Tried), Key: o.key, Zone: o.zone, Filter: o.filter, Tag: tag, Stream: true, Dial: true, Route: network}
 	var failed *TryError
 	for {
 		var slow <-chan time.Time
@@ -111,7 +111,9 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 			go func() {
 				r := d.dialInstance(ctx, network, call)
 				if d.counter != nil {
-					d.counter.AddTry(service, traffic.Try{Outcome: r.outcome, Instance: call.Instance(), Latency: traffic.NotMeasured, Retry: retry})
+					d.counter.AddTry(service, traffic.Try{
+						Outcome: r.outcome, Instance: call.Instance(), Latency: traffic.NotMeasured, Retry: retry, Policy: call.Policy(),
+					})
 				}
 				results <- r
 			}()

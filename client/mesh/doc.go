@@ -11,8 +11,8 @@
 //
 //   - With the default options, a call that net/http alone would complete against a working instance gets the same response. The
 //     exception is the open circuit breaker of an instance that fails every call.
-//   - A request that an instance may have received is sent again only if its method is idempotent or the caller allows it. A
-//     request that was not sent can go to another instance, whatever its method.
+//   - A request that an instance may have received is sent again only if its method is idempotent, or if the caller or the policy of
+//     the service allows it. A request that was not sent can go to another instance, whatever its method.
 //   - A retry goes to an instance that the call has not tried yet, if there is one.
 //   - The retries and hedges of a service stay within its budget, except for what net/http itself sends again.
 //   - If a retry is not possible or has no response, the caller gets the last response. It gets an error only if

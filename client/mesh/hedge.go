@@ -35,10 +35,12 @@ const never = time.Duration(1<<63 - 1)
 // slowAfter returns the time after which a try that began at start is slow.
 func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
-		return min(limit, max(end.Sub(start)/2, time.Millisecond))
+		return min(limit, halfTime(start, end))
 	}
 	return limit
 }
+
+func halfTime(start, end time.Time) time.Duration { return max(end.Sub(start)/2, time.Millisecond) }
 
 // tryGroup is a try together with the hedged tries that start because it is slow. A slow try keeps running, because the other instances may
 // be just as slow.
@@ -118,7 +120,7 @@ func (c *call) canHedge() bool { return c.idempotent && c.body.repeatable() && c
 
 func (g *tryGroup) connectDelay() time.Duration {
 	if c := g.call; c.maxRetries > 0 && c.req.Trailer == nil {
-		return slowAfter(c.ctx, g.latest.start, slowConnection)
+		return c.slowAfter(g.latest.start, slowConnection)
 	}
 	return never
 }
@@ -126,7 +128,7 @@ func (g *tryGroup) connectDelay() time.Duration {
 func (g *tryGroup) responseDelay() time.Duration {
 	c := g.call
 	safe := c.req.Method == "" || c.req.Method == http.MethodGet || c.req.Method == http.MethodHead
-	delay := slowAfter(c.ctx, g.latest.start, slowResponse)
+	delay := c.slowAfter(g.latest.start, slowResponse)
 	if safe && delay >= minSlowResponse && c.retriesLeft() > 0 && c.canHedge() && !c.stream {
 		return delay
 	}
@@ -174,7 +176,9 @@ func (g *tryGroup) hedge() {
 	}
 }
 
-func isGood(r result) bool { return r.response != nil && r.response.StatusCode < http.StatusBadRequest }
+func isGood(r result) bool {
+	return r.response != nil && r.try.call.statusOf(r.response) < http.StatusBadRequest
+}
 
 // decides reports whether the best result so far is final. After an error status, the group waits for earlier tries, which may have caused
 // the error. For example, an earlier try may have deleted the resource, or may hold the idempotency key.
@@ -182,7 +186,7 @@ func (g *tryGroup) decides(best result) bool {
 	if isGood(best) {
 		return true
 	}
-	final, free := best.response != nil && !isUnavailable(best.response.StatusCode), g.hasFreePermit()
+	final, free := best.response != nil && !isUnavailable(g.call.statusOf(best.response)), g.hasFreePermit()
 	return !slices.ContainsFunc(g.running, func(t *try) bool {
 		permit := t.permit.Load()
 		if final {
@@ -195,7 +199,7 @@ func (g *tryGroup) decides(best result) bool {
 // startIfDue starts another try if the latest one is slow or has failed to connect. It returns the time until the next check.
 func (g *tryGroup) startIfDue() time.Duration {
 	c := g.call
-	if g.full || c.ended() != nil {
+	if g.full || c.ended() != nil || c.timedOut() {
 		return never
 	}
 	free, hedge := g.hasFreePermit(), g.hedgeDelay()

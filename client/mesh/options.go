@@ -22,25 +22,24 @@ import (
 type Option func(*options)
 
 type options struct {
-	strategy      string
-	balancing     []lb.Option
-	onChange      func(lb.Event)
-	serviceOf     func(*url.URL) (string, bool)
-	tryTimeout    time.Duration
-	retries       int
-	statusRetries int // how many of the retries may follow an error status
-	budget        Budget
-	hedging       *Hedging
-	base          *http.Transport
-	tls           *tls.Config // nil for that of base
-	tracers       trace.TracerProvider
-	meters        metric.MeterProvider
-	propagator    propagation.TextMapPropagator
-	visibleQuery  []string
+	strategy     string
+	balancing    []lb.Option
+	onChange     func(lb.Event)
+	serviceOf    func(*url.URL) (string, bool)
+	tryTimeout   *time.Duration // nil for that of the policy
+	retries      *int           // nil for those of the policy
+	budget       Budget
+	hedging      *Hedging
+	base         *http.Transport
+	tls          *tls.Config // nil for that of base
+	tracers      trace.TracerProvider
+	meters       metric.MeterProvider
+	propagator   propagation.TextMapPropagator
+	visibleQuery []string
 }
 
 func newOptions(opts []Option) options {
-	o := options{strategy: lb.Strategies()[0], retries: 3, statusRetries: 1}
+	o := options{strategy: lb.Strategies()[0]}
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -63,8 +62,8 @@ func (o *options) validate() error {
 	switch {
 	case o.tls != nil && dialTLS != nil:
 		return fmt.Errorf("%w: WithTLSConfig has no effect if the base transport dials TLS itself: remove one", ErrInvalid)
-	case o.tryTimeout < 0:
-		return fmt.Errorf("%w: WithTryTimeout: %v is negative: use 0 for no limit", ErrInvalid, o.tryTimeout)
+	case o.tryTimeout != nil && *o.tryTimeout < 0:
+		return fmt.Errorf("%w: WithTryTimeout: %v is negative: use 0 for no limit", ErrInvalid, *o.tryTimeout)
 	case h != nil && (h.After <= 0 || h.Max < 0):
 		return fmt.Errorf("%w: WithHedging: %+v: After must be positive, and Max must not be negative", ErrInvalid, *h)
 	}
@@ -93,18 +92,17 @@ func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 	return func(o *options) { o.serviceOf = serviceOf }
 }
 
-// WithTryTimeout limits how long each try waits for the response headers. The default is 0: only the context of
-// the call limits it.
+// WithTryTimeout limits how long each try waits for the response headers. 0 means no limit. The default is that of the service's
+// policy, or else 0.
 //
 // The time counts from the end of the request body. Before that, it limits how long the instance may take to accept the
 // connection or more of the body. Only the context of the call limits the wait for the caller's own data.
-func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = d } }
+func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = &d } }
 
 // WithRetries limits how often a call is sent again. The default is 3 times, but only once because of an error status: in a
 // chain of services, the retries of each multiply. Tries that were not sent do not count. With 0, a call has only one try.
-func WithRetries(n int) Option {
-	return func(o *options) { o.retries, o.statusRetries = max(0, n), n }
-}
+// The option wins over the policy of a service.
+func WithRetries(n int) Option { return func(o *options) { o.retries = new(max(0, n)) } }
 
 // WithBudget limits the retries and hedges of each service.
 func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }
@@ -165,7 +163,7 @@ func withCallOption(ctx context.Context, set func(*callOptions)) context.Context
 }
 
 // WithKey returns a context whose calls have a key, for example a user ID. With the strategy "rendezvous", calls with
-// the same key go to the same instance.
+// the same key go to the same instance. If the policy of the service has a split, they go to the same version with any strategy.
 func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }

@@ -25,7 +25,11 @@ func isUnavailable(status int) bool {
 
 // resultOf returns what an error instead of a response says about the instance.
 func (t *try) resultOf(err error) lb.Result {
-	switch ended := t.call.ended(); {
+	ended := t.call.ended()
+	if ended == nil && errors.Is(err, ErrPolicyTimeout) {
+		ended = err
+	}
+	switch {
 	case errors.Is(err, errStreamRefused):
 		return lb.Rejected
 	case errors.Is(err, errTryTimeout) && t.call.options.tryTimeout != nil:

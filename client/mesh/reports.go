@@ -43,7 +43,9 @@ type tryReport struct {
 
 func (t *try) record(o traffic.Outcome, latency time.Duration) {
 	c := t.call
-	c.transport.counter.AddTry(c.service.name, traffic.Try{Outcome: o, Instance: t.picked.Instance(), Latency: latency, Retry: t.report.retry})
+	c.transport.counter.AddTry(c.service.name, traffic.Try{
+		Outcome: o, Instance: t.picked.Instance(), Latency: latency, Retry: t.report.retry, Policy: t.picked.Policy(), Pinned: t.picked.Pinned(),
+	})
 }
 
 // latencySince returns the latency of a call or a try, which ends with the response headers.

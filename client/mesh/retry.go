@@ -24,24 +24,28 @@ const repeatPause = 20 * time.Millisecond
 
 // call is one RoundTrip with all its tries.
 type call struct {
-	transport  *Transport
-	service    *service
-	ctx        context.Context
-	req        *http.Request
-	body       requestBody
-	options    callOptions
-	tag        string // in the host
-	idempotent bool   // whether the request may be sent more than once
-	stream     bool   // whether the response will be a stream
-	tryTimeout time.Duration
-	maxRetries int
-	hedging    *Hedging // can be nil
+	transport *Transport
+	service   *service
+	ctx       context.Context
+	req       *http.Request
+	body      requestBody
+	options   callOptions
+	tag       string // in the host
+	stream    bool   // whether the response will be a stream
+
+	// See [call.configure].
+	idempotent      bool          // whether the request may be sent more than once
+	idempotentRoute bool          // whether the policy says so
+	timeout         time.Duration // of the policy, from the start of the call; 0 for none
+	tryTimeout      time.Duration
+	maxRetries      int
+	hedging         *Hedging // can be nil
 
 	tried         lb.Tried     // instances that were tried; reset before they are tried a second time
 	noRepeat      bool         // whether the call ends when it has tried all instances
 	tries         int          // started tries, also those that were not sent
 	retries       atomic.Int64 // how often the request was sent again, also by net/http; hedges do not count
-	statusRetries int          // retries because of a status
+	statusRetries int          // how many more retries may follow an error status
 	notRetried    error        // what has prevented a retry; can be nil
 	origin        origin       // here to save an allocation
 
@@ -88,13 +92,8 @@ func newCall(t *Transport, s *service, req *http.Request) *call {
 	if tag, name := splitDomainName(req.URL.Hostname()); registry.FoldName(name) == s.name {
 		c.tag = tag
 	}
-	c.idempotent = c.options.idempotent || isIdempotent(req)
 	c.start, c.stream = time.Now(), c.options.stream || asksForStream(req)
 	c.grpcTimeout, c.isGRPC = grpcTimeoutOf(req)
-	c.tryTimeout = *cmp.Or(c.options.tryTimeout, &t.options.tryTimeout)
-	if !c.options.noRetry {
-		c.maxRetries, c.hedging = t.options.retries, t.options.hedging
-	}
 	return c
 }
 
@@ -154,15 +153,15 @@ func (c *call) errorOf(r result) error {
 // prepareRetry decides whether to retry after a result, and prepares the retry.
 func (c *call) prepareRetry(r result) bool {
 	switch {
-	case r.response != nil && !isUnavailable(r.response.StatusCode):
+	case r.response != nil && !isUnavailable(c.statusOf(r.response)):
 		return false
-	case r.try == nil || r.invalid || c.maxRetries == 0 || c.ended() != nil:
+	case r.try == nil || r.invalid || c.maxRetries == 0 || c.ended() != nil || c.timedOut():
 		return false
 	case !r.sent: // This was no load for the service, so the retry is free.
 		return c.body.takeBack()
 	case !c.idempotent || c.retriesLeft() <= 0:
 		return false
-	case r.response != nil && c.statusRetries >= c.transport.options.statusRetries:
+	case r.response != nil && c.statusRetries <= 0:
 		return false
 	case !c.body.takeBack():
 		return false
@@ -171,7 +170,7 @@ func (c *call) prepareRetry(r result) bool {
 		return false
 	}
 	if r.response != nil {
-		c.statusRetries++
+		c.statusRetries--
 		if len(r.response.Header["Retry-After"]) > 0 {
 			c.noRepeat = true // Only other instances may be called immediately.
 		}
@@ -218,7 +217,7 @@ func (c *call) pick() (lb.Call, error) {
 	if c.noRepeat || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {
 		return picked, err
 	}
-	if !concurrent.Sleep(c.ctx, repeatPause/2+rand.N(repeatPause)) {
+	if !concurrent.Sleep(c.ctx, repeatPause/2+rand.N(repeatPause)) || c.timedOut() {
 		return picked, err
 	}
 	c.tried.Reset()
@@ -229,7 +228,7 @@ func (c *call) pick() (lb.Call, error) {
 func (c *call) pickUntried() (lb.Call, error) {
 	picked, err := c.service.balancer.Acquire(c.ctx, lb.Query{
 		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tag: c.tag, Tried: &c.tried, Stream: c.stream,
-		Route: c.req.Method + " " + c.req.URL.Scheme + "://" + c.req.URL.Host + c.req.URL.Path,
+		Route: c.req.Method + " " + c.req.URL.Scheme + "://" + c.req.URL.Host + c.req.URL.Path, Header: c.req.Header,
 	})
 	c.transport.telemetry.picked(c.ctx, c.service.name, err)
 	return picked, err

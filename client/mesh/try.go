@@ -61,6 +61,9 @@ func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err 
 			t.picked.Done(lb.Outcome{Result: lb.Neutral})
 		}
 	}
+	if c.tries == 0 {
+		c.configure(t.picked.Policy())
+	}
 	t.start, t.report.retry = time.Now(), c.tries > 0
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	t.cancel = cancel
@@ -101,7 +104,7 @@ func (t *try) send() result {
 	t.pool.responses.Add(1)
 	t.response = response
 	t.recordHeaders(nil, lb.Success)
-	if t.body != nil && !isUnavailable(response.StatusCode) {
+	if t.body != nil && !isUnavailable(t.call.statusOf(response)) {
 		if borrowed, ok := t.body.ReadCloser.(*borrowedBody); ok {
 			borrowed.keep() // No retry follows. An early response can end the try before net/http begins to read.
 		}
@@ -123,10 +126,21 @@ func (t *try) roundTrip() (*http.Response, error) {
 	if limit := t.call.tryTimeout; limit > 0 {
 		t.timer.start(limit, func() { t.cancel(errTryTimeout) })
 	}
+	var callTimer *time.Timer
+	if c := t.call; c.timeout > 0 {
+		callTimer = time.AfterFunc(c.timeout-time.Since(c.start), func() { t.cancel(ErrPolicyTimeout) })
+	}
 	response, err := t.pool.transport.RoundTrip(t.request)
-	if timedOut := t.timer.stop(); timedOut && err == nil {
-		response.Body.Close() // The timeout has canceled the context, so the body can't be read.
-		return nil, errTryTimeout
+	var timeout error
+	if t.timer.stop() {
+		timeout = errTryTimeout
+	}
+	if callTimer != nil && !callTimer.Stop() {
+		timeout = ErrPolicyTimeout
+	}
+	if timeout != nil && err == nil {
+		response.Body.Close() // The timeout cancels the context, so the body can't be read.
+		return nil, timeout
 	}
 	if ctx := t.request.Context(); err != nil && ctx.Err() != nil {
 		return nil, context.Cause(ctx)

@@ -48,7 +48,8 @@ func (f *proxyFlags) addTo(flags *pflag.FlagSet, prefix, listen string) {
 	f.strategy = choice{value: lb.Strategies()[0], allowed: lb.Strategies()}
 	flags.Var(&f.strategy, prefix+"strategy", "`name` of the strategy that balances requests: "+joinOr(lb.Strategies()))
 	flags.StringVar(&f.zone, prefix+"zone", "", "zone whose instances the proxy prefers")
-	flags.DurationVar(&f.tryTimeout, prefix+"try-timeout", 0, "longest wait for the response headers of an instance; 0 means no limit")
+	flags.DurationVar(&f.tryTimeout, prefix+"try-timeout", 0,
+		"longest wait for the response headers of an instance; with 0, only the policy of a service sets a limit")
 	annotate(flags, zeroAllowedFlag, prefix+"try-timeout")
 	flags.StringVar(&f.cacheFile, prefix+"cache-file", "", "file for known instances, so that the proxy can start while the registry is down")
 }

@@ -56,6 +56,10 @@ type TryReport struct {
 	// These are reserved for traffic policies. Nodes accept them, and keep tries apart that differ in them.
 	Policy uint64 `json:"policy,omitempty"` // the index of the policy that the caller has followed
 	Pinned bool   `json:"pinned,omitempty"` // whether the call has asked for the version
+
+	// Retry is set only with a policy. A rollout must not count retries: they prefer another version, so a canary gets all requests that
+	// fail everywhere.
+	Retry bool `json:"retry,omitempty"`
 }
 
 // InstanceFailures describes the failed tries of an instance. It has no share, because only callers that see failures name an instance.

@@ -36,6 +36,9 @@ type Try struct {
 	Instance *registry.Instance // nil if there was none to call
 	Latency  time.Duration      // or [NotMeasured]
 	Retry    bool               // whether it is not the first try of its call
+
+	Policy *registry.Policy // by which the instance was chosen; can be nil
+	Pinned bool
 }
 
 // NoInstance is the try of a call that has found no instance.
@@ -84,7 +87,21 @@ type serviceCounts struct {
 
 type tryKey struct {
 	version string
-	result  api.Result
+	tryKind
+}
+
+// tryKind has the fields of an [api.TryReport] that differ between the tries at one instance.
+type tryKind struct {
+	result        api.Result
+	policy        uint64
+	pinned, retry bool
+}
+
+func (t *Try) kind() tryKind {
+	if t.Policy == nil { // Nodes that know no policies would refuse the field retry.
+		return tryKind{result: t.Result}
+	}
+	return tryKind{t.Result, t.Policy.ModifyIndex, t.Pinned, t.Retry}
 }
 
 // counts counts calls or tries, and their latencies.
@@ -113,7 +130,7 @@ func (c *counts) buckets() (buckets []api.LatencyBucket) {
 type instanceTries struct {
 	// The last try since the last report, and where it was counted. The next one is usually the same, which saves two lookups.
 	instance *registry.Instance
-	result   api.Result
+	kind     tryKind
 	tries    *counts
 
 	failed    uint64    // since the last report
@@ -172,7 +189,7 @@ func (c *Counter) AddTry(service string, try Try) {
 	switch {
 	case try.Result == "":
 	case try.Instance == nil:
-		s.triesOf(tryKey{result: try.Result}).add(try.Latency)
+		s.triesOf(tryKey{"", try.kind()}).add(try.Latency)
 	default:
 		s.addToInstance(&try)
 	}
@@ -182,8 +199,8 @@ func (s *serviceCounts) triesOf(k tryKey) *counts {
 	if tries := s.tries[k]; tries != nil {
 		return tries
 	}
-	if k.version != otherVersions && len(s.tries) >= MaxTryReports-len(api.Results) {
-		return s.triesOf(tryKey{otherVersions, k.result})
+	if other := (tryKey{otherVersions, tryKind{result: k.result}}); k != other && len(s.tries) >= MaxTryReports-len(api.Results) {
+		return s.triesOf(other)
 	}
 	s.tries[k] = &counts{}
 	return s.tries[k]
@@ -198,9 +215,9 @@ func (s *serviceCounts) addToInstance(try *Try) {
 			s.instances[id] = i
 		}
 	}
-	if i.instance != try.Instance || i.result != try.Result {
-		i.instance, i.result, i.triedAt = try.Instance, try.Result, s.since
-		i.tries = s.triesOf(tryKey{try.Instance.Metadata["version"], try.Result})
+	if kind := try.kind(); i.instance != try.Instance || i.kind != kind {
+		i.instance, i.kind, i.triedAt = try.Instance, kind, s.since
+		i.tries = s.triesOf(tryKey{try.Instance.Version(), kind})
 	}
 	i.tries.add(try.Latency)
 	if try.Result.Failed() {
@@ -240,7 +257,10 @@ func (s *serviceCounts) takeReport() api.CallReport {
 		Instances: s.takeInstances(),
 	}
 	for k, tries := range s.tries {
-		r.Tries = append(r.Tries, api.TryReport{Version: shorten(k.version), Result: k.result, Count: tries.count, Latencies: tries.buckets()})
+		r.Tries = append(r.Tries, api.TryReport{
+			Version: shorten(k.version), Result: k.result, Count: tries.count, Latencies: tries.buckets(),
+			Policy: k.policy, Pinned: k.pinned, Retry: k.retry,
+		})
 	}
 	s.usedAt, s.calls, s.failed, s.retries = now, counts{}, 0, 0
 	clear(s.tries)

@@ -1,0 +1,61 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// This file applies the timeouts, retries and routes of a [registry.Policy]. Package lb applies its split.
+
+// ErrPolicyTimeout means that a call had no response within the timeout in the policy of its service. It matches [context.DeadlineExceeded].
+var ErrPolicyTimeout = fmt.Errorf("no response within the timeout of the service's policy: %w", context.DeadlineExceeded)
+
+// The defaults of [WithRetries].
+const defaultRetries, defaultStatusRetries = 3, 1
+
+// configure sets the limits of a call when it has its first instance. The policy can be nil. A setting of the call wins over an option of the
+// transport, that over the policy, and that over the default.
+func (c *call) configure(policy *registry.Policy) {
+	var route registry.Route
+	if policy != nil {
+		route = policy.RouteFor(cmp.Or(c.req.URL.Path, "/"))
+	}
+	if route.Timeout > 0 {
+		c.timeout = time.Since(c.start) + time.Duration(route.Timeout) // The first call of a service has waited for the registry.
+	}
+	o := &c.transport.options
+	c.tryTimeout = *cmp.Or(c.options.tryTimeout, o.tryTimeout, new(time.Duration(route.TryTimeout)))
+	c.idempotentRoute = route.Idempotent
+	c.idempotent = c.options.idempotent || route.Idempotent || isIdempotent(c.req)
+	if c.options.noRetry {
+		return
+	}
+	c.maxRetries, c.statusRetries, c.hedging = defaultRetries, defaultStatusRetries, o.hedging
+	if retries := cmp.Or(o.retries, route.Retries); retries != nil {
+		c.maxRetries, c.statusRetries = *retries, *retries
+	}
+}
+
+// timedOut reports whether the timeout of the policy has passed. It is no deadline of the context, which would also end the response body.
+func (c *call) timedOut() bool { return c.timeout > 0 && time.Since(c.start) >= c.timeout }
+
+// slowAfter treats the timeout of the policy like a deadline; see [slowAfter].
+func (c *call) slowAfter(start time.Time, limit time.Duration) time.Duration {
+	if c.timeout > 0 {
+		limit = min(limit, halfTime(start, c.start.Add(c.timeout)))
+	}
+	return slowAfter(c.ctx, start, limit)
+}
+
+// statusOf returns the status that decides about a retry. That of gRPC counts only on an idempotent route.
+func (c *call) statusOf(r *http.Response) int {
+	if c.idempotentRoute {
+		return statusOf(r)
+	}
+	return r.StatusCode
+}

@@ -1,0 +1,169 @@
+package lb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/rendezvous"
+	"github.com/musterhq/muster/registry"
+)
+
+// This file applies the split and the pin header of a [registry.Policy]. A call first gets a group, and then an instance of it. So the
+// strategy, weights and zones can't move calls between versions.
+
+// selection holds the candidates that match the filter and the tag of a query.
+type selection struct {
+	policy   *registry.Policy // can be nil
+	groups   []group          // Without a split there is one, with all candidates.
+	versions map[string]*view // for pinned calls; nil without a pin header
+	err      error            // why there are no groups
+}
+
+// group is a version that the split lists, or the rest. It has a share and healthy instances.
+type group struct {
+	*view
+	share float64
+	hash  uint64 // of the service and the group
+}
+
+// restGroup names the group of the versions that a split does not list. No version has this name, because it is not printable.
+const restGroup = "\x00rest"
+
+// divide groups healthy endpoints as the policy says. The caller must hold s.mu.
+func (s *session) divide(key viewKey, endpoints []*endpoint) *selection {
+	selected := &selection{policy: s.policy}
+	if s.policy != nil && len(s.policy.Split) > 0 {
+		selected.groups = s.groupsWithShares(key, endpoints)
+	}
+	if len(selected.groups) == 0 { // If all instances have a share of 0, they are better than none.
+		selected.groups = []group{{view: s.newView(key, "", endpoints)}}
+	}
+	if s.policy != nil && s.policy.PinHeader != "" {
+		selected.versions = map[string]*view{}
+		for version, members := range groupBy(endpoints, (*registry.Instance).Version) {
+			selected.versions[version] = s.newView(key, "pinned "+version, members)
+		}
+	}
+	return selected
+}
+
+func (s *session) groupsWithShares(key viewKey, endpoints []*endpoint) (groups []group) {
+	split := s.policy.Split
+	groupOf := func(i *registry.Instance) string {
+		if _, listed := split[i.Version()]; listed {
+			return i.Version()
+		}
+		return restGroup
+	}
+	for name, members := range groupBy(endpoints, groupOf) {
+		if share := split.Share(name); share > 0 {
+			groups = append(groups, group{s.newView(key, "group "+name, members), share, rendezvous.Hash(s.name + "\x00" + name)})
+		}
+	}
+	return groups
+}
+
+func groupBy(endpoints []*endpoint, nameOf func(*registry.Instance) string) map[string][]*endpoint {
+	byName := map[string][]*endpoint{}
+	for _, e := range endpoints {
+		name := nameOf(e.instance.Load())
+		byName[name] = append(byName[name], e)
+	}
+	return byName
+}
+
+// acquire begins a call at the version that it is pinned to, or else as the split says.
+func (c *candidates) acquire(ctx context.Context, selected *selection, q Query, now time.Duration) (Call, error) {
+	if pinned := selected.pinnedView(q.Header); pinned != nil {
+		// Somebody who tests a version must see its errors. So the call goes elsewhere only if the version is not running.
+		call, err := c.acquireAmong(ctx, []group{{view: pinned}}, q, now)
+		if err == nil || slices.ContainsFunc(pinned.all, func(e *endpoint) bool { return !e.measured().unreachable }) {
+			call.pinned = true
+			return call, err
+		}
+	}
+	return c.acquireAmong(ctx, selected.groupsFor(q), q, now)
+}
+
+// acquireAmong begins a call in the first group that accepts it.
+func (c *candidates) acquireAmong(ctx context.Context, groups []group, q Query, now time.Duration) (Call, error) {
+	var rejection error
+	for _, g := range groups {
+		call, err := g.acquire(ctx, q, now)
+		if err == nil {
+			return call, nil
+		}
+		if !errors.Is(err, ErrAllTried) {
+			rejection = err
+		}
+	}
+	for _, g := range groups {
+		if e := g.lastResort(ctx, q); e != nil {
+			return e.newCall(q, now, breaker.Permit{}), nil
+		}
+	}
+	return Call{}, c.noCandidate(rejection)
+}
+
+// pinnedView returns the candidates of the version that a request names, or nil.
+func (s *selection) pinnedView(header http.Header) *view {
+	if s.versions == nil {
+		return nil
+	}
+	if version := header.Get(s.policy.PinHeader); version != "" {
+		return s.versions[version]
+	}
+	return nil
+}
+
+// groupsFor returns the groups in the order in which a call prefers them. Those that it has tried come last.
+func (s *selection) groupsFor(q Query) []group {
+	if len(s.groups) == 1 {
+		return s.groups
+	}
+	user := rand.Uint64()
+	if value := cmp.Or(q.Key, stickyValue(s.policy.Sticky, q.Header)); value != "" {
+		user = rendezvous.Hash(value)
+	}
+	groups := slices.Clone(s.groups)
+	slices.SortFunc(groups, func(a, b group) int {
+		return cmp.Or(cmp.Compare(a.countTried(q.Tried), b.countTried(q.Tried)), cmp.Compare(b.score(user), a.score(user)))
+	})
+	return groups
+}
+
+// score is weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted distributed hash tables", 2005). A group has the highest
+// score for its share of the users. It keeps them if its share grows, and if another group is empty.
+//
+// Callers of all releases must agree, so do not change the result.
+func (g group) score(user uint64) float64 {
+	uniform := (float64(rendezvous.Score(user, g.hash)>>12) + 0.5) / (1 << 52) // above 0 and below 1
+	return g.share / -math.Log(uniform)
+}
+
+func (g group) countTried(tried *Tried) (n int) {
+	if tried.Len() == 0 {
+		return 0
+	}
+	for _, e := range g.all {
+		if tried.Has(e.id) {
+			n++
+		}
+	}
+	return n
+}
+
+// stickyValue returns what identifies the user of a request, or "".
+func stickyValue(sticky registry.Sticky, header http.Header) string {
+	if cookie, err := (&http.Request{Header: header}).Cookie(sticky.Cookie); err == nil {
+		return cookie.Value
+	}
+	return header.Get(sticky.Header)
+}
