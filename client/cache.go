@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -20,6 +21,8 @@ const maxServices = 1000
 type serviceData struct {
 	snapshot registry.Snapshot   // instances of every status
 	healthy  []registry.Instance // the result of [Client.Discover]
+
+	encodedPolicy json.RawMessage // for the cache file, with unknown fields: a newer SDK may read the file
 }
 
 // newServiceData returns the state of a service with these instances, in any order. It keeps the slice.
@@ -49,7 +52,7 @@ func (d *serviceData) discover() ([]registry.Instance, error) {
 	return slices.Clone(d.healthy), nil
 }
 
-// update returns the state after a change.
+// update returns the state after a delta. The policy stays, because a new one comes with a snapshot.
 func (d *serviceData) update(change event) *serviceData {
 	replaced := map[string]bool{}
 	for _, id := range change.Removed {
@@ -64,7 +67,9 @@ func (d *serviceData) update(change event) *serviceData {
 			instances = append(instances, i)
 		}
 	}
-	return newServiceData(d.snapshot.Service, change.Index, instances)
+	next := newServiceData(d.snapshot.Service, change.Index, instances)
+	next.snapshot.Policy, next.encodedPolicy = d.snapshot.Policy, d.encodedPolicy
+	return next
 }
 
 // copySnapshot returns a snapshot that the caller may change.
@@ -84,8 +89,9 @@ type version struct {
 // cache holds the known services and their watchers. Each service has a version of its own. Older data never replaces
 // newer data.
 type cache struct {
-	linger time.Duration
-	logger *slog.Logger
+	linger         time.Duration
+	logger         *slog.Logger
+	policyProblems sync.Map // those that were logged
 
 	// Signals, which have a buffer of one.
 	subscriptionsChanged chan struct{} // services may have to join or leave the stream
@@ -259,7 +265,7 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 		case s == nil || index <= s.version.index:
 			// The cache already has this state from a direct read.
 		case e.kind == api.EventSnapshot || s.data == nil:
-			s.setData(newServiceData(s.name, e.Index, valuesOf(e.Upserted)))
+			s.setData(c.withPolicy(newServiceData(s.name, e.Index, valuesOf(e.Upserted)), e.Policy))
 		default:
 			s.setData(s.data.update(e))
 		}

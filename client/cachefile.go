@@ -32,6 +32,7 @@ type savedService struct {
 	Service    string              `json:"service"`
 	Index      uint64              `json:"index"` // of the service
 	Instances  []registry.Instance `json:"instances"`
+	Policy     json.RawMessage     `json:"policy"` // null for none
 	Cluster    string              `json:"cluster"`
 	StateIndex uint64              `json:"state_index"` // of the whole state
 	VerifiedAt time.Time           `json:"verified_at"`
@@ -95,9 +96,12 @@ func (c *cache) load(saved savedService) {
 	if !registry.ValidName(saved.Service) || saved.Service != registry.FoldName(saved.Service) || len(c.services) >= maxServices {
 		return
 	}
+	if saved.Policy == nil { // An SDK without policies has written the file. With this index, the watch begins with a snapshot.
+		saved.StateIndex = 0
+	}
 	c.services[saved.Service] = &cachedService{
 		name:     saved.Service,
-		data:     newServiceData(saved.Service, saved.Index, saved.Instances),
+		data:     c.withPolicy(newServiceData(saved.Service, saved.Index, saved.Instances), saved.Policy),
 		version:  version{cluster: saved.Cluster, index: saved.StateIndex, verifiedAt: saved.VerifiedAt},
 		watchers: map[*watcher]struct{}{},
 		lastUsed: time.Now().Add(-c.linger), // not used by this process yet
@@ -112,7 +116,7 @@ func (c *cache) saved() []savedService {
 	for _, s := range c.services {
 		if s.data != nil {
 			services = append(services, savedService{
-				Service: s.name, Index: s.data.snapshot.Index, Instances: s.data.snapshot.Instances,
+				Service: s.name, Index: s.data.snapshot.Index, Instances: s.data.snapshot.Instances, Policy: s.data.encodedPolicy,
 				Cluster: s.version.cluster, StateIndex: s.version.index, VerifiedAt: s.version.verifiedAt,
 			})
 		}

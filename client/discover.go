@@ -8,7 +8,6 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
@@ -17,7 +16,8 @@ import (
 // refreshTimeout limits the wait for a service that is in the cache, but may be outdated. After that, the cached data is used.
 const refreshTimeout = time.Second
 
-// Discover returns the healthy instances of a service that are not in maintenance, ordered by id.
+// Discover returns the healthy instances of a service that are not in maintenance, ordered by id. It ignores the split of a policy; package
+// lb follows it.
 //
 // The first call asks a node and starts to watch the service. Later calls are served from the cache; see
 // [Config.Linger]. The result always includes the client's own writes. If no node responds, Discover returns what the
@@ -120,7 +120,7 @@ func (c *Client) fetch(ctx context.Context, service string) (*serviceData, versi
 	v := version{cluster: response.Cluster, index: response.Index, verifiedAt: start.Add(-response.Age)}
 	switch {
 	case err == nil:
-		return newServiceData(service, response.Body.Index, valuesOf(response.Body.Instances)), v, nil
+		return c.cache.withPolicy(newServiceData(service, response.Body.Index, valuesOf(response.Body.Instances)), response.Body.Policy), v, nil
 	case errors.Is(err, registry.ErrServiceNotFound) && response.Index > 0:
 		return newServiceData(service, response.Index, nil), v, nil
 	default:
@@ -128,10 +128,10 @@ func (c *Client) fetch(ctx context.Context, service string) (*serviceData, versi
 	}
 }
 
-func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query) (_ apiclient.Response[api.DiscoverResponse], err error) {
+func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query) (_ apiclient.Response[apiclient.Discovered], err error) {
 	ctx, end := c.tracer.start(ctx, "muster.Discover", service, "")
 	defer end(&err)
-	return apiclient.Retry(ctx, c.calls, apiclient.Discover(service, q))
+	return apiclient.Retry(ctx, c.calls, apiclient.DiscoverEncoded(service, q))
 }
 
 // Age returns the time since the cached data of a service was last verified. While nodes respond, it is a few seconds.

@@ -143,6 +143,7 @@ type event struct {
 	api.Hello
 	api.Delta
 	Instances []*registry.Instance `json:"instances"` // of a snapshot
+	Policy    json.RawMessage      `json:"policy"`    // of a snapshot
 	Age       registry.Duration    `json:"age"`       // of a bookmark
 }
 
