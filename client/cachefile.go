@@ -49,8 +49,11 @@ func (c *Client) loadCacheFile() {
 		return
 	}
 	for _, s := range services {
-		c.cache.load(s)
 		c.calls.Observe(s.Cluster, s.StateIndex)
+		if s.Policy == nil { // An SDK without policies has written the file. With this index, the watch begins with a snapshot.
+			s.StateIndex = 0
+		}
+		c.cache.load(s)
 	}
 }
 
@@ -95,9 +98,6 @@ func (c *cache) load(saved savedService) {
 	defer c.mu.Unlock()
 	if !registry.ValidName(saved.Service) || saved.Service != registry.FoldName(saved.Service) || len(c.services) >= maxServices {
 		return
-	}
-	if saved.Policy == nil { // An SDK without policies has written the file. With this index, the watch begins with a snapshot.
-		saved.StateIndex = 0
 	}
 	c.services[saved.Service] = &cachedService{
 		name:     saved.Service,

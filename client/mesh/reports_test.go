@@ -16,11 +16,12 @@ import (
 
 type countingSource struct {
 	lb.Source
+	lb.Watcher
 	traffic.Counting
 }
 
 func (s *testService) reportingTransport(opts ...Option) (*Transport, *countingSource) {
-	source := &countingSource{Source: lb.Local(s.registry)}
+	source := &countingSource{Source: lb.Local(s.registry), Watcher: s.registry}
 	transport := NewTransport(source, opts...)
 	s.t.Cleanup(func() { _ = transport.Close() })
 	return transport, source
