@@ -14,6 +14,7 @@ Tests:
   faults          kill, pause and restart nodes and cut their power under load: FAULTS=300 times each, LEASE_COUNT=10000
   simulate        simulate clusters with random faults in virtual time: SIMULATE=2700 seconds of real time
   mesh            restart and kill instances and the registry, and count the failed calls of the SDK: INSTANCES=20
+  releases        roll out good, failing and slow versions under load from Go and Python, and kill the leader
   health-checks   test health checks under faults, and measure their cost: CHECKS=300 seconds each, TARGETS=10000
   corruption      flip bits in the files of a stopped node, or truncate them: CORRUPTIONS=300
   watch-replay    compare watchers with the log in random schedules: REPLAYS=10000
@@ -55,6 +56,9 @@ faults)
 simulate)
 	mkdir -p bin
 	MUSTER_SIMULATE_SECONDS=${SIMULATE:-2700} long_test test 24h -artifacts -outputdir "$PWD/bin" ./simulation
+	;;
+releases)
+	MUSTER_ROLLOUTS=1 long_test test 1h -parallel 6 -run TestRollouts ./mesh
 	;;
 mesh)
 	MUSTER_MESH=${INSTANCES:-20} long_test test 1h -bench . ./mesh

@@ -4,12 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/http"
 	"os/signal"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -31,6 +33,14 @@ type config struct {
 	Nodes        []string
 	TTL          time.Duration
 	DrainTimeout time.Duration
+	behavior
+}
+
+// behavior describes a version of the service.
+type behavior struct {
+	Version     string
+	FailedShare float64 // of the calls, which get the status 500
+	Slowdown    int     // multiplies the latency
 }
 
 // message is what an instance process sends: first its ID and address, and then each payment that it starts to handle.
@@ -61,7 +71,7 @@ func runInstance(in *json.Decoder, out *json.Encoder) error {
 	}
 	var registration *client.Registration
 	registered := make(chan struct{})
-	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: newHandler(send, func() time.Time {
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: newHandler(c.behavior, send, func() time.Time {
 		<-registered
 		return registration.Status().LastHeartbeat
 	})}
@@ -70,6 +80,7 @@ func runInstance(in *json.Decoder, out *json.Encoder) error {
 
 	address := listener.Addr().(*net.TCPAddr)
 	instance := registry.Instance{Service: service, Address: address.IP.String(), Port: address.Port}
+	instance.Metadata = map[string]string{"version": c.Version}
 	registration, err = muster.Register(ctx, instance, client.WithTTL(c.TTL), client.WithDeregisterAfter(time.Minute))
 	if err != nil {
 		return err
@@ -90,19 +101,28 @@ func runInstance(in *json.Decoder, out *json.Encoder) error {
 	return nil
 }
 
-func newHandler(send func(message), lastHeartbeat func() time.Time) http.Handler {
-	work := func() { time.Sleep(time.Duration(20+rand.IntN(40)) * time.Millisecond) }
+func newHandler(b behavior, send func(message), lastHeartbeat func() time.Time) http.Handler {
+	var handled atomic.Int64
+	work := func(w http.ResponseWriter, _ *http.Request) {
+		handled.Add(1)
+		time.Sleep(time.Duration(max(1, b.Slowdown)*(20+rand.IntN(40))) * time.Millisecond)
+		if rand.Float64() < b.FailedShare {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+	}
 	calls := http.NewServeMux()
-	calls.HandleFunc("GET /balance", func(http.ResponseWriter, *http.Request) { work() })
-	calls.HandleFunc("POST /charge", func(_ http.ResponseWriter, r *http.Request) {
+	calls.HandleFunc("GET /balance", work)
+	calls.HandleFunc("POST /charge", func(w http.ResponseWriter, r *http.Request) {
 		send(message{Payment: r.Header.Get(headerPayment)})
-		work()
+		work(w, r)
 	})
 	routes := http.NewServeMux()
 	routes.Handle("/", mesh.Handler(calls))
 	routes.HandleFunc("GET /heartbeat", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(lastHeartbeat())
 	})
+	routes.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, b.Version) })
+	routes.HandleFunc("GET /calls", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, handled.Load()) })
 	return routes
 }
 

@@ -41,7 +41,7 @@ func newEnvironment(t testing.TB) environment {
 		e.n, e.callsPerSecond, e.outage = 6, 100, 2*time.Second
 	}
 	e.cluster = testcluster.StartProcesses(t, 3)
-	e.instances = startInstances(t, e.n, config{e.cluster.URLs(), e.ttl, 10 * time.Second})
+	e.instances = startInstances(t, e.n, config{Nodes: e.cluster.URLs(), TTL: e.ttl, DrainTimeout: 10 * time.Second})
 	testcluster.AwaitWrites(t, e.cluster.URLs()...)
 	return e
 }
