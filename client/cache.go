@@ -52,7 +52,7 @@ func (d *serviceData) discover() ([]registry.Instance, error) {
 	return slices.Clone(d.healthy), nil
 }
 
-// update returns the state after a delta. The policy stays, because a new one comes with a snapshot.
+// update returns the state after a delta. The policy stays until the next snapshot, or until the last instance leaves.
 func (d *serviceData) update(change event) *serviceData {
 	replaced := map[string]bool{}
 	for _, id := range change.Removed {
@@ -68,7 +68,9 @@ func (d *serviceData) update(change event) *serviceData {
 		}
 	}
 	next := newServiceData(d.snapshot.Service, change.Index, instances)
-	next.snapshot.Policy, next.encodedPolicy = d.snapshot.Policy, d.encodedPolicy
+	if len(instances) > 0 {
+		next.snapshot.Policy, next.encodedPolicy = d.snapshot.Policy, d.encodedPolicy
+	}
 	return next
 }
 

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node"
@@ -100,6 +101,19 @@ func (s *Server) Deregister(service, id string) {
 func (s *Server) ReportHealth(service, id, check string, status registry.Status) {
 	report := registry.Report{Status: status, Output: "reported by the test"}
 	s.apply(operation.ReportHealth{Service: service, ID: id, Check: check, Report: report})
+}
+
+// SetPolicy sets or replaces the policy of p.Service.
+func (s *Server) SetPolicy(p registry.Policy) { s.changePolicy(fsm.PolicyChange{Policy: p}) }
+
+// DeletePolicy deletes the policy of a service, which must have one.
+func (s *Server) DeletePolicy(service string) {
+	s.changePolicy(fsm.PolicyChange{Policy: registry.Policy{Service: service}, Delete: true})
+}
+
+func (s *Server) changePolicy(change fsm.PolicyChange) {
+	_, _, err := s.node.ChangePolicy(context.Background(), node.Caller{}, change, maxWait)
+	must(err)
 }
 
 // Instances returns the instances of a service in every status, sorted by ID, for example to check what an application has

@@ -33,10 +33,12 @@ func (m *Machine) CheckCapacity(command Command) error {
 	case Write:
 		for n, op := range command.Operations {
 			if advice := m.exceeds(state, op); advice != "" {
-				m.refusals.Add(1)
-				return operation.ErrorAt(n, command.Operations, fmt.Errorf("%w: limit state: the registry is full, with %s of %s; %s",
-					fault.ErrOverloaded, humanize.IBytes(uint64(state.Size())), humanize.IBytes(uint64(m.capacity)), advice))
+				return operation.ErrorAt(n, command.Operations, m.refuseAsFull(state, advice))
 			}
+		}
+	case PolicyChange:
+		if !command.Delete && state.Size() >= m.capacity && state.Policy(command.Policy.Service) == nil {
+			return m.refuseAsFull(state, "delete other policies or instances, or give all nodes more memory")
 		}
 	case restoreStep:
 		// Each node has the chunks in memory beside the old and the new state. A backup of a full registry is smaller than its size.
@@ -47,6 +49,12 @@ func (m *Machine) CheckCapacity(command Command) error {
 		}
 	}
 	return nil
+}
+
+func (m *Machine) refuseAsFull(state *catalog.State, advice string) error {
+	m.refusals.Add(1)
+	return fmt.Errorf("%w: limit state: the registry is full, with %s of %s; %s",
+		fault.ErrOverloaded, humanize.IBytes(uint64(state.Size())), humanize.IBytes(uint64(m.capacity)), advice)
 }
 
 // exceeds returns what a client can do if there is no room for an operation, or "".

@@ -12,16 +12,17 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry"
 )
 
 // CommandVersion is the newest version of commands that this binary can apply. A change that older binaries must not ignore
 // needs a new version, which [Command.MinVersion] returns for the commands that contain it. The leader refuses these
 // until all nodes support the version. So a cluster can be upgraded node by node.
 //
-// Version 2 has added TTL checks, [registry.Check.DeregisterAfter], and the instances and hosts of Consul's API.
-const CommandVersion = 2
+// Version 2 has added TTL checks, [registry.Check.DeregisterAfter], and the instances and hosts of Consul's API. Version 3 has added policies.
+const CommandVersion = 3
 
-// Command is a change of the state that the log carries: a [Write], a step of a restore, or a change of the tokens.
+// Command is a change of the state that the log carries: a [Write], a [PolicyChange], a step of a restore, or a change of the tokens.
 type Command interface {
 	// Keys names what the command changes. Commands with a common key need different log entries. A command without
 	// keys needs an entry of its own.
@@ -54,10 +55,11 @@ type decoders map[byte]func(b []byte) (Command, error)
 // commandDecoders lists all kinds of commands. The kinds are stored in the log, so they must not change.
 func commandDecoders() decoders {
 	return decoders{
-		kindWrite:       decodeWrite,
-		kindRestoreStep: decodeRestoreStep,
-		kindCreateToken: decodeCreateToken,
-		kindRevokeToken: decodeRevokeToken,
+		kindWrite:        decodeWrite,
+		kindRestoreStep:  decodeRestoreStep,
+		kindCreateToken:  decodeCreateToken,
+		kindRevokeToken:  decodeRevokeToken,
+		kindPolicyChange: decodePolicyChange,
 	}
 }
 
@@ -162,6 +164,7 @@ func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err err
 type Result struct {
 	Index   uint64             // of the log entry at which the command took effect
 	Results []operation.Result // of a write: one for each of its operations, in order
+	Policy  *registry.Policy   // after a [PolicyChange]; nil after a deletion
 
 	Restored bool // a restore has replaced the state; all instances have the index
 }
@@ -170,6 +173,7 @@ func (r *Result) fields(c *codec.Coder) {
 	codec.Number(c, 1, "index", &r.Index)
 	codec.List(c, 2, "results", &r.Results, func(result *operation.Result) { codec.ResultFields(c, result) })
 	codec.Bool(c, 3, "restored", &r.Restored)
+	codec.OptionalPolicy(c, 4, "policy", &r.Policy)
 }
 
 // EncodeResult encodes a [Result] for another node.

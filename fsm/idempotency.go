@@ -22,8 +22,8 @@ func recordsByKey(records store.IdempotencyRecords) map[string]*store.Idempotenc
 }
 
 // remember keeps the result of a write with an idempotency key.
-func (t *txn) remember(w Write, results []operation.Result, err error) {
-	record := &store.IdempotencyRecord{Key: w.Key, Request: requestHash(w), Index: t.entry.index}
+func (t *txn) remember(key string, request store.RequestHash, results []operation.Result, err error) {
+	record := &store.IdempotencyRecord{Key: key, Request: request, Index: t.entry.index}
 	if err != nil {
 		record.Error = store.ErrorCodeOf(err)
 		if op, ok := errors.AsType[*operation.Error](err); ok {
@@ -34,7 +34,7 @@ func (t *txn) remember(w Write, results []operation.Result, err error) {
 		record.Effects = append(record.Effects, store.Effect{Created: result.Created, Changed: result.Changed})
 	}
 	store.Set(&t.state, t.state.Idempotency().Add(record))
-	t.machine.records[w.Key] = record
+	t.machine.records[key] = record
 }
 
 // trimRecords keeps the idempotency records within their size limit, which shrinks with the registry.
@@ -53,13 +53,9 @@ func (t *txn) trimRecords() {
 func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
 	switch {
 	case record.Request != requestHash(w):
-		err := fmt.Errorf("%w: the idempotency key %q was used for another write at index %d; use a new key for each write",
-			fault.ErrConflict, record.Key, record.Index)
-		return Result{}, err
+		return Result{}, errKeyReused(record)
 	case record.Error != 0:
-		err := fmt.Errorf("%w; this write with the idempotency key %q was refused at index %d",
-			record.Error.Err(), record.Key, record.Index)
-		return Result{Index: record.Index}, operation.ErrorAt(record.FailedOperation, w.Operations, err)
+		return Result{Index: record.Index}, operation.ErrorAt(record.FailedOperation, w.Operations, refusalOf(record))
 	}
 	result := Result{Index: record.Index}
 	for i, op := range w.Operations {
@@ -68,6 +64,19 @@ func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
 		})
 	}
 	return result, nil
+}
+
+func errKeyReused(record *store.IdempotencyRecord) error {
+	return fmt.Errorf("%w: the idempotency key %q was used for another write at index %d; use a new key for each write",
+		fault.ErrConflict, record.Key, record.Index)
+}
+
+// refusalOf returns the error of the first write with a key, or nil.
+func refusalOf(record *store.IdempotencyRecord) error {
+	if record.Error == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w; this write with the idempotency key %q was refused at index %d", record.Error.Err(), record.Key, record.Index)
 }
 
 // resultInstance returns the current version of the instance that an operation at an earlier index has changed. If the
@@ -92,9 +101,12 @@ func (t *txn) resultInstance(op operation.Operation, index uint64) *registry.Ins
 }
 
 // requestHash identifies the content of a write. A client that sends it again may have another address.
-func requestHash(w Write) (h store.RequestHash) {
+func requestHash(w Write) store.RequestHash {
 	w.Key, w.By = "", codec.Client{}
-	sum := sha256.Sum256(w.payload())
-	copy(h[:], sum[:])
-	return h
+	return hashRequest(w.payload())
+}
+
+func hashRequest(encoded []byte) store.RequestHash {
+	sum := sha256.Sum256(encoded)
+	return store.RequestHash(sum[:])
 }

@@ -211,8 +211,14 @@ func (s *restoreStep) fields(c *codec.Coder) {
 
 func (restoreStep) Keys() []string { return nil }
 
-// MinVersion returns the newest version, because a snapshot may contain all that this binary can store.
-func (restoreStep) MinVersion() int { return CommandVersion }
+// MinVersion returns the newest version, because a snapshot may contain all that this binary can store. But a restore from before an
+// upgrade must be able to end during the upgrade.
+func (s restoreStep) MinVersion() int {
+	if s.kind == stepAbort || s.kind == stepSettle {
+		return 1
+	}
+	return CommandVersion
+}
 
 // Idempotent returns false: a retried step has no effect, but it fails if another restore has begun. [Restore] retries steps
 // itself, so that it knows when the outcome is unknown.
@@ -361,6 +367,12 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 	// A maintenance that is retained for a registered instance would be stored twice after the deregistration.
 	registered := func(m *catalog.RetainedMaintenance) bool { return txn.Instance(m.Service, m.ID) != nil }
 	txn.RestoreRetained(slices.DeleteFunc(slices.Clone(backup.Registry.Retained()), registered))
+	for p := range backup.Registry.Policies() {
+		p.ModifyIndex = e.index
+		if err := txn.SetPolicy(e.index, p.Service, p); err != nil {
+			return backup, err
+		}
+	}
 	backup.Registry = txn.Commit()
 	return backup, nil
 }

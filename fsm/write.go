@@ -67,21 +67,25 @@ func (w Write) Idempotent() bool { return w.Key != "" }
 // maxKeyBytes limits [Write.Key]. That is enough for the key of a client together with the name of its token.
 const maxKeyBytes = 256
 
+func validateKey(key string) error {
+	if len(key) > maxKeyBytes {
+		return &registry.InvalidError{Field: "key", Reason: fmt.Sprintf("must have at most %d bytes", maxKeyBytes)}
+	}
+	return nil
+}
+
 // Validate validates all fields that the state stores. The error of one among several operations is an [operation.Error].
 func (w Write) Validate() error {
 	if count := len(w.Operations); count == 0 || count > api.MaxOperations {
 		reason := fmt.Sprintf("must have 1 to %d elements, not %d", api.MaxOperations, count)
 		return &registry.InvalidError{Field: "operations", Reason: reason}
 	}
-	if len(w.Key) > maxKeyBytes {
-		return &registry.InvalidError{Field: "key", Reason: fmt.Sprintf("must have at most %d bytes", maxKeyBytes)}
-	}
 	for n, op := range w.Operations {
 		if err := op.Validate(); err != nil {
 			return operation.ErrorAt(n, w.Operations, err)
 		}
 	}
-	return cmp.Or(catalog.ValidateTargets(w.Operations), w.By.Validate())
+	return cmp.Or(validateKey(w.Key), catalog.ValidateTargets(w.Operations), w.By.Validate())
 }
 
 var errTermOver = fmt.Errorf("%w any more: the term of this decision is over", fault.ErrNoLeader)
@@ -96,7 +100,7 @@ func (w Write) apply(t *txn) (Result, error) {
 	t.registry.SetClient(cmp.Or(w.By.Identity, w.By.Address))
 	results, err := t.registry.Apply(t.entry.index, w.Operations...)
 	if w.Key != "" {
-		t.remember(w, results, err)
+		t.remember(w.Key, requestHash(w), results, err)
 	}
 	t.trimRecords()
 	t.recordChanges(w.By)

@@ -115,6 +115,7 @@ var strictJSON = json.JoinOptions(
 	json.WithUnmarshalers(json.JoinUnmarshalers(
 		json.UnmarshalFromFunc(refuseZero[string]),
 		json.UnmarshalFromFunc(refuseZero[int]),
+		json.UnmarshalFromFunc(refuseZero[float64]),
 		json.UnmarshalFromFunc(refuseZero[registry.Duration]),
 		limitElements[api.BatchOperation](api.MaxOperations),
 		limitElements[api.Heartbeat](api.MaxHeartbeats),
@@ -122,6 +123,7 @@ var strictJSON = json.JoinOptions(
 		limitElements[api.TryReport](traffic.MaxTryReports),
 		limitElements[api.InstanceFailures](traffic.MaxInstances),
 		limitElements[registry.Check](registry.MaxChecks),
+		limitElements[registry.Route](registry.MaxRoutes),
 	)),
 )
 
@@ -140,7 +142,7 @@ func limitElements[T any](limit int64) *json.Unmarshalers {
 // [response.readBody] refuses invalid bytes.
 var allowLoneSurrogates = jsontext.AllowInvalidUTF8(true)
 
-// refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a map of strings. A field
+// refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a map. A field
 // that is null is the same as a missing one.
 func refuseZero[T comparable](decoder *jsontext.Decoder, v *T) error {
 	value, err := decoder.ReadValue()
@@ -156,7 +158,7 @@ func refuseZero[T comparable](decoder *jsontext.Decoder, v *T) error {
 	null, inMap := value.Kind() == 'n', isMap(at.Parent().LastToken())
 	switch {
 	case null && inMap:
-		return errors.New("must be a string, not null")
+		return fmt.Errorf("must be %s, not null", describeType(reflect.TypeFor[T]()))
 	case null, inMap, hint == "", jsontext.Pointer("/calls").Contains(at): // Call reports have no defaults.
 		return nil
 	case value.Kind() == '0':
@@ -167,7 +169,7 @@ func refuseZero[T comparable](decoder *jsontext.Decoder, v *T) error {
 }
 
 // isMap reports whether clients choose the keys within a field.
-func isMap(field string) bool { return field == "metadata" || field == "headers" }
+func isMap(field string) bool { return field == "metadata" || field == "headers" || field == "split" }
 
 const omitForDefault = "omit it to get the default"
 
@@ -187,6 +189,8 @@ var zeroHints = map[string]string{
 	"path":          omitForDefault,
 	"method":        omitForDefault,
 	"expect_status": "omit it to accept 200 to 299",
+
+	"try_timeout": omitForDefault,
 
 	"check": "omit it to report the health of the instance itself",
 	"to":    "omit it to let the leader choose a node",
@@ -247,6 +251,8 @@ func describeType(t reflect.Type) string {
 		return "true or false"
 	case reflect.Int, reflect.Int64, reflect.Uint64:
 		return "a whole number in range"
+	case reflect.Float64:
+		return "a number"
 	case reflect.Slice:
 		return "an array"
 	default:

@@ -45,6 +45,7 @@ func (h *handler) routes() []route {
 		service   = api.PathServices + "/{service}"
 		instances = service + "/instances"
 		instance  = instances + "/{id}"
+		policy    = api.PathPolicies + "/{service}"
 	)
 	return []route{
 		{"services", get, api.PathServices, maxBody, h.listServices},
@@ -71,6 +72,12 @@ func (h *handler) routes() []route {
 		{"watch", get, api.PathWatch, maxBody, h.watch},
 		{"end_watch", del, api.PathWatch + "/{id}", maxBody, noParams(h.endWatch)},
 		{"acknowledge", post, api.PathWatch + "/{id}/ack", maxBody, noParams(h.acknowledge)},
+
+		{"policies", get, api.PathPolicies, maxBody, h.listPolicies},
+		{"policy", get, policy, maxBody, h.getPolicy},
+		{"set_policy", put, policy, maxBody, h.putPolicy},
+		{"delete_policy", del, policy, maxBody, h.deletePolicy},
+		{"policy_tries", get, policy + "/tries", maxBody, h.policyTries},
 
 		{"cluster", get, api.PathCluster, maxBody, h.cluster},
 		{"init_cluster", post, api.PathCluster, maxBody, noParams(h.initCluster)},

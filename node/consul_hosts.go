@@ -171,7 +171,7 @@ func (h Hosts) instancesOf(services iter.Seq[*catalog.Service], withMembers bool
 			}
 		}
 		for s := range services {
-			for i := range s.Instances() {
+			for i := range withoutSplit(s) {
 				if !yield(i) {
 					return
 				}

@@ -56,10 +56,7 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	for i, op := range r.Operations {
 		r.Operations[i] = operation.Normalize(op)
 	}
-	write := fsm.Write{Key: r.Key, By: caller.client(), Operations: r.Operations}
-	if owner := caller.owner(); r.Key != "" && owner != "" {
-		write.Key += " of " + owner // A key has no spaces, so no other caller can send this one.
-	}
+	write := fsm.Write{Key: caller.ownKey(r.Key), By: caller.client(), Operations: r.Operations}
 	err := cmp.Or(n.authorizeWrite(caller, r), r.validate(), write.Validate())
 	if err := cmp.Or(err, n.usable()); err != nil {
 		return WriteResult{}, err
@@ -89,6 +86,14 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	return result, nil
 }
 
+// ownKey keeps the idempotency keys of different callers apart.
+func (c Caller) ownKey(key string) string {
+	if owner := c.owner(); key != "" && owner != "" {
+		return key + " of " + owner // A key has no spaces, so no other caller can send this one.
+	}
+	return key
+}
+
 // drain waits until the acknowledging watches of some services have an index.
 func (n *Node) drain(ctx context.Context, services []string, index uint64, timeout time.Duration) *api.DrainResult {
 	ctx, cancel := n.untilShutdown(ctx)
@@ -101,8 +106,7 @@ func (n *Node) drain(ctx context.Context, services []string, index uint64, timeo
 // operationBytes is the memory of an operation in progress, without its strings.
 const operationBytes = 1 << 10
 
-// commit waits in the caller's queue for the log, and proposes a write. The memory for the result is reserved first, because
-// a write can't be refused afterwards.
+// commit proposes a write. The memory for the result is reserved first, because a write can't be refused afterwards.
 func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (result fsm.Result, err error) {
 	ctx, s := span.Child(ctx, "write")
 	defer func() { endWrite(s, write, result, err) }()
@@ -114,8 +118,13 @@ func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (resu
 	if err := caller.Reserve(nil, bytes); err != nil {
 		return result, err
 	}
-	err = n.limits.requests.toLeader(ctx, caller, caller.requestMemory+bytes+indirect*operationBytes, func() (err error) {
-		result, err = withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.propose(ctx, write) })
+	return n.proposeFor(ctx, caller, write, bytes+indirect*operationBytes)
+}
+
+// proposeFor waits in the caller's queue for the log, and proposes a command that takes some bytes of memory.
+func (n *Node) proposeFor(ctx context.Context, caller Caller, command fsm.Command, bytes int) (result fsm.Result, err error) {
+	err = n.limits.requests.toLeader(ctx, caller, caller.requestMemory+bytes, func() (err error) {
+		result, err = withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.propose(ctx, command) })
 		return err
 	})
 	return result, err

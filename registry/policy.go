@@ -94,7 +94,7 @@ func (s Split) Share(version string) float64 {
 	return s.Rest()
 }
 
-// String returns a text such as "2.3=0% 2.4=5%".
+// String returns a text such as "2.3=0% 2.4=5%". The history stores it, so the format must not change.
 func (s Split) String() string {
 	var parts []string
 	for _, version := range slices.Sorted(maps.Keys(s)) {
@@ -146,8 +146,11 @@ func (r Revision) SetPolicy(old *Policy, next Policy) *Policy {
 	return &next
 }
 
-// Validate returns an [InvalidError] for the first invalid field.
+// Validate returns an [InvalidError] for the first invalid field of a normalized policy.
 func (p *Policy) Validate() error {
+	if p.Service == HostService || p.Service != FoldName(p.Service) {
+		return invalid("service", "must be in lower case, and not %q", HostService)
+	}
 	err := cmp.Or(
 		validateName("service", p.Service),
 		p.Split.validate(),

@@ -96,7 +96,7 @@ func (n *testNode) stopAndDescribe() storedContent {
 	content := storedContent{
 		ClusterID: self.ClusterID, RaftID: self.RaftID,
 		InBackup: n.responses("/v1/services/old?status=any", "/v1/services/new?status=any", "/v1/maintenance", "/v1/tokens",
-			"/v1/health/service/consul-old", "/v1/health/service/consul-new"),
+			"/v1/health/service/consul-old", "/v1/health/service/consul-new", "/v1/policies"),
 		NotInBackup: n.responses("/v1/services", "/v1/transitions"+until),
 	}
 	time.Sleep(time.Second)
@@ -122,6 +122,7 @@ func (n *testNode) changeEverything(service string) {
 	n.changeLeases(service)
 	n.changeChecks(service)
 	n.changeHosts("consul-" + service)
+	n.changePolicies(service)
 	n.interruptRestore(1) // The chunk stays in its table.
 }
 
@@ -149,6 +150,18 @@ func (n *testNode) changeTokens(name string) {
 		n.t.Fatal(err)
 	}
 	n.request(200, "DELETE /v1/tokens/"+revoked.ID, "")
+}
+
+func (n *testNode) changePolicies(service string) {
+	path := "/v1/policies/" + service
+	n.request(200, "PUT "+path, `{"split": {"1": 2}, "sticky": {"cookie": "c"}}`, "If-None-Match", "*")
+	n.request(200, "PUT "+path, `{"split": {"": 0, "2.4": 3.07}, "sticky": {"header": "h"}, "pin_header": "p", "timeout": "5s",
+		"try_timeout": "4s", "retries": 0, "routes": [{"prefix": "/a", "idempotent": true, "timeout": "7s", "try_timeout": "6s", "retries": 8}]}`,
+		"If-Match", fmt.Sprintf(`"%d"`, n.machine.State().Registry.Policy(service).ModifyIndex), "Idempotency-Key", "policy-"+service)
+	n.request(200, "PUT "+path+"-without-instances", `{"sticky": {"cookie": "d"}}`)
+	n.request(200, "PUT "+path+"-deleted", `{}`)
+	n.request(200, "DELETE "+path+"-deleted", "")
+	n.request(404, "DELETE "+path+"-deleted", "", "Idempotency-Key", "no-policy-"+service)
 }
 
 func (n *testNode) changeInstances(service string) {

@@ -109,6 +109,7 @@ var codedErrors = [...]error{
 	4:           registry.ErrCheckNotFound,
 	5:           registry.ErrPreconditionFailed,
 	6:           registry.ErrSuperseded,
+	7:           registry.ErrPolicyNotFound,
 }
 
 // ErrorCodeOf returns the code of an error, or that of [registry.ErrInvalid] for an unknown error.

@@ -24,7 +24,7 @@ type State struct {
 	Term      uint64 // of this entry
 	Commands  int    // the highest version of the commands that led to this state
 
-	// Registry holds the tables of instances, services and maintenances, which one transaction changes together.
+	// Registry holds the tables of instances, services, maintenances and policies, which one transaction changes together.
 	Registry *catalog.State
 
 	tables   []Table

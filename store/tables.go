@@ -17,6 +17,7 @@ func tables() []Table {
 		NewTable[history.History](Schema{Kind: 'X', Name: "history", OnRestore: Keep}),
 		NewTable[RestoreStaging](Schema{Kind: 'C', Name: "restore", OnRestore: Clear}),
 		NewTable[Tokens](Schema{Kind: 'A', Name: "tokens", InBackup: true, OnRestore: Keep}), // An operator may choose otherwise.
+		registryTable('P', "policies", catalog.PolicyTable, (*catalog.Loader).AddPolicy),
 	}
 }
 

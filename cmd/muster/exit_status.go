@@ -52,7 +52,7 @@ func exitStatus(err error) int {
 		{exitUsage, []error{registry.ErrInvalid}},
 		{exitNotFound, []error{
 			registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound, fault.ErrNodeNotFound,
-			api.ErrPathNotFound, api.ErrWatchNotFound, api.ErrTokenNotFound,
+			registry.ErrPolicyNotFound, api.ErrPathNotFound, api.ErrWatchNotFound, api.ErrTokenNotFound,
 		}},
 		{exitNoLeader, []error{fault.ErrNoLeader}},
 		{exitConflict, []error{fault.ErrConflict, fault.ErrNodeTooOld, registry.ErrPreconditionFailed, registry.ErrSuperseded}},

@@ -53,8 +53,7 @@ type TryReport struct {
 	Count     uint64          `json:"count"`
 	Latencies []LatencyBucket `json:"latencies,omitempty"`
 
-	// These are reserved for traffic policies. Nodes accept them, and keep tries apart that differ in them.
-	Policy uint64 `json:"policy,omitempty"` // the index of the policy that the caller has followed
+	Policy uint64 `json:"policy,omitempty"` // the modify index of the policy that the caller has followed
 	Pinned bool   `json:"pinned,omitempty"` // whether the call has asked for the version
 
 	// Retry is set only with a policy. A rollout must not count retries: they prefer another version, so a canary gets all requests that

@@ -131,6 +131,7 @@ const (
 	ParamSince       = "since"       // a time, or a duration before now
 	ParamUntil       = "until"       // like [ParamSince]
 	ParamWindow      = "window"      // of calls: the time before now that the figures cover
+	ParamPolicy      = "policy"      // of tries: the modify index of the policy
 	ParamLimit       = "limit"       // the maximum number of results
 	ParamAll         = "all"         // of a watch: all services
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events
@@ -139,7 +140,7 @@ const (
 	ParamNode        = "node"        // of a call about one node: its name or Raft id; the default is the node that responds
 	ParamAddresses   = "addresses"   // of the cluster: only the addresses of its nodes
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
-	ParamDrain       = "drain"       // of a deregistration: how long to wait for acknowledgements, at most [MaxDrain]
+	ParamDrain       = "drain"       // of a deregistration or a policy: how long to wait for acknowledgements, at most [MaxDrain]
 	ParamTokens      = "tokens"      // of a restore: [KeepTokens] or [RestoreTokens]
 
 	ParamRegistrationID = "registration_id" // of a deregistration: the process that requests it

@@ -19,3 +19,19 @@ type PolicyResponse struct {
 
 	*DrainResult // nil without [ParamDrain]
 }
+
+// TryCounters is the response to GET /v1/policies/{service}/tries.
+type TryCounters struct {
+	Counters     []TryCounter `json:"counters"`
+	MissingNodes []string     `json:"missing_nodes"` // names of the nodes that did not respond
+}
+
+// TryCounter counts the first tries of calls without a pin, with one result at one version. Its figures only grow. It is lost with its node,
+// and after five minutes without a report. A counter that begins again has another ID.
+type TryCounter struct {
+	ID        string          `json:"id"`
+	Version   string          `json:"version"`
+	Result    Result          `json:"result"`
+	Count     uint64          `json:"count"`
+	Latencies []LatencyBucket `json:"latencies,omitempty"`
+}

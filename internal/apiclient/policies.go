@@ -2,6 +2,8 @@ package apiclient
 
 import (
 	"net/http"
+	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/internal/api"
@@ -32,4 +34,10 @@ func DeletePolicy(p registry.Policy, drain time.Duration) Call[api.DeregisterRes
 	r := write(http.MethodDelete, api.PathPolicy(p.Service), nil).withDrain(drain)
 	r.ifMatch = p.ModifyIndex
 	return validated(r, func(d api.DeregisterResponse) bool { return d.Index > 0 })
+}
+
+// GetTryCounters returns the tries that callers have reported under a policy.
+func GetTryCounters(p registry.Policy) Call[api.TryCounters] {
+	query := url.Values{api.ParamPolicy: {strconv.FormatUint(p.ModifyIndex, 10)}}
+	return Call[api.TryCounters]{request{method: http.MethodGet, path: api.PathPolicy(p.Service) + "/tries", query: query, timeout: localTimeout}}
 }

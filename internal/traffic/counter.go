@@ -117,8 +117,8 @@ func (c *counts) add(latency time.Duration) {
 	}
 }
 
-func (c *counts) buckets() (buckets []api.LatencyBucket) {
-	for n, count := range c.latencies {
+func bucketsOf[T uint32 | uint64](latencies *[numBuckets]T) (buckets []api.LatencyBucket) {
+	for n, count := range latencies {
 		if count > 0 {
 			buckets = append(buckets, api.LatencyBucket{UpTo: registry.Duration(bounds[n]), Count: uint64(count)})
 		}
@@ -253,12 +253,12 @@ func (s *serviceCounts) takeReport() api.CallReport {
 		return api.CallReport{}
 	}
 	r := api.CallReport{
-		Period: registry.Duration(period), Count: s.calls.count, Failed: s.failed, Retries: s.retries, Latencies: s.calls.buckets(),
+		Period: registry.Duration(period), Count: s.calls.count, Failed: s.failed, Retries: s.retries, Latencies: bucketsOf(&s.calls.latencies),
 		Instances: s.takeInstances(),
 	}
 	for k, tries := range s.tries {
 		r.Tries = append(r.Tries, api.TryReport{
-			Version: shorten(k.version), Result: k.result, Count: tries.count, Latencies: tries.buckets(),
+			Version: shorten(k.version), Result: k.result, Count: tries.count, Latencies: bucketsOf(&tries.latencies),
 			Policy: k.policy, Pinned: k.pinned, Retry: k.retry,
 		})
 	}

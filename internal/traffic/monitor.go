@@ -95,6 +95,7 @@ func (m *Monitor) Calls(ctx context.Context, service string, window time.Duratio
 func (m *Monitor) HandleCalls(s rpc.Server) {
 	callCalls.Handle(s, func(_ context.Context, q query) ([]*total, error) { return m.calls.totals(q), nil })
 	callSeries.Handle(s, func(_ context.Context, services string) ([]pairSeries, error) { return m.calls.seriesOf(services) })
+	callTryCounters.Handle(s, func(_ context.Context, q policyQuery) ([]api.TryCounter, error) { return m.calls.tryCounters(q), nil })
 	callWatchers.Handle(s, func(_ context.Context, service string) (map[string]int, error) { return m.watchesOf(service), nil })
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"iter"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -42,6 +43,7 @@ type key struct {
 	Result api.Result `json:"result,omitempty"`
 	Policy uint64     `json:"policy,omitempty"`
 	Pinned bool       `json:"pinned,omitempty"`
+	Retry  bool       `json:"retry,omitempty"`
 
 	Kind kind `json:"kind"`
 }
@@ -104,6 +106,8 @@ type record struct {
 	period  time.Duration
 	overdue time.Time
 
+	running *runningTotal // nil except for tries that follow the shares of a policy
+
 	// Only instances have these.
 	cause        string
 	failingUntil time.Time
@@ -113,6 +117,9 @@ func (r *record) size() int {
 	size := recordBytes + len(r.Service) + len(r.Name) + len(r.Result)
 	if r.Kind == kindInstance {
 		size += maxText
+	}
+	if r.running != nil {
+		size += runningTotalBytes
 	}
 	for _, s := range r.slots {
 		size += slotBytes + bucketBytes*len(s.Latencies.Counts)
@@ -180,7 +187,10 @@ func (s *store) addReport(client string, report api.CallReport) {
 		if t.Result.Failed() {
 			tries.Failed = tries.Count
 		}
-		add(key{Kind: kindTries, Name: t.Version, Result: t.Result, Policy: t.Policy, Pinned: t.Pinned}, tries)
+		r := add(key{Kind: kindTries, Name: t.Version, Result: t.Result, Policy: t.Policy, Pinned: t.Pinned, Retry: t.Retry}, tries)
+		if r.running != nil {
+			r.running.add(t)
+		}
 	}
 	for _, i := range report.Instances {
 		r := add(key{Kind: kindInstance, Name: i.ID}, sum{Failed: float64(i.FailedTries)})
@@ -200,6 +210,9 @@ func (s *store) recordOf(k key, client string) *record {
 		r = &record{key: k, client: client, created: time.Now(), length: longSlot}
 		if s.byKind[k.Kind] < maxShortSlotRecords {
 			r.length = shortSlot
+		}
+		if k.followsShares() {
+			r.running = &runningTotal{id: rand.Uint64()}
 		}
 		s.records[k] = r
 		s.byKind[k.Kind]++

@@ -228,13 +228,13 @@ func (c *Cursor) named(ctx context.Context, state *catalog.State, name string) (
 	}
 }
 
-// snapshotIfAny returns the selected instances of a service if there are any.
+// snapshotIfAny returns the selected instances of a service if there are any, or if it has a policy.
 func (c *Cursor) snapshotIfAny(ctx context.Context, s *catalog.Service) (Event, error) {
 	for i := range s.Instances() {
 		if c.Query.Filter != nil && ctx.Err() != nil {
 			return Event{}, context.Cause(ctx)
 		}
-		if c.Query.Match(i) {
+		if s.Policy() != nil || c.Query.Match(i) {
 			return c.snapshot(ctx, s)
 		}
 	}
@@ -325,7 +325,9 @@ func encodeInstances(ctx context.Context, s *catalog.Service, query registry.Que
 	if err != nil {
 		return nil, err
 	}
-	return encode(api.DiscoverResponse{Index: s.Index(), Service: s.Name(), Instances: instances, Preserved: preservationOf(s)}), nil
+	return encode(api.DiscoverResponse{
+		Index: s.Index(), Service: s.Name(), Instances: instances, Preserved: preservationOf(s), Policy: s.Policy(),
+	}), nil
 }
 
 // preservationOf returns why instances of a service are preserved, or nil if none is.

@@ -149,7 +149,7 @@ func (t *Txn) setChangeLog(s *Service, log changeLog[instanceChange]) {
 	s.changes = log
 }
 
-// resetChangeLog begins the change log of a restored service again.
+// resetChangeLog begins the change log of a service again.
 func (t *Txn) resetChangeLog(s *Service, index uint64) {
 	s.index = max(s.index, index)
 	t.setChangeLog(s, changeLog[instanceChange]{floor: s.index})

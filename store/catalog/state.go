@@ -27,12 +27,16 @@ type State struct {
 	hostOutputs uint64 // see [State.HostOutputs]
 	log         stateLog
 	retained    []*RetainedMaintenance
+	policies    *tree[*registry.Policy] // by service
 	hashes      tableHashes
 }
 
 // NewState returns an empty State at index 0.
 func NewState() *State {
-	return &State{services: newTree[*Service](), lookups: newTree[struct{}](), log: stateLog{tombstones: newTree[*Service]()}}
+	return &State{
+		services: newTree[*Service](), policies: newTree[*registry.Policy](), lookups: newTree[struct{}](),
+		log: stateLog{tombstones: newTree[*Service]()},
+	}
 }
 
 // Index returns the index of the last log entry that was applied, even if the entry changed nothing.
@@ -91,6 +95,7 @@ type serviceInfo struct {
 	leases    int
 	expired   int
 	checked   int
+	policy    *registry.Policy
 	changes   changeLog[instanceChange]
 }
 

@@ -23,6 +23,8 @@ type Txn struct {
 	changes  []operation.Change
 	now      registry.Time
 
+	changedPolicies []string // their services
+
 	retention    time.Duration
 	client       string
 	ownsRetained bool // next.retained is a copy
@@ -95,6 +97,9 @@ func (t *Txn) applyChange(c operation.Change, index uint64) {
 		t.hashService(s)
 		t.logChange(s, c.Instance().ID, old)
 	}
+	if s.policy != nil && c.Old == nil && s.len == 1 { // Watchers need a snapshot; see policies.go.
+		t.resetChangeLog(s, index)
+	}
 }
 
 // ValidateTargets returns an [operation.Error] if two operations change the same instance.
@@ -151,6 +156,9 @@ func (t *Txn) Changed() []string {
 		if c.Visible() {
 			names[c.Instance().Service] = struct{}{}
 		}
+	}
+	for _, service := range t.changedPolicies {
+		names[service] = struct{}{}
 	}
 	return slices.Sorted(maps.Keys(names))
 }
@@ -222,6 +230,7 @@ func (t *Txn) service(name string) *Service {
 	} else {
 		s = &Service{instances: newTree[record]()}
 		s.name, s.changes.floor = strings.Clone(name), t.base.log.floor // The name is a part of a whole registration.
+		s.policy = t.Policy(name)
 	}
 	t.services[name] = s
 	return s

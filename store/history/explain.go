@@ -27,13 +27,14 @@ const (
 	RuleCheckTimeout // the instance did not respond
 	RuleRestored     // an operator replaced the whole state with a snapshot
 	RuleHost         // a check of the instance's host has changed
+	RulePolicy       // the policy of the service has changed, and no instance
 
 	NumRules // one more than the highest rule
 )
 
 func (r Rule) String() string {
 	return [NumRules]string{"", "registered", "deregistered", "reported", "maintenance", "lease_expired", "lease_revived",
-		"lease_reaped", "check_passed", "check_failed", "check_silent", "restored", "host"}[r]
+		"lease_reaped", "check_passed", "check_failed", "check_silent", "restored", "host", "policy"}[r]
 }
 
 // MaxEvidenceBytes is how much of the evidence [Explain] returns.

@@ -112,7 +112,7 @@ func (x *Index) RecordRestore(history History, o Origin, before, next *catalog.S
 			}
 		}
 	}
-	return history
+	return x.recordRestoredPolicies(history, o, before, next)
 }
 
 // Count returns how many transitions to a condition this node has recorded since its start.

@@ -1,0 +1,73 @@
+package codec
+
+import (
+	"maps"
+	"math"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// Policy describes a field with a policy.
+func Policy(c *Coder, number protowire.Number, name string, p *registry.Policy) {
+	message(c, number, name, func() { PolicyFields(c, p) })
+}
+
+// OptionalPolicy describes a field with a policy that can be nil.
+func OptionalPolicy(c *Coder, number protowire.Number, name string, p **registry.Policy) {
+	optional(c, number, name, p, func(p *registry.Policy) { PolicyFields(c, p) })
+}
+
+// PolicyFields describes the fields of a policy.
+func PolicyFields(c *Coder, p *registry.Policy) {
+	String(c, 1, "service", &p.Service)
+	split(c, 2, &p.Split)
+	String(c, 3, "sticky_header", &p.Sticky.Header)
+	String(c, 4, "sticky_cookie", &p.Sticky.Cookie)
+	String(c, 5, "pin_header", &p.PinHeader)
+	Number(c, 6, "timeout", &p.Timeout)
+	Number(c, 7, "try_timeout", &p.TryTimeout)
+	retries(c, 8, &p.Retries)
+	List(c, 9, "routes", &p.Routes, func(r *registry.Route) {
+		String(c, 1, "prefix", &r.Prefix)
+		Bool(c, 2, "idempotent", &r.Idempotent)
+		Number(c, 3, "timeout", &r.Timeout)
+		Number(c, 4, "try_timeout", &r.TryTimeout)
+		retries(c, 5, &r.Retries)
+	})
+	Number(c, 10, "modify_index", &p.ModifyIndex)
+	Number(c, 11, "split_since", &p.SplitSince)
+}
+
+func retries(c *Coder, number protowire.Number, n **int) {
+	optional(c, number, "retries", n, func(n *int) { Number(c, 1, "value", n) })
+}
+
+// split stores the shares in the order of their versions, in hundredths of a percent.
+func split(c *Coder, number protowire.Number, s *registry.Split) {
+	type share struct {
+		version    string
+		hundredths int
+	}
+	var shares []share
+	if !c.decoding {
+		for _, version := range slices.Sorted(maps.Keys(*s)) {
+			shares = append(shares, share{version, int(math.Round((*s)[version] * 100))})
+		}
+	}
+	List(c, number, "split", &shares, func(s *share) {
+		String(c, 1, "version", &s.version)
+		Number(c, 2, "share", &s.hundredths)
+	})
+	if !c.decoding {
+		return
+	}
+	for _, decoded := range shares {
+		if *s == nil {
+			*s = registry.Split{}
+		}
+		(*s)[decoded.version] = float64(decoded.hundredths) / 100
+	}
+}

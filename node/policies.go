@@ -1,0 +1,98 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+// Policy returns the policy of a service, or [registry.ErrPolicyNotFound].
+func (v View) Policy(service string) (*registry.Policy, error) {
+	if err := v.authorize(service); err != nil {
+		return nil, err
+	}
+	if p := v.state.Policy(service); p != nil {
+		return p, nil
+	}
+	return nil, fmt.Errorf("%w: service %q has none", registry.ErrPolicyNotFound, service)
+}
+
+// Policies returns the policies of all services, also of those without instances.
+func (v View) Policies() api.PolicyList {
+	list := api.PolicyList{Index: v.Index(), Policies: []*registry.Policy{}}
+	for p := range v.state.Policies() {
+		if v.mayRead(p.Service) {
+			list.Policies = append(list.Policies, p)
+		}
+	}
+	return list
+}
+
+// ChangePolicy sets or deletes a policy, and returns the index of the change. The key, the drain and the errors are those of [Node.Write].
+func (n *Node) ChangePolicy(ctx context.Context, caller Caller, c fsm.PolicyChange, drain time.Duration) (api.PolicyResponse, uint64, error) {
+	limits := WriteRequest{Key: c.Key, Drain: drain}
+	c.Policy, c.Key, c.By = c.Policy.Normalize(), caller.ownKey(c.Key), caller.client()
+	if err := cmp.Or(n.authorize(caller, auth.Write, c.Policy.Service), limits.validate(), c.Validate(), n.usable()); err != nil {
+		return api.PolicyResponse{}, 0, err
+	}
+	if err := n.confirmToken(ctx, caller); err != nil {
+		return api.PolicyResponse{}, 0, err
+	}
+	result, err := n.proposeFor(ctx, caller, c, registry.MaxPolicyBytes)
+	if err != nil {
+		return api.PolicyResponse{}, 0, err
+	}
+	var response api.PolicyResponse
+	if result.Policy != nil {
+		response.Policy = *result.Policy
+	}
+	if drain > 0 {
+		response.DrainResult = n.drain(ctx, []string{c.Policy.Service}, result.Index, drain)
+	}
+	return response, result.Index, nil
+}
+
+// TryCounters returns the tries that callers have reported under one policy of a service. Like [Node.Calls], it needs no leader.
+func (n *Node) TryCounters(ctx context.Context, caller Caller, service string, policy uint64) (api.TryCounters, error) {
+	if err := cmp.Or(n.authorize(caller.withoutPublic(), auth.Read, service), caller.Reserve(nil, reportMemory)); err != nil {
+		return api.TryCounters{}, err
+	}
+	return n.traffic.TryCounters(ctx, service, policy), nil
+}
+
+// withoutSplit yields the instances of a service for clients that can't split their calls: those of DNS and of Consul's API. Instances with
+// a share of 0 are in maintenance there, unless the service has no other healthy ones. So a rollback reaches these clients too.
+func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
+	policy := s.Policy()
+	if policy == nil || !hasHealthyShare(s, policy.Split) {
+		return s.Instances()
+	}
+	return func(yield func(*registry.Instance) bool) {
+		for i := range s.Instances() {
+			if policy.Split.Share(i.Version()) == 0 && !i.Maintenance.Enabled {
+				i = new(*i)
+				i.Maintenance = registry.Maintenance{Enabled: true, Reason: "its version has a share of 0; see 'muster split'"}
+			}
+			if !yield(i) {
+				return
+			}
+		}
+	}
+}
+
+func hasHealthyShare(s *catalog.Service, split registry.Split) bool {
+	for i := range s.Instances() {
+		if i.Discoverable() && split.Share(i.Version()) > 0 {
+			return true
+		}
+	}
+	return false
+}

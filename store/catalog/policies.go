@@ -1,0 +1,109 @@
+package catalog
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"iter"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/table"
+)
+
+// A policy reaches watchers in the snapshots of its service, while the service has instances. So the change log of a service begins
+// again when its policy changes, and when a service with a policy gets its first instance. Watches then can't send a delta.
+
+// Policy returns the policy of a service, or nil. The service need not exist. Do not change the result.
+func (s *State) Policy(service string) *registry.Policy {
+	p, _ := s.policies.Get(service)
+	return p
+}
+
+// Policies yields all policies, sorted by service.
+func (s *State) Policies() iter.Seq[*registry.Policy] { return values(s.policies) }
+
+// Policy returns the policy of the service. It is nil if there is none, and for a tombstone.
+func (s *Service) Policy() *registry.Policy {
+	if s.len == 0 {
+		return nil
+	}
+	return s.policy
+}
+
+// Policy returns the current policy of a service in the transaction, or nil.
+func (t *Txn) Policy(service string) *registry.Policy { return t.next.Policy(service) }
+
+// SetPolicy replaces the policy of a service at an index. Nil deletes it. The error is a [registry.InvalidError] if there are too many.
+func (t *Txn) SetPolicy(index uint64, service string, p *registry.Policy) error {
+	if err := t.storePolicy(service, p); err != nil {
+		return err
+	}
+	t.changedPolicies = append(t.changedPolicies, service)
+	if s := t.services[service]; s != nil {
+		t.restoreService(s, index)
+	}
+	return nil
+}
+
+func (t *Txn) storePolicy(service string, p *registry.Policy) error {
+	old := t.Policy(service)
+	if old == nil && t.next.policies.Len() >= api.MaxPolicies {
+		return &registry.InvalidError{Field: "policy", Reason: fmt.Sprintf("a cluster can have only %d; delete others first", api.MaxPolicies)}
+	}
+	if t.next.policies = clone(t.next.policies); p != nil {
+		t.next.policies.Set(service, p)
+	} else {
+		t.next.policies.Delete(service)
+	}
+	t.next.hashes.policies.RemoveAll(policyHash(old))
+	t.next.hashes.policies.AddAll(policyHash(p))
+	if t.current(service) != nil || t.base.Tombstone(service) != nil {
+		t.service(service).policy = p
+	}
+	return nil
+}
+
+func appendPolicy(b []byte, p *registry.Policy) []byte {
+	return codec.Append(b, func(c *codec.Coder) { codec.PolicyFields(c, p) })
+}
+
+func policyHash(p *registry.Policy) codec.Hash {
+	if p == nil {
+		return codec.Hash{}
+	}
+	return sha256.Sum256(appendPolicy([]byte("#policy\x00"), p))
+}
+
+type policyTable struct{ *State }
+
+// PolicyTable returns the table of policies.
+func PolicyTable(s *State) table.Content { return policyTable{s} }
+
+func (t policyTable) Hash() codec.Hash { return t.hashes.policies }
+
+func (t policyTable) Segments() iter.Seq[table.Segment] {
+	return table.OneSegment(func(yield func(key, value []byte) bool) {
+		t.policies.Scan(func(service string, p *registry.Policy) bool { return yield([]byte(service), appendPolicy(nil, p)) })
+	})
+}
+
+// AddPolicy adds a record of [PolicyTable].
+func (l *Loader) AddPolicy(key, value []byte) error {
+	if len(value) > 2*registry.MaxPolicyBytes {
+		return fmt.Errorf("the policy of %q is too large", key)
+	}
+	p := new(registry.Policy)
+	err := codec.Decode(value, func(c *codec.Coder) { codec.PolicyFields(c, p) })
+	if err == nil && l.Visit != nil {
+		err = cmp.Or(p.Validate(), validateTime("split_since", p.SplitSince))
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("the policy of %q: %w", key, err)
+	case p.Service != string(key):
+		return fmt.Errorf("the policy of %q is misplaced", p.Service)
+	}
+	return l.txn.storePolicy(p.Service, p)
+}
