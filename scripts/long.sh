@@ -15,6 +15,8 @@ Tests:
   simulate        simulate clusters with random faults in virtual time: SIMULATE=2700 seconds of real time
   mesh            restart and kill instances and the registry, and count the failed calls of the SDK: INSTANCES=20
   releases        roll out good, failing and slow versions under load from Go and Python, and kill the leader
+  rollouts        simulate the verdicts of muster rollout: ROLLOUTS=1000 in each scenario
+  upgrade         upgrade three nodes one by one under load, from a Git revision: FROM=8bd15ada
   health-checks   test health checks under faults, and measure their cost: CHECKS=300 seconds each, TARGETS=10000
   corruption      flip bits in the files of a stopped node, or truncate them: CORRUPTIONS=300
   watch-replay    compare watchers with the log in random schedules: REPLAYS=10000
@@ -59,6 +61,12 @@ simulate)
 	;;
 releases)
 	MUSTER_ROLLOUTS=1 long_test test 1h -parallel 6 -run TestRollouts ./mesh
+	;;
+rollouts)
+	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 1h -run TestSimulation ./cmd/muster/rollout
+	;;
+upgrade)
+	MUSTER_UPGRADE_FROM=${FROM:-8bd15ada} long_test test 1h ./upgrade
 	;;
 mesh)
 	MUSTER_MESH=${INSTANCES:-20} long_test test 1h -bench . ./mesh

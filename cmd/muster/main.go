@@ -97,8 +97,8 @@ func (p *process) root(started *bool) *cobra.Command {
 their health. Services register with any node, and clients discover them on any node.
 
 Every flag can also be set in the environment (--http-addr as MUSTER_HTTP_ADDR) and in a YAML file (--config).
-Flags override the environment, and the environment overrides the file. Flags that grant permissions count only on the
-command line. An empty value is wrong usage, but an empty variable counts as unset.
+Flags override the environment, and the environment overrides the file. Flags that grant permissions or replace a policy count
+only on the command line. An empty value is wrong usage, but an empty variable counts as unset.
 
 Exit status:
   0  success        3  not found            6  conflict or failed precondition
@@ -130,7 +130,7 @@ Exit status:
 	}
 	for _, cmd := range []*cobra.Command{
 		p.register(), p.runCommand(), p.proxy(), p.deregister(), p.services(), p.discover(), p.watch(), p.health(), p.maintenance(),
-		p.calls(), p.why(), p.cluster(), p.doctor(), p.snapshot(), p.token(),
+		p.policy(), p.split(), p.rollout(), p.calls(), p.why(), p.cluster(), p.doctor(), p.snapshot(), p.token(),
 	} {
 		cmd.GroupID = groupClient
 		root.AddCommand(cmd)

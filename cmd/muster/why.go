@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/history"
 )
 
 func (p *process) why() *cobra.Command {
@@ -17,7 +18,7 @@ func (p *process) why() *cobra.Command {
 		Use:   "why [SERVICE [ID]]",
 		Short: "Show what has changed in services, why, and who did it",
 		Long: `List the changes of an instance, of a service or of all services with their causes, the latest first. They include
-instances that are no longer registered. The times are local.
+instances that are no longer registered, and the changes of policies. The times are local.
 
 --since and --until take a duration before now (2h), a time of day (02:50), a date and time ("2026-12-21 02:50"), or
 a time with a zone (2026-12-21T02:50:00Z).`,
@@ -96,6 +97,9 @@ func showTransitions(transitions []api.Transition) string {
 		by := strings.Join(t.Cause.SeenBy, ",")
 		if client := t.Cause.By; client != nil {
 			by = codec.Client(*client).String()
+		}
+		if t.Cause.Rule == history.RulePolicy.String() { // It concerns no instance.
+			t.ID, t.From, t.To = "", "", ""
 		}
 		why := t.Cause.Rule
 		if t.Cause.Evidence != "" {

@@ -23,6 +23,9 @@ func Curl[T any](c *Client, call Call[T]) (string, error) {
 		words = append(words, "-X", call.method)
 	}
 	words = append(words, quote(call.url(node)))
+	if call.ifMatch != 0 {
+		words = append(words, "-H", quote(fmt.Sprintf(`If-Match: "%d"`, call.ifMatch)))
+	}
 	if payload != nil {
 		words = append(words, "-H", quote("Content-Type: "+api.TypeJSON), "-d", quote(string(payload)))
 	}

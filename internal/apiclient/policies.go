@@ -24,8 +24,13 @@ func GetPolicy(service string, q Query) Call[registry.Policy] {
 // SetPolicy replaces the policy that has p.ModifyIndex. If that is 0, the service must have no policy. The node waits for a drain as
 // for [Deregister].
 func SetPolicy(p registry.Policy, drain time.Duration) Call[api.PolicyResponse] {
-	r := write(http.MethodPut, api.PathPolicy(p.Service), p.Normalize()).withDrain(drain)
-	r.ifMatch, r.ifAbsent = p.ModifyIndex, p.ModifyIndex == 0
+	return ReplacePolicy(p, p.Normalize(), drain)
+}
+
+// ReplacePolicy is like [SetPolicy], but sends any body in place of the old policy.
+func ReplacePolicy(old registry.Policy, body any, drain time.Duration) Call[api.PolicyResponse] {
+	r := write(http.MethodPut, api.PathPolicy(old.Service), body).withDrain(drain)
+	r.ifMatch, r.ifAbsent = old.ModifyIndex, old.ModifyIndex == 0
 	return validated(r, func(p api.PolicyResponse) bool { return p.ModifyIndex > 0 })
 }
 

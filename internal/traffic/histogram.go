@@ -29,6 +29,9 @@ func bucketOf(latency time.Duration) int {
 	return n
 }
 
+// BucketBound returns a latency as a report has it: the upper bound of its bucket.
+func BucketBound(latency time.Duration) time.Duration { return bounds[bucketOf(latency)] }
+
 // histogram counts latencies. It stores only the buckets from the lowest latency to the highest. 32 bits are exact enough for a percentile.
 type histogram struct {
 	First  uint8     `json:"first"` // the bucket of Counts[0]

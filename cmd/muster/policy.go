@@ -1,0 +1,170 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/musterhq/muster/cmd/muster/rollout"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/registry"
+)
+
+func (p *process) policy() *cobra.Command {
+	var file string
+	var remove bool
+	cmd := &cobra.Command{
+		Use:   "policy [SERVICE [-f FILE | --delete]]",
+		Short: "Show or set the timeouts, retries and shares for the calls to a service",
+		Long: `Show the policy of a service, replace it with a file in YAML or JSON, or delete it. Without a service, list all policies.
+The Go SDK and 'muster proxy' follow the policy. A change waits up to 5 seconds until they have confirmed it.
+
+All fields are optional:
+
+  split: {"2.4": 5}            # percent of the calls for each version; see 'muster split'
+  sticky: {header: X-User}     # or {cookie: session}; calls with the same value go to the same version
+  pin_header: Muster-Version   # its value names the version for a call
+  timeout: 5s                  # until the response headers, with all tries
+  try_timeout: 2s
+  retries: 1
+  routes: [{prefix: /prices/, idempotent: true, timeout: 1s}]`,
+		Example: `  muster policy payments > policy.yaml
+  muster policy payments -f policy.yaml`,
+		Args:              optionalArgs("SERVICE"),
+		ValidArgsFunction: p.completeService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch ctx := cmd.Context(); {
+			case file != "" && remove:
+				return usagef("use either --file or --delete")
+			case len(args) == 0 && (file != "" || remove):
+				return exactArgs("SERVICE")(cmd, args)
+			case len(args) == 0:
+				return send(ctx, p, apiclient.ListPolicies(), showPolicies)
+			case file != "":
+				return p.replacePolicy(ctx, args[0], file)
+			case remove:
+				return p.deletePolicy(ctx, args[0])
+			default:
+				return send(ctx, p, apiclient.GetPolicy(args[0], apiclient.Query{Linearizable: true}), showPolicy)
+			}
+		},
+	}
+	cmd.Flags().StringVarP(&file, "file", "f", "", "replace the whole policy with this file; - is the standard input")
+	cmd.Flags().BoolVar(&remove, "delete", false, "delete the policy")
+	annotate(cmd.Flags(), explicitFlag, "file", "delete")
+	return cmd
+}
+
+// showPolicy returns the policy as a file for --file.
+func showPolicy(r apiclient.Response[registry.Policy]) string {
+	var text strings.Builder
+	policy := r.Body.Normalize()
+	policy.Service = ""
+	_ = encode(&text, formatYAML, policy) // It was JSON before.
+	return text.String()
+}
+
+func showPolicies(r apiclient.Response[api.PolicyList]) string {
+	var rows [][]string
+	for _, policy := range r.Body.Policies {
+		retries := ""
+		if policy.Retries != nil {
+			retries = strconv.Itoa(*policy.Retries)
+		}
+		rows = append(rows, []string{
+			policy.Service, showLatency(policy.Timeout), showLatency(policy.TryTimeout), retries, strconv.Itoa(len(policy.Routes)), policy.Split.String(),
+		})
+	}
+	return table([]string{"SERVICE", "TIMEOUT", "TRY TIMEOUT", "RETRIES", "ROUTES", "SPLIT"}, rows)
+}
+
+func (p *process) replacePolicy(ctx context.Context, service, file string) error {
+	body, err := interruptible(ctx, func() (json.RawMessage, error) { return readPolicyFile(file) })
+	if err != nil {
+		return usagef("--file %s: %w", file, err)
+	}
+	return p.withService(ctx, service, func(s rollout.Service) error {
+		return send(ctx, p, apiclient.ReplacePolicy(s.Policy, body, rollout.Drain), func(r apiclient.Response[api.PolicyResponse]) string {
+			p.hintRemovedSplit(s, r.Body.Split)
+			p.hintIneffectiveShares(s, r.Body.Split)
+			return fmt.Sprintf("the policy of %s is set (index %d)\n%s", service, r.Index, showDrain(r.Body.DrainResult))
+		})
+	})
+}
+
+func (p *process) deletePolicy(ctx context.Context, service string) error {
+	return p.withService(ctx, service, func(s rollout.Service) error {
+		return send(ctx, p, apiclient.DeletePolicy(s.Policy, rollout.Drain), func(r apiclient.Response[api.DeregisterResponse]) string {
+			p.hintRemovedSplit(s, nil)
+			return fmt.Sprintf("the policy of %s is deleted (index %d)\n%s", service, r.Index, showDrain(r.Body.DrainResult))
+		})
+	})
+}
+
+func (p *process) hintRemovedSplit(before rollout.Service, now registry.Split) {
+	if len(before.Policy.Split) > 0 && len(now) == 0 {
+		p.hintf("warning: the split %s is removed, so all versions get calls", before.Policy.Split)
+	}
+}
+
+// withService reads a service and calls use. It begins again if use fails because somebody else has changed the policy since.
+func (p *process) withService(ctx context.Context, name string, use func(rollout.Service) error) error {
+	client, err := p.connection.client()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
+	defer cancel()
+	p.connection.timeout += rollout.Drain
+	for {
+		service, err := rollout.ReadService(ctx, client, name)
+		if err == nil {
+			err = use(service)
+		}
+		if !errors.Is(err, registry.ErrPreconditionFailed) {
+			return err
+		}
+	}
+}
+
+// readPolicyFile converts a file to JSON. The node checks the fields.
+func readPolicyFile(file string) (json.RawMessage, error) {
+	text, err := readInput(file)
+	if err != nil {
+		return nil, err
+	}
+	var document yaml.Node
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	if err := decoder.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if len(document.Content) == 0 || document.Content[0].Kind != yaml.MappingNode || !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF) {
+		return nil, errors.New("it must have one document with fields, such as 'timeout: 5s'")
+	}
+	keepKeysAsText(&document)
+	var fields map[string]any
+	if err := document.Decode(&fields); err != nil {
+		return nil, err
+	}
+	return json.Marshal(fields)
+}
+
+// keepKeysAsText keeps the version 2.10 from becoming the number 2.1.
+func keepKeysAsText(n *yaml.Node) {
+	for position, child := range n.Content {
+		if n.Kind == yaml.MappingNode && position%2 == 0 {
+			child.Tag = "!!str"
+		}
+		keepKeysAsText(child)
+	}
+}

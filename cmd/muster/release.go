@@ -1,0 +1,222 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/cmd/muster/rollout"
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/registry"
+)
+
+func (p *process) split() *cobra.Command {
+	var remove bool
+	cmd := &cobra.Command{
+		Use:   "split SERVICE [VERSION=PERCENT... | --clear]",
+		Short: "Show or set the share of the calls that each version gets",
+		Long: `Give versions of a service their shares of the calls, in steps of 0.01 percent. The version of an instance is its metadata
+'version'. All versions without a share of their own share the rest. Other shares and the other fields of the policy stay as they are.
+The command waits up to 5 seconds until the callers have confirmed the change.
+
+A version without healthy instances passes its share on. A version with 0 gets no calls, unless no other one is healthy.
+
+Without shares, the command shows them, with the calls of the last minute.`,
+		Example: `  muster split payments 2.4=0     # before 2.4 starts
+  muster split payments 2.4=10
+  muster split payments
+  muster split payments --clear`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			return exactArgs("SERVICE")(cmd, args[:min(len(args), 1)])
+		},
+		ValidArgsFunction: p.completeService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			shares, err := parseShares(args[1:])
+			if err != nil {
+				return err
+			}
+			return p.withService(cmd.Context(), args[0], func(s rollout.Service) error {
+				switch {
+				case remove:
+					s.Policy.Split = nil
+				case len(shares) == 0:
+					return p.showSplit(cmd.Context(), s)
+				}
+				return p.addShares(cmd.Context(), s, shares)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&remove, "clear", false, "remove all shares, except those in the arguments")
+	annotate(cmd.Flags(), explicitFlag, "clear")
+	return cmd
+}
+
+func parseShares(args []string) (registry.Split, error) {
+	shares := registry.Split{}
+	for _, arg := range args {
+		equals := strings.LastIndexByte(arg, '=')
+		share, ok := parsePercent(arg[equals+1:])
+		if equals < 0 || !ok {
+			return nil, usagef("invalid argument %q: use VERSION=PERCENT, such as 2.4=10, with 0 to 100 in steps of 0.01", arg)
+		}
+		version := arg[:equals]
+		if _, twice := shares[version]; twice {
+			return nil, usagef("version %q has two shares", version)
+		}
+		shares[version] = share
+	}
+	return shares, nil
+}
+
+var validPercent = regexp.MustCompile(`^\d+(\.\d\d?)?%?$`)
+
+func parsePercent(text string) (percent float64, ok bool) {
+	percent, _ = strconv.ParseFloat(strings.TrimSuffix(text, "%"), 64)
+	return percent, validPercent.MatchString(text) && percent <= 100
+}
+
+func (p *process) addShares(ctx context.Context, s rollout.Service, shares registry.Split) error {
+	next := s.Policy
+	next.Split = registry.Split{}
+	maps.Copy(next.Split, s.Policy.Split)
+	maps.Copy(next.Split, shares)
+	if err := new(next.Normalize()).Validate(); err != nil {
+		return fmt.Errorf("%w; the shares would be %s; add --clear to remove the earlier ones", err, escape.Line(next.Split.String()))
+	}
+	return send(ctx, p, apiclient.SetPolicy(next, rollout.Drain), func(r apiclient.Response[api.PolicyResponse]) string {
+		p.hintIneffectiveShares(s, next.Split)
+		return fmt.Sprintf("the split of %s is %s (index %d)\n%s",
+			next.Service, cmp.Or(next.Split.String(), "removed"), r.Index, showDrain(r.Body.DrainResult))
+	})
+}
+
+// hintIneffectiveShares warns if the calls do not go where a split says.
+func (p *process) hintIneffectiveShares(s rollout.Service, split registry.Split) {
+	for _, version := range slices.Sorted(maps.Keys(split)) {
+		if split[version] > 0 && s.Healthy[version] == 0 {
+			p.hintf("warning: version %q has no healthy instance, so the others get its share", version)
+		}
+	}
+	var withShare, withoutShare, unlisted int
+	for version, healthy := range s.Healthy {
+		if split.Share(version) == 0 {
+			withoutShare += healthy
+		} else {
+			withShare += healthy
+		}
+		if _, listed := split[version]; !listed {
+			unlisted += healthy
+		}
+	}
+	if withShare == 0 && withoutShare > 0 {
+		p.hintf("warning: the versions with a share of 0 still get calls, because no other version has a healthy instance")
+	} else if withShare > 0 && unlisted == 0 && split.Rest() > 0 {
+		p.hintf("warning: no healthy instance is left for the other %g%%, so the versions above 0 get all calls", split.Rest())
+	}
+}
+
+// showSplit lists the versions that have a share or instances.
+func (p *process) showSplit(ctx context.Context, s rollout.Service) error {
+	split := s.Policy.Split
+	if p.connection.curl {
+		return send(ctx, p, apiclient.GetPolicy(s.Policy.Service, apiclient.Query{}), showPolicy)
+	}
+	if len(s.Healthy) == 0 && s.Policy.ModifyIndex == 0 {
+		return fmt.Errorf("%w: %q has neither instances nor a policy", registry.ErrServiceNotFound, s.Policy.Service)
+	}
+	measured := map[string][]string{}
+	for _, calls := range p.recentCalls(ctx, s.Policy.Service) {
+		for _, v := range calls.Versions {
+			measured[v.Version] = []string{strconv.FormatUint(v.Tries, 10), api.Percent(v.Share), api.Percent(v.Failed), showLatency(v.P99)}
+		}
+	}
+	header := []string{"VERSION", "SHARE", "HEALTHY", "TRIES", "MEASURED", "FAILED", "P99"}
+	versions := slices.AppendSeq(slices.Collect(maps.Keys(split)), maps.Keys(s.Healthy))
+	slices.Sort(versions)
+	var rows [][]string
+	for _, version := range slices.Compact(versions) {
+		share := fmt.Sprintf("%g%%", split.Share(version))
+		if _, listed := split[version]; !listed {
+			share = "rest:" + share
+		}
+		row := make([]string, len(header))
+		copy(row, append([]string{version, share, strconv.Itoa(s.Healthy[version])}, measured[version]...))
+		rows = append(rows, row)
+	}
+	p.hintIneffectiveShares(s, split)
+	return p.print(s.Policy, narrowTable(header, rows, "VERSION"))
+}
+
+func (p *process) rollout() *cobra.Command {
+	config := rollout.DefaultConfig()
+	var steps []string
+	cmd := &cobra.Command{
+		Use:   "rollout SERVICE VERSION",
+		Short: "Move the calls to a new version in steps, and roll back if it is worse",
+		Long: `Give a version a growing share of the calls. Every 5 seconds, compare it with the other versions, by the reports of the callers.
+The command starts no instances. Run 'muster split SERVICE VERSION=0' before you start them, so that they get no calls yet.
+
+The exit status is 0 when the version has all calls, and 1 after a rollback. The version goes back to 0 if it keeps failing more than
+the rest, keeps taking twice as long, has no healthy instance for 30 seconds, reaches --max-wait, or after SIGINT, SIGTERM or SIGHUP.
+
+If the command is killed, the share stays, and the same command continues. It waits while the registry is down, and stops if somebody
+else changes the split.`,
+		Example: `  muster rollout payments 2.4
+  muster rollout payments 2.4 --steps 1,10,50 --step-time 5m`,
+		Args:              exactArgs("SERVICE", "VERSION"),
+		ValidArgsFunction: p.completeService,
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if config.Steps, err = parseSteps(steps); err != nil {
+				return err
+			}
+			if config.MinCalls < 0 || config.StepTime < 0 || config.MaxWait < 0 {
+				return usagef("--step-time, --min-calls and --max-wait must be positive")
+			}
+			client, err := p.connection.client()
+			if err != nil {
+				return err
+			}
+			defer client.Close()
+			p.detachOutput(reportLostLines) // A reader that stops or leaves must not prevent a rollback.
+			config.Service, config.Version, config.Timeout = args[0], args[1], p.connection.timeout
+			config.Print = func(line string) { fmt.Fprintln(p.stdout, escape.Line(line)) }
+			return rollout.Run(cmd.Context(), client, config)
+		},
+	}
+	for _, share := range config.Steps {
+		steps = append(steps, fmt.Sprint(share))
+	}
+	cmd.Flags().StringSliceVar(&steps, "steps", steps, "rising `shares` in percent; after the last one, the version gets all calls")
+	cmd.Flags().DurationVar(&config.StepTime, "step-time", config.StepTime, "shortest time of a step")
+	cmd.Flags().IntVar(&config.MinCalls, "min-calls", config.MinCalls, "calls that the version and the rest each need in a step")
+	cmd.Flags().DurationVar(&config.MaxWait, "max-wait", config.MaxWait, "roll back if a step still waits after this time")
+	p.disableConnectionFlags(cmd, "addr", "timeout", "token-file", "ca-file", "tls-dir")
+	return cmd
+}
+
+// parseSteps leaves out a last step of 100, because that is the end of every rollout.
+func parseSteps(texts []string) (steps []float64, _ error) {
+	previous := 0.0
+	for _, text := range texts {
+		share, ok := parsePercent(text)
+		if !ok || share <= previous {
+			return nil, usagef("--steps: %q is not valid: use rising shares above 0, such as 5,25,50", text)
+		}
+		if previous = share; share < 100 {
+			steps = append(steps, share)
+		}
+	}
+	if len(steps) == 0 {
+		return nil, usagef("--steps needs a share below 100, so that there is a rest to compare with; 'muster split' moves all calls at once")
+	}
+	return steps, nil
+}

@@ -1,0 +1,151 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/registry"
+)
+
+// scenario is a service with six old instances and two new ones. Its calls arrive at random, and their latency is log-normal, with a
+// median of 20 ms. Four callers report every 5 s, each at its own time.
+type scenario struct {
+	rate   float64 // calls per second
+	failed float64 // the share of the calls that fail at any version
+
+	stalls  bool // Each instance stalls for 0.5 s, on average every 100 s.
+	bursts  bool // Calls fail during a stall.
+	outages bool // All instances fail together for 2 s, on average every 100 s.
+	cold    bool // The new instances are five times slower in their first 15 s.
+
+	excess, slowdown float64 // of a bad version: the further share that fails, and the factor of the latency
+}
+
+// episodes are random periods. They begin every 100 s on average.
+type episodes struct{ begin, length float64 }
+
+// left returns the seconds until the current episode ends, or 0. The time must not go back.
+func (e *episodes) left(random *rand.Rand, now float64) float64 {
+	for now >= e.begin+e.length {
+		e.begin += e.length + 100*random.ExpFloat64()
+	}
+	if now < e.begin {
+		return 0
+	}
+	return e.begin + e.length - now
+}
+
+type simulation struct {
+	scenario
+	random  *rand.Rand
+	now     float64 // seconds
+	stalled [8]episodes
+	outage  episodes
+	calls   float64 // at the new version
+}
+
+// call makes one call, and adds it to a report.
+func (s *simulation) call(share float64, report *groups) {
+	group, instance := &report.rest, 2+s.random.IntN(6)
+	latency, failed := 0.020*math.Exp(s.random.NormFloat64()/2), s.failed
+	if 100*s.random.Float64() < share {
+		s.calls++
+		group, instance = &report.version, s.random.IntN(2)
+		latency, failed = latency*cmp.Or(s.slowdown, 1), failed+s.excess
+		if s.cold && s.now < 15 {
+			latency *= 5
+		}
+	}
+	stall := s.stalled[instance].left(s.random, s.now)
+	if s.stalls {
+		latency += stall
+	}
+	if s.random.Float64() < failed || s.bursts && stall > 0 || s.outages && s.outage.left(s.random, s.now) > 0 {
+		group.failed++
+	}
+	group.count++
+	group.latencies[registry.Duration(traffic.BucketBound(time.Duration(latency*float64(time.Second))))]++
+}
+
+// step runs one step with the default settings, and reports whether the version has passed.
+func (s *simulation) step(share float64) bool {
+	config := DefaultConfig()
+	c, began := comparison{minCalls: config.MinCalls}, s.now
+	var reported, late groups
+	for elapsed := readInterval; elapsed < config.MaxWait; elapsed += readInterval {
+		reported, late = late, groups{}
+		reported.add(groups{})
+		late.add(groups{})
+		for end := began + elapsed.Seconds(); s.now < end; s.now += s.random.ExpFloat64() / s.rate {
+			if lastReport := end - float64(s.random.IntN(4))*readInterval.Seconds()/4; s.now < lastReport {
+				s.call(share, &reported)
+			} else {
+				s.call(share, &late)
+			}
+		}
+		if c.add(reported); c.reasonToGoBack() != "" {
+			return false
+		}
+		if elapsed >= config.StepTime && c.reasonToWait() == "" {
+			return true
+		}
+	}
+	return false
+}
+
+// run returns how many rollouts have gone back. It prints that, with the medians of their time and of the calls at the new version.
+func (sc scenario) run(name string, rollouts int) (back int) {
+	var seconds, calls []float64
+	for n := range rollouts {
+		s := simulation{scenario: sc, random: rand.New(rand.NewPCG(uint64(n), uint64(sc.rate))), outage: episodes{-2, 2}}
+		for i := range s.stalled {
+			s.stalled[i] = episodes{-0.5, 0.5}
+		}
+		if slices.ContainsFunc(DefaultConfig().Steps, func(share float64) bool { return !s.step(share) }) {
+			back++
+		}
+		seconds, calls = append(seconds, s.now), append(calls, s.calls)
+	}
+	slices.Sort(seconds)
+	slices.Sort(calls)
+	fmt.Printf("%5g calls/s, %3g%% fail, %-22s %4d of %d went back; median %4.0f s, %6.0f calls\n",
+		sc.rate, 100*sc.failed, name+":", back, rollouts, seconds[rollouts/2], calls[rollouts/2])
+	return back
+}
+
+// TestSimulation has fixed seeds. `scripts/long.sh rollouts` runs it with 1,000 rollouts for each scenario, and with more rates.
+func TestSimulation(t *testing.T) {
+	rollouts, rates, failures := int(testutil.EnvNumber(t, "MUSTER_SIMULATED_ROLLOUTS", 0)), []float64{10, 100, 1000}, []float64{0, 0.005, 0.05}
+	if rollouts == 0 {
+		rollouts, rates, failures = 20, []float64{100}, []float64{0.005}
+	}
+	for _, test := range []struct {
+		name string
+		scenario
+		minBack, maxBack int // percent
+	}{
+		{"steady", scenario{}, 0, 1},
+		{"stalls, cold start", scenario{stalls: true, cold: true}, 0, 1},
+		{"common outages", scenario{stalls: true, outages: true}, 0, 1},
+		{"bursts of failures", scenario{stalls: true, cold: true, bursts: true}, 0, 1},
+		{"2% more fail", scenario{stalls: true, excess: 0.02}, 0, 100}, // only to show the limits
+		{"10% more fail", scenario{stalls: true, excess: 0.1}, 99, 100},
+		{"all fail", scenario{stalls: true, excess: 1}, 99, 100},
+		{"three times slower", scenario{stalls: true, slowdown: 3}, 99, 100},
+	} {
+		for _, test.rate = range rates {
+			for _, test.failed = range failures {
+				if back := test.run(test.name, rollouts); 100*back < test.minBack*rollouts || 100*back > test.maxBack*rollouts {
+					t.Errorf("%s: %d of %d went back, want %d to %d%%", test.name, back, rollouts, test.minBack, test.maxBack)
+				}
+			}
+		}
+	}
+}
