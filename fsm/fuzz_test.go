@@ -108,6 +108,11 @@ func (r *scriptRun) step() {
 			w.Operations = append(w.Operations, r.operation())
 		}
 		r.propose(corrupted(r, w, 8).Encode())
+	case 15, 16:
+		change := PolicyChange{Key: pick(r, "", "", "k1"), Delete: r.choose(4) == 0, Policy: registry.Policy{
+			Service: pick(r, "a", "b"), Split: registry.Split{"1": float64(r.choose(3))}, Routes: []registry.Route{{Prefix: "/", Retries: new(0)}},
+		}}
+		r.propose(corrupted(r, change, 4).Encode())
 	case 17:
 		r.propose(CreateToken(corrupted(r, numberedToken(r.choose(4)), 2)).Encode())
 	case 18:
@@ -245,6 +250,10 @@ func corrupted[T any](r *scriptRun, value T, n int) T {
 	case reflect.Uint64:
 		field.SetUint(pick(r, 0, 1, r.index, math.MaxUint64))
 	case reflect.Map:
+		if field.Type() == reflect.TypeFor[registry.Split]() {
+			field.Set(reflect.ValueOf(registry.Split{r.extremeString(): pick(r, 5, -1, 101, math.NaN())}))
+			break
+		}
 		field.Set(reflect.ValueOf(map[string]string{pick(r, "key", r.extremeString()): r.extremeString()}))
 	case reflect.Slice:
 		repeated := reflect.Zero(field.Type())
@@ -411,6 +420,7 @@ func FuzzDecodeCommand(f *testing.F) {
 	f.Add(CreateToken(numberedToken(30)).Encode())
 	f.Add(RevokeToken(numberedToken(30).ID()).Encode())
 	f.Add(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Encode())
+	f.Add(PolicyChange{Policy: registry.Policy{Service: "a", Split: registry.Split{"": 0, "2": 5}, Retries: new(0)}}.Encode())
 	m := newMachine()
 	f.Add(m.EncodeResult(Result{Index: 1, Results: []operation.Result{{Instance: &register.Instance, Created: true}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {

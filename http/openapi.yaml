@@ -33,6 +33,7 @@ tags:
   - {name: discovery, description: Find services and their instances.}
   - {name: instances, description: Register instances and keep them up to date.}
   - {name: watches, description: Follow changes as a stream of events.}
+  - {name: policies, description: 'Shares of versions, timeouts and retries for the calls to a service.'}
   - {name: activity, description: 'What has changed, and who calls and watches a service.'}
   - {name: cluster, description: Inspect and change the cluster itself.}
   - {name: tokens, description: Tokens and permissions in a secure cluster.}
@@ -645,6 +646,117 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/CallSeries'}}}
         default: {$ref: '#/components/responses/Problem'}
 
+  /v1/policies:
+    get:
+      operationId: listPolicies
+      tags: [policies]
+      summary: List the policies
+      description: 'Shows the services that the caller may read, also those without instances. Permission: any token.'
+      parameters:
+        - $ref: '#/components/parameters/wait'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/max_stale'
+        - $ref: '#/components/parameters/consistency'
+        - $ref: '#/components/parameters/cluster'
+      responses:
+        '200':
+          description: The policies, ordered by service.
+          headers: *readHeaders
+          content: {application/json: {schema: {$ref: '#/components/schemas/PolicyList'}}}
+        default: {$ref: '#/components/responses/Problem'}
+
+  /v1/policies/{service}:
+    parameters:
+      - $ref: '#/components/parameters/service'
+    get:
+      operationId: getPolicy
+      tags: [policies]
+      summary: Get the policy of a service
+      description: 'Permission: `read` on the service.'
+      parameters:
+        - $ref: '#/components/parameters/wait'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/max_stale'
+        - $ref: '#/components/parameters/consistency'
+        - $ref: '#/components/parameters/cluster'
+      responses:
+        '200':
+          description: The policy.
+          headers: *readHeaders
+          content: {application/json: {schema: {$ref: '#/components/schemas/Policy'}}}
+        '404': {$ref: '#/components/responses/Problem', description: '`policy_not_found`.'}
+        default: {$ref: '#/components/responses/Problem'}
+    put:
+      operationId: setPolicy
+      tags: [policies]
+      summary: Set the policy of a service
+      description: >-
+        Creates or replaces the whole [policy](policy.md). The service need not exist. The same document again changes nothing, not even
+        `modify_index`. Permission: `write` on the service.
+      parameters:
+        - &policyDrain
+          name: drain
+          in: query
+          description: >-
+            Wait up to this time until all [acknowledging watches](api-concepts.md#acknowledging) of the service have confirmed the change.
+            More than `0s`, and at most `1m`.
+          schema: {$ref: '#/components/schemas/Duration'}
+        - $ref: '#/components/parameters/If-Match'
+        - $ref: '#/components/parameters/If-None-Match'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/Muster-Cluster'
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/Policy'}}}
+      responses:
+        '200':
+          description: The policy is stored, even if some watches have not confirmed it.
+          headers: *headers
+          content: {application/json: {schema: {$ref: '#/components/schemas/PolicyResponse'}}}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        default: {$ref: '#/components/responses/Problem'}
+    delete:
+      operationId: deletePolicy
+      tags: [policies]
+      summary: Delete the policy of a service
+      description: 'Permission: `write` on the service.'
+      parameters:
+        - *policyDrain
+        - $ref: '#/components/parameters/If-Match'
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/Muster-Cluster'
+      responses:
+        '200':
+          description: The policy is deleted, even if some watches have not confirmed it.
+          headers: *headers
+          content: {application/json: {schema: {$ref: '#/components/schemas/DeregisterResponse'}}}
+        '404': {$ref: '#/components/responses/Problem', description: '`policy_not_found`.'}
+        '412': {$ref: '#/components/responses/PreconditionFailed'}
+        default: {$ref: '#/components/responses/Problem'}
+
+  /v1/policies/{service}/tries:
+    parameters:
+      - $ref: '#/components/parameters/service'
+    get:
+      operationId: listPolicyTries
+      tags: [policies]
+      summary: Count the tries under a policy
+      description: >-
+        The figures from which `muster rollout` decides. They leave out retries and pinned calls, and name no caller. Needs no leader.
+        Permission: `read` on the service.
+      parameters:
+        - name: policy
+          in: query
+          required: true
+          description: The `modify_index` of the policy.
+          schema: {$ref: '#/components/schemas/Index'}
+      responses:
+        '200':
+          description: The counters of all nodes.
+          headers: *headers
+          content: {application/json: {schema: {$ref: '#/components/schemas/TryCounters'}}}
+        default: {$ref: '#/components/responses/Problem'}
+
   /v1/cluster:
     get:
       operationId: getCluster
@@ -1088,13 +1200,13 @@ components:
     If-Match:
       name: If-Match
       in: header
-      description: Write only if the instance has this `modify_index`, in quotes. Other forms are refused.
+      description: Write only if the instance or policy has this `modify_index`, in quotes. Other forms are refused.
       schema: {type: string, pattern: '^"[0-9]+"$'}
       example: '"40"'
     If-None-Match:
       name: If-None-Match
       in: header
-      description: Register only if the instance does not exist.
+      description: Write only if the instance or policy does not exist.
       schema: {type: string, enum: ['*']}
     Idempotency-Key:
       name: Idempotency-Key
@@ -1218,6 +1330,7 @@ components:
       type: string
       description: '[Errors](api-concepts.md#errors) has the status and the meaning of each code.'
       enum: [invalid_request, unauthorized, forbidden, not_found, service_not_found, instance_not_found, check_not_found, node_not_found,
+        policy_not_found,
         watch_not_found, token_not_found, method_not_allowed, conflict, superseded, precondition_failed, too_large, unsupported_media_type,
         rate_limited, internal, not_ready, no_leader, too_stale, overloaded, node_too_old, index_not_reached, timeout, disk_full]
 
@@ -1422,7 +1535,7 @@ components:
       required: [index]
       properties:
         index: {$ref: '#/components/schemas/Index'}
-        confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the deregistration.}
+        confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the change.}
         unconfirmed:
           type: array
           items: {type: string}
@@ -1523,8 +1636,9 @@ components:
         result: {type: string, enum: [success, 4xx, '429', 5xx, refused, broken, timeout, no_instance]}
         count: {type: integer, format: int64, minimum: 1, maximum: 10000000000}
         latencies: {$ref: '#/components/schemas/Latencies'}
-        policy: {type: integer, format: int64, minimum: 0, description: Reserved for the index of a traffic policy.}
-        pinned: {type: boolean, description: Reserved for calls that ask for a version.}
+        policy: {type: integer, format: int64, minimum: 0, description: The `modify_index` of the policy that the caller has followed.}
+        pinned: {type: boolean, description: The pin header of the policy has chosen the version.}
+        retry: {type: boolean, description: The tries were not the first ones of their calls. Send it only with `policy`.}
     InstanceFailures:
       type: object
       required: [id, failed_tries, cause, failing]
@@ -1555,6 +1669,71 @@ components:
         service: {$ref: '#/components/schemas/Name'}
         instances: {type: array, items: {$ref: '#/components/schemas/Instance'}, description: Ordered by id.}
         preserved: {$ref: '#/components/schemas/Preservation'}
+        policy:
+          $ref: '#/components/schemas/Policy'
+          description: Present while the service has a policy and instances. A watch sends a snapshot whenever the policy changes.
+    Policy:
+      type: object
+      description: At most 8 KiB. [Policies](policy.md) has the rules that callers follow.
+      properties:
+        service: {$ref: '#/components/schemas/Name'}
+        split:
+          type: object
+          maxProperties: 8
+          additionalProperties: {type: number, minimum: 0, maximum: 100}
+          description: The percent of the calls for each `metadata.version`, in steps of 0.01. All other versions share the rest.
+        sticky:
+          type: object
+          description: Calls with the same value go to the same version. Set one of the two fields.
+          properties:
+            header: {type: string, maxLength: 128}
+            cookie: {type: string, maxLength: 128}
+        pin_header: {type: string, maxLength: 128, description: The header whose value names the version for a call.}
+        timeout: {$ref: '#/components/schemas/Duration', description: 'Of a call with all its tries, until the response headers.'}
+        try_timeout: {$ref: '#/components/schemas/Duration', description: 'Of one try, until the response headers.'}
+        retries: {type: integer, minimum: 0, maximum: 10}
+        routes: {type: array, maxItems: 32, items: {$ref: '#/components/schemas/Route'}}
+        modify_index: {$ref: '#/components/schemas/Index', description: Ignored in a request.}
+        split_since: {$ref: '#/components/schemas/Time', description: When the split was last changed. Ignored in a request.}
+    Route:
+      type: object
+      description: The route with the longest prefix of the path applies. Missing settings are those of the policy.
+      required: [prefix]
+      properties:
+        prefix: {type: string, maxLength: 1024}
+        idempotent: {type: boolean, description: 'Calls may be repeated with any method, also `POST` and gRPC.'}
+        timeout: {$ref: '#/components/schemas/Duration'}
+        try_timeout: {$ref: '#/components/schemas/Duration'}
+        retries: {type: integer, minimum: 0, maximum: 10}
+    PolicyResponse:
+      allOf:
+        - $ref: '#/components/schemas/Policy'
+        - type: object
+          properties:
+            confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the change.}
+            unconfirmed: {type: array, items: {type: string}, description: With `drain`. As for a deregistration.}
+    PolicyList:
+      type: object
+      required: [index, policies]
+      properties:
+        index: {$ref: '#/components/schemas/Index'}
+        policies: {type: array, items: {$ref: '#/components/schemas/Policy'}}
+    TryCounters:
+      type: object
+      required: [counters, missing_nodes]
+      properties:
+        counters: {type: array, items: {$ref: '#/components/schemas/TryCounter'}}
+        missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
+    TryCounter:
+      type: object
+      description: Its figures only grow. It is lost with its node, and after five minutes without a report.
+      required: [id, version, result, count]
+      properties:
+        id: {type: string, description: A counter that begins again has another id.}
+        version: {type: string}
+        result: {type: string, enum: [success, 4xx, '429', 5xx, refused, broken, timeout, no_instance]}
+        count: {type: integer, format: int64}
+        latencies: {$ref: '#/components/schemas/Latencies'}
     Preservation:
       type: object
       description: Present while instances stay in discovery although [their checks time out](health-checks.md#limit-for-timeouts).
@@ -1733,7 +1912,7 @@ components:
       required: [service, id, index, time, from, to, cause]
       properties:
         service: {$ref: '#/components/schemas/Name'}
-        id: {$ref: '#/components/schemas/Name'}
+        id: {type: string, description: 'Of the instance. With the rule `policy` it is `traffic policy`, and `from` and `to` are `absent`.'}
         index: {$ref: '#/components/schemas/Index', description: The index of the log entry with the change.}
         time:
           $ref: '#/components/schemas/Time'
@@ -1754,9 +1933,9 @@ components:
           description: >-
             `check_failed`: the instance responded that it is unhealthy, or refused the connection. `check_silent`: it did not respond.
             `restored`: from a snapshot. `host`: a check of its [host](../guides/consul.md#both-apis). `lease_expired` and `lease_reaped`
-            also stand for the `ttl` and the `deregister_after` of a check.
+            also stand for the `ttl` and the `deregister_after` of a check. `policy`: the policy of the service has changed, and no instance.
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
-            check_silent, restored, host]
+            check_silent, restored, host, policy]
         evidence:
           type: string
           description: >-

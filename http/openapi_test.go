@@ -155,7 +155,7 @@ func TestOpenAPIHasTheFieldsOfTheTypes(t *testing.T) {
 		api.History{}, api.TransitionList{}, api.WatcherList{}, api.CallList{}, api.CallSeries{}, api.Cluster{}, api.ClusterAddresses{},
 		api.Self{}, api.Diagnosis{}, api.ClusterEventList{}, api.InitClusterRequest{}, api.InitClusterResponse{}, api.TransferRequest{},
 		api.TransferResponse{}, api.RemoveNodeResponse{}, api.RestoreResponse{}, api.Me{}, api.CreateTokenRequest{}, api.CreatedToken{},
-		api.TokenList{}, api.MaintenanceRequest{}, api.HostMaintenanceResponse{},
+		api.TokenList{}, api.MaintenanceRequest{}, api.HostMaintenanceResponse{}, api.PolicyList{}, api.PolicyResponse{}, api.TryCounters{},
 	} {
 		c.compareNamed(reflect.TypeOf(body).Name(), reflect.TypeOf(body))
 	}

@@ -58,10 +58,11 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"calls": readPayments, "call_series": readPayments, "transitions": readPayments, "prometheus_targets": readPayments,
 		"register": writePayments, "register_as": writePayments, "deregister": writePayments, "report_health": writePayments,
 		"set_maintenance": writePayments, "heartbeat": writePayments, "heartbeats": writePayments, "batch": writePayments,
+		"policy": readPayments, "policy_tries": readPayments, "set_policy": writePayments, "delete_policy": writePayments,
 		"metrics": "metrics", "cluster_events": "metrics", "host_maintenance": "write on service _hosts",
 		"healthz": "nothing", "readyz": "nothing", "openapi": "nothing",
 		"me": "any token", "cluster": "any token", "self": "any token",
-		"services": "any token", "maintenance": "any token", // see TestListsShowOnlyReadableServices
+		"services": "any token", "maintenance": "any token", "policies": "any token", // see TestListsShowOnlyReadableServices
 		"service_metrics": "any token",                           // see TestServiceMetricsShowOnlyReadableServices
 		"acknowledge":     "any token", "end_watch": "any token", // see node.TestOnlyItsOwnerAcknowledgesAWatch
 	}
@@ -79,7 +80,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 	bodies := map[string]string{
 		"register": minimalInstance, "register_as": minimalInstance, "report_health": `{"status": "healthy"}`,
 		"set_maintenance": `{"enabled": true}`, "batch": batchBody(register2), "acknowledge": `{"index": 1}`,
-		"host_maintenance": `{"enabled": true}`,
+		"host_maintenance": `{"enabled": true}`, "set_policy": "{}",
 		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
 		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,
 		"create_token":     `{"name": "new", "rights": {"metrics": true}}`,
@@ -95,6 +96,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 				permission = "operator"
 			}
 			f.register("payments", "payments-1")
+			f.setPolicy("payments")
 			expired, revoked := f.tokenUntil("old", operator, time.Now()), f.token("gone", operator)
 			f.propose(fsm.RevokeToken(revoked.id))
 			enough, tooLittle := f.token("enough", permissions[permission][0]), testToken{}
@@ -104,6 +106,8 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 			switch name {
 			case "watch", "calls", "call_series", "transitions", "prometheus_targets":
 				path += "?service=payments"
+			case "policy_tries":
+				path += "?policy=1"
 			case "revoke_token":
 				path = api.PathTokens + "/" + expired.id
 			}
@@ -169,7 +173,7 @@ func TestPublicOpensOnlyTheInstances(t *testing.T) {
 		n.call("POST", api.PathHeartbeats, report, owner).wantStatus(200)
 		defer n.watch("service=payments&caller=pay-hidden", owner).close()
 
-		for _, path := range []string{api.PathTransitions, api.PathMaintenances, api.PathCalls, "/v1/services/payments/watchers"} {
+		for _, path := range []string{api.PathTransitions, api.PathMaintenances, api.PathCalls, api.PathPolicies, "/v1/services/payments/watchers"} {
 			for _, header := range []string{owner, other, "Accept: */*"} {
 				if body := n.get(path, header).Body.String(); strings.Contains(body, "pay-hidden") != (header == owner) {
 					t.Errorf("%s has %s, want pay-hidden only for the owner", path, body)
@@ -207,6 +211,7 @@ func TestListsShowOnlyReadableServices(t *testing.T) {
 		admin, shop := n.token("admin", operator), n.token("shop", reads("pay*", "shop"))
 		for _, service := range []string{"payments", "secret"} {
 			n.register(service, "a", "b")
+			n.setPolicy(service)
 			for _, id := range []string{"a", "b"} {
 				n.call("PUT", api.PathMaintenance(service, id), `{"enabled": true}`, admin.header).wantStatus(200)
 			}

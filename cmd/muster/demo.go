@@ -47,6 +47,8 @@ Keys, which are also read from a pipe:
   p  pause an instance of payments
   f  make an instance of payments fail with status 500, while its health check passes
   r  repair the paused and the failing instance, and restart a killed node immediately
+  g  roll out a good version of payments
+  b  roll out a bad version, which fails a fifth of its calls, and watch the rollback
   t  print a recent trace, by preference one with a retry
   q  quit
 
@@ -222,9 +224,10 @@ const (
 	plainInterval   = 5 * time.Second // between two status lines without a terminal
 	maxRetryAge     = time.Minute     // of a trace with a retry that is preferred to the last trace
 
-	keyHelp      = "k kill leader  p pause instance  f fail with 500  r repair  t trace  q quit"
-	ctrlC, ctrlD = 3, 4
-	clearLine    = "\r\x1b[K"
+	keyHelp        = "k kill leader  p pause instance  f fail with 500  r repair  t trace  q quit"
+	rolloutKeyHelp = "g roll out a good version  b roll out a bad version"
+	ctrlC, ctrlD   = 3, 4
+	clearLine      = "\r\x1b[K"
 )
 
 // liveDemo is muster demo without a script.
@@ -235,13 +238,16 @@ type liveDemo struct {
 
 	leader    *demo.Node               // the last known one
 	restartAt map[*demo.Node]time.Time // has the nodes that have exited and are not ready again
+
+	releasing    string // the version that is being rolled out, or ""
+	rolloutEnded chan error
 }
 
 // runLiveDemo handles keys and updates the status line until the user quits or ctx ends.
 func (p *process) runLiveDemo(ctx context.Context, cluster *demo.Cluster, samples *demo.Samples) error {
 	d := liveDemo{
 		cluster: cluster, samples: samples, screen: openScreen(os.Stdin, p.stdout),
-		leader: cluster.Leader(ctx), restartAt: map[*demo.Node]time.Time{},
+		leader: cluster.Leader(ctx), restartAt: map[*demo.Node]time.Time{}, rolloutEnded: make(chan error, 1),
 	}
 	defer d.screen.close()
 	tracing.LogErrors(slog.New(slog.NewTextHandler(d.screen, nil)))
@@ -252,6 +258,8 @@ func (p *process) runLiveDemo(ctx context.Context, cluster *demo.Cluster, sample
 		select {
 		case key := <-d.screen.keys:
 			quit = d.handleKey(ctx, key)
+		case err := <-d.rolloutEnded:
+			d.endRollout(ctx, err)
 		case <-ticker.C:
 			if err := d.refresh(ctx); err != nil {
 				return err
@@ -282,6 +290,7 @@ func (d *liveDemo) printBox() {
 		"Logs       " + d.cluster.Dir,
 		"",
 		keyHelp,
+		rolloutKeyHelp,
 	}
 	width := 0
 	for _, line := range lines {
@@ -317,14 +326,50 @@ func (d *liveDemo) handleKey(ctx context.Context, key rune) (quit bool) {
 		}
 	case 'r':
 		d.repair()
+	case 'g':
+		d.startRollout(ctx, false)
+	case 'b':
+		d.startRollout(ctx, true)
 	case 't':
 		d.printTrace()
 	case 'h', '?':
 		d.screen.println(keyHelp)
+		d.screen.println(rolloutKeyHelp)
 	case 'q', ctrlC, ctrlD:
 		return true
 	}
 	return false
+}
+
+func (d *liveDemo) startRollout(ctx context.Context, bad bool) {
+	if d.releasing != "" {
+		d.eventf("The rollout of %s is still running.", d.releasing)
+		return
+	}
+	version, err := d.samples.StartVersion(ctx, bad)
+	if err != nil {
+		d.eventf("The new version could not be started: %v", err)
+		return
+	}
+	d.releasing = version
+	d.eventf("Started payments %s with a share of 0. Running 'muster rollout payments %[1]s' with short steps.", version)
+	d.eventf("Watch it at %s/ui/#/services/payments", d.cluster.Nodes[0].URL())
+	go func() { // If the user quits, it ends with the process.
+		d.rolloutEnded <- d.samples.RollOut(context.WithoutCancel(ctx), version, func(line string) { d.eventf("%s", line) })
+	}()
+}
+
+// endRollout stops the instances that get no more calls.
+func (d *liveDemo) endRollout(ctx context.Context, err error) {
+	if err != nil {
+		d.eventf("%v", err)
+		d.samples.StopVersions(ctx, func(version string) bool { return version == d.releasing })
+		d.eventf("Stopped the instances of %s.", d.releasing)
+	} else {
+		d.samples.StopVersions(ctx, func(version string) bool { return version != d.releasing })
+		d.eventf("Stopped the instances of the old versions.")
+	}
+	d.releasing = ""
 }
 
 func (d *liveDemo) repair() {

@@ -172,8 +172,8 @@ func TestHistogramsAddUp(t *testing.T) {
 			for _, latency := range latencies {
 				c.add(latency)
 			}
-			got.add(new(histogramOf(c.buckets())), 1)
-			all = append(all, c.buckets()...)
+			got.add(new(histogramOf(bucketsOf(&c.latencies))), 1)
+			all = append(all, bucketsOf(&c.latencies)...)
 		}
 		if want := histogramOf(all); !cmp.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)

@@ -45,6 +45,13 @@ func TestInstanceThatRetriesHideIsNamed(t *testing.T) {
 		}
 	}
 	t.Logf("the dashboard and muster calls named the instance after %.1f s", time.Since(start).Seconds())
+	policy := `{"split": {"2.4": 5}, "timeout": "5s", "routes": [{"prefix": "/prices/", "retries": 0}]}`
+	if response, err := testcluster.Do(t.Context(), http.MethodPut, node+"/v1/policies/payments", policy); response.Status != http.StatusOK {
+		t.Fatalf("set the policy: %v, %s", err, response.Body)
+	}
+	b.await(".policy", `(?s)2\.4: 5%, rest: 95%.*timeout 5s.*/prices/.*retries 0`)
+	b.await(".tries", `(?s)rest: 95%\s+100%.*2\.4\s+5%\s+0%`)
+	b.await(".feed", "The policy has changed")
 	b.inspect("failing-instance")
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// In both versions of the binary, health checks need commands of version 3. Only the newer one can read them, and
+// In both versions of the binary, health checks need commands of version 4. Only the newer one can read them, and
 // checkpoints with their results.
 var (
 	olderVersion = []patch.SourceChange{{
@@ -19,13 +19,13 @@ var (
 		New: `func (w Write) MinVersion() int {
 	for _, op := range w.Operations {
 		if _, ok := op.(operation.UpdateCheck); ok {
-			return 3
+			return 4
 		}
 	}`,
 	}}
 	newerVersion = append([]patch.SourceChange{
-		{File: "fsm/command.go", Old: "const CommandVersion = 2\n", New: "const CommandVersion = 3\n"},
-		{File: "store/checkpoint/checkpoint.go", Old: "const format = 2\n", New: "const format = 3\n"},
+		{File: "fsm/command.go", Old: "const CommandVersion = 3\n", New: "const CommandVersion = 4\n"},
+		{File: "store/checkpoint/checkpoint.go", Old: "const format = 3\n", New: "const format = 4\n"},
 	}, olderVersion...)
 )
 

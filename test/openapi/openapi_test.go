@@ -29,6 +29,7 @@ func TestRealResponsesMatchTheDocument(t *testing.T) {
 	c.tryRegistrations()
 	c.tryUpdates()
 	c.tryBatches()
+	c.tryPolicies()
 	c.tryReads()
 	c.tryWatches()
 	c.tryErrorsOfAllOperations()
@@ -39,6 +40,23 @@ func TestRealResponsesMatchTheDocument(t *testing.T) {
 			t.Errorf("no request of this test has caused the documented response %s", response)
 		}
 	}
+}
+
+func (c client) tryPolicies() {
+	const path = "/v1/policies/payments"
+	c.call(404, "GET "+path, "")
+	c.call(404, "DELETE "+path, "")
+	c.call(412, "PUT "+path, "{}", `If-Match: "1"`)
+	c.call(200, "PUT "+path, "{}")
+	c.call(412, "DELETE "+path, "", `If-Match: "1"`)
+	c.call(200, "DELETE "+path+"?drain=10ms", "")
+	c.call(200, "PUT "+path+"?drain=10ms", `{"split": {"2.4": 0.5}, "sticky": {"header": "X-User"}, "pin_header": "Pin", "timeout": "5s",
+		"retries": 0, "routes": [{"prefix": "/a", "idempotent": true, "try_timeout": "1s"}]}`)
+	c.call(200, "GET "+path, "")
+	c.call(200, "GET /v1/policies", "")
+	c.call(200, "POST /v1/heartbeats", `{"calls": [{"from": "shop", "to": "payments", "period": "5s", "count": 1,
+		"tries": [{"result": "success", "count": 1, "policy": 7, "latencies": [{"up_to": "1ms", "count": 1}]}]}]}`)
+	c.call(200, "GET "+path+"/tries?policy=7", "")
 }
 
 // connectThroughPrefix puts a proxy with a path prefix in front of a node. The client finds its base URL in the document.

@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ type Process struct {
 	args    []string
 	env     []string // see [Process.SetEnv]
 	prefix  []string // see [Process.SetPrefix]
+	binary  string   // see [Process.SetBinary]
 	overlay string   // see [Process.SetOverlay]
 	clock   string   // see [Process.SetClock]
 	logPath string
@@ -162,7 +164,7 @@ func hasDataRace(log string) bool {
 // Start starts the process, which must not be running.
 func (p *Process) Start() {
 	p.t.Helper()
-	line := slices.Concat(p.prefix, []string{buildBinary(p.t, p.overlay)}, p.args)
+	line := slices.Concat(p.prefix, []string{cmp.Or(p.binary, buildBinary(p.t, p.overlay))}, p.args)
 	p.command = exec.CommandContext(context.Background(), line[0], line[1:]...)
 	p.command.Stdout, p.command.Stderr = p.log, p.log
 	p.command.Env = append(os.Environ(), "GORACE=exitcode=0") // A data race does not change the exit status; see hasDataRace.
@@ -183,6 +185,9 @@ func (p *Process) Start() {
 
 // SetEnv sets more variables, as NAME=value, for the next starts.
 func (p *Process) SetEnv(variables ...string) { p.env = variables }
+
+// SetBinary sets another build of muster for the next starts. An empty path means that of this source.
+func (p *Process) SetBinary(path string) { p.binary = path }
 
 // SetPrefix sets a command that starts the binary for the next starts. It must keep the process ID, as nsenter does.
 func (p *Process) SetPrefix(command ...string) { p.prefix = command }

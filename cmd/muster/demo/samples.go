@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	mathrand "math/rand/v2"
 	"net"
 	"net/http"
 	"slices"
@@ -46,6 +47,10 @@ type sample struct {
 	calls    []dependency
 	work     time.Duration // that a request takes
 	versions []string      // one for each instance
+
+	// Only later versions have these; see [Samples.StartVersion].
+	firstNumber int // in the IDs of the instances
+	bad         bool
 }
 
 // dependency is a service that a sample calls.
@@ -55,24 +60,30 @@ type dependency struct {
 }
 
 var shop = []sample{
-	{"storefront", []dependency{{"catalog", 2}, {"orders", 1}}, 0, []string{"5.0.2", "5.0.2"}},
-	{"catalog", []dependency{{"inventory", 3}}, time.Millisecond, []string{"3.1.0", "3.1.0"}},
-	{"orders", []dependency{{"inventory", 4}, {"payments", 1}, {"email", 20}}, time.Millisecond, []string{"1.8.0", "1.8.0", "1.8.0"}},
+	{name: "storefront", calls: []dependency{{"catalog", 2}, {"orders", 1}}, versions: []string{"5.0.2", "5.0.2"}},
+	{name: "catalog", calls: []dependency{{"inventory", 3}}, work: time.Millisecond, versions: []string{"3.1.0", "3.1.0"}},
 	{
-		"payments", []dependency{{"fraud", 10}, {"ledger", 3}}, 3 * time.Millisecond,
-		[]string{"2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.4.0"},
+		name: "orders", calls: []dependency{{"inventory", 4}, {"payments", 1}, {"email", 20}}, work: time.Millisecond,
+		versions: []string{"1.8.0", "1.8.0", "1.8.0"},
 	},
-	{"inventory", nil, time.Millisecond, []string{"1.2.4", "1.2.4"}},
-	{"email", nil, 2 * time.Millisecond, []string{"0.9.1"}},
-	{"fraud", nil, 2 * time.Millisecond, []string{"4.0.0"}},
-	{"ledger", nil, time.Millisecond, []string{"2.0.3"}},
+	{
+		name: "payments", calls: []dependency{{"fraud", 10}, {"ledger", 3}}, work: 3 * time.Millisecond,
+		versions: []string{"2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.4.0"},
+	},
+	{name: "inventory", work: time.Millisecond, versions: []string{"1.2.4", "1.2.4"}},
+	{name: "email", work: 2 * time.Millisecond, versions: []string{"0.9.1"}},
+	{name: "fraud", work: 2 * time.Millisecond, versions: []string{"4.0.0"}},
+	{name: "ledger", work: time.Millisecond, versions: []string{"2.0.3"}},
 }
 
-func (s sample) id(n int) string { return fmt.Sprintf("%s-%d", s.name, n+1) }
+func (s sample) id(n int) string { return fmt.Sprintf("%s-%d", s.name, s.firstNumber+n+1) }
 
 // Samples are the services of a shop in this process. storefront starts 50 checkouts a second, which cause all calls. Each
 // instance has its own port and its own SDK client. The methods are not safe for concurrent use.
 type Samples struct {
+	nodes     Registry
+	exporter  *tracing.Exporter
+	releases  int
 	instances []*instance
 	paused    *instance
 	failing   *instance
@@ -105,24 +116,32 @@ type Registry struct {
 // begun. The context limits only the start. Call [Samples.Close] to end them. The exporter may be nil.
 func StartSamples(ctx context.Context, nodes Registry, exporter *tracing.Exporter) (*Samples, error) {
 	callCtx, stopCalls := context.WithCancel(context.WithoutCancel(ctx))
-	s := &Samples{stopCalls: stopCalls, traces: newRecorder()}
-	if err := s.startInstances(ctx, nodes, exporter); err != nil {
+	s := &Samples{nodes: nodes, exporter: exporter, stopCalls: stopCalls, traces: newRecorder()}
+	if err := s.startInstances(ctx); err != nil {
 		s.Close(ctx)
 		return nil, fmt.Errorf("start the sample services: %w", err)
 	}
 	s.started = time.Now()
-	s.calling.Go(func() { s.sendCalls(callCtx) })
+	callers := s.instancesOf("storefront")
+	s.calling.Go(func() { s.sendCalls(callCtx, callers) })
 	return s, nil
 }
 
-func (s *Samples) startInstances(ctx context.Context, nodes Registry, exporter *tracing.Exporter) error {
+func (s *Samples) startService(ctx context.Context, service sample) error {
+	for n := range service.versions {
+		i, err := startInstance(ctx, s.nodes, service, n, s.exporter.Provider(service.name, service.id(n), s.traces))
+		if err != nil {
+			return err
+		}
+		s.instances = append(s.instances, i)
+	}
+	return nil
+}
+
+func (s *Samples) startInstances(ctx context.Context) error {
 	for _, service := range shop {
-		for n := range service.versions {
-			i, err := startInstance(ctx, nodes, service, n, exporter.Provider(service.name, service.id(n), s.traces))
-			if err != nil {
-				return err
-			}
-			s.instances = append(s.instances, i)
+		if err := s.startService(ctx, service); err != nil {
+			return err
 		}
 	}
 	for _, i := range s.instances {
@@ -151,8 +170,7 @@ func (s *Samples) instancesOf(service string) []*instance {
 }
 
 // sendCalls starts calls at a fixed rate until ctx ends. Slow calls lower the rate only if there are maxCalls of them.
-func (s *Samples) sendCalls(ctx context.Context) {
-	callers := s.instancesOf("storefront")
+func (s *Samples) sendCalls(ctx context.Context, callers []*instance) {
 	ticker := time.NewTicker(callInterval)
 	defer ticker.Stop()
 	running := semaphore.NewWeighted(maxCalls)
@@ -275,9 +293,13 @@ func (s *Samples) StopCalls() {
 func (s *Samples) Close(ctx context.Context) {
 	s.StopCalls()
 	s.Resume()
+	stopInstances(ctx, s.instances)
+}
+
+func stopInstances(ctx context.Context, instances []*instance) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
-	concurrent.ForEach(s.instances, func(i *instance) {
+	concurrent.ForEach(instances, func(i *instance) {
 		_ = i.registration.Close(ctx) // After an error, the lease expires.
 		i.close()
 	})
@@ -287,6 +309,7 @@ func (s *Samples) Close(ctx context.Context) {
 type instance struct {
 	service  sample
 	id       string
+	version  string
 	tracer   trace.Tracer
 	resumed  atomic.Pointer[chan struct{}] // closed at the end of a pause; nil if the instance is not paused
 	lastCall atomic.Int64                  // in Unix nanoseconds
@@ -309,7 +332,7 @@ func startInstance(ctx context.Context, nodes Registry, service sample, n int, t
 	if err != nil {
 		return nil, err
 	}
-	i := &instance{service: service, id: service.id(n), tracer: traces.Tracer(span.Scope)}
+	i := &instance{service: service, id: service.id(n), version: service.versions[n], tracer: traces.Tracer(span.Scope)}
 	i.toRegistry.TLSClientConfig = &tls.Config{RootCAs: nodes.CAPool}
 	config := client.Config{Addrs: nodes.URLs, TokenFile: nodes.TokenFile, Name: i.id, Transport: i, TracerProvider: traces}
 	if config.TokenFile == "" {
@@ -376,7 +399,7 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/health" {
 		i.lastCall.Store(time.Now().UnixNano())
 		concurrent.Sleep(r.Context(), i.service.work)
-		if i.fails.Load() {
+		if i.fails.Load() || i.service.bad && mathrand.Float64() < badShare {
 			http.Error(w, i.id+" fails on purpose", http.StatusInternalServerError)
 			return
 		}

@@ -99,6 +99,7 @@ func (s *survey) report() Report {
 		{"machines", "disk_sync", s.checkDiskSync, true},
 		{"services", "calls", s.checkCalls, true},
 		{"services", "weights", s.checkWeights, true},
+		{"services", "splits", s.checkSplits, true},
 	} {
 		results := skip("no member of a cluster has responded")
 		if !check.needsNode || len(s.diagnosed()) > 0 {
@@ -402,6 +403,24 @@ func (s *survey) checkCalls() (f findings) {
 		return f.orOK("no calls were reported")
 	}
 	return f.orOK("less than 1%% of the calls to each service fail")
+}
+
+// checkSplits finds releases that were forgotten. It ignores splits with only shares of 0, because every rollout ends with one.
+func (s *survey) checkSplits() (f findings) {
+	if s.policiesErr != nil || !s.cluster.Writes.Available {
+		return skip("the policies could not be listed")
+	}
+	for _, p := range s.policies.Policies {
+		if age := time.Since(p.SplitSince.Time()); p.Split.Rest() < 100 && age > 24*time.Hour {
+			f.add(Warning, "", fmt.Sprintf("%s: the split %s has not changed for %.0f hours", p.Service, p.Split, age.Hours()),
+				fmt.Sprintf("Finish the release with 'muster rollout', or change the shares with 'muster split %s'.", p.Service))
+		}
+	}
+	if more := len(f) - maxNamedServices; more > 0 {
+		f = f[:maxNamedServices]
+		f.add(Warning, "", fmt.Sprintf("further services with an old split: %d", more), "Run 'muster policy' to see all splits.")
+	}
+	return f.orOK("no release has been unfinished for a day")
 }
 
 func names(nodes []*node) string {

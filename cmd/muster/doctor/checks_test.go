@@ -57,10 +57,10 @@ func TestChecks(t *testing.T) {
 		"dead node": {func(s *survey) { kill(s, 2) }, "failed reachability n3, warning quorum"},
 		"no quorum": {
 			func(s *survey) { kill(s, 0, 1); loseLeader(s) },
-			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights",
+			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights, skipped splits",
 		},
-		"no leader":        {loseLeader, "failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights"},
-		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum, skipped tokens, skipped calls, skipped weights"},
+		"no leader":        {loseLeader, "failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights, skipped splits"},
+		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum, skipped tokens, skipped calls, skipped weights, skipped splits"},
 		"closed HTTP port": {func(s *survey) { s.nodes[1].directErr = refused }, "failed reachability n2"},
 		"tunnel to one node": {func(s *survey) {
 			s.nodes[1].directErr, s.seeds = refused, []seed{{address: "a:1", self: api.Self{RaftID: "n2"}}}
@@ -147,5 +147,19 @@ func TestManyServicesWithMixedWeightsGiveOneShortWarning(t *testing.T) {
 	}
 	if f := s.checkWeights(); len(f) != 1 || !strings.HasSuffix(f[0].Message, "s9, and 990 more") {
 		t.Errorf("got %+v, want one warning with ten names", f)
+	}
+}
+
+func TestOnlyAnOldUnfinishedSplitIsAWarning(t *testing.T) {
+	s := healthySurvey()
+	old, recent := registry.TimeOf(time.Now().Add(-25*time.Hour)), registry.TimeOf(time.Now().Add(-23*time.Hour))
+	s.policies.Policies = []*registry.Policy{
+		{Service: "forgotten", Split: registry.Split{"2": 5}, SplitSince: old},
+		{Service: "running", Split: registry.Split{"2": 5}, SplitSince: recent},
+		{Service: "finished", Split: registry.Split{"1": 0}, SplitSince: old},
+		{Service: "plain"},
+	}
+	if f := s.checkSplits(); len(f) != 1 || f[0].Status != Warning || f[0].Message != "forgotten: the split 2=5% has not changed for 25 hours" {
+		t.Errorf("got %+v", f)
 	}
 }

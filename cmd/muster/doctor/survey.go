@@ -59,6 +59,9 @@ type survey struct {
 
 	calls    api.CallList
 	callsErr error
+
+	policies    api.PolicyList
+	policiesErr error
 }
 
 // seed is an address that the user has given. Each request to it may reach another node.
@@ -115,6 +118,7 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 			s.services, s.servicesErr = list.Services, err
 		})
 		requests.Go(func() { s.calls, s.callsErr = get(ctx, client, apiclient.ListCalls("", traffic.RecentWindow)) })
+		requests.Go(func() { s.policies, s.policiesErr = get(ctx, client, apiclient.ListPolicies()) })
 	}
 	if s.isSecure() && s.cluster.Writes.Available {
 		list, err := get(ctx, client, apiclient.ListTokens())

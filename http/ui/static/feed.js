@@ -21,10 +21,14 @@ const RULES = {
   check_silent: 'stopped responding',
   restored: 'restored from a snapshot',
   host: 'changed status with its host',
+  policy: 'changed',
 };
 
 /** Reports whether the registry has removed an instance because of a check, and not because of its lease. */
 export const removedByCheck = ({rule, evidence}) => rule === 'lease_reaped' && /the check has been unhealthy/.test(evidence);
+
+const isPolicy = transition => transition.cause.rule === 'policy';
+const markOf = transition => isPolicy(transition) ? 'maintenance' : transition.to;
 
 function describe({from, to, cause: {rule, evidence}}) {
   if (removedByCheck({rule, evidence})) return 'removed after a check had failed for too long';
@@ -87,10 +91,10 @@ export function serviceFeed(view, history) {
     const {by, evidence} = latest.cause;
     const begin = transitions.at(-1).time;
     const seenBy = distinct(transitions.flatMap(t => t.cause.seen_by)).sort(compareNames).join(', ');
-    return feedEntry(time(latest.time, exactClock), latest.to,
-      `${instanceNames(transitions, 4)} ${CONDITION_WORDS[latest.to]}`,
+    return feedEntry(time(latest.time, exactClock), markOf(latest),
+      isPolicy(latest) ? 'The policy has changed' : `${instanceNames(transitions, 4)} ${CONDITION_WORDS[latest.to]}`,
       latest.time - begin > MINUTE && `${count(transitions.length, 'time')} since ${clock(begin)}`,
-      describe(latest) + (seenBy && ` (seen by ${seenBy})`),
+      !isPolicy(latest) && describe(latest) + (seenBy && ` (seen by ${seenBy})`),
       evidence,
       by && ['by ', by.identity && by.identity + ' from ', by.address, by.user_agent && ', ' + by.user_agent.replace(/^Mozilla.*/, 'a browser')],
       begin <= history.completeSince && 'and maybe more; muster why shows earlier changes');
@@ -118,14 +122,14 @@ export function overviewFeed(view, history, failedMachines) {
         [`all at ${machineOf(latest)}: `, list(services.map(serviceLink))]);
     }
     const changes = [...Map.groupBy(transitions, describe)].map(([what, same]) => `${instanceNames(same, 1)} ${what}`);
-    return feedEntry(time(latest.time), latest.to, serviceLink(latest.service),
+    return feedEntry(time(latest.time), markOf(latest), serviceLink(latest.service),
       changes.reverse().join(', ') + (latest.cause.evidence && ': ' + latest.cause.evidence));
   });
 }
 
 function kindOf({cause: {rule}}) {
   if (rule === 'registered' || rule === 'deregistered') return 'registration';
-  return rule === 'maintenance' ? rule : 'health';
+  return rule === 'maintenance' || rule === 'policy' ? rule : 'health';
 }
 
 // A column of blocks for each minute. A block is one instance, or more if the highest column would not fit.

@@ -33,7 +33,8 @@ const worstFirst = (a, b) => byGroup(a, b) || byFailedCalls(a, b) || b.failing.l
 const callersByService = memoize(calls => Map.groupBy(calls, call => call.to));
 const callerCount = summary => callersByService(calls()).get(summary.name)?.length ?? 0;
 
-const latestByService = memoize(transitions => new Map(transitions.toReversed().map(t => [t.service, t])));
+const latestByService = memoize(transitions =>
+  new Map(transitions.filter(t => t.cause.rule !== 'policy').reverse().map(t => [t.service, t])));
 const latestTransitions = () => latestByService(historyOfAll().transitions);
 const changedAt = summary => Math.max(summary.changed, latestTransitions().get(summary.name)?.time ?? 0);
 

@@ -15,6 +15,7 @@ import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, 
   from './format.js';
 import {callsWarning, noPermission} from './notices.js';
 import {servicePlots} from './plots.js';
+import {policyOf} from './policy.js';
 import {calls, callsTo, hasNoLeader, historyOf, may, nodeIsDown, poll, state} from './state.js';
 import {failedTries, triesOf} from './tries.js';
 
@@ -40,6 +41,7 @@ export function service(view, name) {
       callsTo(name) && failedTries([callsTo(name)]),
       callsWarning(),
       h('p', {class: 'relations'}, relations(name), watchers.data && watcherList(view, watchers.data.watchers)),
+      policyOf(name),
       triesOf(name),
       servicePlots(view, name, history.transitions),
       registered && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {class: 'tools'},

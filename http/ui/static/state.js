@@ -10,6 +10,7 @@ export const OUTPUT_INTERVAL = 10 * SECOND; // between two calls of refreshOutpu
 
 export const state = {
   services: null, // by name; null before the first response. A changed service is a new object {name, instances}.
+  policies: new Map(), // by service, for those with instances
   watching: false,
   watchError: null,
   node: null, // name of the node that serves the watch. Behind a load balancer, other requests reach other nodes.
@@ -254,9 +255,11 @@ function apply({event, data}) {
   switch (event) {
     case 'reset':
       state.services = new Map();
+      state.policies.clear();
       Object.values(histories).forEach(history => history?.reload());
       break;
     case 'snapshot':
+      state.policies.set(data.service, data.policy);
       setService(data.service, new Map(), data.instances, []);
       break;
     case 'delta':
@@ -273,5 +276,5 @@ function setService(name, instances, upserted, removed) {
   for (const id of removed) instances.delete(id);
   for (const instance of upserted) instances.set(instance.id, {...instance, since: Date.parse(instance.status_since)});
   if (instances.size) state.services.set(name, {name, instances});
-  else state.services.delete(name);
+  else [state.services, state.policies].forEach(byName => byName.delete(name));
 }

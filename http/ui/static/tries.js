@@ -3,7 +3,8 @@
 import {columnHead, serviceLink} from './components.js';
 import {FAILED_RESULTS, isAvailable, isFailing} from './diagnosis.js';
 import {h} from './dom.js';
-import {figure, list, number, parseDuration, percent} from './format.js';
+import {compareNames, figure, list, number, parseDuration, percent} from './format.js';
+import {shareText, splitOf, versionName} from './policy.js';
 import {callsTo, callsWindow, state} from './state.js';
 
 const RESULTS = {'success': 'success', '4xx': 'status 4xx', ...FAILED_RESULTS};
@@ -36,16 +37,24 @@ export function triesOf(name) {
     h('h2', {}, 'Tries ', h('span', {}, `in the last ${callsWindow()}. ${percent(calls.retries)} were retries.`)),
     h('div', {},
       table(['Result', 'Tries', 'Share'], results.map(resultRow)),
-      calls.versions.some(v => v.version) && table(['Version', 'Share', 'Failed', 'p99'], calls.versions.map(versionRow)),
+      versionTable(calls.versions, splitOf(name)),
       calls.instances.length > 0 && table(['Instance and last failure', 'Failed'], calls.instances.map(instanceRow))));
 }
 
 const redIf = (red, text) => h('span', {class: red && 'error'}, text);
 
-function versionRow(tries) {
-  const p99 = parseDuration(tries.p99);
-  const failed = redIf(isFailing(tries), percent(tries.failed));
-  return [tries.version || 'no version', percent(tries.share), failed, p99 ? `${figure(p99)} ms` : '–'];
+// With a split, the table has the share of each version beside the measured one. It includes versions that should get calls, but have none.
+function versionTable(versions, split) {
+  const heads = split.size ? ['Share', 'Measured'] : ['Share'];
+  const missing = [...split.keys()].filter(version => split.get(version) > 0 && !versions.some(v => v.version === version));
+  const all = [...versions, ...missing.map(version => ({version, share: 0, failed: 0, p99: '0s'}))];
+  const row = tries => {
+    const p99 = parseDuration(tries.p99);
+    const shares = split.size ? [shareText(split, tries.version), percent(tries.share)] : [percent(tries.share)];
+    return [versionName(tries.version), ...shares, redIf(isFailing(tries), percent(tries.failed)), p99 ? `${figure(p99)} ms` : '–'];
+  };
+  return all.some(v => v.version) &&
+    table(['Version', ...heads, 'Failed', 'p99'], all.sort((a, b) => compareNames(a.version, b.version)).map(row));
 }
 
 const instanceRow = ({id, cause, failing, failed_tries: tries}) => [[id, ': ', redIf(failing, cause)], number(tries)];
