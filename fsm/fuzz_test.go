@@ -35,7 +35,7 @@ func FuzzCommands(f *testing.F) {
 }
 
 func seedScripts() [][]byte {
-	random, scripts := rand.NewChaCha8([32]byte{}), make([][]byte, 160)
+	random, scripts := rand.NewChaCha8([32]byte{}), make([][]byte, 192)
 	for n := range scripts {
 		scripts[n] = make([]byte, 64+n)
 		_, _ = random.Read(scripts[n])
@@ -108,7 +108,7 @@ func (r *scriptRun) step() {
 			w.Operations = append(w.Operations, r.operation())
 		}
 		r.propose(corrupted(r, w, 8).Encode())
-	case 15, 16:
+	case 16:
 		change := PolicyChange{Key: pick(r, "", "", "k1"), Delete: r.choose(4) == 0, Policy: registry.Policy{
 			Service: pick(r, "a", "b"), Split: registry.Split{"1": float64(r.choose(3))}, Routes: []registry.Route{{Prefix: "/", Retries: new(0)}},
 		}}

@@ -8,7 +8,6 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/registry"
 )
 
 func (h *handler) listPolicies(w *response, r *nethttp.Request) error {
@@ -32,11 +31,7 @@ func (h *handler) getPolicy(w *response, r *nethttp.Request) error {
 }
 
 func (h *handler) putPolicy(w *response, r *nethttp.Request) error {
-	var policy registry.Policy
-	if err := h.decodeBody(w, r, &policy); err != nil {
-		return err
-	}
-	changed, _, err := h.changePolicy(w, r, fsm.PolicyChange{Policy: policy.Normalize()})
+	changed, _, err := h.changePolicy(w, r, fsm.PolicyChange{})
 	return w.respond(changed, err)
 }
 
@@ -48,14 +43,19 @@ func (h *handler) deletePolicy(w *response, r *nethttp.Request) error {
 	return w.respond(api.DeregisterResponse{Index: index, DrainResult: changed.DrainResult}, err)
 }
 
-// changePolicy completes a change from the path and the headers, and commits it.
+// changePolicy completes a change from the request, and commits it.
 func (h *handler) changePolicy(w *response, r *nethttp.Request, change fsm.PolicyChange) (api.PolicyResponse, uint64, error) {
+	var bodyErr error
+	if !change.Delete {
+		bodyErr = h.decodeBody(w, r, &change.Policy)
+		change.Policy = change.Policy.Normalize()
+	}
 	p := newParams(r)
 	drain := p.drain()
 	service, pathErr := pathService(r)
 	condition, conditionErr := precondition(r)
 	key, keyErr := idempotencyKey(r)
-	if err := cmp.Or(pathErr, p.err(), conditionErr, keyErr, setFromPath("service", &change.Policy.Service, service)); err != nil {
+	if err := cmp.Or(pathErr, p.err(), conditionErr, keyErr, bodyErr, setFromPath("service", &change.Policy.Service, service)); err != nil {
 		return api.PolicyResponse{}, 0, err
 	}
 	change.If, change.Key = condition, key

@@ -145,11 +145,14 @@ func TestPublicServicesCanOnlyBeRead(t *testing.T) {
 	forEachRoute(t, func(t *testing.T, name, method, path string) {
 		f := newFixture(t, secure("pay*"))
 		f.register("payments", "payments-1")
+		f.setPolicy("payments")
 		switch name {
+		case "policy_tries":
+			f.call(method, path+"?policy=1", "").wantProblem(api.CodeUnauthorized)
 		case "watch": // see TestAnonymousWatchDoesNotAcknowledge
 		case "call_series":
 			f.call(method, path+"?service=payments", "").wantProblem(api.CodeUnauthorized)
-		case "healthz", "readyz", "services", "discover", "instance", "maintenance", "prometheus_targets", "openapi":
+		case "healthz", "readyz", "services", "discover", "instance", "maintenance", "prometheus_targets", "openapi", "policy", "policies":
 			f.call(method, path, "").wantStatus(200)
 		default:
 			f.call(method, path, "").wantProblem(api.CodeUnauthorized)
@@ -173,7 +176,7 @@ func TestPublicOpensOnlyTheInstances(t *testing.T) {
 		n.call("POST", api.PathHeartbeats, report, owner).wantStatus(200)
 		defer n.watch("service=payments&caller=pay-hidden", owner).close()
 
-		for _, path := range []string{api.PathTransitions, api.PathMaintenances, api.PathCalls, api.PathPolicies, "/v1/services/payments/watchers"} {
+		for _, path := range []string{api.PathTransitions, api.PathMaintenances, api.PathCalls, "/v1/services/payments/watchers"} {
 			for _, header := range []string{owner, other, "Accept: */*"} {
 				if body := n.get(path, header).Body.String(); strings.Contains(body, "pay-hidden") != (header == owner) {
 					t.Errorf("%s has %s, want pay-hidden only for the owner", path, body)
@@ -228,7 +231,7 @@ func TestListsShowOnlyReadableServices(t *testing.T) {
 			}
 		}
 		for _, path := range []string{
-			api.PathServices, api.PathMaintenances, api.PathTransitions, api.PathCalls, "/v1/services/payments/watchers",
+			api.PathServices, api.PathMaintenances, api.PathTransitions, api.PathCalls, api.PathPolicies, "/v1/services/payments/watchers",
 		} {
 			check(path, n.get(path, shop.header).wantStatus(200).Body.String())
 			if all := n.get(path, admin.header).Body.String(); !strings.Contains(all, "secret") {

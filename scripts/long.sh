@@ -60,7 +60,7 @@ simulate)
 	MUSTER_SIMULATE_SECONDS=${SIMULATE:-2700} long_test test 24h -artifacts -outputdir "$PWD/bin" ./simulation
 	;;
 releases)
-	MUSTER_ROLLOUTS=1 long_test test 1h -parallel 6 -run TestRollouts ./mesh
+	MUSTER_ROLLOUTS=1 long_test test 1h -parallel 3 -run TestRollouts ./mesh
 	;;
 rollouts)
 	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 1h -run TestSimulation ./cmd/muster/rollout

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,12 +21,14 @@ func TestTraefik(t *testing.T) {
 	startDev(t)
 	start(t, "traefik", "--configFile", example(t, "traefik.yml"))
 	requireFollows(t, func() string { return reached(t, "127.0.0.1:8001") })
+	requireFollowsRollback(t, func() string { return reached(t, "127.0.0.1:8001") })
 }
 
 func TestHAProxy(t *testing.T) {
 	startDev(t)
 	start(t, "haproxy", "-f", example(t, "haproxy.cfg"))
 	requireFollows(t, func() string { return reached(t, "127.0.0.1:8002") })
+	requireFollowsRollback(t, func() string { return reached(t, "127.0.0.1:8002") })
 }
 
 // The last instance is a case of its own for HAProxy, because the answer is then NXDOMAIN.
@@ -131,6 +134,20 @@ func requireFollows(t *testing.T, used func() string) {
 	await(t, "after the last deregistration", none, used)
 }
 
+// requireFollowsRollback expects that a tool stops using a version with a share of 0. Call it after [requireFollows].
+func requireFollowsRollback(t *testing.T, used func() string) {
+	t.Helper()
+	registerInstance(t, first)
+	registerInstance(t, second)
+	await(t, "before the rollout", first+" "+second, used)
+	// The tool reports no calls, so the rollout gives up.
+	rollout := exec.CommandContext(t.Context(), testcluster.Binary(t), "rollout", "payments", second, "--max-wait", "1s", "--addr", devAPI)
+	if output, _ := rollout.CombinedOutput(); !strings.Contains(string(output), "rolled back") {
+		t.Fatalf("got %s, want a rollback", output)
+	}
+	await(t, "after the rollback", first, used)
+}
+
 // startInstance starts an instance of payments and registers it. It serves requests even while its check fails and after its
 // deregistration, so a tool can learn of both only from Muster.
 func startInstance(t *testing.T, address string) (failing *atomic.Bool) {
@@ -149,10 +166,16 @@ func startInstance(t *testing.T, address string) (failing *atomic.Bool) {
 	server := &http.Server{Handler: mux}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
-
-	testcluster.Batch(t, devAPI, []string{fmt.Sprintf(`{"register": {"service": "payments", "id": %q, "address": %[1]q, "port": 8080,
-		"tags": ["traefik.enable=true", "metrics"], "checks": [{"type": "http", "interval": "1s", "timeout": "1s", "fall": 2}]}}`, address)})
+	registerInstance(t, address)
 	return failing
+}
+
+// registerInstance uses the address as the ID and as the version.
+func registerInstance(t *testing.T, address string) {
+	t.Helper()
+	testcluster.Batch(t, devAPI, []string{fmt.Sprintf(`{"register": {"service": "payments", "id": %q, "address": %[1]q, "port": 8080,
+		"metadata": {"version": %[1]q},
+		"tags": ["traefik.enable=true", "metrics"], "checks": [{"type": "http", "interval": "1s", "timeout": "1s", "fall": 2}]}}`, address)})
 }
 
 func deregister(t *testing.T, id string) {

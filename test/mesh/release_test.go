@@ -174,7 +174,12 @@ func (e environment) rollOut(t *testing.T, b behavior, python, killLeader bool) 
 		stopLoad = e.startPython(t)
 	} else {
 		l := e.startLoad(t)
-		stopLoad = func() (int, int) { l.stop(); return l.succeeded(), len(l.failed) }
+		stopLoad = func() (int, int) {
+			if l.stop(); b.FailedShare == 0 {
+				l.requireNoFailure()
+			}
+			return l.succeeded(), len(l.failed)
+		}
 	}
 	rollout, output := e.muster(t, "rollout", service, "2", "--steps", "5,25,50")
 	began := time.Now()

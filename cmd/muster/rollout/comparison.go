@@ -26,6 +26,9 @@ const (
 	// A burst of failures can hit any instance. So a rollback ignores the worse half of the windows, within these limits.
 	minIgnoredWindows, maxIgnoredWindows = 4, 8
 
+	// minBrokenTries is how many tries a version must fail to go back without complete windows; see [comparison.broken].
+	minBrokenTries = 5
+
 	// A version is slow if it takes more than slowFactor times as long as the rest, and at least minSlowdown more, in slowWindows in a row.
 	slowFactor  = 2
 	minSlowdown = registry.Duration(5 * time.Millisecond)
@@ -82,6 +85,14 @@ func (g *groups) add(other groups) {
 	g.rest.add(other.rest, 1)
 }
 
+func sumOf(list []groups) *groups {
+	var sum groups
+	for _, g := range list {
+		sum.add(g)
+	}
+	return &sum
+}
+
 func (g *groups) fewestTries() float64 { return min(g.version.count, g.rest.count) }
 
 func (g *groups) excessFailures() float64 { return g.version.failedShare() - g.rest.failedShare() }
@@ -91,6 +102,11 @@ func (g *groups) excessFailures() float64 { return g.version.failedShare() - g.r
 func (g *groups) failsMore(chance float64) bool {
 	return g.rest.count > 0 && g.excessFailures() >= minExcess &&
 		binomialTail(g.version.failed, g.version.failed+g.rest.failed, g.version.count/(g.version.count+g.rest.count)) < chance
+}
+
+func (g *groups) failures() string {
+	return fmt.Sprintf("%.0f of its last %.0f calls have failed (%s), and %.0f of the rest's %.0f (%s)", g.version.failed, g.version.count,
+		api.Percent(g.version.failedShare()), g.rest.failed, g.rest.count, api.Percent(g.rest.failedShare()))
 }
 
 // binomialTail returns the probability of at least k hits in n trials that each hit with the probability p. k must be above n times p.
@@ -125,19 +141,23 @@ func (g *groups) slowness() string {
 type comparison struct {
 	minCalls int
 
-	total    groups
-	readings int      // that had tries
-	windows  []groups // the complete ones; each has one or more readings
-	open     groups   // the tries after them
-	slow     int      // how many of the last windows were slow
+	total   groups
+	windows []groups // the complete ones; each has one or more readings
+	open    groups   // the tries after them
+	slow    int      // how many of the last windows were slow
+
+	// broken has the last readings in which the version has failed most of its tries. That opens the circuit breakers of its callers.
+	// Then it gets so few tries that it completes no window, and its total hardly changes.
+	broken []groups
 }
 
 // add adds the tries that were reported since the last reading.
 func (c *comparison) add(reading groups) {
-	if reading.version.count+reading.rest.count == 0 {
-		return
+	if reading.excessFailures() > 0.5 {
+		c.broken = append(c.broken, reading)
+	} else if reading.version.count > 0 {
+		c.broken = nil
 	}
-	c.readings++
 	c.total.add(reading)
 	if c.open.add(reading); c.open.fewestTries() < float64(min(windowTries, c.minCalls)) {
 		return
@@ -150,28 +170,24 @@ func (c *comparison) add(reading groups) {
 
 // reasonToGoBack says why the version must go back, or returns "".
 func (c *comparison) reasonToGoBack() string {
-	version, rest := &c.total.version, &c.total.rest
-	// A version that fails most tries opens the circuit breakers of its callers, so it may never complete a window.
-	failsMost := c.total.excessFailures() > 0.5 && c.readings > 1
-	switch {
-	case c.total.failsMore(rollbackChance) && (failsMost || c.withoutBursts().failsMore(waitChance)):
-		return fmt.Sprintf("%.0f of its %.0f calls have failed (%s), and %.0f of the rest's %.0f (%s)",
-			version.failed, version.count, api.Percent(version.failedShare()), rest.failed, rest.count, api.Percent(rest.failedShare()))
+	switch broken := sumOf(c.broken); {
+	case len(c.broken) > 1 && broken.version.failed >= minBrokenTries && broken.failsMore(rollbackChance):
+		return broken.failures()
+	case c.total.failsMore(rollbackChance) && c.withoutBursts().failsMore(waitChance):
+		return c.total.failures()
 	case c.slow >= slowWindows:
-		return fmt.Sprintf("it was slow %d times in a row: %s", c.slow, c.windows[len(c.windows)-1].slowness())
+		return fmt.Sprintf("it was slow %d times in a row: %s", c.slow, c.lastWindow().slowness())
 	}
 	return ""
 }
+
+func (c *comparison) lastWindow() *groups { return &c.windows[len(c.windows)-1] }
 
 // withoutBursts returns the tries without the windows in which the version did worst.
 func (c *comparison) withoutBursts() *groups {
 	ignored := min(max((len(c.windows)+1)/2, minIgnoredWindows), maxIgnoredWindows, len(c.windows))
 	worstFirst := func(a, b groups) int { return cmp.Compare(b.excessFailures(), a.excessFailures()) }
-	var sum groups
-	for _, window := range slices.SortedFunc(slices.Values(c.windows), worstFirst)[ignored:] {
-		sum.add(window)
-	}
-	return &sum
+	return sumOf(slices.SortedFunc(slices.Values(c.windows), worstFirst)[ignored:])
 }
 
 // reasonToWait says why the step can't end yet, or returns "".
@@ -179,10 +195,12 @@ func (c *comparison) reasonToWait() string {
 	switch {
 	case c.total.fewestTries() < float64(c.minCalls):
 		return fmt.Sprintf("too few calls, both groups need %d", c.minCalls)
-	case c.total.failsMore(waitChance):
+	case c.total.failsMore(waitChance) || c.lastWindow().failsMore(waitChance):
 		return "the version may fail more than the rest"
 	case c.slow > 0:
-		return "the version may be slow: " + c.windows[len(c.windows)-1].slowness()
+		return "the version may be slow: " + c.lastWindow().slowness()
+	case c.open.version.count+c.open.rest.count > 0: // The version may have stopped accepting calls.
+		return "too few recent calls"
 	}
 	return ""
 }

@@ -130,14 +130,14 @@ func TestRun(t *testing.T) {
 		seconds     time.Duration
 	}{
 		"good":                    {after: done, seconds: 30, says: "step 2 of 2, 50%, 15s: new has 270 calls, 0 failed, p99 1ms; the rest has 2700"},
-		"a tenth fails":           {tries: reports{good, failed(10)}, after: back, seconds: 25, says: "50 of its 500 calls have failed (10%)"},
-		"few calls, and all fail": {tries: reports{failed(2)}, after: back, seconds: 10},
+		"a tenth fails":           {tries: reports{good, failed(10)}, after: back, seconds: 25, says: "50 of its last 500 calls have failed (10%)"},
+		"few calls, and all fail": {tries: reports{failed(3)}, after: back, seconds: 10},
 		"slow":                    {tries: reports{succeeded("new", 90, 10*time.Millisecond)}, after: back, seconds: 30, says: "median latency is 10ms"},
 		"slow by less than 5 ms":  {tries: reports{succeeded("new", 90, 4*time.Millisecond)}, after: done, seconds: 30},
 		"tries that do not count": {tries: reports{good, pinned, retried, earlier}, after: done, seconds: 30},
 		"no calls":                {tries: reports{}, after: back, seconds: 420, says: "--max-wait of 7m: too few calls"},
 		"longer than reports last": {
-			tries: reports{succeeded("new", 3, time.Millisecond)}, before: split{"new": 50}, after: done, seconds: 335,
+			tries: reports{succeeded("new", 3, time.Millisecond)}, before: split{"new": 50}, after: done, seconds: 350,
 		},
 
 		"continued":           {before: split{"new": 50}, after: done, seconds: 15},
@@ -156,8 +156,8 @@ func TestRun(t *testing.T) {
 
 		"the version dies":     {event: func(f *fixture) { f.deregister("new") }, after: back, seconds: 50, says: "no healthy instance for 30s"},
 		"interrupted":          {event: func(f *fixture) { f.interrupt() }, after: back, seconds: 22},
-		"another split":        {event: func(f *fixture) { f.setPolicy(split{"new": 1}, "") }, after: "new=1%", seconds: 25, says: "somebody else"},
-		"another field":        {event: func(f *fixture) { f.setPolicy(split{"new": 50}, "Pin") }, after: done, seconds: 30},
+		"another split":        {event: func(f *fixture) { f.setPolicy(split{"new": 1}, "Pin") }, after: "new=1%", seconds: 25, says: "somebody else"},
+		"another field":        {event: func(f *fixture) { f.setPolicy(split{"new": 50}, "Pin") }, after: done, seconds: 35},
 		"the registry is down": {event: func(f *fixture) { f.stopRegistry(8 * time.Minute) }, after: done, seconds: -1, says: "waiting for the registry"},
 		"a response is lost":   {setUp: func(f *fixture) { f.losesResponse.Store(true) }, after: done, seconds: -1},
 		"a rollback that fails": {
@@ -197,6 +197,21 @@ func TestRun(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// Open circuit breakers leave the version only single tries, which hardly change its total.
+func TestVersionThatBreaksLateInAStepGoesBack(t *testing.T) {
+	c, rest := comparison{minCalls: 200}, tries{count: 10_000}
+	c.add(groups{tries{count: 10_000, failed: 5}, rest})
+	for range minBrokenTries {
+		if c.add(groups{rest: rest}); c.reasonToWait() == "" || c.reasonToGoBack() != "" {
+			t.Fatal("the step does not wait")
+		}
+		c.add(groups{tries{count: 1, failed: 1}, rest})
+	}
+	if c.reasonToGoBack() == "" {
+		t.Error("the version does not go back")
 	}
 }
 
