@@ -1633,7 +1633,7 @@ components:
       required: [result, count]
       properties:
         version: {type: string, maxLength: 128, description: The `metadata.version` of the instances.}
-        result: {type: string, enum: [success, 4xx, '429', 5xx, refused, broken, timeout, no_instance]}
+        result: {type: string, enum: [success, 4xx, '429', 5xx, refused, broken, timeout, no_instance, canceled]}
         count: {type: integer, format: int64, minimum: 1, maximum: 10000000000}
         latencies: {$ref: '#/components/schemas/Latencies'}
         policy: {type: integer, format: int64, minimum: 0, description: The `modify_index` of the policy that the caller has followed.}
@@ -1731,7 +1731,7 @@ components:
       properties:
         id: {type: string, description: A counter that begins again has another id.}
         version: {type: string}
-        result: {type: string, enum: [success, 4xx, '429', 5xx, refused, broken, timeout, no_instance]}
+        result: {type: string, enum: [success, 4xx, '429', 5xx, refused, broken, timeout, no_instance, canceled]}
         count: {type: integer, format: int64}
         latencies: {$ref: '#/components/schemas/Latencies'}
     Preservation:

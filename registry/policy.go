@@ -196,6 +196,9 @@ func validateHTTPName(field, name string) error {
 	if strings.ContainsFunc(name, notTokenRune) {
 		return invalid(field, "%.128q is not a valid name in HTTP", name)
 	}
+	if strings.EqualFold(name, "Host") && field != "sticky.cookie" {
+		return invalid(field, "must not be Host, which names the service")
+	}
 	return validateLength(field, name, maxHeaderNameBytes)
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/registry"
@@ -24,6 +25,7 @@ func (c *call) configure(policy *registry.Policy) {
 	var route registry.Route
 	if policy != nil {
 		route = policy.RouteFor(cmp.Or(c.req.URL.Path, "/"))
+		route.Idempotent = route.Idempotent && !strings.Contains(c.req.URL.Path, "/../") // The instance may resolve it to another route.
 	}
 	if route.Timeout > 0 {
 		c.timeout = time.Since(c.start) + time.Duration(route.Timeout) // The first call of a service has waited for the registry.

@@ -135,6 +135,18 @@ func TestReportsTellPinnedCallsAndRetries(t *testing.T) {
 	})
 }
 
+func TestCanceledTryIsReportedUnderAPolicy(t *testing.T) {
+	inVirtualTime(t, "", func(t *testing.T, s *testService, p *protocol) {
+		transport, source := s.reportingTransport(WithBase(s.serveInMemory(p, new(counter).respondAfter(time.Second))))
+		s.setPolicy(registry.Policy{})
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(300*time.Millisecond, cancel)
+		callAndRead(transport, newRequest(t, "GET", p.url(), nil).WithContext(ctx))
+		callAndRead(transport, newRequest(t, "GET", p.url(), nil))
+		traffictest.Want(t, source, "0 of 1 failed, 1 canceled, 1 success")
+	})
+}
+
 func TestDialerSplitsConnections(t *testing.T) {
 	s := newTestService(t)
 	s.serveName()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"strconv"
 	"strings"
 
@@ -94,7 +95,7 @@ func (p *process) replacePolicy(ctx context.Context, service, file string) error
 	}
 	return p.withService(ctx, service, func(s rollout.Service) error {
 		return send(ctx, p, apiclient.ReplacePolicy(s.Policy, body, rollout.Drain), func(r apiclient.Response[api.PolicyResponse]) string {
-			p.hintRemovedSplit(s, r.Body.Split)
+			p.hintReplacedSplit(s, r.Body.Split)
 			p.hintIneffectiveShares(s, r.Body.Split)
 			return fmt.Sprintf("the policy of %s is set (index %d)\n%s", service, r.Index, showDrain(r.Body.DrainResult))
 		})
@@ -104,15 +105,18 @@ func (p *process) replacePolicy(ctx context.Context, service, file string) error
 func (p *process) deletePolicy(ctx context.Context, service string) error {
 	return p.withService(ctx, service, func(s rollout.Service) error {
 		return send(ctx, p, apiclient.DeletePolicy(s.Policy, rollout.Drain), func(r apiclient.Response[api.DeregisterResponse]) string {
-			p.hintRemovedSplit(s, nil)
+			p.hintReplacedSplit(s, nil)
 			return fmt.Sprintf("the policy of %s is deleted (index %d)\n%s", service, r.Index, showDrain(r.Body.DrainResult))
 		})
 	})
 }
 
-func (p *process) hintRemovedSplit(before rollout.Service, now registry.Split) {
-	if len(before.Policy.Split) > 0 && len(now) == 0 {
-		p.hintf("warning: the split %s is removed, so all versions get calls", before.Policy.Split)
+func (p *process) hintReplacedSplit(before rollout.Service, now registry.Split) {
+	switch old := before.Policy.Split; {
+	case len(old) > 0 && len(now) == 0:
+		p.hintf("warning: the split %s is removed, so all versions get calls", old)
+	case len(old) > 0 && !maps.Equal(old, now): // The file may be from before a rollback.
+		p.hintf("warning: the split has changed from %s to %s", old, now)
 	}
 }
 

@@ -5,10 +5,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"os"
+	"os/signal"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -93,6 +96,11 @@ func (p *process) addShares(ctx context.Context, s rollout.Service, shares regis
 		return fmt.Errorf("%w; the shares would be %s; add --clear to remove the earlier ones", err, escape.Line(next.Split.String()))
 	}
 	return send(ctx, p, apiclient.SetPolicy(next, rollout.Drain), func(r apiclient.Response[api.PolicyResponse]) string {
+		for _, version := range slices.Sorted(maps.Keys(shares)) {
+			if _, registered := s.Healthy[version]; !registered && shares[version] == 0 {
+				p.hintf("no instance has the version %q yet; the registered versions are %q", version, slices.Sorted(maps.Keys(s.Healthy)))
+			}
+		}
 		p.hintIneffectiveShares(s, next.Split)
 		return fmt.Sprintf("the split of %s is %s (index %d)\n%s",
 			next.Service, cmp.Or(next.Split.String(), "removed"), r.Index, showDrain(r.Body.DrainResult))
@@ -118,7 +126,7 @@ func (p *process) hintIneffectiveShares(s rollout.Service, split registry.Split)
 		}
 	}
 	if withShare == 0 && withoutShare > 0 {
-		p.hintf("warning: the versions with a share of 0 still get calls, because no other version has a healthy instance")
+		p.hintf("warning: the versions with a share of 0 still get calls, because no other one is healthy; --clear removes earlier shares")
 	} else if withShare > 0 && unlisted == 0 && split.Rest() > 0 {
 		p.hintf("warning: no healthy instance is left for the other %g%%, so the versions above 0 get all calls", split.Rest())
 	}
@@ -149,7 +157,7 @@ func (p *process) showSplit(ctx context.Context, s rollout.Service) error {
 			share = "rest:" + share
 		}
 		row := make([]string, len(header))
-		copy(row, append([]string{version, share, strconv.Itoa(s.Healthy[version])}, measured[version]...))
+		copy(row, append([]string{cmp.Or(version, `""`), share, strconv.Itoa(s.Healthy[version])}, measured[version]...))
 		rows = append(rows, row)
 	}
 	p.hintIneffectiveShares(s, split)
@@ -168,8 +176,8 @@ The command starts no instances. Run 'muster split SERVICE VERSION=0' before you
 The exit status is 0 when the version has all calls, and 1 after a rollback. The version goes back to 0 if it keeps failing more than
 the rest, keeps taking twice as long, has no healthy instance for 30 seconds, reaches --max-wait, or after SIGINT, SIGTERM or SIGHUP.
 
-If the command is killed, the share stays, and the same command continues. It waits while the registry is down, and stops if somebody
-else changes the split.`,
+If the command is killed, the share stays, and the same command continues. It waits while the registry is down, and stops with status 1
+but without a rollback if somebody else changes the split.`,
 		Example: `  muster rollout payments 2.4
   muster rollout payments 2.4 --steps 1,10,50 --step-time 5m`,
 		Args:              exactArgs("SERVICE", "VERSION"),
@@ -189,7 +197,13 @@ else changes the split.`,
 			p.detachOutput(reportLostLines) // A reader that stops or leaves must not prevent a rollback.
 			config.Service, config.Version, config.Timeout = args[0], args[1], p.connection.timeout
 			config.Print = func(line string) { fmt.Fprintln(p.stdout, escape.Line(line)) }
-			return rollout.Run(cmd.Context(), client, config)
+			signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM) // timeout(1) sends it twice. The second one must not prevent the rollback.
+			if err := rollout.Run(cmd.Context(), client, config); err != nil {
+				return err
+			}
+			p.connection.format.value = formatTable
+			p.recentCalls(cmd.Context(), config.Service) // Callers avoid a single broken instance, so it does not fail the rollout.
+			return p.print(nil, "")
 		},
 	}
 	for _, share := range config.Steps {

@@ -22,15 +22,21 @@ const (
 	ResultBroken      Result = "broken"  // The connection or the stream ended before the response was complete.
 	ResultTimeout     Result = "timeout"
 	ResultNoInstance  Result = "no_instance" // None was healthy, all circuit breakers were open, or gRPC could connect to none.
+
+	// ResultCanceled is reported only with a policy. Its latency shows a rollout a version that is so slow that callers or hedges give it up.
+	ResultCanceled Result = "canceled"
 )
 
 // Results lists all results. Do not change it.
 var Results = []Result{
 	ResultSuccess, ResultClientError, ResultOverloaded, ResultServerError, ResultRefused, ResultBroken, ResultTimeout, ResultNoInstance,
+	ResultCanceled,
 }
 
 // Failed reports whether the result is a failure of the service. A status such as 404 is none.
-func (r Result) Failed() bool { return r != ResultSuccess && r != ResultClientError }
+func (r Result) Failed() bool {
+	return r != ResultSuccess && r != ResultClientError && r != ResultCanceled
+}
 
 // CallReport counts the calls of one client to one service in a period that ends now.
 type CallReport struct {

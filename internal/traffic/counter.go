@@ -187,6 +187,9 @@ func (c *Counter) AddTry(service string, try Try) {
 		s.retries++
 	}
 	switch {
+	case try.Result == "" && try.Policy != nil:
+		try.Result = api.ResultCanceled
+		s.triesOf(tryKey{try.Instance.Version(), try.kind()}).add(try.Latency)
 	case try.Result == "":
 	case try.Instance == nil:
 		s.triesOf(tryKey{"", try.kind()}).add(try.Latency)

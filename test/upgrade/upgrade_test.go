@@ -127,7 +127,7 @@ func TestUpgradeUnderLoad(t *testing.T) {
 		t.Skip("needs the Git history; run scripts/long.sh upgrade")
 	}
 	oldBinary, oldCommands := buildRevision(t, revision)
-	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect=3", "--snapshot-threshold=20", "--trailing-logs=20")
+	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect=3", "--snapshot-threshold=20", "--trailing-logs=20", "--log-level=debug")
 	for _, p := range c.Nodes {
 		p.SetBinary(oldBinary)
 		p.Start()
@@ -155,8 +155,8 @@ func TestUpgradeUnderLoad(t *testing.T) {
 		p.Start()
 		c.AwaitReady()
 		newer.awaitWrites(150) // The nodes compare their hashes every 10 s.
-		if log := p.Log()[before:]; !strings.Contains(log, "snapshot") {
-			t.Errorf("%s has got no snapshot:\n%s", p.Name, log)
+		if !strings.Contains(p.Log()[before:], "Installed remote snapshot") {
+			t.Errorf("%s has got no snapshot", p.Name)
 		}
 	}
 	tryFeatures := func(allowed bool) {

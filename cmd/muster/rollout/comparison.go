@@ -26,8 +26,9 @@ const (
 	// A burst of failures can hit any instance. So a rollback ignores the worse half of the windows, within these limits.
 	minIgnoredWindows, maxIgnoredWindows = 4, 8
 
-	// minBrokenTries is how many tries a version must fail to go back without complete windows; see [comparison.broken].
-	minBrokenTries = 5
+	// A version is broken if it fails brokenExcess more than the rest in brokenReadings in a row; see [comparison.broken].
+	brokenExcess   = 0.5
+	brokenReadings = 3
 
 	// A version is slow if it takes more than slowFactor times as long as the rest, and at least minSlowdown more, in slowWindows in a row.
 	slowFactor  = 2
@@ -38,6 +39,7 @@ const (
 // tries describes the tries of a group.
 type tries struct {
 	count, failed float64
+	clientErrors  float64                       // with a status such as 404
 	latencies     map[registry.Duration]float64 // the number of tries, by the upper bound of their bucket
 }
 
@@ -45,6 +47,7 @@ type tries struct {
 func (t *tries) add(other tries, sign float64) {
 	t.count += sign * other.count
 	t.failed += sign * other.failed
+	t.clientErrors += sign * other.clientErrors
 	if t.latencies == nil {
 		t.latencies = map[registry.Duration]float64{}
 	}
@@ -57,6 +60,9 @@ func (t *tries) failedShare() float64 { return t.failed / max(t.count, 1) }
 
 func (t *tries) String() string {
 	text := fmt.Sprintf("%.0f calls, %.0f failed", t.count, t.failed)
+	if t.clientErrors > 0 {
+		text += fmt.Sprintf(", %.0f with 4xx", t.clientErrors)
+	}
 	if p99 := t.quantile(0.99); p99 > 0 {
 		text += ", p99 " + p99.String()
 	}
@@ -153,8 +159,11 @@ type comparison struct {
 
 // add adds the tries that were reported since the last reading.
 func (c *comparison) add(reading groups) {
-	if reading.excessFailures() > 0.5 {
-		c.broken = append(c.broken, reading)
+	unsuccessful := reading // A version that responds to everything with 404 or 401 is broken too.
+	unsuccessful.version.failed += reading.version.clientErrors
+	unsuccessful.rest.failed += reading.rest.clientErrors
+	if unsuccessful.excessFailures() > brokenExcess {
+		c.broken = append(c.broken, unsuccessful)
 	} else if reading.version.count > 0 {
 		c.broken = nil
 	}
@@ -171,7 +180,7 @@ func (c *comparison) add(reading groups) {
 // reasonToGoBack says why the version must go back, or returns "".
 func (c *comparison) reasonToGoBack() string {
 	switch broken := sumOf(c.broken); {
-	case len(c.broken) > 1 && broken.version.failed >= minBrokenTries && broken.failsMore(rollbackChance):
+	case len(c.broken) >= brokenReadings && broken.failsMore(rollbackChance):
 		return broken.failures()
 	case c.total.failsMore(rollbackChance) && c.withoutBursts().failsMore(waitChance):
 		return c.total.failures()
@@ -195,8 +204,8 @@ func (c *comparison) reasonToWait() string {
 	switch {
 	case c.total.fewestTries() < float64(c.minCalls):
 		return fmt.Sprintf("too few calls, both groups need %d", c.minCalls)
-	case c.total.failsMore(waitChance) || c.lastWindow().failsMore(waitChance):
-		return "the version may fail more than the rest"
+	case c.total.failsMore(waitChance) || c.lastWindow().failsMore(waitChance) || len(c.broken) > 0:
+		return "the version has failed more than the rest, and further calls must show whether that lasts"
 	case c.slow > 0:
 		return "the version may be slow: " + c.lastWindow().slowness()
 	case c.open.version.count+c.open.rest.count > 0: // The version may have stopped accepting calls.
@@ -214,6 +223,8 @@ func (seen counters) newTries(version string, now []api.TryCounter) (gained grou
 		all := tries{count: float64(counter.Count), latencies: map[registry.Duration]float64{}}
 		if counter.Result.Failed() {
 			all.failed = all.count
+		} else if counter.Result == api.ResultClientError {
+			all.clientErrors = all.count
 		}
 		for _, bucket := range counter.Latencies {
 			all.latencies[bucket.UpTo] = float64(bucket.Count)

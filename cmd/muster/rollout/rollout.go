@@ -130,6 +130,9 @@ func (r *rollout) observe(ctx context.Context, step string) (reason string, err 
 		}
 		elapsed += readInterval
 		waiting := c.reasonToWait()
+		if r.service.healthyRest(r.Version) == 0 {
+			waiting = "the rest has no healthy instance"
+		}
 		if r.service.Healthy[r.Version] > 0 {
 			unhealthy = 0
 		} else {
@@ -160,7 +163,7 @@ func (r *rollout) finish(ctx context.Context) error {
 	if err := r.setSplit(ctx, r.service.lastSplit(r.Version)); err != nil {
 		return err
 	}
-	r.printf("done: %s %s gets all calls; the instances of other versions can be stopped", r.Service, r.Version)
+	r.printf("done: %s %s gets all calls; while the old instances run, 'muster split %[1]s --clear %[2]s=0' goes back", r.Service, r.Version)
 	return nil
 }
 
@@ -168,13 +171,13 @@ func (r *rollout) finish(ctx context.Context) error {
 func (r *rollout) rollBack(ctx context.Context, split registry.Split, reason string) error {
 	extended, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(r.Timeout, cancel) })()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(r.Timeout+Drain, cancel) })()
 	split[r.Version] = 0
 	if err := r.setSplit(extended, split); err != nil {
 		return fmt.Errorf("%s %s must go back: %s. The rollback has failed: %s. Run 'muster split %[1]s %[2]s=0'",
 			r.Service, r.Version, reason, err.Error())
 	}
-	if !slices.ContainsFunc(r.service.othersWithShare(r.Version), func(v string) bool { return r.service.Healthy[v] > 0 }) {
+	if r.service.healthyRest(r.Version) == 0 {
 		r.printf("warning: %s still gets calls, because no version with a share has a healthy instance", r.Version)
 	}
 	return fmt.Errorf("%s %s was rolled back to 0%%: %s", r.Service, r.Version, reason)
@@ -193,6 +196,12 @@ func (r *rollout) setSplit(ctx context.Context, split registry.Split) error {
 		response, err := apiclient.Do(ctx, r.client, apiclient.SetPolicy(next, Drain))
 		if err != nil {
 			return err
+		}
+		for _, version := range slices.Sorted(maps.Keys(r.service.Policy.Split)) {
+			_, kept := split[version]
+			if _, registered := r.service.Healthy[version]; !registered && !kept {
+				r.printf("version %q has no instances, and is removed from the split", version)
+			}
 		}
 		r.service.Policy, r.attempted = response.Body.Policy, nil
 		if drain := response.Body.DrainResult; drain != nil && len(drain.Unconfirmed) > 0 {

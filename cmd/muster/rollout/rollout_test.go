@@ -131,7 +131,8 @@ func TestRun(t *testing.T) {
 	}{
 		"good":                    {after: done, seconds: 30, says: "step 2 of 2, 50%, 15s: new has 270 calls, 0 failed, p99 1ms; the rest has 2700"},
 		"a tenth fails":           {tries: reports{good, failed(10)}, after: back, seconds: 25, says: "50 of its last 500 calls have failed (10%)"},
-		"few calls, and all fail": {tries: reports{failed(3)}, after: back, seconds: 10},
+		"few calls, and all fail": {tries: reports{failed(3)}, after: back, seconds: 15},
+		"only 404":                {tries: reports{{Version: "new", Result: api.ResultClientError, Count: 200}}, after: back, seconds: 15},
 		"slow":                    {tries: reports{succeeded("new", 90, 10*time.Millisecond)}, after: back, seconds: 30, says: "median latency is 10ms"},
 		"slow by less than 5 ms":  {tries: reports{succeeded("new", 90, 4*time.Millisecond)}, after: done, seconds: 30},
 		"tries that do not count": {tries: reports{good, pinned, retried, earlier}, after: done, seconds: 30},
@@ -143,11 +144,11 @@ func TestRun(t *testing.T) {
 		"continued":           {before: split{"new": 50}, after: done, seconds: 15},
 		"beyond the steps":    {before: split{"new": 70}, after: done, seconds: 15, says: "step 1 of 1, 70%"},
 		"finished before":     {before: split{"old": 0}, after: done},
-		"after a blue 100":    {before: split{"old": 100, "gone": 0}, after: done, seconds: 30},
+		"after a blue 100":    {before: split{"old": 100, "gone": 0}, after: done, seconds: 30, says: `"gone" has no instances`},
 		"nothing has a share": {before: split{"old": 0, "new": 0}, after: "new=0% old=0%", says: "nothing to compare"},
 		"another canary":      {before: split{"x": 1}, setUp: func(f *fixture) { f.register("x") }, after: "x=1%", says: "first finish"},
 		"an earlier rollback": {
-			before: split{"x": 0}, setUp: func(f *fixture) { f.register("x") }, tries: reports{failed(9)}, after: "new=0% x=0%", seconds: 10,
+			before: split{"x": 0}, setUp: func(f *fixture) { f.register("x") }, tries: reports{failed(9)}, after: "new=0% x=0%", seconds: 15,
 		},
 		"too few instances": {
 			setUp: func(f *fixture) { f.register("a"); f.register("b"); f.register("c") },
@@ -161,7 +162,7 @@ func TestRun(t *testing.T) {
 		"the registry is down": {event: func(f *fixture) { f.stopRegistry(8 * time.Minute) }, after: done, seconds: -1, says: "waiting for the registry"},
 		"a response is lost":   {setUp: func(f *fixture) { f.losesResponse.Store(true) }, after: done, seconds: -1},
 		"a rollback that fails": {
-			event: func(f *fixture) { f.stopRegistry(time.Hour); f.interrupt() }, after: "new=50%", seconds: 52, says: "'muster split payments new=0'",
+			event: func(f *fixture) { f.stopRegistry(time.Hour); f.interrupt() }, after: "new=50%", seconds: 57, says: "'muster split payments new=0'",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -204,7 +205,7 @@ func TestRun(t *testing.T) {
 func TestVersionThatBreaksLateInAStepGoesBack(t *testing.T) {
 	c, rest := comparison{minCalls: 200}, tries{count: 10_000}
 	c.add(groups{tries{count: 10_000, failed: 5}, rest})
-	for range minBrokenTries {
+	for range brokenReadings {
 		if c.add(groups{rest: rest}); c.reasonToWait() == "" || c.reasonToGoBack() != "" {
 			t.Fatal("the step does not wait")
 		}

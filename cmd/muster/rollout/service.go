@@ -50,12 +50,20 @@ func (s *Service) othersWithShare(version string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.Healthy)), func(v string) bool { return v == version || s.Policy.Split.Share(v) == 0 })
 }
 
+// healthyRest returns the number of healthy instances with which a version is compared.
+func (s *Service) healthyRest(version string) (healthy int) {
+	for _, other := range s.othersWithShare(version) {
+		healthy += s.Healthy[other]
+	}
+	return healthy
+}
+
 // firstSplit returns the split from which the rollout of a version begins. The versions that get calls become the rest, and the others stay
 // at 0. Versions without instances are dropped.
 func (s *Service) firstSplit(version string) (registry.Split, error) {
 	others := s.othersWithShare(version)
 	if len(others) == 0 {
-		return nil, errors.New("no other version gets calls, so there is nothing to compare with; see 'muster split'")
+		return nil, fmt.Errorf("no other registered version has a share, so there is nothing to compare with; see 'muster split %s'", s.Policy.Service)
 	}
 	split := s.lastSplit(version)
 	split[version] = 0
@@ -84,10 +92,7 @@ func (s *Service) lastSplit(version string) registry.Split {
 
 // highestLoad returns the load of the busiest instances if a version has a share, as a multiple of the average.
 func (s *Service) highestLoad(version string, share float64) float64 {
-	own, rest := float64(s.Healthy[version]), 0.0
-	for _, other := range s.othersWithShare(version) {
-		rest += float64(s.Healthy[other])
-	}
+	own, rest := float64(s.Healthy[version]), float64(s.healthyRest(version))
 	if own == 0 || rest == 0 {
 		return 1
 	}
