@@ -46,9 +46,9 @@ func (c client) tryPolicies() {
 	const path = "/v1/policies/payments"
 	c.call(404, "GET "+path, "")
 	c.call(404, "DELETE "+path, "")
-	c.call(412, "PUT "+path, "{}", `If-Match: "1"`)
+	c.call(412, "PUT "+path, "{}", "If-Match", `"1"`)
 	c.call(200, "PUT "+path, "{}")
-	c.call(412, "DELETE "+path, "", `If-Match: "1"`)
+	c.call(412, "DELETE "+path, "", "If-Match", `"1"`)
 	c.call(200, "DELETE "+path+"?drain=10ms", "")
 	c.call(200, "PUT "+path+"?drain=10ms", `{"split": {"2.4": 0.5}, "sticky": {"header": "X-User"}, "pin_header": "Pin", "timeout": "5s",
 		"retries": 0, "routes": [{"prefix": "/a", "idempotent": true, "try_timeout": "1s"}]}`)
