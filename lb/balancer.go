@@ -71,8 +71,8 @@ func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry
 	if c.home.err != nil {
 		return registry.Instance{}, AddCacheError(c.home.err, b.source, c.session.name)
 	}
-	for _, g := range c.home.groupsFor(Query{}) {
-		if e := cmp.Or(g.pick(Query{}, b.now()), g.halfOpen()); e != nil {
+	for _, g := range c.home.groupsFor(&Query{}) {
+		if e := cmp.Or(g.pick(&Query{}, b.now()), g.halfOpen()); e != nil {
 			return *e.instance.Load(), nil
 		}
 	}
@@ -196,11 +196,14 @@ func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	if err != nil {
 		return Call{}, err
 	}
-	selected := c.selectionFor(q)
+	selected := c.selectionFor(&q)
 	if selected.err != nil {
 		return Call{}, AddCacheError(selected.err, s.balancer.source, s.name)
 	}
-	call, err := c.acquire(ctx, selected, q, s.balancer.now())
+	if selected.policy == nil {
+		return c.acquireAmong(ctx, selected.groups, &q, s.balancer.now())
+	}
+	call, err := c.acquire(ctx, selected, &q, s.balancer.now())
 	call.policy = selected.policy
 	return call, err
 }

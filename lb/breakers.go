@@ -15,7 +15,7 @@ const maxServerErrors = 10
 // acquire begins a call. The error is [ErrAllTried], or that of a circuit breaker.
 //
 // It chooses a half-open endpoint first: strategies avoid it because it has failed, so it would never be probed.
-func (v *view) acquire(ctx context.Context, q Query, now time.Duration) (Call, error) {
+func (v *view) acquire(ctx context.Context, q *Query, now time.Duration) (Call, error) {
 	if e := v.halfOpen(); e != nil && !q.Tried.Has(e.id) && e.breaker.Ready() {
 		if call, err := e.tryBreaker(q, now); err == nil {
 			return call, nil
@@ -55,7 +55,7 @@ func (v *view) acquire(ctx context.Context, q Query, now time.Duration) (Call, e
 }
 
 // tryBreaker begins a call if the circuit breaker of the endpoint admits it.
-func (e *endpoint) tryBreaker(q Query, now time.Duration) (Call, error) {
+func (e *endpoint) tryBreaker(q *Query, now time.Duration) (Call, error) {
 	p, err := e.breaker.Allow()
 	if err != nil {
 		return Call{}, err
@@ -152,7 +152,7 @@ func (f *failedRoutes) fails(route string, timeLeft time.Duration, minCalls int)
 
 // lastResort returns an endpoint whose circuit breaker is not closed, but where a call may succeed, or nil.
 // See [Query.Route].
-func (v *view) lastResort(ctx context.Context, q Query) *endpoint {
+func (v *view) lastResort(ctx context.Context, q *Query) *endpoint {
 	if q.Route == "" {
 		return nil
 	}

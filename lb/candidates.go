@@ -65,12 +65,12 @@ func (s *session) newPool(key poolKey, endpoints []*endpoint) pool {
 // maxPicks is how often a strategy chooses again if its choice can't be used, before all endpoints are searched.
 const maxPicks = 4
 
-func (p *pool) pick(q Query, now time.Duration) *endpoint {
+func (p *pool) pick(q *Query, now time.Duration) *endpoint {
 	if p.picker == nil {
 		return nil
 	}
 	for range maxPicks {
-		if e := p.picker.pick(q, now); e != nil && !q.Tried.Has(e.id) {
+		if e := p.picker.pick(*q, now); e != nil && !q.Tried.Has(e.id) {
 			return e
 		}
 	}
@@ -172,7 +172,7 @@ func (s *session) newView(key viewKey, group string, ranked []*endpoint) *view {
 }
 
 // selectionFor returns the candidates for the zone, the filter and the tag of a query.
-func (c *candidates) selectionFor(q Query) *selection {
+func (c *candidates) selectionFor(q *Query) *selection {
 	if q.Zone == "" && q.Filter == "" && q.Tag == "" {
 		return c.home
 	}
@@ -191,7 +191,7 @@ func (c *candidates) selectionFor(q Query) *selection {
 }
 
 // pick chooses an endpoint that has not been tried. It returns nil if there is none.
-func (v *view) pick(q Query, now time.Duration) *endpoint {
+func (v *view) pick(q *Query, now time.Duration) *endpoint {
 	if v.far == nil {
 		return v.near.pick(q, now)
 	}

@@ -75,7 +75,7 @@ type Call struct {
 }
 
 // newCall counts a call to an endpoint.
-func (e *endpoint) newCall(q Query, now time.Duration, permit breaker.Permit) Call {
+func (e *endpoint) newCall(q *Query, now time.Duration, permit breaker.Permit) Call {
 	e.inFlight.calls.Add(1)
 	e.session.inFlight.calls.Add(1)
 	if !q.Stream {

@@ -80,7 +80,7 @@ func groupBy(endpoints []*endpoint, nameOf func(*registry.Instance) string) map[
 }
 
 // acquire begins a call at the version that it is pinned to, or else as the split says.
-func (c *candidates) acquire(ctx context.Context, selected *selection, q Query, now time.Duration) (Call, error) {
+func (c *candidates) acquire(ctx context.Context, selected *selection, q *Query, now time.Duration) (Call, error) {
 	if pinned := selected.pinnedView(q.Header); pinned != nil {
 		// Somebody who tests a version must see its errors. So the call goes elsewhere only if the version is not running.
 		call, err := c.acquireAmong(ctx, []group{{view: pinned}}, q, now)
@@ -93,7 +93,7 @@ func (c *candidates) acquire(ctx context.Context, selected *selection, q Query, 
 }
 
 // acquireAmong begins a call in the first group that accepts it.
-func (c *candidates) acquireAmong(ctx context.Context, groups []group, q Query, now time.Duration) (Call, error) {
+func (c *candidates) acquireAmong(ctx context.Context, groups []group, q *Query, now time.Duration) (Call, error) {
 	var rejection error
 	for _, g := range groups {
 		call, err := g.acquire(ctx, q, now)
@@ -124,7 +124,7 @@ func (s *selection) pinnedView(header http.Header) *view {
 }
 
 // groupsFor returns the groups in the order in which a call prefers them. Those that it has tried come last.
-func (s *selection) groupsFor(q Query) []group {
+func (s *selection) groupsFor(q *Query) []group {
 	if len(s.groups) == 1 {
 		return s.groups
 	}

@@ -140,6 +140,8 @@ func TestDemoExportsEachServiceUnderItsName(t *testing.T) {
 		return nil
 	})
 	d.checkFailingInstance()
+	d.press("b", "step 1 of 2, 25%: started")
+	d.waitForStatus("payments-11", registry.Healthy)
 	d.press("q", "Stopped after")
 	if err := d.command.Wait(); err != nil {
 		t.Errorf("%v\n%s", err, d.readLog())
