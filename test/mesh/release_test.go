@@ -33,7 +33,7 @@ func (e environment) split(t *testing.T, share string) {
 // startCanary starts two instances of version 2. The others have no version.
 func (e environment) startCanary(b behavior) []*instance {
 	b.Version = "2"
-	e.instances.config.behavior = b
+	e.instances.config.behavior, e.instances.config.TTL = b, time.Minute // A killed canary stays in discovery.
 	canary := []*instance{e.instances.start(), e.instances.start()}
 	e.instances.running = append(e.instances.running, canary...)
 	return canary
