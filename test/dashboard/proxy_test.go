@@ -50,7 +50,7 @@ func TestInstanceThatRetriesHideIsNamed(t *testing.T) {
 		t.Fatalf("set the policy: %v, %s", err, response.Body)
 	}
 	b.await(".policy", `(?s)2\.4: 5%, rest: 95%.*timeout 5s.*/prices/.*retries 0`)
-	b.await(".tries", `(?s)rest: 95%\s+100%.*2\.4\s+5%\s+0%`)
+	b.await(".tries", `2\.4 5% 0% .* 2\.8\.0 rest: 95% 100%`)
 	b.await(".feed", "The policy has changed")
 	b.inspect("failing-instance")
 }
