@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
@@ -44,6 +45,9 @@ func seedScripts() [][]byte {
 }
 
 func TestSeedsOfFuzzCommandsReachAllRulesAndTables(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("takes seconds of CPU time in one goroutine")
+	}
 	rules, tables := map[history.Rule]bool{}, map[string]bool{}
 	for _, script := range seedScripts() {
 		state := runScript(t, script, "text")

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -65,6 +66,9 @@ func triedVersions(t *testing.T, s *lb.Service, q lb.Query, o lb.Outcome) string
 }
 
 func TestShareDependsOnNeitherStrategyNorSpeed(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("takes seconds of CPU time in one goroutine")
+	}
 	for _, strategy := range lb.Strategies() {
 		for _, canary := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) {

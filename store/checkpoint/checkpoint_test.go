@@ -28,6 +28,7 @@ import (
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/boltfile"
@@ -642,6 +643,9 @@ func TestSmallOrFullFileIsNotCompacted(t *testing.T) {
 }
 
 func TestFileDoesNotGrowWithoutLimit(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("takes seconds of CPU time in one goroutine")
+	}
 	path := newPath(t)
 	c, _ := open(t, path)
 	c.compactSize = 512 << 10
@@ -831,6 +835,9 @@ func detectCorruption(t *testing.T, content []byte, want store.State) (path stri
 }
 
 func TestFlippedBitIsDetectedOrHarmless(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("takes seconds of CPU time in one goroutine")
+	}
 	const leafPage = 2 // of bbolt
 	content, want := newContent(t)
 	size := os.Getpagesize()
