@@ -180,6 +180,7 @@ func withSuccessor(t *testing.T, test func(t *testing.T, f *faultyNetwork, first
 
 // expire lets the lease of p1 expire.
 func (c *testCluster) expire() {
+	time.Sleep(time.Second) // A heartbeat that a node has not yet passed on would revive the lease.
 	i := c.state().Service("payments").Get("p1")
 	c.write(operation.ExpireLease{LeaseName: operation.LeaseName{Service: i.Service, ID: i.ID, Index: i.LeaseIndex}})
 }
