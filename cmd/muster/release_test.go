@@ -60,7 +60,7 @@ func TestRolloutArgumentsAndInterrupt(t *testing.T) {
 	}
 	run(t, addr, "rollout payments 2").wantError(exitNotFound)
 	run(t, addr, "register payments --address 127.0.0.1 --port 1").wantSuccess()
-	c := start(t, addr, "rollout payments 2 --steps 10,100")
+	c := start(t, addr, "rollout Payments 2 --steps 10,100") // Names ignore case.
 	c.stdout.waitFor(t, "step 1 of 1, 10%")
 	c.stop(exitFailed)
 	run(t, addr, "policy payments").want(exitOK, "split:\n  \"2\": 0\n")

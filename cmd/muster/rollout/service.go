@@ -21,7 +21,7 @@ type Service struct {
 
 // ReadService reads the latest state of a service, which need not exist.
 func ReadService(ctx context.Context, client *apiclient.Client, name string) (Service, error) {
-	s := Service{Policy: registry.Policy{Service: name}, Healthy: map[string]int{}}
+	s := Service{Policy: registry.Policy{Service: registry.FoldName(name)}, Healthy: map[string]int{}}
 	query := apiclient.Query{Status: registry.StatusAny, Linearizable: true}
 	switch policy, err := apiclient.Do(ctx, client, apiclient.GetPolicy(name, query)); {
 	case err == nil:
