@@ -55,16 +55,27 @@ func IsLoopback(address string) bool {
 
 // openTLS reads the TLS directory of a secure node.
 func (s *Server) openTLS() (err error) {
-	if s.config.Insecure {
-		s.config.Logger.Warn("this node runs with --insecure: everybody who reaches its ports can read and change the registry")
+	s.tls, err = s.config.OpenTLS()
+	return err
+}
+
+// OpenTLS reads and checks the TLS directory, and logs warnings about who has access. It returns nil for an insecure node. It changes no files,
+// so it also works while the node runs. The configuration needs a logger.
+func (c Config) OpenTLS() (*auth.NodeDir, error) {
+	if c.Insecure {
+		c.Logger.Warn("this node runs with --insecure: everybody who reaches its ports can read and change the registry")
 	}
-	if s.config.TLSDir == "" {
-		return nil
+	if c.TLSDir == "" {
+		return nil, nil
 	}
-	if s.tls, err = auth.OpenNodeDir(s.config.TLSDir, s.config.Logger); err != nil {
-		return fmt.Errorf("--tls-dir: %w", err)
+	if c.DNSAddr != "" && len(c.Public) == 0 {
+		c.Logger.Warn("DNS will answer for no service, because its queries have no token: name the services that everybody may read with --public")
 	}
-	return nil
+	dir, err := auth.OpenNodeDir(c.TLSDir, c.Logger)
+	if err != nil {
+		return nil, fmt.Errorf("--tls-dir: %w", err)
+	}
+	return dir, nil
 }
 
 // access returns nil for an insecure node.

@@ -17,11 +17,18 @@ import (
 
 // withPprof adds the flag --pprof-addr to a command, and returns the command. If the flag is set, the process serves Go's profiles
 // while the command runs.
+//
+// Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are allowed, even with
+// --insecure.
 func withPprof(cmd *cobra.Command, allowedHosts *[]string) *cobra.Command {
 	address := cmd.Flags().String("pprof-addr", "", "loopback address for Go's profiles, such as 127.0.0.1:6060 (default no profiles)")
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if *address != "" {
+		if *address != "" && !server.IsLoopback(*address) {
+			return usagef("--pprof-addr must be a loopback address with a port, such as 127.0.0.1:6060, not %q: profiles have no "+
+				"authentication; from another machine, use ssh -L or kubectl port-forward", *address)
+		}
+		if onlyCheck, _ := cmd.Flags().GetBool("check"); *address != "" && !onlyCheck { // The node that runs has the port.
 			stop, err := servePprof(cmd.Context(), *address, *allowedHosts)
 			if err != nil {
 				return err
@@ -34,14 +41,7 @@ func withPprof(cmd *cobra.Command, allowedHosts *[]string) *cobra.Command {
 }
 
 // servePprof serves profiles until stop is called, even after ctx has ended: a process may hang while it stops.
-//
-// Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are allowed, even with
-// --insecure.
 func servePprof(ctx context.Context, address string, allowedHosts []string) (stop func(), err error) {
-	if !server.IsLoopback(address) {
-		return nil, usagef("--pprof-addr must be a loopback address with a port, such as 127.0.0.1:6060, not %q: profiles have no "+
-			"authentication; from another machine, use ssh -L or kubectl port-forward", address)
-	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 	if err != nil {
 		return nil, listenAddress{address: address, flag: "--pprof-addr"}.explain(err)
@@ -55,10 +55,15 @@ func servePprof(ctx context.Context, address string, allowedHosts []string) (sto
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	profiles := &http.Server{Handler: allowedhost.Handler(mux, allowedHosts), ReadHeaderTimeout: 10 * time.Second}
-	wait := concurrent.Start(ctx, func(context.Context) { _ = profiles.Serve(listener) })
+	return serveHTTP(ctx, listener, allowedhost.Handler(mux, allowedHosts)), nil
+}
+
+// serveHTTP serves requests until stop is called.
+func serveHTTP(ctx context.Context, listener net.Listener, handler http.Handler) (stop func()) {
+	s := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
+	wait := concurrent.Start(ctx, func(context.Context) { _ = s.Serve(listener) })
 	return func() {
-		_ = profiles.Close()
+		_ = s.Close()
 		wait()
-	}, nil
+	}
 }

@@ -77,6 +77,7 @@ func (e *nodeError) Unwrap() error { return e.err }
 func (p *process) server() *cobra.Command {
 	c := server.Config{Meta: keyValues{}}
 	var log logFlags
+	var check bool
 	cmd := &cobra.Command{
 		Use:   "server --data-dir DIR",
 		Short: "Run one node",
@@ -122,6 +123,9 @@ listens only on the loopback interface, unless --insecure is set.`,
 			if owner := os.Geteuid(); owner != os.Getuid() {
 				c.Logger.Info("this process of root continues as the owner of the data directory", "user", owner)
 			}
+			if check {
+				return p.checkTLSFiles(c)
+			}
 			c.BootstrapDelay = bootstrapDelay
 			if len(c.Join) == 0 {
 				c.BootstrapDelay /= 2 // Others have joined this node, and contact it more often when it is gone.
@@ -155,7 +159,23 @@ listens only on the loopback interface, unless --insecure is set.`,
 	}
 	addServerFlags(cmd.Flags(), &c)
 	log.addTo(cmd.Flags(), "info")
+	cmd.Flags().BoolVar(&check, "check", false, "check the settings and the TLS files, and exit; also works while the node runs")
+	annotate(cmd.Flags(), explicitFlag, "check")
 	return withPprof(cmd, &c.AllowedHosts)
+}
+
+// checkTLSFiles is the last step of --check. The process is the owner of the data directory by now, so it can read only what the node can.
+func (p *process) checkTLSFiles(c server.Config) error {
+	dir, err := c.OpenTLS()
+	if err != nil {
+		return err
+	}
+	checked := "the settings"
+	if dir != nil {
+		checked += " and the TLS files"
+	}
+	_, err = fmt.Fprintf(p.stdout, "%s of node %s are valid\n", checked, c.ID)
+	return err
 }
 
 func addServerFlags(flags *pflag.FlagSet, c *server.Config) {

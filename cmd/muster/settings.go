@@ -64,7 +64,7 @@ func isSetting(cmd *cobra.Command, name string) bool {
 
 // The annotations of flags.
 const (
-	explicitFlag = "explicit" // grants permissions or replaces a policy, so it counts only on the command line, where the user sees it
+	explicitFlag = "explicit" // counts only on the command line, where the user sees it; for example because it grants permissions
 	filterFlag   = "filter"   // removes instances from a result
 
 	zeroAllowedFlag = "zero-allowed" // a number for which the command itself handles 0; see [refuseZeros]
