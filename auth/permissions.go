@@ -34,6 +34,20 @@ func (p Permission) On(service string) string {
 	}
 }
 
+// WithAdvice is like [Permission.On], and also names the flag that grants the permission.
+func (p Permission) WithAdvice(service string) string {
+	text := fmt.Sprintf("%s; 'muster token create' grants it with --%s", p.On(service), p)
+	switch {
+	case p == Operator:
+		return text + ", or use the certificate of an operator with --tls-dir"
+	case service == AllServices:
+		return text + " '*'"
+	case service != "":
+		return text + " " + service
+	}
+	return text
+}
+
 // Permissions are what a token grants.
 type Permissions struct {
 	Read     Patterns `json:"read"`

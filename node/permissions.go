@@ -75,12 +75,12 @@ func (n *Node) authorize(c Caller, permission auth.Permission, service string) e
 		}
 		return nil
 	}
-	needs := permission.On(printable(service)) // The name has not been validated yet.
-	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s lacks the permission: %s", c.identity(), needs))
+	service = printable(service) // The name has not been validated yet.
+	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s lacks the permission: %s", c.identity(), permission.WithAdvice(service)))
 	if c.isAnonymous() {
-		refusal = api.NewProblem(api.CodeUnauthorized, "the request needs a token with the permission: "+needs)
+		refusal = api.NewProblem(api.CodeUnauthorized, "the request needs a token with the permission: "+permission.WithAdvice(service))
 	}
-	refusal.Needs = needs
+	refusal.Needs = permission.On(service)
 	return n.refuse(c, refusal)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cmd/muster/rollout"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
@@ -172,7 +173,7 @@ func (p *process) changeAccess(ctx context.Context, service string, change func(
 	case err != nil:
 		return err
 	case !me.Permissions.Operator: // The node would keep the rules as they are.
-		return fmt.Errorf("%w: %s lacks the permission: operator; use the certificate of an operator with --tls-dir", api.ErrForbidden, me.Identity)
+		return me.Require(auth.Operator, "")
 	case len(me.Permissions.Identity) == 0: // A newer node lists it for each operator.
 		return errTooOldForAccess
 	}

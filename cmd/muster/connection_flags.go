@@ -104,8 +104,8 @@ func (c *connectionFlags) checkAccess(ctx context.Context, services ...string) e
 		return err
 	}
 	for _, service := range services {
-		if err == nil && !me.Body.Permissions.Allows(auth.Write, service) {
-			return fmt.Errorf("%s lacks the permission: %s", me.Body.Identity, auth.Write.On(service))
+		if refusal := me.Body.Require(auth.Write, service); err == nil && refusal != nil {
+			return refusal
 		}
 	}
 	return nil

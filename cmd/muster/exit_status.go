@@ -75,7 +75,7 @@ func errorMessage(err error) string {
 	}
 	_, runs := errors.AsType[*apiclient.TLSError](err)
 	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok && !runs {
-		return err.Error() + ": start a cluster with 'muster dev', or set the addresses of its nodes with --addr"
+		return err.Error() + ": " + unreachableAdvice(packagedSettings, listeningAddresses())
 	}
 	return strings.TrimSpace(err.Error())
 }

@@ -92,9 +92,7 @@ func (f *identityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity)
 		cancel()
 		_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
 		switch {
-		case errors.Is(err, api.ErrForbidden):
-			return fmt.Errorf("%w: %s; create a token with --identity %s", api.ErrForbidden, errorMessage(err), f.name)
-		case wrongTLS || errors.Is(err, api.ErrUnauthorized) || errors.Is(err, fault.ErrConflict):
+		case wrongTLS || errors.Is(err, api.ErrForbidden) || errors.Is(err, api.ErrUnauthorized) || errors.Is(err, fault.ErrConflict):
 			return err
 		case f.dir == "":
 			return nil

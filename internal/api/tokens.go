@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/auth"
@@ -39,4 +40,12 @@ type CreatedToken struct {
 // TokenList is the response to GET /v1/tokens.
 type TokenList struct {
 	Tokens []Token `json:"tokens"` // sorted by name, and then the oldest first
+}
+
+// Require returns an [ErrForbidden] unless the caller has a permission. The service is "" for permissions without one.
+func (m Me) Require(permission auth.Permission, service string) error {
+	if m.Permissions.Allows(permission, service) {
+		return nil
+	}
+	return fmt.Errorf("%w: %s lacks the permission: %s", ErrForbidden, m.Identity, permission.WithAdvice(service))
 }
