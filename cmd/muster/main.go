@@ -129,7 +129,8 @@ Exit status:
 		root.AddCommand(cmd)
 	}
 	for _, cmd := range []*cobra.Command{
-		p.register(), p.runCommand(), p.proxy(), p.deregister(), p.services(), p.discover(), p.watch(), p.health(), p.maintenance(),
+		p.register(), p.runCommand(), p.apply(), p.sync(), p.proxy(), p.deregister(),
+		p.services(), p.discover(), p.watch(), p.health(), p.maintenance(),
 		p.policy(), p.split(), p.rollout(), p.allow(), p.access(), p.enforce(),
 		p.calls(), p.why(), p.cluster(), p.doctor(), p.snapshot(), p.token(),
 	} {

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/rollout"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/strictjson"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -182,20 +183,5 @@ func readPolicyFile(file string) (json.RawMessage, error) {
 	if len(document.Content) == 0 || document.Content[0].Kind != yaml.MappingNode || !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF) {
 		return nil, errors.New("it must have one document with fields, such as 'timeout: 5s'")
 	}
-	keepKeysAsText(&document)
-	var fields map[string]any
-	if err := document.Decode(&fields); err != nil {
-		return nil, err
-	}
-	return json.Marshal(fields)
-}
-
-// keepKeysAsText keeps the version 2.10 from becoming the number 2.1.
-func keepKeysAsText(n *yaml.Node) {
-	for position, child := range n.Content {
-		if n.Kind == yaml.MappingNode && position%2 == 0 {
-			child.Tag = "!!str"
-		}
-		keepKeysAsText(child)
-	}
+	return strictjson.FromYAML(&document)
 }

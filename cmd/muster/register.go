@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/cmd/muster/reconcile"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/registry"
@@ -95,9 +96,9 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	return i, complete.Validate()
 }
 
-// setAddress sets the default address of an instance that has none. That may need a response from a node.
-func (p *process) setAddress(ctx context.Context, instance *registry.Instance) error {
-	if instance.Address != "" {
+// setAddress sets an empty address to the default of --address. That may need a response from a node.
+func (p *process) setAddress(ctx context.Context, address *string) error {
+	if *address != "" {
 		return nil
 	}
 	sdk, err := p.connection.sdkClient(client.Config{})
@@ -107,17 +108,39 @@ func (p *process) setAddress(ctx context.Context, instance *registry.Instance) e
 	defer func() { _ = sdk.Close() }()
 	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
 	defer cancel()
-	if instance.Address, err = sdk.LocalAddress(ctx); err != nil {
+	if *address, err = sdk.LocalAddress(ctx); err != nil {
 		return fmt.Errorf("--address is missing, and its default can't be determined: %w", err)
 	}
 	return nil
 }
 
 func (p *process) registerOnce(ctx context.Context, instance registry.Instance) error {
-	if err := p.setAddress(ctx, &instance); err != nil {
+	if err := p.setAddress(ctx, &instance.Address); err != nil {
 		return err
 	}
-	return send(ctx, p, apiclient.Register(instance), showRegistration)
+	var old registry.Instance
+	if !p.connection.curl {
+		// Only a warning depends on this read. The write reports a cluster that does not respond.
+		reading, cancel := context.WithTimeout(ctx, accessCheckTimeout)
+		defer cancel()
+		old, _ = fetch(reading, &p.connection, apiclient.GetInstance(instance.Service, instance.Normalize().ID))
+	}
+	return send(ctx, p, apiclient.Register(instance), func(response apiclient.Response[registry.Instance]) string {
+		p.hintKeptInstance(&old, &response.Body)
+		return showRegistration(response)
+	})
+}
+
+// hintKeptInstance warns if a registration has changed an instance that something else keeps up to date.
+func (p *process) hintKeptInstance(old, now *registry.Instance) {
+	switch owner := old.Metadata[reconcile.OwnerKey]; {
+	case old.Incarnation == now.Incarnation:
+	case owner != "" && owner != now.Metadata[reconcile.OwnerKey]:
+		p.hintf("warning: the instance has belonged to %s, which no longer updates or deregisters it; to give it back, deregister it", owner)
+	case old.RegistrationID != "" && old.Lease != nil && !old.Expired:
+		p.hintf("warning: a running process keeps this instance registered, so this change will be undone with its next heartbeat; " +
+			"change the settings of that process, or use 'muster maintenance'")
+	}
 }
 
 func (p *process) register() *cobra.Command {
@@ -207,7 +230,7 @@ func showDrain(result *api.DrainResult) string {
 
 // keepUntilSignal keeps an instance registered until ctx ends.
 func (p *process) keepUntilSignal(ctx context.Context, instance registry.Instance) error {
-	if err := p.setAddress(ctx, &instance); err != nil {
+	if err := p.setAddress(ctx, &instance.Address); err != nil {
 		return err
 	}
 	sdk, err := p.connection.sdkClient(client.Config{})

@@ -191,7 +191,7 @@ func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance r
 	return supervisor.Run(ctx, child, supervisor.Config{
 		Client: sdk, Instance: instance, WatchPort: flags.watchPort, Drain: flags.drain,
 		CheckAccess: func() error { return p.connection.checkAccess(ctx, instance.Service) },
-		SetAddress:  p.setAddress,
+		SetAddress:  func(ctx context.Context, i *registry.Instance) error { return p.setAddress(ctx, &i.Address) },
 		Observe: func(ctx context.Context, r *client.Registration) {
 			kept := keptRegistration{r, p.stderr}
 			if kept.awaitSuccess(ctx, notYet) {

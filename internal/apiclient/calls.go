@@ -150,6 +150,13 @@ func RegisterAll(instances ...registry.Instance) Call[api.BatchResponse] {
 	})
 }
 
+// BatchOwn applies up to [api.MaxOperations] operations, either all or none. It fails with [api.CodeSuperseded] if an instance has another
+// registration ID than its operation.
+func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
+	r := write(http.MethodPost, api.PathBatch, api.BatchRequest{Operations: operations})
+	return validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }).Again(true, false)
+}
+
 // Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging watches have applied
 // the change, or after this time.
 func Deregister(service, id string, drain time.Duration) Call[api.DeregisterResponse] {

@@ -1,0 +1,281 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/backoff"
+	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/metric"
+	"github.com/musterhq/muster/registry"
+)
+
+// The lease of the instances of a [Loop].
+const (
+	TTL             = 30 * time.Second
+	DeregisterAfter = 10 * time.Minute
+)
+
+const (
+	// heartbeatInterval leaves at least 20 s of the lease for a restart of the sync.
+	heartbeatInterval = TTL / 3
+
+	// compareInterval is how often an unchanged list is compared with the registry, to find what others have changed.
+	compareInterval = 30 * time.Second
+
+	// stepTimeout limits a comparison, a write or the heartbeats. A comparison and two writes must leave time for a heartbeat.
+	stepTimeout = 6 * time.Second
+
+	// The delays after a failed request.
+	minRetryDelay = 200 * time.Millisecond
+	maxRetryDelay = 2 * time.Second
+)
+
+// Source calls update with a complete list or with an error, whenever it has read its entries. It returns when ctx ends.
+type Source func(ctx context.Context, update func([]Entry, error))
+
+// Loop keeps the instances of an owner equal to the newest list of a source, and sends their heartbeats.
+type Loop struct {
+	log  *slog.Logger
+	wake chan struct{} // has a value if the list has changed
+
+	mu         sync.Mutex
+	list       list
+	listedAt   time.Time // of the last complete list, or the start
+	comparedAt time.Time // when the registry last matched the list, or the start
+
+	instances, refused atomic.Int64
+
+	// Only Run uses these.
+	confirmed   map[entryState]bool // the entries that the registry has
+	problems    map[string]bool     // that were logged and still exist
+	registryErr error
+}
+
+// list is the last complete list of a source.
+type list struct {
+	entries []Entry
+	exists  bool  // false before the first complete list
+	err     error // not nil while the source fails
+}
+
+// forbids returns a function that reports whether a change must not be written, because it is out of date or the source fails.
+func (l list) forbids() func(Change) bool {
+	current := map[entryState]bool{}
+	for _, e := range l.entries {
+		current[stateOf(e)] = true
+	}
+	return func(c Change) bool {
+		if c.Action == Deregister {
+			return l.err != nil || c.Err != nil
+		}
+		return !current[stateOf(c.Entry)]
+	}
+}
+
+// entryState is the part of an entry that decides about writes.
+type entryState struct {
+	digest, err string
+	status      registry.Status
+}
+
+func stateOf(e Entry) entryState {
+	return entryState{digest: codec.Digest(&e.Instance), err: fmt.Sprint(e.Err), status: e.Health.Status}
+}
+
+// NewLoop returns a loop that logs its changes, and each problem once.
+func NewLoop(log *slog.Logger) *Loop {
+	return &Loop{log: log, wake: make(chan struct{}, 1), listedAt: time.Now(), comparedAt: time.Now()}
+}
+
+// Run runs the loop until ctx ends. Call it once.
+func (l *Loop) Run(ctx context.Context, owner *Owner, source Source) {
+	defer concurrent.Start(ctx, func(ctx context.Context) { source(ctx, l.update) })()
+	if !concurrent.Receive(ctx, l.wake) {
+		return
+	}
+	retryDelays := backoff.New(minRetryDelay, maxRetryDelay)
+	var compareAt, heartbeatAt time.Time
+	for {
+		var err error
+		if !time.Now().Before(compareAt) {
+			if err = l.reconcile(ctx, owner); err == nil {
+				compareAt = time.Now().Add(compareInterval - rand.N(compareInterval/10))
+			}
+		}
+		// After a failure, the comparison comes first. It may confirm more instances.
+		if !time.Now().Before(heartbeatAt) {
+			outdated, heartbeatErr := l.sendHeartbeats(ctx, owner)
+			if err = cmp.Or(err, heartbeatErr); err == nil {
+				heartbeatAt = time.Now().Add(heartbeatInterval - rand.N(heartbeatInterval/10))
+			}
+			if outdated || err != nil {
+				compareAt = time.Time{}
+			}
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		l.logTransition(l.registryErr, err, "can't update the registry, and keeps trying", "the registry is up to date again")
+		l.registryErr = err
+
+		delay := min(time.Until(compareAt), time.Until(heartbeatAt))
+		if err != nil {
+			delay = retryDelays.Next()
+		} else {
+			retryDelays.Reset()
+		}
+		select {
+		case <-l.wake:
+			compareAt = time.Time{}
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// update takes a list or an error from the source.
+func (l *Loop) update(entries []Entry, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	old := l.list
+	l.logTransition(old.err, err, "can't read the source, so its instances stay as they are", "can read the source again")
+	if err != nil {
+		l.list.err = err
+		return
+	}
+	l.list, l.listedAt = list{entries: entries, exists: true}, time.Now()
+	same := slices.EqualFunc(old.entries, entries, func(a, b Entry) bool { return stateOf(a) == stateOf(b) })
+	if !same || !old.exists || old.err != nil {
+		concurrent.Notify(l.wake)
+	}
+}
+
+func (l *Loop) newest() list {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.list
+}
+
+// reconcile writes the difference between the newest list and the registry.
+func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
+	comparing, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	plan, err := owner.Compare(comparing, l.newest().entries)
+	if err != nil {
+		return err
+	}
+	l.logProblems(plan)
+	l.confirmed = map[entryState]bool{}
+	l.confirm(plan.Only(Unchanged))
+	plan = slices.DeleteFunc(plan, l.newest().forbids()) // The comparison may have waited for an election.
+
+	// The second write does not depend on the first: a registry that is full must still learn of instances that have stopped.
+	err = cmp.Or(l.write(ctx, owner, plan.Only(Register, Update)), l.write(ctx, owner, plan.Only(Report, Deregister)))
+	l.instances.Store(int64(len(l.confirmed)))
+	if err == nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.comparedAt = time.Now()
+	}
+	return err
+}
+
+func (l *Loop) write(ctx context.Context, owner *Owner, changes Plan) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	if err := Write(ctx, owner.Client, changes); err != nil {
+		return err
+	}
+	l.confirm(changes.Only(Register, Update, Report))
+	for _, c := range changes {
+		i := c.Instance
+		attributes := []any{"action", c.Action, "service", i.Service, "id", i.ID, "address", i.Address, "port", i.Port}
+		if c.Detail != "" {
+			attributes = append(attributes, "detail", c.Detail)
+		}
+		l.log.Info("changed an instance", attributes...)
+	}
+	return nil
+}
+
+func (l *Loop) confirm(changes Plan) {
+	for _, c := range changes {
+		l.confirmed[stateOf(c.Entry)] = true
+	}
+}
+
+// sendHeartbeats renews the instances that the registry has as they are in the newest list. So after an outage of the registry, no heartbeat
+// brings back an instance that has stopped meanwhile. It reports whether somebody else has changed an instance.
+func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool, err error) {
+	var heartbeats []api.Heartbeat
+	for _, e := range l.newest().entries {
+		if state := stateOf(e); l.confirmed[state] {
+			heartbeats = append(heartbeats,
+				api.Heartbeat{Service: e.Instance.Service, ID: e.Instance.ID, Digest: state.digest, RegistrationID: Hash(owner.Name)})
+		}
+	}
+	if len(heartbeats) == 0 {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	response, err := apiclient.Do(ctx, owner.Client, apiclient.SendHeartbeats(stepTimeout/2, heartbeats...))
+	return len(response.Body.Missing)+len(response.Body.Differs)+len(response.Body.Conflict) > 0, err
+}
+
+func (l *Loop) logProblems(plan Plan) {
+	problems := map[string]bool{}
+	for _, c := range plan {
+		if c.Err == nil {
+			continue
+		}
+		problem := c.Origin + c.Err.Error()
+		if problems[problem] = true; !l.problems[problem] {
+			l.log.Warn("skipped an entry", "entry", c.Origin, "reason", c.Err)
+		}
+	}
+	l.problems = problems
+	l.refused.Store(int64(len(plan.Only(Refuse))))
+}
+
+// logTransition logs the start and the end of a failure, and a change of its kind.
+func (l *Loop) logTransition(before, now error, failed, recovered string) {
+	switch {
+	case now != nil && (before == nil || api.ErrorCode(before) != api.ErrorCode(now)):
+		l.log.Error(failed, "error", now)
+	case now == nil && before != nil:
+		l.log.Info(recovered)
+	}
+}
+
+// Metrics returns the metrics of the loop. They can be collected at any time.
+func (l *Loop) Metrics() []prometheus.Collector {
+	count := func(n *atomic.Int64) func() float64 { return func() float64 { return float64(n.Load()) } }
+	age := func(t *time.Time) func() float64 {
+		return func() float64 {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			return time.Since(*t).Seconds()
+		}
+	}
+	return []prometheus.Collector{
+		metric.Gauge("muster_sync_instances", "Instances that the sync keeps registered.", nil, count(&l.instances)),
+		metric.Gauge("muster_sync_refused_entries", "Entries that are invalid, or that the token may not register.", nil, count(&l.refused)),
+		metric.Gauge("muster_sync_list_age_seconds", "Time since the last complete list of the source.", nil, age(&l.listedAt)),
+		metric.Gauge("muster_sync_registry_age_seconds", "Time since the registry was last made equal to the list.", nil, age(&l.comparedAt)),
+	}
+}

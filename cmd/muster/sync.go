@@ -1,0 +1,178 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"os"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/cmd/muster/reconcile"
+	"github.com/musterhq/muster/cmd/muster/reconcile/docker"
+	"github.com/musterhq/muster/cmd/muster/reconcile/files"
+	"github.com/musterhq/muster/internal/allowedhost"
+	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registry"
+)
+
+func (p *process) sync() *cobra.Command {
+	return commandGroup("sync", "Keep the containers of a host registered", p.syncDocker())
+}
+
+type syncFlags struct {
+	address, hostName string
+	dryRun, remove    bool
+	metricsAddr       string
+	allowedHosts      []string
+	log               logFlags
+}
+
+func (p *process) syncDocker() *cobra.Command {
+	var f syncFlags
+	cmd := &cobra.Command{
+		Use:   "docker",
+		Short: "Keep the labelled containers of Docker or podman registered",
+		Long: `Keep the containers with the label muster.service registered. Run one sync on each host. DOCKER_HOST names the engine, for
+example unix:///run/podman/podman.sock.
+
+  muster.service      name of the service
+  muster.port         port inside the container; needed unless the container has exactly one
+  muster.network      register the container's address in this network, instead of the published port
+  muster.tags         tags, separated by commas
+  muster.meta.KEY     metadata, such as muster.meta.version
+  muster.zone, muster.weight, muster.check-http   as the flags of 'muster register'
+
+A container is registered when it is first healthy. Its health is that of its HEALTHCHECK; without one, it is healthy while it runs.
+The instances have a lease of 30 seconds. Stopping the sync deregisters nothing, so you can restart it.`,
+		Example: `  muster sync docker
+  docker run -p 8080 -l muster.service=payments -l muster.meta.version=2.4 payments
+  muster sync docker --dry-run`,
+		Args: exactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			example := (&registry.Instance{Service: "example", Address: cmp.Or(f.address, "localhost"), Port: 1}).Normalize()
+			if err := example.Validate(); err != nil {
+				return usagef("--%w", err)
+			}
+			engine, err := docker.FromEnvironment()
+			if err != nil {
+				return &usageError{err}
+			}
+			defer func() { _ = engine.Client.Close() }()
+			engine.Name, engine.Address = f.hostName, f.address
+			if f.dryRun || f.remove {
+				return p.syncOnce(cmd.Context(), engine, &f)
+			}
+			return p.syncUntilSignal(cmd.Context(), engine, &f)
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringVar(&f.address, "address", "", "address at which callers reach this host (default the one from which this machine reaches the nodes)")
+	flags.StringVar(&f.hostName, "host-name", "", "name in the owner of the instances; two engines on one host need different ones (default the engine's)")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "print the difference between the containers and the registry, and exit")
+	flags.BoolVar(&f.remove, "remove", false, "deregister all instances of this host, and exit")
+	flags.StringVar(&f.metricsAddr, "metrics-addr", "", "listen address for /metrics (default no metrics)")
+	flags.Var((*domainNames)(&f.allowedHosts), "allowed-host", "domain `name` that requests for the metrics may have in the header Host; can be repeated")
+	f.log.addTo(flags, "info")
+	annotate(flags, explicitFlag, "remove")
+	p.disableConnectionFlags(cmd, "addr", "format", "timeout", "token-file", "ca-file", "tls-dir")
+	return cmd
+}
+
+// identify sets the name and the address of an engine, unless flags have. Together they are the owner.
+func (p *process) identify(ctx context.Context, engine *docker.Engine) error {
+	if err := engine.ReadName(ctx); err != nil {
+		return err
+	}
+	return p.setAddress(ctx, &engine.Address)
+}
+
+// syncOnce does the work of --dry-run and --remove.
+func (p *process) syncOnce(ctx context.Context, engine *docker.Engine, f *syncFlags) error {
+	client, err := p.connection.client()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
+	defer cancel()
+	if err := p.identify(ctx, engine); err != nil {
+		return err
+	}
+	var entries []reconcile.Entry
+	if !f.remove {
+		if entries, err = engine.List(ctx); err != nil {
+			return err
+		}
+	}
+	owner := reconcile.Owner{Name: engine.Owner(), Client: client}
+	plan, err := owner.Compare(ctx, entries)
+	if err == nil && !f.dryRun {
+		err = reconcile.Write(ctx, client, plan)
+	}
+	if err != nil {
+		return err
+	}
+	p.hintf("the owner is %s", owner.Name)
+	return p.printDifference(files.Result{Instances: plan}, files.Options{Prune: true, DryRun: f.dryRun})
+}
+
+func (p *process) syncUntilSignal(ctx context.Context, engine *docker.Engine, f *syncFlags) error {
+	p.detachOutput(f.log.reportLost)
+	log := f.log.newLogger(p.stderr)
+	client, err := apiclient.NewWith(apiclient.Options{
+		Addresses: p.connection.addr, Credentials: p.connection.credentials, Scatter: true, Hedge: true, Logger: log,
+	})
+	if err != nil {
+		return p.connection.explain(err)
+	}
+	defer client.Close()
+	if err := p.connection.checkAccess(ctx); err != nil {
+		return err
+	}
+	defer concurrent.Start(ctx, func(ctx context.Context) { apiclient.KeepEndpointsFresh(ctx, client) })()
+
+	loop := reconcile.NewLoop(log)
+	if f.metricsAddr != "" {
+		stop, err := f.serveMetrics(ctx, loop)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
+	// After a boot, the engine and the network may start later than the sync.
+	var logged string
+	for err := p.identify(ctx, engine); err != nil; err = p.identify(ctx, engine) {
+		if ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			log.Error("can't start yet, and keeps trying", "error", err)
+		}
+		if !concurrent.Sleep(ctx, docker.RetryDelay) {
+			return nil //nolint:nilerr // A signal is no error.
+		}
+	}
+	if name, _ := os.Hostname(); name != engine.Name && f.address == "" && f.hostName == "" {
+		log.Warn("the engine has another host name than this process; in a container or on another machine, set --address to the engine's host",
+			"engine", engine.Name, "address", engine.Address)
+	}
+	log.Info("the sync has started", "owner", engine.Owner(), "engine", engine.Client.DaemonHost())
+	loop.Run(ctx, &reconcile.Owner{Name: engine.Owner(), Client: client}, engine.Follow)
+	log.Info("the sync stops; its instances stay in discovery until their leases expire")
+	return nil
+}
+
+func (f *syncFlags) serveMetrics(ctx context.Context, loop *reconcile.Loop) (stop func(), err error) {
+	listener, err := listenTCP(ctx, f.metricsAddr, "--metrics-addr")
+	if err != nil {
+		return nil, err
+	}
+	metrics := prometheus.NewRegistry()
+	metrics.MustRegister(loop.Metrics()...)
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
+	return serveHTTP(ctx, listener, allowedhost.Handler(mux, f.allowedHosts)), nil
+}
