@@ -23,3 +23,8 @@ services:
     <<: *node
     command: server --advertise-http muster3:7300 --peer-addr muster3:7301 --gossip-addr muster3:7302 --tls-dir /etc/muster/tls
     volumes: [../pki/muster3:/etc/muster/tls:ro]
+  sync:
+    environment:
+      MUSTER_CA_FILE: /etc/muster/ca.crt
+      MUSTER_TOKEN: ${MUSTER_SYNC_TOKEN:-}
+    volumes: [../pki/operator/ca.crt:/etc/muster/ca.crt:ro]

@@ -3,6 +3,7 @@
 #
 #   docker compose -f deploy/compose.yaml up --wait
 #   COMPOSE_PROFILES=monitoring docker compose -f deploy/compose.yaml up --wait    # with Prometheus, Grafana and Jaeger
+#   docker compose -f deploy/compose.yaml --profile sync up --wait                 # also registers containers with labels
 name: muster
 
 x-node: &node
@@ -55,11 +56,29 @@ services:
     ports: [127.0.0.1:7320:7300, 127.0.0.1:7323:7303, 127.0.0.1:7323:7303/udp]
     volumes: [muster3:/var/lib/muster]
 
+  # Registers each container of this engine that has the label muster.service. Access to the socket is worth as much as root.
+  sync:
+    profiles: [sync]
+    image: muster:0.1.0
+    pull_policy: never
+    # Published ports get the address 127.0.0.1, for applications on your machine. For other containers, use the label muster.network.
+    command: sync docker --address 127.0.0.1
+    environment:
+      MUSTER_ADDR: muster1:7300,muster2:7300,muster3:7300
+    user: "0" # owns the socket
+    volumes: [/var/run/docker.sock:/var/run/docker.sock]
+    depends_on: [muster1]
+    restart: unless-stopped
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: [no-new-privileges:true]
+
   prometheus:
     profiles: [monitoring]
     image: prom/prometheus:v3.5.0
     command: --config.file=/etc/prometheus/prometheus.yml --storage.tsdb.path=/prometheus
     restart: unless-stopped
+    labels: {muster.service: prometheus, muster.port: 9090, muster.network: muster_default}
     ports: [127.0.0.1:9090:9090]
     volumes:
       - ./prometheus:/etc/prometheus:ro
@@ -72,6 +91,7 @@ services:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/muster.json
     restart: unless-stopped
+    labels: {muster.service: grafana, muster.port: 3000, muster.network: muster_default}
     ports: [127.0.0.1:3000:3000]
     volumes:
       - ./grafana/datasources.yml:/etc/grafana/provisioning/datasources/muster.yml:ro

@@ -1,5 +1,5 @@
 # Settings of the node that muster.service runs. The keys are the flags that `muster server --help` lists.
-# The node reads this file at its start.
+# The node reads this file at its start. To check it: sudo muster server --config /etc/muster/muster.yaml --check
 #
 # As installed, the node forms a cluster of one, and listens only on 127.0.0.1.
 
@@ -14,3 +14,7 @@ data-dir: /var/lib/muster
 #gossip-addr: 10.0.0.1:7302
 #join: [10.0.0.1:7302, 10.0.0.2:7302, 10.0.0.3:7302]
 #bootstrap-expect: 3
+
+# DNS, for names such as payments.service.muster. A query has no token, so a secure node answers only for the public services.
+#dns-addr: 10.0.0.1:7303
+#public: ["*"]

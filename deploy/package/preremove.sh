@@ -1,14 +1,15 @@
 #!/bin/sh
 # dpkg and rpm run this before a removal or an upgrade. For a removal, dpkg passes "remove", and rpm passes 0.
 set -e
+units="muster.service muster-sync-docker.service muster-proxy.service"
 
 case $1 in
 remove | 0)
 	if [ -d /run/systemd/system ]; then
-		systemctl stop muster.service
+		systemctl stop $units
 	fi
 	if command -v systemctl >/dev/null; then
-		systemctl --no-reload disable muster.service || true
+		systemctl --no-reload disable $units || true
 	fi
 	;;
 esac

@@ -87,6 +87,24 @@ func TestMutualTLS(t *testing.T) {
 	startShellWithMuster(t, t.TempDir()).runPage(readPage(t, "docs/guides/mutual-tls.md"))
 }
 
+// The guide needs the package, systemd and Docker. test/packages/check.sh prepares a machine with them, and runs this test.
+func TestServicesOnMachines(t *testing.T) {
+	machine := os.Getenv("MUSTER_MACHINE")
+	if machine == "" {
+		t.Skip("make packages runs this test")
+	}
+	sh := startShellIn(t, machine)
+	sh.must("cd /srv")
+	sh.runPage(readPage(t, "docs/guides/machines.md"))
+
+	const healthy = "muster services -o json | jq -r '.services[] | select(.healthy > 0) | .name'"
+	sh.expect(healthy, "payments postgres shop website")
+	sh.must("systemctl stop shop; docker stop --time 600 payments & ") // The container ignores its stop signal.
+	sh.expect(healthy, "postgres website")
+	sh.expect("systemctl show shop --value --property Result", "success")
+	sh.must("docker kill payments")
+}
+
 func TestBackups(t *testing.T) {
 	sh := startShellWithMuster(t, root)
 	sh.must("muster dev &")

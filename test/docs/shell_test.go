@@ -8,7 +8,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -61,16 +60,28 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 	if !testcluster.InNamespace() {
 		t.Skip("SKIPPED: this machine does not allow network namespaces")
 	}
+	bash := exec.CommandContext(t.Context(), "bash")
+	bash.Dir, bash.Env = dir, append(os.Environ(), env...)
+	// When the first process of a PID namespace exits, the kernel kills all others.
+	bash.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
+	return startBash(t, bash)
+}
+
+// startShellIn starts a shell in the namespaces of a process.
+func startShellIn(t *testing.T, pid string) *shell {
+	t.Helper()
+	return startBash(t, exec.CommandContext(t.Context(), "nsenter", "--target", pid, "--all", "env", "-i", "PATH=/usr/sbin:/usr/bin", "bash"))
+}
+
+func startBash(t *testing.T, bash *exec.Cmd) *shell {
+	t.Helper()
 	sh := &shell{t: t, scratch: t.TempDir()}
 	log, err := os.Create(filepath.Join(sh.scratch, "log"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	bash := exec.CommandContext(t.Context(), "bash")
-	bash.Dir, bash.Stderr, bash.Env = dir, log, slices.Concat(os.Environ(), env, []string{"TMPDIR=" + sh.scratch})
-	// When the first process of a PID namespace exits, the kernel kills all others.
-	bash.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
+	bash.Stderr, bash.Env = log, append(bash.Env, "TMPDIR="+sh.scratch)
 	sh.input, _ = bash.StdinPipe() // The pipes can only fail after the start.
 	output, _ := bash.StdoutPipe()
 	sh.output = bufio.NewReader(output)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds archives, packages and the image from a clone of the last commit, and tries them.
 #
-#   test/packages/check.sh [release] [deb] [rpm] [image]
+#   test/packages/check.sh [release] [deb] [rpm] [guide] [image]
 #
 # Without arguments, it checks all. It needs root on Debian with systemd, and the tools below. It installs the packages in a
 # throw-away copy of this machine, in which a real systemd runs the unit; see boot.sh.
@@ -90,7 +90,9 @@ check_deb() {
 	inside dpkg --install /packages/muster.deb
 	want '^$' inside dpkg --verify muster
 	want '^inactive' unit ActiveState
-	want '^$' inside systemd-analyze verify muster.service
+	want $'^disabled\n+disabled$' inside systemctl show --value --property UnitFileState muster-sync-docker muster-proxy
+	want '^600' inside stat -c %a /etc/muster/client.env
+	want '^$' inside systemd-analyze verify muster{,-sync-docker,-proxy}.service /usr/share/muster/muster-run-example.service
 	inside systemd-analyze security --offline=true --threshold=20 muster.service | tail -1
 	want __start_muster inside bash -c '. /usr/share/bash-completion/completions/muster && complete -p muster'
 	check_licences "/proc/$init/root/usr/bin/muster" "/proc/$init/root/usr/share/doc/muster/THIRD_PARTY_LICENSES"
@@ -144,11 +146,13 @@ check_upgrade_and_removal() {
 }
 
 check_cluster() {
-	echo "--- Wrong settings fail the start, without a restart."
+	echo "--- Wrong settings fail the check, and no node starts."
 	inside dpkg --install /packages/muster.deb
 	inside sed -i 's/^#bootstrap-expect: 3/bootstrap-expect: three/' /etc/muster/muster.yaml
 	! inside systemctl start muster 2>/dev/null || fail "the node starts with wrong settings"
-	want '^failed' unit SubState
+	want '^0$' unit ExecMainPID
+	await 'line [0-9]+: bootstrap-expect' inside journalctl --unit muster
+	inside systemctl stop muster
 
 	echo "--- The first of three nodes says what it waits for, and does not delay the boot."
 	inside sed -i 's/: three/: 3/' /etc/muster/muster.yaml
@@ -186,6 +190,31 @@ check_rpm() {
 	check_upgrade_and_removal 'rpm --upgrade --force --nodeps /packages/muster.rpm' 'rpm --erase muster'
 	want '# edited' inside cat /etc/muster/muster.yaml.rpmsave
 	inside rm -r /etc/muster /var/lib/muster
+}
+
+##### The guide "Your services on machines"
+
+# One machine has all addresses of the guide. The software that the guide expects is installed only in the copy.
+check_guide() {
+	build_release
+	boot
+	mkdir -p "$scratch/debs/partial"
+	apt-get -qq install --yes --reinstall --download-only --no-install-recommends -o Dir::Cache::archives="$scratch/debs" \
+		busybox-static dbus docker.io nginx python3 sudo systemd-resolved >/dev/null
+	cp "$scratch"/debs/*.deb examples/integrations/systemd-resolved.conf "/proc/$init/root/packages/"
+	inside bash -s <test/packages/prepare-guide.sh
+	MUSTER_MACHINE=$init go -C test test -count=1 -v -run TestServicesOnMachines ./docs
+
+	echo "--- The example for systemd-resolved works."
+	inside systemctl start muster
+	inside muster register example --address 127.0.0.9 --port 80
+	inside cp /packages/systemd-resolved.conf /etc/systemd/resolved.conf.d/muster.conf
+	inside systemctl restart systemd-resolved
+	await 127.0.0.9 inside getent hosts example.service.consul
+
+	echo "--- A removal stops the sync and the proxy."
+	inside dpkg --purge muster
+	want '^$' inside systemctl list-units --no-legend --state active 'muster*'
 }
 
 ##### The image
@@ -254,12 +283,12 @@ cleanup() {
 	rm -rf --one-file-system "$scratch"
 }
 
-(($#)) || set -- release deb rpm image
+(($#)) || set -- release deb rpm guide image
 for part; do
-	[[ $part =~ ^(release|deb|rpm|image)$ ]] || fail "usage: test/packages/check.sh [release] [deb] [rpm] [image]"
+	[[ $part =~ ^(release|deb|rpm|guide|image)$ ]] || fail "usage: test/packages/check.sh [release] [deb] [rpm] [guide] [image]"
 done
 ((EUID == 0)) || fail "run this as root"
-for tool in buildah curl git go goreleaser ip lintian pgrep rpm systemd-analyze; do
+for tool in buildah curl git go goreleaser ip jq lintian pgrep rpm systemd-analyze; do
 	type -P "$tool" >/dev/null || fail "$tool is missing: conda-forge has goreleaser, and Debian has the others"
 done
 
