@@ -149,7 +149,7 @@ func (p *process) syncUntilSignal(ctx context.Context, engine *docker.Engine, f 
 	for err := p.identify(ctx, engine); err != nil; err = p.identify(ctx, engine) {
 		if ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
-			log.Error("can't start yet, and keeps trying", "error", err)
+			log.Error("can't start yet; trying again", "error", err)
 		}
 		if !concurrent.Sleep(ctx, docker.RetryDelay) {
 			return nil //nolint:nilerr // A signal is no error.

@@ -56,6 +56,25 @@ func TestTLSInitIgnoresTheFormatOfOtherCommands(t *testing.T) {
 	}
 }
 
+func TestServerCheck(t *testing.T) {
+	t.Chdir(t.TempDir())
+	run(t, "", "tls init --node n1").wantSuccess()
+	inUse := listen(t).Addr().String() // as while the node runs
+	check := "server --check --node-id n1 --data-dir data --tls-dir pki/n1 --http-addr " + inUse + " --pprof-addr " + inUse
+	for flags, warns := range map[string]bool{"": false, " --dns-addr 127.0.0.1:53": true, " --dns-addr 127.0.0.1:53 --public a": false} {
+		r := run(t, "", check+flags)
+		if r.status != exitOK || !strings.Contains(r.stdout, "are valid") || strings.Contains(r.stderr, "DNS will answer for no service") != warns {
+			t.Errorf("%q: got %+v", flags, r)
+		}
+	}
+	run(t, "", check+" --insecure").wantError(exitUsage, "exclude each other")
+	testutil.Concatenate(t, "pki/n1/tls.key", "pki/operator/tls.key")
+	run(t, "", check).wantError(exitFailed, "tls.key")
+	if _, err := os.Stat("data"); err == nil {
+		t.Error("the check has created the data directory")
+	}
+}
+
 func TestSecureCluster(t *testing.T) {
 	t.Chdir(t.TempDir())
 	issued := run(t, "", "tls init --node n1=127.0.0.1 --expires 10d").wantSuccess()
@@ -115,9 +134,21 @@ func TestSecureCluster(t *testing.T) {
 	run(t, addr, "services --ca-file pki/ca.crt").wantError(exitDenied, "--token-file")
 	run(t, addr, "doctor --ca-file pki/ca.crt").wantError(exitDenied, "--token-file")
 	run(t, addr, "doctor"+shop).wantError(exitDenied, "lacks the permission: operator")
-	run(t, addr, "discover orders"+shop).wantError(exitDenied, "read on service orders")
+	run(t, addr, "discover orders"+shop).wantError(exitDenied, "read on service orders", "with --read orders")
 	run(t, addr, "register orders --address 127.0.0.1 --port 80 --ttl 5s --keep"+shop).wantError(exitDenied, "write on service orders")
 	run(t, addr, "run orders --port 1"+shop+" -- true").wantError(exitOK, "write on service orders")
+
+	wantNoWrite(t, addr, operator, func() {
+		const allowed = "owner: a\ninstances:\n- {service: shop, address: localhost, port: 1}\n"
+		for more, want := range map[string]string{
+			"- {service: orders, address: localhost, port: 2}":                      "with --write orders",
+			"- {service: shop, address: localhost, port: 2, checks: [{type: tcp}]}": "with --checks",
+			"policies: {shop: {timeout: 1s}, payments: {}}":                         "with --write payments",
+			"policies: {shop: {access: {allow: [a]}}}":                              "with --operator",
+		} {
+			applyText(t, addr, allowed+more, shop).wantError(exitDenied, "line 4", want)
+		}
+	})
 
 	watch := start(t, addr, "watch shop"+shop)
 	watch.stdout.waitFor(t, "present")

@@ -64,9 +64,21 @@ func TestNginx(t *testing.T) {
 func TestUnbound(t *testing.T) {
 	startDev(t)
 	start(t, "unbound", "-d", "-c", example(t, "unbound.conf"))
+	requireResolverFollows(t, "8053")
+}
+
+func TestDnsmasq(t *testing.T) {
+	startDev(t)
+	start(t, "dnsmasq", "--no-daemon", "--port", "8054", "--listen-address", "127.0.0.1", "--bind-interfaces", "--stop-dns-rebind",
+		"--conf-file="+example(t, "dnsmasq.conf"))
+	requireResolverFollows(t, "8054")
+}
+
+func requireResolverFollows(t *testing.T, port string) {
+	t.Helper()
 	requireFollows(t, func() string {
 		return agreed(func(domain string) string {
-			output, err := dig(t, "8053", "+short", "payments.service."+domain)
+			output, err := dig(t, port, "+short", "payments.service."+domain)
 			if err != nil {
 				return err.Error()
 			}

@@ -6,9 +6,11 @@ set -euo pipefail
 
 hostname web1
 echo '127.0.0.1 localhost web1' >/etc/hosts
+ip link add eth0 up type veth peer name other # systemd-resolved sends no query without an interface that is up.
+ip link set other up
 for host in 7 1 2 3 20; do
-	ip address add "10.0.0.$host/32" dev lo
-	ip route replace local "10.0.0.$host" dev lo src 10.0.0.7 table local
+	ip address add "10.0.0.$host/32" dev eth0
+	ip route replace local "10.0.0.$host" dev eth0 src 10.0.0.7 table local
 done
 
 mkdir -p /etc/docker

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -22,15 +23,16 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The lease of the instances of a [Loop].
-const (
-	TTL             = 30 * time.Second
-	DeregisterAfter = 10 * time.Minute
-)
+// Lease returns the lease that the entries of a [Loop] must have. With it, the instances of a dead host leave the registry.
+func Lease() *registry.Lease {
+	return &registry.Lease{TTL: registry.Duration(leaseTTL), DeregisterAfter: registry.Duration(10 * time.Minute)}
+}
 
 const (
+	leaseTTL = 30 * time.Second
+
 	// heartbeatInterval leaves at least 20 s of the lease for a restart of the sync.
-	heartbeatInterval = TTL / 3
+	heartbeatInterval = leaseTTL / 3
 
 	// compareInterval is how often an unchanged list is compared with the registry, to find what others have changed.
 	compareInterval = 30 * time.Second
@@ -71,18 +73,21 @@ type list struct {
 	err     error // not nil while the source fails
 }
 
-// forbids returns a function that reports whether a change must not be written, because it is out of date or the source fails.
-func (l list) forbids() func(Change) bool {
-	current := map[entryState]bool{}
+// writable returns the changes of a plan that are still right with this list. The plan is from the compared list, which may be older.
+func (l list) writable(plan Plan, compared list) Plan {
+	before, now := compared.states(), l.states()
+	return slices.DeleteFunc(plan, func(c Change) bool {
+		name := nameOf(&c.Instance)
+		return c.Err != nil || before[name] != now[name] || c.Action == Deregister && l.err != nil
+	})
+}
+
+func (l list) states() map[api.InstanceName]entryState {
+	states := map[api.InstanceName]entryState{}
 	for _, e := range l.entries {
-		current[stateOf(e)] = true
+		states[nameOf(&e.Instance)] = stateOf(e)
 	}
-	return func(c Change) bool {
-		if c.Action == Deregister {
-			return l.err != nil || c.Err != nil
-		}
-		return !current[stateOf(c.Entry)]
-	}
+	return states
 }
 
 // entryState is the part of an entry that decides about writes.
@@ -107,33 +112,23 @@ func (l *Loop) Run(ctx context.Context, owner *Owner, source Source) {
 		return
 	}
 	retryDelays := backoff.New(minRetryDelay, maxRetryDelay)
-	var compareAt, heartbeatAt time.Time
-	for {
+	for compareAt := time.Now(); ; {
 		var err error
 		if !time.Now().Before(compareAt) {
-			if err = l.reconcile(ctx, owner); err == nil {
-				compareAt = time.Now().Add(compareInterval - rand.N(compareInterval/10))
-			}
+			err = l.reconcile(ctx, owner)
+			compareAt = time.Now().Add(compareInterval - rand.N(compareInterval/10))
 		}
-		// After a failure, the comparison comes first. It may confirm more instances.
-		if !time.Now().Before(heartbeatAt) {
-			outdated, heartbeatErr := l.sendHeartbeats(ctx, owner)
-			if err = cmp.Or(err, heartbeatErr); err == nil {
-				heartbeatAt = time.Now().Add(heartbeatInterval - rand.N(heartbeatInterval/10))
-			}
-			if outdated || err != nil {
-				compareAt = time.Time{}
-			}
-		}
+		outdated, heartbeatErr := l.sendHeartbeats(ctx, owner)
 		if ctx.Err() != nil {
 			return
 		}
-		l.logTransition(l.registryErr, err, "can't update the registry, and keeps trying", "the registry is up to date again")
+		err = cmp.Or(err, heartbeatErr)
+		l.logTransition(l.registryErr, err, "can't update the registry; trying again", "the registry is up to date again")
 		l.registryErr = err
 
-		delay := min(time.Until(compareAt), time.Until(heartbeatAt))
-		if err != nil {
-			delay = retryDelays.Next()
+		delay := min(time.Until(compareAt), heartbeatInterval)
+		if err != nil || outdated {
+			compareAt, delay = time.Time{}, retryDelays.Next()
 		} else {
 			retryDelays.Reset()
 		}
@@ -158,8 +153,7 @@ func (l *Loop) update(entries []Entry, err error) {
 		return
 	}
 	l.list, l.listedAt = list{entries: entries, exists: true}, time.Now()
-	same := slices.EqualFunc(old.entries, entries, func(a, b Entry) bool { return stateOf(a) == stateOf(b) })
-	if !same || !old.exists || old.err != nil {
+	if !maps.Equal(old.states(), l.list.states()) || !old.exists || old.err != nil {
 		concurrent.Notify(l.wake)
 	}
 }
@@ -174,14 +168,15 @@ func (l *Loop) newest() list {
 func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 	comparing, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	plan, err := owner.Compare(comparing, l.newest().entries)
+	compared := l.newest()
+	plan, err := owner.Compare(comparing, compared.entries)
 	if err != nil {
 		return err
 	}
 	l.logProblems(plan)
 	l.confirmed = map[entryState]bool{}
 	l.confirm(plan.Only(Unchanged))
-	plan = slices.DeleteFunc(plan, l.newest().forbids()) // The comparison may have waited for an election.
+	plan = l.newest().writable(plan, compared) // The comparison may have waited for an election.
 
 	// The second write does not depend on the first: a registry that is full must still learn of instances that have stopped.
 	err = cmp.Or(l.write(ctx, owner, plan.Only(Register, Update)), l.write(ctx, owner, plan.Only(Report, Deregister)))
@@ -219,13 +214,12 @@ func (l *Loop) confirm(changes Plan) {
 }
 
 // sendHeartbeats renews the instances that the registry has as they are in the newest list. So after an outage of the registry, no heartbeat
-// brings back an instance that has stopped meanwhile. It reports whether somebody else has changed an instance.
+// brings back an instance that has stopped meanwhile. It reports whether somebody else has deregistered or taken an instance.
 func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool, err error) {
 	var heartbeats []api.Heartbeat
 	for _, e := range l.newest().entries {
-		if state := stateOf(e); l.confirmed[state] {
-			heartbeats = append(heartbeats,
-				api.Heartbeat{Service: e.Instance.Service, ID: e.Instance.ID, Digest: state.digest, RegistrationID: Hash(owner.Name)})
+		if l.confirmed[stateOf(e)] {
+			heartbeats = append(heartbeats, api.Heartbeat{Service: e.Instance.Service, ID: e.Instance.ID, RegistrationID: Hash(owner.Name)})
 		}
 	}
 	if len(heartbeats) == 0 {
@@ -234,7 +228,7 @@ func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool,
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	response, err := apiclient.Do(ctx, owner.Client, apiclient.SendHeartbeats(stepTimeout/2, heartbeats...))
-	return len(response.Body.Missing)+len(response.Body.Differs)+len(response.Body.Conflict) > 0, err
+	return len(response.Body.Missing)+len(response.Body.Conflict) > 0, err
 }
 
 func (l *Loop) logProblems(plan Plan) {

@@ -31,8 +31,7 @@ func (e *Engine) instanceID(name string) string { return name + "-" + reconcile.
 
 // instanceOf returns the instance that the labels of a container describe.
 func (e *Engine) instanceOf(name string, c container.InspectResponse) (i registry.Instance, err error) {
-	i.ID, i.Metadata = e.instanceID(name), map[string]string{}
-	i.Lease = &registry.Lease{TTL: registry.Duration(reconcile.TTL), DeregisterAfter: registry.Duration(reconcile.DeregisterAfter)}
+	i = registry.Instance{ID: e.instanceID(name), Metadata: map[string]string{}, Lease: reconcile.Lease()}
 	for _, label := range slices.Sorted(maps.Keys(c.Config.Labels)) {
 		err = cmp.Or(err, applyLabel(&i, label, c.Config.Labels[label]))
 	}

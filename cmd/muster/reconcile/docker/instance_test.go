@@ -1,0 +1,56 @@
+package docker
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/container"
+)
+
+func TestInstanceOf(t *testing.T) {
+	const anywhere = `"80/tcp": [{"HostIp": "::", "HostPort": "2"}, {"HostIp": "0.0.0.0", "HostPort": "3"}]`
+	for _, test := range []struct{ labels, ports, mode, want string }{
+		{ports: anywhere, want: `"address":"127.0.0.7","port":3,`},
+		{ports: `"80/tcp": [{"HostIp": "", "HostPort": "3"}]`, want: `"address":"127.0.0.7","port":3,`},
+		{ports: `"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "2"}]`, want: `"address":"127.0.0.1","port":2,`},
+		{ports: `"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "2"}, {"HostIp": "192.0.2.1", "HostPort": "3"}]`, want: `"192.0.2.1","port":3,`},
+		{ports: `"80/tcp": [{"HostIp": "::", "HostPort": "2"}]`, want: "not published"},
+		{ports: `"80/tcp": null`, want: "not published"},
+		{ports: anywhere + `, "443/tcp": null`, want: "2 ports"},
+		{ports: anywhere + `, "443/tcp": null`, labels: "port=80", want: `"port":3,`},
+		{ports: anywhere, labels: "port=80/udp", want: "not published"},
+		{ports: anywhere, labels: "port=http", want: "muster.port"},
+		{want: "0 ports"},
+		{mode: "host", labels: "port=80", want: `"address":"127.0.0.7","port":80,`},
+		{ports: anywhere, labels: "network=back", want: `"address":"127.0.1.2","port":80,`},
+		{ports: anywhere, labels: "network=front", want: "its networks are [back]"},
+		{ports: anywhere, labels: "networks=back", want: "muster.networks is unknown"},
+		{ports: anywhere, labels: "zone=z weight=5 tags=a,b, meta.a.b=c", want: `"zone":"z","weight":5,"tags":["a","b"],"metadata":{"a.b":"c"`},
+		{ports: anywhere, labels: "weight=0", want: "muster.weight"},
+		{ports: anywhere, labels: "check-http=/up", want: `"path":"/up"`},
+		{ports: anywhere, labels: "owner=x meta.muster.owner=x", want: `"muster.owner":"docker:h@127.0.0.7"`},
+		{ports: anywhere, labels: "service=", want: "service: "},
+		{ports: anywhere, labels: "service=_hosts", want: "reserved"},
+	} {
+		var c container.InspectResponse
+		if err := json.Unmarshal(fmt.Appendf(nil, `{"Config": {"Labels": {"muster.service": "web"}}, "HostConfig": {"NetworkMode": %q},
+			"NetworkSettings": {"Ports": {%s}, "Networks": {"back": {"IPAddress": "127.0.1.2"}}}}`, test.mode, test.ports), &c); err != nil {
+			t.Fatal(err)
+		}
+		for label := range strings.FieldsSeq(test.labels) {
+			key, value, _ := strings.Cut(label, "=")
+			c.Config.Labels["muster."+key] = value
+		}
+		i, err := (&Engine{Name: "h", Address: "127.0.0.7"}).instanceOf("c", c)
+		got, _ := json.Marshal(i)
+		if err != nil {
+			got = []byte(err.Error())
+		}
+		if !bytes.Contains(got, []byte(test.want)) {
+			t.Errorf("%+v: got %s", test, got)
+		}
+	}
+}
