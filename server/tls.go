@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"time"
 
@@ -72,6 +73,9 @@ func (c Config) OpenTLS() (*auth.NodeDir, error) {
 		c.Logger.Warn("DNS will answer for no service, because its queries have no token: name the services that everybody may read with --public")
 	}
 	dir, err := auth.OpenNodeDir(c.TLSDir, c.Logger)
+	if errors.Is(err, os.ErrPermission) {
+		err = fmt.Errorf("%w; the node runs as user %d, so run 'chown -R %[2]d %s'", err, os.Geteuid(), c.TLSDir)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("--tls-dir: %w", err)
 	}

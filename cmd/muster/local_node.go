@@ -40,7 +40,7 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 		}
 	}
 	if text != nil {
-		return "set the addresses of the nodes with --addr, or start a node here with 'systemctl start muster'"
+		return "set the addresses of the nodes with --addr; if this machine is a node, " + status
 	}
 	return "start a cluster with 'muster dev', or set the addresses of its nodes with --addr"
 }

@@ -58,6 +58,9 @@ waits until their callers know, like 'muster deregister --drain'. A token needs 
 				p.connection.timeout += drain
 				return send(cmd.Context(), p, apiclient.SetHostMaintenance(strings.Trim(host, "[]"), m, drain),
 					func(r apiclient.Response[api.HostMaintenanceResponse]) string {
+						if enabled && r.Body.Instances == 0 {
+							p.hintf("warning: no instance has this address; names are not resolved, so use the address that 'muster discover' shows")
+						}
 						return fmt.Sprintf("the maintenance of %s is %s, for %s (index %d)\n%s",
 							r.Body.Host, last, countOf(r.Body.Instances, "instance"), r.Body.Index, showDrain(r.Body.DrainResult))
 					})

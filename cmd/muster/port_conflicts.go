@@ -35,6 +35,25 @@ func checkPorts(ctx context.Context, addresses ...listenAddress) error {
 	return nil
 }
 
+// checkAddresses is [checkPorts] for a node that may be running. It finds the addresses of other machines, and those that are given twice.
+func checkAddresses(ctx context.Context, addresses []listenAddress) error {
+	flags := map[string]string{}
+	for _, a := range addresses {
+		if a.address == "" {
+			continue
+		}
+		host, port, _ := net.SplitHostPort(a.address)
+		if other := flags[a.address]; other != "" && port != "0" {
+			return usagef("%s and %s are both %s: choose another port for one of them", other, a.flag, a.address)
+		}
+		flags[a.address] = a.flag
+		if err := tryListen(ctx, "udp", net.JoinHostPort(host, "0")); err != nil {
+			return a.explain(err)
+		}
+	}
+	return nil
+}
+
 func tryListen(ctx context.Context, network, address string) error {
 	var config net.ListenConfig
 	var listener io.Closer

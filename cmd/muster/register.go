@@ -224,8 +224,14 @@ func showDrain(result *api.DrainResult) string {
 	if result == nil {
 		return ""
 	}
-	summary := fmt.Sprintf("acknowledged by %d, not acknowledged by %d", result.Confirmed, len(result.Unconfirmed))
-	return strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
+	lines := []string{fmt.Sprintf("acknowledged by %d, not acknowledged by %d", result.Confirmed, len(result.Unconfirmed))}
+	for _, name := range result.Unconfirmed {
+		if strings.HasPrefix(name, "node:") {
+			name += " (its clients are unknown, because it is unreachable or has just started)"
+		}
+		lines = append(lines, name)
+	}
+	return strings.Join(lines, "\n  ") + "\n"
 }
 
 // keepUntilSignal keeps an instance registered until ctx ends.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -51,7 +52,7 @@ func (p *process) runCommand() *cobra.Command {
 
 The instance is registered when its port accepts TCP connections, and is unhealthy while the port refuses them. For an application
 without a TCP port, use --watch-port=false. The application runs even if no node can be reached, or if a newer process takes the
-instance over.
+instance over. Under systemd with Type=notify, the start is complete after the first try to register.
 
 Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the time of
 --drain to notice that. The command ends as the process did: with the same exit status, or by the same signal. The status is 127
@@ -188,12 +189,22 @@ func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance r
 	notYet := func(err error) {
 		fmt.Fprintf(p.stderr, "muster: not registered yet, retrying: %s%s\n", err, listening.String())
 	}
+	// Rolling restarts wait for this. A registry that is down also counts, or else systemd would end the application after its timeout.
+	ready := sync.OnceFunc(p.notifyReady)
 	return supervisor.Run(ctx, child, supervisor.Config{
 		Client: sdk, Instance: instance, WatchPort: flags.watchPort, Drain: flags.drain,
 		CheckAccess: func() error { return p.connection.checkAccess(ctx, instance.Service) },
-		SetAddress:  func(ctx context.Context, i *registry.Instance) error { return p.setAddress(ctx, &i.Address) },
+		SetAddress: func(ctx context.Context, i *registry.Instance) error {
+			err := p.setAddress(ctx, &i.Address)
+			if err != nil {
+				ready()
+			}
+			return err
+		},
 		Observe: func(ctx context.Context, r *client.Registration) {
 			kept := keptRegistration{r, p.stderr}
+			_, _ = kept.firstResult(ctx) // The next line reports it.
+			ready()
 			if kept.awaitSuccess(ctx, notYet) {
 				i := r.Instance()
 				fmt.Fprintf(p.stderr, "muster: registered %s %s at %s%s\n", i.Spelling(), i.ID, addressOf(&i), listening.String())

@@ -124,7 +124,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 				c.Logger.Info("this process of root continues as the owner of the data directory", "user", owner)
 			}
 			if check {
-				return p.checkTLSFiles(c)
+				return p.checkServer(cmd.Context(), c)
 			}
 			c.BootstrapDelay = bootstrapDelay
 			if len(c.Join) == 0 {
@@ -164,8 +164,11 @@ listens only on the loopback interface, unless --insecure is set.`,
 	return withPprof(cmd, &c.AllowedHosts)
 }
 
-// checkTLSFiles is the last step of --check. The process is the owner of the data directory by now, so it can read only what the node can.
-func (p *process) checkTLSFiles(c server.Config) error {
+// checkServer is the last step of --check. The process is the owner of the data directory by now, so it can read only what the node can.
+func (p *process) checkServer(ctx context.Context, c server.Config) error {
+	if err := checkAddresses(ctx, listenAddresses(c)); err != nil {
+		return err
+	}
 	dir, err := c.OpenTLS()
 	if err != nil {
 		return err
@@ -225,14 +228,18 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.Var(keyValues(c.Meta), "node-meta", "metadata of the node; can be repeated")
 }
 
+func listenAddresses(c server.Config) []listenAddress {
+	return []listenAddress{
+		{c.HTTPAddr, "--http-addr", []string{"tcp"}},
+		{c.PeerAddr, "--peer-addr", []string{"tcp"}},
+		{c.GossipAddr, "--gossip-addr", []string{"tcp", "udp"}},
+		{c.DNSAddr, "--dns-addr", []string{"tcp", "udp"}},
+	}
+}
+
 // runServer runs a node until ctx ends or the node fails.
 func (p *process) runServer(ctx context.Context, c server.Config) error {
-	if err := checkPorts(ctx,
-		listenAddress{c.HTTPAddr, "--http-addr", []string{"tcp"}},
-		listenAddress{c.PeerAddr, "--peer-addr", []string{"tcp"}},
-		listenAddress{c.GossipAddr, "--gossip-addr", []string{"tcp", "udp"}},
-		listenAddress{c.DNSAddr, "--dns-addr", []string{"tcp", "udp"}},
-	); err != nil {
+	if err := checkPorts(ctx, listenAddresses(c)...); err != nil {
 		return err
 	}
 	n, err := p.startNode(ctx, c)

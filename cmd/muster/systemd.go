@@ -56,6 +56,15 @@ func statusMessage(notReady error) string {
 	return fmt.Sprintf("STATUS=%.1000s", strings.ReplaceAll(notReady.Error(), "\n", "; "))
 }
 
+// notifyReady tells systemd that the start is complete, if the unit waits for that.
+func (p *process) notifyReady() {
+	if socket := p.getenv("NOTIFY_SOCKET"); socket != "" {
+		if err := notify(socket, "READY=1"); err != nil {
+			fmt.Fprintf(p.stderr, "muster: can't report the start to systemd: %s\n", err)
+		}
+	}
+}
+
 // notify sends a message to the socket that systemd has named in NOTIFY_SOCKET.
 func notify(socket, message string) error {
 	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: socket})

@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-func TestServerNotifiesSystemd(t *testing.T) {
+func TestServerAndRunNotifySystemd(t *testing.T) {
 	dir, err := os.MkdirTemp("", "muster")
 	if err != nil {
 		t.Fatal(err)
@@ -44,6 +44,18 @@ func TestServerNotifiesSystemd(t *testing.T) {
 	wantMessage("READY=1\nSTATUS=ready")
 	command.stop(exitOK)
 	wantMessage("STOPPING=1\nSTATUS=stopping")
+
+	registry := serveCluster(t)
+	for _, addr := range []string{registry, unusedAddress(t), unusedAddress(t) + " --address 127.0.0.1"} {
+		script, exit := exitOnRequest(t)
+		command = startCLI(t, process{environ: environ}, "run web --id w --port 1 --watch-port=false --addr "+addr+" -- sh -c", script)
+		wantMessage("READY=1")
+		if addr == registry && findInstance(t, addr, "web", "w") == nil {
+			t.Error("the start is complete before the registration")
+		}
+		exit()
+		command.wantStatus(exitOK)
+	}
 }
 
 func TestSystemdLearnsOfReadinessOnlyWhenNodeIsReady(t *testing.T) {

@@ -67,6 +67,8 @@ func TestServerCheck(t *testing.T) {
 			t.Errorf("%q: got %+v", flags, r)
 		}
 	}
+	run(t, "", check+" --public a --dns-addr "+inUse).wantError(exitUsage, "are both")
+	run(t, "", check+" --public a --dns-addr 192.0.2.77:53").wantError(exitFailed, "not an address of this machine")
 	run(t, "", check+" --insecure").wantError(exitUsage, "exclude each other")
 	testutil.Concatenate(t, "pki/n1/tls.key", "pki/operator/tls.key")
 	run(t, "", check).wantError(exitFailed, "tls.key")

@@ -70,7 +70,7 @@ func testContainers(t *testing.T, tool string) {
 		{"registry", e.node.Kill, func() { e.node.Start(); must(t, e.node.AwaitReady(t.Context())) }},
 	} {
 		port := fmt.Sprint(8110 + n)
-		e.step("preparation", e.create("one", "-p 8102:80")+"$E exec two rm /sick;"+e.check("two", "healthy")+"$E rm -f started;"+
+		e.step("preparation", e.create("one", "-p 8102:80")+e.create("two", "-p 8103:80 "+checked)+e.check("two", "healthy")+"$E rm -f started;"+
 			e.create("killed", "-p 8104:80")+e.create("paused", "-p 8105:80")+e.create("stopped", "-p 8106:80"),
 			"killed:8104 one:8102 paused:8105 stopped:8106 two:8103")
 		outage.begin()
@@ -160,7 +160,7 @@ func (e *engine) create(name, flags string) string {
 
 // check returns the commands that wait for a result of a HEALTHCHECK. Without systemd, podman has no timer for it.
 func (e *engine) check(name, want string) string {
-	return fmt.Sprintf("until [ $($E inspect -f {{.State.Health.Status}} %s) = %s ]; do $E healthcheck run %[1]s || sleep 0.05; done;", name, want)
+	return fmt.Sprintf("until [ $($E inspect -f {{.State.Health.Status}} %s) = %s ]; do $E healthcheck run %[1]s 2>/dev/null || sleep 0.05; done;", name, want)
 }
 
 // step runs a script, and waits for instances in the form NAME:PORT. An unhealthy one ends with !.
