@@ -86,7 +86,9 @@ func TestApplyPrunesOnlyItsOwnInstances(t *testing.T) {
 		applyText(t, addr, empty, "").wantOutput("--prune would deregister it", "0 changes")
 		applyText(t, addr, other, "--prune").wantOutput("by file:databases", "0 changes")
 	})
-	applyText(t, addr, empty+"---\n"+other, "--prune").wantSuccess()
+	applyText(t, addr, empty+"---\n"+other, "--prune").wantOutput("moves from file:databases", "2 changes")
+	applyText(t, addr, strings.Replace(other, "port: 2", "port: 3", 1), "").wantOutput("port: 2 -> 3")
+	applyText(t, addr, "owner: other\npolicies: {}", "--prune").wantOutput("0 changes")
 	waitForInstance(t, addr, "postgres", "a", false)
 	run(t, addr, "discover redis -o json").wantOutput("file:other")
 	applyText(t, addr, other, "--remove").wantOutput("1 change")
@@ -116,7 +118,7 @@ func TestApplyMoreThanOneBatch(t *testing.T) {
 func TestRegisterWarnsAboutKeptInstances(t *testing.T) {
 	addr := serveCluster(t)
 	applyText(t, addr, databases, "").wantSuccess()
-	kept := start(t, addr, "register web --address 127.0.0.1 --port 1 --ttl 1h --keep")
+	kept := start(t, addr, "register web --address 127.0.0.1 --port 1 --ttl 1h --meta muster.owner=docker:h --keep")
 	defer kept.stop(exitOK)
 	kept.stdout.waitFor(t, "registered")
 	for _, test := range [][2]string{{"web --ttl 1h", ""}, {"web --tag x", "will be undone"}, {"redis --id b", "file:databases"}, {"new", ""}} {
@@ -125,4 +127,5 @@ func TestRegisterWarnsAboutKeptInstances(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", test[0], got, test[1])
 		}
 	}
+	run(t, addr, "discover web -o json").wantOutput("docker:h", `"ttl": "1h"`)
 }

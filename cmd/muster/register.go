@@ -120,10 +120,14 @@ func (p *process) registerOnce(ctx context.Context, instance registry.Instance) 
 	}
 	var old registry.Instance
 	if !p.connection.curl {
-		// Only a warning depends on this read. The write reports a cluster that does not respond.
+		// The write reports a cluster that does not respond.
 		reading, cancel := context.WithTimeout(ctx, accessCheckTimeout)
 		defer cancel()
 		old, _ = fetch(reading, &p.connection, apiclient.GetInstance(instance.Service, instance.Normalize().ID))
+	}
+	if owner := old.Metadata[reconcile.OwnerKey]; owner != "" && old.Lease != nil {
+		// The instance must stay with its sync. Otherwise it would still be healthy after its container has stopped.
+		instance.Metadata[reconcile.OwnerKey], instance.Lease = owner, old.Lease
 	}
 	return send(ctx, p, apiclient.Register(instance), func(response apiclient.Response[registry.Instance]) string {
 		p.hintKeptInstance(&old, &response.Body)
@@ -138,7 +142,7 @@ func (p *process) hintKeptInstance(old, now *registry.Instance) {
 	case owner != "" && owner != now.Metadata[reconcile.OwnerKey]:
 		p.hintf("warning: the instance has belonged to %s, which no longer updates or deregisters it; to give it back, deregister it", owner)
 	case old.RegistrationID != "" && old.Lease != nil && !old.Expired:
-		p.hintf("warning: a running process keeps this instance registered, so this change will be undone with its next heartbeat; " +
+		p.hintf("warning: a running process keeps this instance registered, so this change will be undone soon; " +
 			"change the settings of that process, or use 'muster maintenance'")
 	}
 }

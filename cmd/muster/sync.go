@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"os"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -61,7 +62,7 @@ The instances have a lease of 30 seconds. Stopping the sync deregisters nothing,
 			if err != nil {
 				return &usageError{err}
 			}
-			defer func() { _ = engine.Client.Close() }()
+			defer engine.Close()
 			engine.Name, engine.Address = f.hostName, f.address
 			if f.dryRun || f.remove {
 				return p.syncOnce(cmd.Context(), engine, &f)
@@ -109,7 +110,7 @@ func (p *process) syncOnce(ctx context.Context, engine *docker.Engine, f *syncFl
 			return err
 		}
 	}
-	owner := reconcile.Owner{Name: engine.Owner(), Client: client}
+	owner := reconcile.Owner{Name: engine.Owner(), Client: client, DryRun: f.dryRun}
 	plan, err := owner.Compare(ctx, entries)
 	if err == nil && !f.dryRun {
 		err = reconcile.Write(ctx, client, plan)
@@ -151,7 +152,7 @@ func (p *process) syncUntilSignal(ctx context.Context, engine *docker.Engine, f 
 			logged = err.Error()
 			log.Error("can't start yet; trying again", "error", err)
 		}
-		if !concurrent.Sleep(ctx, docker.RetryDelay) {
+		if !concurrent.Sleep(ctx, time.Second) {
 			return nil //nolint:nilerr // A signal is no error.
 		}
 	}
@@ -159,7 +160,7 @@ func (p *process) syncUntilSignal(ctx context.Context, engine *docker.Engine, f 
 		log.Warn("the engine has another host name than this process; in a container or on another machine, set --address to the engine's host",
 			"engine", engine.Name, "address", engine.Address)
 	}
-	log.Info("the sync has started", "owner", engine.Owner(), "engine", engine.Client.DaemonHost())
+	log.Info("the sync has started", "owner", engine.Owner())
 	loop.Run(ctx, &reconcile.Owner{Name: engine.Owner(), Client: client}, engine.Follow)
 	log.Info("the sync stops; its instances stay in discovery until their leases expire")
 	return nil

@@ -45,12 +45,12 @@ func TestServerAndRunNotifySystemd(t *testing.T) {
 	command.stop(exitOK)
 	wantMessage("STOPPING=1\nSTATUS=stopping")
 
-	registry := serveCluster(t)
-	for _, addr := range []string{registry, unusedAddress(t), unusedAddress(t) + " --address 127.0.0.1"} {
+	up, down := serveCluster(t), unusedAddress(t)
+	for n, addr := range []string{up + " --address 127.0.0.1", down, down + " --address 127.0.0.1"} {
 		script, exit := exitOnRequest(t)
 		command = startCLI(t, process{environ: environ}, "run web --id w --port 1 --watch-port=false --addr "+addr+" -- sh -c", script)
 		wantMessage("READY=1")
-		if addr == registry && findInstance(t, addr, "web", "w") == nil {
+		if n == 0 && findInstance(t, up, "web", "w") == nil {
 			t.Error("the start is complete before the registration")
 		}
 		exit()

@@ -152,6 +152,10 @@ func TestSecureCluster(t *testing.T) {
 		}
 	})
 
+	_, reader, _ := strings.Cut(run(t, addr, "token create reader --read *"+operator).wantSuccess().stdout, "secret")
+	testutil.WriteFile(t, "reader.token", strings.TrimSpace(reader))
+	applyText(t, addr, databases, "--ca-file pki/ca.crt --token-file reader.token --dry-run").wantOutput("3 changes")
+
 	watch := start(t, addr, "watch shop"+shop)
 	watch.stdout.waitFor(t, "present")
 	run(t, addr, "token revoke "+created.ID+operator).wantSuccess()

@@ -22,7 +22,9 @@ func FromYAML(n *yaml.Node) (json.RawMessage, error) {
 }
 
 func keepText(n *yaml.Node, isText bool) {
-	if isText && n.Kind == yaml.ScalarNode && n.Tag != "!!null" && n.Tag != "!!merge" {
+	// YAML reads the port 0443 as 291. As a string, it is refused.
+	isOctal := n.Tag == "!!int" && len(n.Value) > 1 && n.Value[0] == '0'
+	if (isText || isOctal) && n.Kind == yaml.ScalarNode && n.Tag != "!!null" && n.Tag != "!!merge" {
 		n.Tag = "!!str"
 	}
 	for position, child := range n.Content {

@@ -30,14 +30,15 @@ func testContainers(t *testing.T, tool string) {
 	sync := e.startSync()
 	const checked = "--health-cmd 'test ! -e /sick || ! echo disk full' --health-interval 1s --health-retries 1"
 
-	e.step("a bad container and a start", e.create("bad", "")+e.create("one", "-p 8101:80"), "one:8101")
+	e.step("a bad container and a start", "$E network create --internal $(test $E = docker || echo --disable-dns) closed;"+
+		e.create("bad", "--network closed")+e.create("one", "-p 8101:80"), "one:8101")
 	if response, err := testcluster.Get(t.Context(), "http://127.0.0.1:8101/bin/sh"); err != nil || response.Status != 200 {
 		t.Errorf("the registered port does not lead to the container: %v, status %d", err, response.Status)
 	}
 	e.step("pause", "$E pause one", "one:8101!")
 	e.step("unpause", "$E unpause one", "one:8101")
-	e.step("stop", "$E stop -t 1 one", none)
-	e.step("start", "$E start one", "one:8101")
+	e.step("stop", "$E stop -t 100 one >/dev/null 2>&1 & echo $! >/run/stop.pid", none) // httpd ignores the signal.
+	e.step("start", "$E kill one; while kill -0 $(cat /run/stop.pid); do sleep 0.1; done; $E start one", "one:8101")
 	e.step("kill", "$E kill one", none)
 	e.step("another port", e.create("one", "-p 8102:80"), "one:8102")
 	e.step("first HEALTHCHECK", e.create("two", "-p 8103:80 "+checked)+e.check("two", "healthy"), "one:8102 two:8103")
@@ -186,7 +187,7 @@ func (e *engine) step(name, script, want string) {
 	})
 	e.t.Logf("%-28s %v", name, time.Since(began).Round(10*time.Millisecond))
 	if time.Since(began) > 20*time.Second {
-		e.t.Errorf("%s: only the list every 30 s has found the change", name)
+		e.t.Errorf("%s: only the inspection every 30 s has found the change", name)
 	}
 }
 

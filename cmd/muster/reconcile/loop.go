@@ -42,7 +42,7 @@ const (
 
 	// The delays after a failed request.
 	minRetryDelay = 200 * time.Millisecond
-	maxRetryDelay = 2 * time.Second
+	maxRetryDelay = time.Second
 )
 
 // Source calls update with a complete list or with an error, whenever it has read its entries. It returns when ctx ends.
@@ -121,6 +121,9 @@ func (l *Loop) Run(ctx context.Context, owner *Owner, source Source) {
 		outdated, heartbeatErr := l.sendHeartbeats(ctx, owner)
 		if ctx.Err() != nil {
 			return
+		}
+		if outdated && err == nil {
+			l.log.Warn("somebody else has deregistered or replaced an instance; two syncs on one host need different values of --host-name")
 		}
 		err = cmp.Or(err, heartbeatErr)
 		l.logTransition(l.registryErr, err, "can't update the registry; trying again", "the registry is up to date again")
@@ -239,7 +242,7 @@ func (l *Loop) logProblems(plan Plan) {
 		}
 		problem := c.Origin + c.Err.Error()
 		if problems[problem] = true; !l.problems[problem] {
-			l.log.Warn("skipped an entry", "entry", c.Origin, "reason", c.Err)
+			l.log.Warn("an entry is not synced", "action", c.Action, "entry", c.Origin, "reason", c.Err)
 		}
 	}
 	l.problems = problems

@@ -250,13 +250,13 @@ func TestOutageOfTheRegistry(t *testing.T) {
 		f.fails.Store("/")
 		h.set("a:1 b:2! d:4")
 		f.want(5*time.Minute, "a:1! b:2! c:3!")
-		if n, lines := f.requests.Load(), strings.Count(f.log.String(), "ERROR"); n > 400 || lines != 1 {
-			f.Errorf("got %d requests and %d errors in the log, want about one request per second, and one error", n, lines)
+		if n, lines := f.requests.Load(), strings.Count(f.log.String(), "ERROR"); n > 700 || lines != 1 {
+			f.Errorf("got %d requests and %d errors in the log, want about two requests per second, and one error", n, lines)
 		}
 		f.fails.Store(api.PathServices) // Heartbeats arrive first. They must not bring back b and c.
 		f.want(time.Minute, "a:1 b:2! c:3!")
 		f.fails.Store("")
-		f.want(4*time.Second, "a:1 b:2! d:4")
+		f.want(2*time.Second, "a:1 b:2! d:4")
 	})
 }
 
@@ -313,7 +313,7 @@ func TestRandomListsAndFaults(t *testing.T) {
 			f.fails.Store("")
 			last := list("")
 			h.set(last)
-			f.want(4*time.Second, last)
+			f.want(2*time.Second, last)
 		}
 	})
 }

@@ -27,6 +27,7 @@ const (
 type Owner struct {
 	Name   string
 	Client *apiclient.Client
+	DryRun bool // see [Caller]
 
 	// services are those in which the owner may have instances. The search for them reads all instances of the registry, so it is done once.
 	services []string
@@ -36,7 +37,7 @@ type Owner struct {
 // Compare returns the difference between a complete list and the registry. It writes nothing. A [Deregister] has an error if the token
 // does not allow it.
 func (o *Owner) Compare(ctx context.Context, entries []Entry) (Plan, error) {
-	me, err := apiclient.Do(ctx, o.Client, apiclient.GetMe())
+	me, err := Caller(ctx, o.Client, o.DryRun)
 	if err != nil {
 		return nil, err
 	}
@@ -49,13 +50,13 @@ func (o *Owner) Compare(ctx context.Context, entries []Entry) (Plan, error) {
 	}
 	slices.Sort(services)
 	services = slices.DeleteFunc(slices.Compact(services), func(service string) bool {
-		return !registry.ValidName(service) || service == registry.HostService || !me.Body.Permissions.Allows(auth.Read, service)
+		return !registry.ValidName(service) || service == registry.HostService || !me.Permissions.Allows(auth.Read, service)
 	})
 	registered, err := o.read(ctx, services)
 	if err != nil {
 		return nil, err
 	}
-	plan := comparison{o.Name, me.Body, registered}.plan(entries)
+	plan := comparison{o.Name, me, registered}.plan(entries)
 	o.services = nil
 	for _, c := range plan {
 		o.services = append(o.services, c.Instance.Service)
@@ -63,12 +64,22 @@ func (o *Owner) Compare(ctx context.Context, entries []Entry) (Plan, error) {
 	return plan, nil
 }
 
+// Caller returns the permissions of a client. In a dry run, a token that may write nothing counts as one that may write what it reads. So the
+// job for a pull request needs no token that can change the registry.
+func Caller(ctx context.Context, client *apiclient.Client, dryRun bool) (api.Me, error) {
+	response, err := apiclient.Do(ctx, client, apiclient.GetMe())
+	if p := &response.Body.Permissions; dryRun && len(p.Write) == 0 {
+		p.Write, p.Identity, p.Checks = p.Read, p.Read, true
+	}
+	return response.Body, err
+}
+
 func (o *Owner) searchServices(ctx context.Context) error {
 	if o.searched {
 		return nil
 	}
 	query := apiclient.Query{Metadata: map[string]string{OwnerKey: o.Name}, Linearizable: true}
-	response, err := apiclient.Retry(ctx, o.Client, apiclient.ListServices(query))
+	response, err := apiclient.Do(ctx, o.Client, apiclient.ListServices(query))
 	if err != nil {
 		return err
 	}
@@ -88,7 +99,7 @@ func (o *Owner) read(ctx context.Context, services []string) (map[string][]*regi
 	for _, service := range services {
 		reads.Go(func() error {
 			query := apiclient.Query{Status: registry.StatusAny, Linearizable: true}
-			response, err := apiclient.Retry(ctx, o.Client, apiclient.Discover(service, query))
+			response, err := apiclient.Do(ctx, o.Client, apiclient.Discover(service, query))
 			if errors.Is(err, registry.ErrServiceNotFound) {
 				return nil
 			}
@@ -114,7 +125,7 @@ func Write(ctx context.Context, client *apiclient.Client, changes Plan) error {
 		}
 		batch, size = append(batch, operation), size+len(encoded)
 		if n == len(changes)-1 || len(batch) == api.MaxOperations || size > maxBatchBytes {
-			if _, err := apiclient.Retry(ctx, client, apiclient.BatchOwn(batch)); err != nil {
+			if _, err := apiclient.Do(ctx, client, apiclient.BatchOwn(batch)); err != nil {
 				return err
 			}
 			batch, size = nil, 0
@@ -125,12 +136,11 @@ func Write(ctx context.Context, client *apiclient.Client, changes Plan) error {
 
 func (c Change) operation() api.BatchOperation {
 	i := c.Instance
-	registrationID := Hash(i.Metadata[OwnerKey])
 	switch c.Action {
 	case Deregister:
-		return api.BatchOperation{Deregister: &api.BatchDeregister{Service: i.Service, ID: i.ID, RegistrationID: registrationID}}
+		return api.BatchOperation{Deregister: &api.BatchDeregister{Service: i.Service, ID: i.ID, RegistrationID: i.RegistrationID}}
 	case Report:
-		report := api.HealthReport{Status: c.Health.Status, Output: c.Health.Output, RegistrationID: registrationID}
+		report := api.HealthReport{Status: c.Health.Status, Output: c.Health.Output, RegistrationID: i.RegistrationID}
 		return api.BatchOperation{Health: &api.BatchHealth{Service: i.Service, ID: i.ID, HealthReport: report}}
 	default:
 		return api.BatchOperation{Register: &i}

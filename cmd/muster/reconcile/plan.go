@@ -75,6 +75,28 @@ func (p Plan) Only(actions ...Action) Plan {
 	return slices.DeleteFunc(slices.Clone(p), func(c Change) bool { return !slices.Contains(actions, c.Action) })
 }
 
+// WithMoves returns the plan of several owners, with an instance going directly from one that deregisters it to one that has skipped it.
+func (p Plan) WithMoves() Plan {
+	leaves := map[api.InstanceName]bool{}
+	for _, c := range p.Only(Deregister) {
+		leaves[nameOf(&c.Instance)] = true
+	}
+	p = slices.Clone(p)
+	for n := range p {
+		c := &p[n]
+		conflict, ok := errors.AsType[*ConflictError](c.Err)
+		if !ok || !leaves[nameOf(conflict.Other)] {
+			continue
+		}
+		c.Action, c.Err, c.Detail = Register, nil, "moves from "+conflict.Other.Metadata[OwnerKey]
+		if conflict.Other.ID == c.Instance.ID {
+			c.Action, c.Instance.RegistrationID = Update, conflict.Other.RegistrationID
+		}
+		delete(leaves, nameOf(&c.Instance))
+	}
+	return slices.DeleteFunc(p, func(c Change) bool { return c.Action == Deregister && !leaves[nameOf(&c.Instance)] })
+}
+
 // comparison has what a list is compared with.
 type comparison struct {
 	owner      string
@@ -108,6 +130,9 @@ func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 	}
 	if e.Err = cmp.Or(e.Err, c.authorize(&e.Instance)); e.Err != nil {
 		return Plan{{Refuse, e, e.Err.Error()}}, false
+	}
+	if old != nil {
+		e.Instance.RegistrationID = cmp.Or(old.RegistrationID, e.Instance.RegistrationID) // It may be that of an earlier owner.
 	}
 	isRegistered := old != nil && sameEndpoint(old, &e.Instance)
 	if e.Err = c.conflict(&e.Instance, isRegistered); e.Err != nil {
@@ -146,22 +171,34 @@ func (c comparison) ownInstance(wanted *registry.Instance) *registry.Instance {
 	return nil
 }
 
+// ConflictError is the error of a [Skip].
+type ConflictError struct{ Other *registry.Instance }
+
+func (e *ConflictError) Error() string {
+	text := fmt.Sprintf("it is already registered as %s, by %s", e.Other.ID, cmp.Or(e.Other.Metadata[OwnerKey], "an application or by hand"))
+	if e.Other.Expired {
+		text += "; its lease has expired, so deregister it if that process is gone"
+	}
+	return text
+}
+
 // conflict returns an error if somebody else has the ID of an instance, or its address and port.
 func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error {
+	// An application always wins. Another owner does not if it is gone, for example because its host has a new name. It also does not if both
+	// have registered at the same time, because then both would deregister.
+	wins := func(other *registry.Instance) bool {
+		return other.Metadata[OwnerKey] == "" || !other.Expired && !isRegistered
+	}
+	var err error
 	for _, other := range c.registered[wanted.Service] {
-		if other.ID != wanted.ID && !sameEndpoint(other, wanted) || c.owns(other) {
-			continue
-		}
-		switch owner := other.Metadata[OwnerKey]; {
-		case owner == "":
-			return fmt.Errorf("it is already registered as %s, by an application or by hand", other.ID)
-		case isRegistered: // Two owners have registered it at the same time. Both would deregister it.
-		case other.Expired && other.ID != wanted.ID: // That owner is gone, for example because its host has a new name.
-		default:
-			return fmt.Errorf("it is already registered as %s, by %s", other.ID, owner)
+		switch {
+		case other.ID == wanted.ID && !c.owns(other):
+			return &ConflictError{other}
+		case sameEndpoint(other, wanted) && !c.owns(other) && wins(other):
+			err = &ConflictError{other}
 		}
 	}
-	return nil
+	return err
 }
 
 // authorize checks the permissions in advance, because the nodes refuse a whole batch for one instance.

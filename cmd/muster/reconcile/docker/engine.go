@@ -1,4 +1,7 @@
 // Package docker lists the containers of Docker or podman that have the label muster.service, as a source for package reconcile.
+//
+// The list of the engine says which containers run. Their ports and their health need an inspection of each, which costs more. Events only
+// make a list or an inspection happen sooner, because engines lose events, and podman has none for the beginning of a stop.
 package docker
 
 import (
@@ -12,8 +15,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
@@ -25,19 +26,17 @@ import (
 )
 
 const (
-	// listInterval is how often the containers are listed without an event. Engines lose events.
-	listInterval = 30 * time.Second
+	// The time between two lists is listPause times the duration of the last one, within these limits. So lists take about 5% of a slow
+	// engine's time. A container without events is inspected every maxInterval.
+	minInterval = time.Second
+	maxInterval = 30 * time.Second
+	listPause   = 20
 
-	// RetryDelay is the delay after a request to the engine has failed.
-	RetryDelay = time.Second
-
-	// eventDelay is how long events are collected for one list. A start causes several, and some arrive before their change is visible.
+	// eventDelay is how long events are collected. A start causes several, and some arrive before their change is visible.
 	eventDelay = 100 * time.Millisecond
 
-	// requestTimeout limits a request to the engine. inspectTimeout is shorter, because a container that hangs delays the whole list.
-	requestTimeout = 10 * time.Second
-	inspectTimeout = 3 * time.Second
-
+	// inspectTimeout is short, because a container that hangs delays the others. It is also the delay before the next try.
+	inspectTimeout      = 3 * time.Second
 	parallelInspections = 8
 
 	// stopMargin is how long after its stop timeout a container counts as stopping. If it still runs then, it has ignored the signal.
@@ -46,46 +45,47 @@ const (
 
 // Engine reads the containers of one engine. It is not safe for concurrent use.
 type Engine struct {
-	Client  *client.Client
 	Name    string // of the engine's host; see [Engine.ReadName]
 	Address string // at which callers reach the host
 
-	containers map[string]*tracked // by ID
+	api        engineAPI
+	containers map[string]*container // by ID
+	listAt     time.Time             // when the next list is due
 }
 
-// tracked is a container with the label of a service.
-type tracked struct {
-	name, service string
-	details       container.InspectResponse // from the last inspection that has succeeded
-	err           error                     // of the last inspection
-	stoppingUntil time.Time                 // zero unless the container has got its stop signal
+// container runs or is paused, and has the label of a service.
+type container struct {
+	summary       summary
+	details       details   // from the last inspection that has succeeded
+	err           error     // of the last inspection
+	inspectAt     time.Time // when the next inspection is due
+	stoppingUntil time.Time // zero unless the container has got its stop signal
 }
 
-// FromEnvironment returns the engine that DOCKER_HOST names. It does not connect yet. The caller must close its client.
+// FromEnvironment returns the engine that DOCKER_HOST names. It does not connect yet. The caller must close it.
 func FromEnvironment() (*Engine, error) {
-	c, err := client.New(client.FromEnv)
-	if err == nil && strings.HasPrefix(c.DaemonHost(), "ssh:") {
+	library, err := client.New(client.FromEnv)
+	if err == nil && strings.HasPrefix(library.DaemonHost(), "ssh:") {
 		err = errors.New("ssh is not supported: run the sync on the host of the engine")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("DOCKER_HOST or DOCKER_CERT_PATH: %w", err)
 	}
-	return &Engine{Client: c}, nil
+	return &Engine{api: newEngineAPI(library)}, nil
+}
+
+// Close closes the connections to the engine.
+func (e *Engine) Close() {
+	e.api.http.CloseIdleConnections()
+	_ = e.api.library.Close() // The error is always nil.
 }
 
 // ReadName asks the engine for the name of its host, unless Name is set.
-func (e *Engine) ReadName(ctx context.Context) error {
-	if e.Name != "" {
-		return nil
+func (e *Engine) ReadName(ctx context.Context) (err error) {
+	if e.Name == "" {
+		e.Name, err = e.api.hostName(ctx)
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	result, err := e.Client.Info(ctx, client.InfoOptions{})
-	if err != nil {
-		return fmt.Errorf("%w; for podman or another socket, set DOCKER_HOST", err)
-	}
-	e.Name = result.Info.Name
-	return nil
+	return err
 }
 
 // Owner returns the owner of the instances. It has the address, because cloned machines often have the same name.
@@ -93,175 +93,166 @@ func (e *Engine) Owner() string { return "docker:" + e.Name + "@" + e.Address }
 
 // Follow is a [reconcile.Source].
 func (e *Engine) Follow(ctx context.Context, update func([]reconcile.Entry, error)) {
-	for {
-		e.followEvents(ctx, update)
-		if !concurrent.Sleep(ctx, RetryDelay) {
-			return
-		}
-	}
-}
-
-// followEvents lists the containers at least once, and again after each event, until the stream of events or a list fails.
-func (e *Engine) followEvents(ctx context.Context, update func([]reconcile.Entry, error)) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	filters := client.Filters{}.Add("type", string(events.ContainerEventType), string(events.NetworkEventType))
-	stream := e.Client.Events(ctx, client.EventsListOptions{Filters: filters})
+	received := make(chan events.Message)
+	var stopEvents func()
 	for {
 		entries, err := e.List(ctx)
 		if ctx.Err() != nil {
-			return
+			break
+		}
+		if err == nil && stopEvents == nil { // The version of the API is settled now, so two goroutines may use the library.
+			stopEvents = concurrent.Start(ctx, func(ctx context.Context) { e.api.followEvents(ctx, received) })
 		}
 		update(entries, err)
-		interval := listInterval
-		if slices.ContainsFunc(entries, func(e reconcile.Entry) bool { return errors.Is(e.Err, reconcile.ErrUnreadable) }) {
-			interval = RetryDelay
-		}
-		if err != nil || !e.awaitChange(ctx, stream, interval, update) {
+		e.collectEvents(ctx, received)
+	}
+	if stopEvents != nil {
+		stopEvents()
+	}
+}
+
+// collectEvents returns after minInterval, or shortly after the first event.
+func (e *Engine) collectEvents(ctx context.Context, received <-chan events.Message) {
+	due := time.After(minInterval)
+	for first := true; ; first = false {
+		select {
+		case event := <-received:
+			e.note(event)
+			if first {
+				due = time.After(eventDelay)
+			}
+		case <-due:
+			return
+		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// awaitChange waits until the next list is due. It returns false if the stream has ended.
-//
-// podman sends an event for each run of a health check. So such an event leads only to the inspection of its container.
-func (e *Engine) awaitChange(ctx context.Context, stream client.EventsResult, limit time.Duration, update func([]reconcile.Entry, error)) bool {
-	listDue := time.After(limit)
-	var collected <-chan time.Time
-	checked, changed := map[string]*tracked{}, false
-	for {
-		select {
-		case event := <-stream.Messages:
-			switch c := e.containers[event.Actor.ID]; {
-			case strings.HasPrefix(string(event.Action), "exec"): // Health checks cause these too.
-				continue
-			case !strings.HasPrefix(string(event.Action), string(events.ActionHealthStatus)):
-				changed = true
-				if c != nil {
-					c.noteStop(event)
-				}
-			case c != nil:
-				checked[event.Actor.ID] = c
-			}
-			if collected == nil {
-				collected = time.After(eventDelay)
-			}
-		case <-collected:
-			if changed || e.inspect(ctx, checked) != nil {
-				return true
-			}
-			update(e.entries(), nil)
-			checked, collected = map[string]*tracked{}, nil
-		case <-listDue:
-			return true
-		case <-stream.Err:
-			return false
+// note makes due what an event may have changed.
+func (e *Engine) note(event events.Message) {
+	id := event.Actor.ID
+	if event.Type == events.NetworkEventType {
+		id = cmp.Or(event.Actor.Attributes["container"], id)
+	}
+	switch c := e.containers[id]; {
+	case event.Action == streamOpened:
+		e.listAt = time.Time{}
+		for _, c := range e.containers {
+			c.inspectAt = time.Time{}
 		}
+	case strings.HasPrefix(string(event.Action), "exec"): // Each run of a health check causes three of these.
+	case c != nil:
+		c.inspectAt = time.Time{}
+		c.noteStop(event)
+	case event.Actor.Attributes[serviceLabel] != "":
+		e.listAt = time.Time{}
 	}
 }
 
-// List returns an entry for each container that runs or is paused.
+// List returns an entry for each container that runs or is paused. After the first call, it reads only what is due.
 func (e *Engine) List(ctx context.Context) ([]reconcile.Entry, error) {
-	listing, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	// Without All, podman leaves out paused containers.
-	list, err := e.Client.ContainerList(listing, client.ContainerListOptions{All: true, Filters: client.Filters{}.Add("label", serviceLabel)})
-	if err != nil {
-		return nil, err
+	if began := time.Now(); !began.Before(e.listAt) {
+		list, err := e.api.list(ctx, serviceLabel)
+		if err != nil {
+			return nil, err
+		}
+		e.listAt = began.Add(min(max(listPause*time.Since(began), minInterval), maxInterval))
+		e.setContainers(list)
 	}
-	containers := map[string]*tracked{}
-	for _, s := range list.Items {
-		service, labelled := s.Labels[serviceLabel]
-		runs := s.State == container.StateRunning || s.State == container.StatePaused
-		if labelled && runs && !strings.EqualFold(s.Labels[oneOffLabel], "true") {
-			c := cmp.Or(e.containers[s.ID], new(tracked))
-			c.name, c.service = nameOf(s), service
-			containers[s.ID] = c
+	var inspections errgroup.Group
+	inspections.SetLimit(parallelInspections)
+	for _, c := range e.containers {
+		if !time.Now().Before(c.inspectAt) {
+			inspections.Go(func() error { return c.inspect(ctx, e.api) })
 		}
 	}
-	e.containers = containers
-	_ = e.inspect(ctx, containers) // The entries have the errors.
+	if inspections.Wait() != nil {
+		e.listAt = time.Time{} // The list tells whether the whole engine fails.
+	}
 	return e.entries(), nil
 }
 
-// nameOf returns the name of a container. Its links have names too, such as /shop/db.
-func nameOf(s container.Summary) string {
-	for _, name := range s.Names {
-		if name = strings.TrimPrefix(name, "/"); !strings.Contains(name, "/") {
-			return name
+func (e *Engine) setContainers(list []summary) {
+	containers := map[string]*container{}
+	for _, s := range list {
+		if s.State != "running" && s.State != "paused" || s.Labels[serviceLabel] == "" || strings.EqualFold(s.Labels[oneOffLabel], "true") {
+			continue
 		}
+		c := cmp.Or(e.containers[s.ID], new(container))
+		if s.State != c.summary.State {
+			c.inspectAt = time.Time{}
+		}
+		c.summary, containers[s.ID] = s, c
 	}
-	return s.ID
-}
-
-// inspect reads the details of all given containers, and returns the first error. The list of podman has no health.
-func (e *Engine) inspect(ctx context.Context, containers map[string]*tracked) error {
-	var inspections errgroup.Group
-	inspections.SetLimit(parallelInspections)
-	for id, c := range containers {
-		inspections.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
-			defer cancel()
-			result, err := e.Client.ContainerInspect(ctx, id, client.ContainerInspectOptions{})
-			if c.err = err; err == nil {
-				c.setDetails(result.Container)
-			}
-			return err
-		})
-	}
-	return inspections.Wait()
-}
-
-func (c *tracked) setDetails(d container.InspectResponse) {
-	d.State, d.Config = cmp.Or(d.State, new(container.State)), cmp.Or(d.Config, new(container.Config))
-	d.HostConfig, d.NetworkSettings = cmp.Or(d.HostConfig, new(container.HostConfig)), cmp.Or(d.NetworkSettings, new(container.NetworkSettings))
-	if old := c.details.State; old != nil && old.StartedAt != d.State.StartedAt {
-		c.stoppingUntil = time.Time{}
-	}
-	c.details = d
+	e.containers = containers
 }
 
 func (e *Engine) entries() (entries []reconcile.Entry) {
 	for _, id := range slices.Sorted(maps.Keys(e.containers)) {
 		c := e.containers[id]
-		entry := reconcile.Entry{
-			Origin:   "container " + c.name,
-			Instance: registry.Instance{Service: registry.FoldName(c.service), ID: e.instanceID(c.name)},
-		}
+		entry := reconcile.Entry{Origin: "container " + c.name()}
 		switch state := c.details.State; {
-		case errdefs.IsNotFound(c.err), time.Now().Before(c.stoppingUntil):
+		case errors.Is(c.err, errNotFound), time.Now().Before(c.stoppingUntil):
 			continue
 		case c.err != nil:
+			entry.Instance = registry.Instance{Service: registry.FoldName(c.summary.Labels[serviceLabel]), ID: e.instanceID(c.name())}
 			entry.Err = fmt.Errorf("%w: %w", reconcile.ErrUnreadable, c.err)
 		case !state.Running && !state.Paused, state.Restarting:
 			continue
 		default:
 			entry.Health = healthOf(state)
-			entry.Instance, entry.Err = e.instanceOf(c.name, c.details)
+			entry.Instance, entry.Err = e.instanceOf(c.name(), c.details)
 		}
 		entries = append(entries, entry)
 	}
 	return entries
 }
 
+// name returns the name of a container. Its links have names too, such as /shop/db.
+func (c *container) name() string {
+	for _, name := range c.summary.Names {
+		if name = strings.TrimPrefix(name, "/"); !strings.Contains(name, "/") {
+			return name
+		}
+	}
+	return c.summary.ID
+}
+
+func (c *container) inspect(ctx context.Context, api engineAPI) error {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	d, err := api.inspect(ctx, c.summary.ID)
+	if c.err = err; err != nil {
+		c.inspectAt = time.Now().Add(inspectTimeout)
+		return err
+	}
+	if old := c.details.State; d.State.StartedAt != old.StartedAt {
+		c.stoppingUntil = time.Time{}
+	} else if d.State.Health.Status == "starting" && old.Health.Status == "healthy" {
+		d.State.Health = old.Health // Only Docker has restarted, and runs the checks from the beginning (moby 47051).
+	}
+	c.details, c.inspectAt = d, time.Now().Add(maxInterval)
+	return nil
+}
+
 // noteStop records that a container has got its stop signal, because Docker lists it as running until it exits. Other signals, such as SIGHUP
 // for a reload, do not count.
-func (c *tracked) noteStop(event events.Message) {
-	switch config := c.details.Config; {
+func (c *container) noteStop(event events.Message) {
+	config := c.details.Config
+	switch {
 	case event.Action == events.ActionStart:
 		c.stoppingUntil = time.Time{}
-	case event.Action != events.ActionKill || config == nil:
-	case signalName(event.Actor.Attributes["signal"]) == signalName(cmp.Or(config.StopSignal, "SIGTERM")):
-		timeout := time.Duration(*cmp.Or(config.StopTimeout, new(0))) * time.Second
-		c.stoppingUntil = time.Now().Add(timeout + stopMargin)
+	case event.Action == events.ActionKill && signalName(event.Actor.Attributes["signal"]) == signalName(cmp.Or(config.StopSignal, "SIGTERM")):
+		c.stoppingUntil = time.Now().Add(time.Duration(config.StopTimeout)*time.Second + stopMargin)
 	}
 }
 
 // signalName returns TERM for 15, SIGTERM and term.
 func signalName(signal string) string {
+	const firstRealTime = 34 // SIGRTMIN of glibc. Images with systemd stop at SIGRTMIN+3.
 	if number, err := strconv.Atoi(signal); err == nil {
-		signal = cmp.Or(unix.SignalName(unix.Signal(number)), signal)
+		signal = cmp.Or(unix.SignalName(unix.Signal(number)), fmt.Sprint("RTMIN+", number-firstRealTime))
 	}
 	return strings.TrimPrefix(strings.ToUpper(signal), "SIG")
 }

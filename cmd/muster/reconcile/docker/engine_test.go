@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 
@@ -26,11 +25,11 @@ import (
 // fakeEngine has the faults that a real engine does not show on request. test/interop has the tests with real engines.
 type fakeEngine struct {
 	*testing.T
-	events chan events.Message // an empty one ends the stream
-	states sync.Map            // by name: a status of the health check, or "hangs"
-	down   atomic.Bool
-	lists  atomic.Int64
-	last   atomic.Value // the last list or error, as a string
+	events      chan events.Message // an empty one ends the stream
+	states      sync.Map            // by name: a status of the health check, or "hangs"
+	down        atomic.Bool
+	inspections atomic.Int64
+	last        atomic.Value // the last list or error, as a string
 }
 
 func withEngine(t *testing.T, test func(f *fakeEngine)) {
@@ -38,13 +37,13 @@ func withEngine(t *testing.T, test func(f *fakeEngine)) {
 		f, network := &fakeEngine{T: t, events: make(chan events.Message)}, new(memnet.Network)
 		server := network.NewServer(f)
 		defer server.Close()
-		c, err := client.New(client.WithHost(server.URL), client.WithAPIVersion("1.44"), client.WithDialContext(network.DialContext))
+		c, err := client.New(client.WithHost(server.URL), client.WithDialContext(network.DialContext))
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer c.Close()
 		f.states.Store("a", "healthy")
-		engine := &Engine{Client: c, Name: "h", Address: "127.0.0.7"}
+		engine := &Engine{api: newEngineAPI(c), Name: "h", Address: "127.0.0.7"}
+		defer engine.Close()
 		defer concurrent.Start(t.Context(), func(ctx context.Context) { engine.Follow(ctx, f.record) })()
 		f.want(time.Second, "a=healthy")
 		test(f)
@@ -57,13 +56,16 @@ func (f *fakeEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch encoder := json.NewEncoder(w); {
 	case f.down.Load():
 		w.WriteHeader(http.StatusInternalServerError)
+	case r.URL.Path == "/_ping":
+		w.Header().Set("Api-Version", "1.44")
+	case !strings.HasPrefix(r.URL.Path, "/v1.44/"):
+		w.WriteHeader(http.StatusBadRequest)
 	case strings.HasSuffix(r.URL.Path, "/events"):
 		f.stream(w, r)
 	case strings.HasSuffix(r.URL.Path, "/containers/json"):
-		f.lists.Add(1)
-		var list []container.Summary
+		var list []summary
 		for name := range f.states.Range {
-			list = append(list, container.Summary{ID: name.(string), Labels: labels, State: container.StateRunning})
+			list = append(list, summary{ID: name.(string), Labels: labels, State: "running"})
 		}
 		_ = encoder.Encode(list)
 	case !exists:
@@ -71,10 +73,11 @@ func (f *fakeEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case state == "hangs":
 		<-r.Context().Done()
 	default:
-		_ = encoder.Encode(container.InspectResponse{
-			State:  &container.State{Running: true, Health: &container.Health{Status: container.HealthStatus(state.(string))}},
-			Config: &container.Config{Labels: labels, StopSignal: "SIGQUIT"}, HostConfig: &container.HostConfig{NetworkMode: "host"},
-		})
+		f.inspections.Add(1)
+		var d details
+		d.State.Running, d.State.Health.Status, d.HostConfig.NetworkMode = true, state.(string), "host"
+		d.Config.Labels, d.Config.StopSignal = labels, "SIGQUIT"
+		_ = encoder.Encode(d)
 	}
 }
 
@@ -120,16 +123,19 @@ func (f *fakeEngine) want(after time.Duration, want string) {
 func TestLostEventsAndBrokenStreams(t *testing.T) {
 	withEngine(t, func(f *fakeEngine) {
 		f.states.Store("b", "starting")
-		f.want(30*time.Second, "a=healthy b=unhealthy")
+		f.want(time.Second, "a=healthy b=unhealthy")
+		f.states.Store("b", "healthy")
+		f.want(30*time.Second, "a=healthy b=healthy")
 		f.down.Store(true)
 		f.send("", "", "")
 		f.want(time.Minute, "error")
-		f.states.Delete("b")
+		f.states.Store("a", "starting") // as after a restart with live-restore
+		f.states.Store("b", "unhealthy")
 		f.down.Store(false)
-		f.want(2*time.Second, "a=healthy")
-		f.states.Delete("a")
-		f.send("die", "a", "")
-		f.want(time.Second, "")
+		f.want(2*time.Second, "a=healthy b=unhealthy")
+		f.states.Delete("b")
+		f.send("die", "b", "")
+		f.want(eventDelay, "a=healthy")
 	})
 }
 
@@ -153,22 +159,24 @@ func TestContainerThatHangsDoesNotStopTheOthers(t *testing.T) {
 	withEngine(t, func(f *fakeEngine) {
 		f.states.Store("a", "hangs")
 		f.states.Store("b", "")
-		f.send("start", "b", "")
-		f.want(4*time.Second, "a=unreadable b=healthy")
+		f.send("pause", "a", "")
+		f.want(5*time.Second, "a=unreadable b=healthy")
 		f.states.Store("a", "unhealthy")
 		f.want(4*time.Second, "a=unhealthy b=healthy")
 	})
 }
 
-func TestHealthChecksCauseNoList(t *testing.T) {
+func TestOnlyTheContainerOfAnEventIsInspected(t *testing.T) {
 	withEngine(t, func(f *fakeEngine) {
-		before := f.lists.Load()
+		before := f.inspections.Load()
 		f.states.Store("a", "unhealthy")
 		f.send("exec_die", "a", "")
+		f.send("start", "unlabelled", "")
+		f.want(5*time.Second, "a=healthy")
 		f.send("health_status: unhealthy", "a", "")
 		f.want(time.Second, "a=unhealthy")
-		if got := f.lists.Load() - before; got != 0 {
-			f.Errorf("got %d lists, want none", got)
+		if got := f.inspections.Load() - before; got != 1 {
+			f.Errorf("got %d inspections, want 1", got)
 		}
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/musterhq/muster/cmd/muster/reconcile"
@@ -30,7 +29,7 @@ const (
 func (e *Engine) instanceID(name string) string { return name + "-" + reconcile.Hash(e.Owner()) }
 
 // instanceOf returns the instance that the labels of a container describe.
-func (e *Engine) instanceOf(name string, c container.InspectResponse) (i registry.Instance, err error) {
+func (e *Engine) instanceOf(name string, c details) (i registry.Instance, err error) {
 	i = registry.Instance{ID: e.instanceID(name), Metadata: map[string]string{}, Lease: reconcile.Lease()}
 	for _, label := range slices.Sorted(maps.Keys(c.Config.Labels)) {
 		err = cmp.Or(err, applyLabel(&i, label, c.Config.Labels[label]))
@@ -73,28 +72,28 @@ func applyLabel(i *registry.Instance, label, value string) (err error) {
 }
 
 // endpointOf returns where callers reach a container. It never guesses.
-func (e *Engine) endpointOf(c container.InspectResponse) (address string, port int, err error) {
+func (e *Engine) endpointOf(c details) (address string, port int, err error) {
 	inner, err := innerPort(c)
 	if err != nil {
 		return "", 0, err
 	}
-	if c.HostConfig.NetworkMode.IsHost() {
-		return e.Address, int(inner.Num()), nil
+	number := int(inner.Num())
+	if c.HostConfig.NetworkMode == "host" {
+		return e.Address, number, nil
 	}
 	name, inNetwork := c.Config.Labels[networkLabel]
 	if !inNetwork {
-		return e.published(inner, c.NetworkSettings.Ports[inner])
+		return e.published(inner, c.NetworkSettings.Ports[inner.String()])
 	}
-	if n := c.NetworkSettings.Networks[name]; n != nil {
-		if ip := cmp.Or(n.IPAddress, n.GlobalIPv6Address); ip.IsValid() {
-			return ip.String(), int(inner.Num()), nil
-		}
+	joined := c.NetworkSettings.Networks[name]
+	if address = cmp.Or(joined.IPAddress, joined.GlobalIPv6Address); address != "" {
+		return address, number, nil
 	}
 	return "", 0, fmt.Errorf("it has no address in the network %q of the label %s; its networks are %v",
 		name, networkLabel, slices.Sorted(maps.Keys(c.NetworkSettings.Networks)))
 }
 
-func innerPort(c container.InspectResponse) (network.Port, error) {
+func innerPort(c details) (network.Port, error) {
 	if text, ok := c.Config.Labels[portLabel]; ok {
 		port, err := network.ParsePort(text)
 		if err != nil {
@@ -102,20 +101,16 @@ func innerPort(c container.InspectResponse) (network.Port, error) {
 		}
 		return port, nil
 	}
-	ports := slices.Collect(maps.Keys(c.Config.ExposedPorts))
-	for port := range c.NetworkSettings.Ports {
-		if _, exposed := c.Config.ExposedPorts[port]; !exposed {
-			ports = append(ports, port)
-		}
+	ports := slices.AppendSeq(slices.Collect(maps.Keys(c.Config.ExposedPorts)), maps.Keys(c.NetworkSettings.Ports))
+	slices.Sort(ports)
+	if ports = slices.Compact(ports); len(ports) == 1 && !strings.Contains(ports[0], "-") {
+		return network.ParsePort(ports[0])
 	}
-	if len(ports) != 1 {
-		return network.Port{}, fmt.Errorf("it has %d ports: set the label %s to the port inside the container", len(ports), portLabel)
-	}
-	return ports[0], nil
+	return network.Port{}, fmt.Errorf("it does not expose exactly one port: set the label %s to the port inside the container", portLabel)
 }
 
 // published chooses among the bindings of a port. The address of the host is best, and a loopback address is worst.
-func (e *Engine) published(inner network.Port, bindings []network.PortBinding) (address string, port int, err error) {
+func (e *Engine) published(inner network.Port, bindings []binding) (address string, port int, err error) {
 	type candidate struct {
 		rank    int
 		address string
@@ -124,14 +119,15 @@ func (e *Engine) published(inner network.Port, bindings []network.PortBinding) (
 	host, _ := netip.ParseAddr(e.Address) // A name counts as IPv4.
 	var candidates []candidate
 	for _, b := range bindings {
+		ip, _ := netip.ParseAddr(b.HostIP)
 		switch port, _ := strconv.Atoi(b.HostPort); {
-		case !b.HostIP.IsValid(), b.HostIP == host, b.HostIP.IsUnspecified() && b.HostIP.Is6() == host.Is6():
+		case b.HostIP == "", ip == host, ip.IsUnspecified() && ip.Is6() == host.Is6():
 			candidates = append(candidates, candidate{0, e.Address, port})
-		case b.HostIP.IsUnspecified(): // The other version of IP may have another port.
-		case b.HostIP.IsLoopback():
-			candidates = append(candidates, candidate{2, b.HostIP.String(), port})
+		case ip.IsUnspecified(): // The other version of IP may have another port.
+		case ip.IsLoopback():
+			candidates = append(candidates, candidate{2, b.HostIP, port})
 		default:
-			candidates = append(candidates, candidate{1, b.HostIP.String(), port})
+			candidates = append(candidates, candidate{1, b.HostIP, port})
 		}
 	}
 	if len(candidates) == 0 {
@@ -144,14 +140,14 @@ func (e *Engine) published(inner network.Port, bindings []network.PortBinding) (
 }
 
 // healthOf returns the health of a container that runs or is paused.
-func healthOf(state *container.State) registry.Report {
+func healthOf(s state) registry.Report {
 	report := registry.Report{Status: registry.Unhealthy}
-	switch h := cmp.Or(state.Health, new(container.Health)); {
-	case state.Paused:
+	switch h := s.Health; {
+	case s.Paused:
 		report.Output = "the container is paused"
-	case h.Status == "", h.Status == container.NoHealthcheck, h.Status == container.Healthy:
+	case h.Status == "", h.Status == "none", h.Status == "healthy":
 		report.Status = registry.Healthy
-	case h.Status == container.Unhealthy && len(h.Log) > 0 && h.Log[len(h.Log)-1].ExitCode != 0:
+	case h.Status == "unhealthy" && len(h.Log) > 0 && h.Log[len(h.Log)-1].ExitCode != 0:
 		last := h.Log[len(h.Log)-1]
 		report.Output = fmt.Sprintf("HEALTHCHECK exits with %d: %s", last.ExitCode, cmp.Or(strings.TrimSpace(last.Output), "no output"))
 	default: // after a start or a pause

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/moby/moby/api/types/container"
 )
 
 func TestInstanceOf(t *testing.T) {
@@ -19,11 +17,11 @@ func TestInstanceOf(t *testing.T) {
 		{ports: `"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "2"}, {"HostIp": "192.0.2.1", "HostPort": "3"}]`, want: `"192.0.2.1","port":3,`},
 		{ports: `"80/tcp": [{"HostIp": "::", "HostPort": "2"}]`, want: "not published"},
 		{ports: `"80/tcp": null`, want: "not published"},
-		{ports: anywhere + `, "443/tcp": null`, want: "2 ports"},
-		{ports: anywhere + `, "443/tcp": null`, labels: "port=80", want: `"port":3,`},
+		{ports: anywhere + `, "443/tcp": null`, want: "exactly one"},
+		{ports: anywhere + `, "443-444/tcp": null`, labels: "port=80", want: `"port":3,`},
 		{ports: anywhere, labels: "port=80/udp", want: "not published"},
 		{ports: anywhere, labels: "port=http", want: "muster.port"},
-		{want: "0 ports"},
+		{want: "exactly one"},
 		{mode: "host", labels: "port=80", want: `"address":"127.0.0.7","port":80,`},
 		{ports: anywhere, labels: "network=back", want: `"address":"127.0.1.2","port":80,`},
 		{ports: anywhere, labels: "network=front", want: "its networks are [back]"},
@@ -35,9 +33,9 @@ func TestInstanceOf(t *testing.T) {
 		{ports: anywhere, labels: "service=", want: "service: "},
 		{ports: anywhere, labels: "service=_hosts", want: "reserved"},
 	} {
-		var c container.InspectResponse
+		var c details
 		if err := json.Unmarshal(fmt.Appendf(nil, `{"Config": {"Labels": {"muster.service": "web"}}, "HostConfig": {"NetworkMode": %q},
-			"NetworkSettings": {"Ports": {%s}, "Networks": {"back": {"IPAddress": "127.0.1.2"}}}}`, test.mode, test.ports), &c); err != nil {
+			"NetworkSettings": {"Ports": {%s}, "Networks": {"back": {"Gateway": "<nil>", "IPAddress": "127.0.1.2"}}}}`, test.mode, test.ports), &c); err != nil {
 			t.Fatal(err)
 		}
 		for label := range strings.FieldsSeq(test.labels) {

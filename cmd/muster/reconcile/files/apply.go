@@ -47,36 +47,26 @@ func (s *Set) Apply(ctx context.Context, client *apiclient.Client, o Options) (R
 	if err != nil {
 		return Result{}, err
 	}
-	policies, err := s.comparePolicies(ctx, client)
+	policies, err := s.comparePolicies(ctx, client, o)
 	if err != nil || o.DryRun {
 		return Result{instances, policies}, err
 	}
 	// Policies come first, because a split may keep calls away from a new instance.
 	for _, p := range policies {
-		if _, err := apiclient.Retry(ctx, client, apiclient.SetPolicy(p.New, 0)); err != nil {
+		if _, err := apiclient.Do(ctx, client, apiclient.SetPolicy(p.New, 0)); err != nil {
 			return Result{}, err
 		}
 	}
 	writes := instances.Only(reconcile.Register, reconcile.Update)
-	var pruned reconcile.Plan
 	if o.Prune {
-		pruned = instances.Only(reconcile.Deregister)
+		writes = append(writes, instances.Only(reconcile.Deregister)...)
 	}
-	if err := reconcile.Write(ctx, client, append(writes, pruned...)); err != nil {
-		return Result{}, err
-	}
-	if len(pruned) > 0 && len(instances.Only(reconcile.Skip)) > 0 {
-		// An instance may have moved to the file of another owner. That one can register it only now.
-		again, err := s.Apply(ctx, client, Options{})
-		rest := again.Instances.Only(reconcile.Register, reconcile.Update, reconcile.Skip)
-		return Result{slices.Concat(instances.Only(reconcile.Unchanged), writes, pruned, rest), policies}, err
-	}
-	return Result{instances, policies}, nil
+	return Result{instances, policies}, reconcile.Write(ctx, client, writes)
 }
 
 func (s *Set) compareInstances(ctx context.Context, client *apiclient.Client, o Options) (all reconcile.Plan, err error) {
 	for _, name := range slices.Sorted(maps.Keys(s.owners)) {
-		owner := reconcile.Owner{Name: name, Client: client}
+		owner := reconcile.Owner{Name: name, Client: client, DryRun: o.DryRun}
 		plan, err := owner.Compare(ctx, s.owners[name])
 		if err != nil {
 			return nil, err
@@ -88,19 +78,22 @@ func (s *Set) compareInstances(ctx context.Context, client *apiclient.Client, o 
 			return nil, fmt.Errorf("%s: %w", c.Origin, c.Err)
 		}
 	}
+	if o.Prune {
+		all = all.WithMoves()
+	}
 	return all, nil
 }
 
-func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client) (changes []PolicyChange, err error) {
-	me, err := apiclient.Retry(ctx, client, apiclient.GetMe())
+func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client, o Options) (changes []PolicyChange, err error) {
+	me, err := reconcile.Caller(ctx, client, o.DryRun)
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range s.policies {
-		if err := me.Body.Require(auth.Write, p.Service); err != nil {
+		if err := me.Require(auth.Write, p.Service); err != nil {
 			return nil, fmt.Errorf("%s: %w", p.origin, err)
 		}
-		response, err := apiclient.Retry(ctx, client, apiclient.GetPolicy(p.Service, apiclient.Query{Linearizable: true}))
+		response, err := apiclient.Do(ctx, client, apiclient.GetPolicy(p.Service, apiclient.Query{Linearizable: true}))
 		if err != nil && !errors.Is(err, registry.ErrPolicyNotFound) {
 			return nil, err
 		}
@@ -114,7 +107,7 @@ func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client) (ch
 		}
 		err = next.Validate()
 		if stored.Access.String() != old.Access.String() {
-			err = cmp.Or(err, me.Body.Require(auth.Operator, "")) // A node would ignore the change.
+			err = cmp.Or(err, me.Require(auth.Operator, "")) // A node would ignore the change.
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", p.origin, err)

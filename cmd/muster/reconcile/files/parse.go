@@ -44,7 +44,7 @@ func (s *Set) Add(name string, text []byte) error {
 		var document yaml.Node
 		switch err := decoder.Decode(&document); {
 		case errors.Is(err, io.EOF) && empty: // The command that should have written the file may have failed.
-			return fmt.Errorf("%s is empty: it needs at least the field owner", name)
+			return fmt.Errorf("%s is empty: it needs an owner, and instances or policies", name)
 		case errors.Is(err, io.EOF):
 			return errors.Join(p.errs...)
 		case err != nil:
@@ -78,7 +78,11 @@ func (p *parser) document(n *yaml.Node) {
 	for _, item := range p.content(&instances, yaml.SequenceNode, "instances must be a list, or [] for none") {
 		entries = append(entries, p.instance(owner, item))
 	}
-	p.set.owners[owner] = entries
+	if !instances.IsZero() { // Only a list can prune. Without one, the file has only policies, or it was cut off.
+		p.set.owners[owner] = entries
+	} else if policies.IsZero() {
+		p.check(n, errors.New("instances or policies are missing; for no instances, write 'instances: []'"))
+	}
 	for pair := range slices.Chunk(p.content(&policies, yaml.MappingNode, "policies must have the names of services as keys"), 2) {
 		p.policy(pair[0], pair[1])
 	}

@@ -44,6 +44,8 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{valid, "# nothing", "f is empty"},
 		{valid, "[]", "line 1: expected fields"},
 		{valid, "owner: db\ninstances:\n", "line 2: instances must be a list"},
+		{valid, "owner: db", "instances or policies are missing"},
+		{"port: 5432", "port: 0443", "line 6: port"},
 		{"owner: db", "owner:", "line 1: owner"},
 		{"instances:", "instance:", "line 2: instance: is not a known field"},
 		{"port: 5432", "port: 70000", "line 6: port"},
