@@ -153,7 +153,7 @@ func (p *process) syncUntilSignal(ctx context.Context, engine *docker.Engine, f 
 			log.Error("can't start yet; trying again", "error", err)
 		}
 		if !concurrent.Sleep(ctx, time.Second) {
-			return nil //nolint:nilerr // A signal is no error.
+			return nil
 		}
 	}
 	if name, _ := os.Hostname(); name != engine.Name && f.address == "" && f.hostName == "" {
