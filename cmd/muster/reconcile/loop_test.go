@@ -182,6 +182,9 @@ func TestErrorIsNotAnEmptyList(t *testing.T) {
 		f.want(time.Second, "a:1 b:2")
 		h.set("a:1? b:2 c:3?")
 		f.want(time.Hour, "a:1 b:2")
+		f.beforeRead.Store(new(func() { h.update(nil, io.EOF) })) // An engine that stops may list nothing before it fails.
+		h.set("")
+		f.want(time.Second, "a:1 b:2")
 		f.wantWrites(1)
 	})
 }
@@ -215,6 +218,16 @@ func TestOwnersDoNotTouchEachOther(t *testing.T) {
 		second.set("")
 		f.want(time.Minute, "a:1 b:2")
 		f.wantWrites(3)
+	})
+}
+
+func TestOwnersThatRegisterAtTheSameTimeBothStay(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.start("first").set("a:1")
+		f.want(moment, "a:1")
+		f.must(nil, Write(f.Context(), f.client, Plan{{Action: Register, Entry: entriesOf("second", "b:1")[0]}}))
+		f.start("second").set("b:1")
+		f.want(time.Minute, "a:1 b:1")
 	})
 }
 
