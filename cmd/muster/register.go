@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -228,14 +229,12 @@ func showDrain(result *api.DrainResult) string {
 	if result == nil {
 		return ""
 	}
-	lines := []string{fmt.Sprintf("acknowledged by %d, not acknowledged by %d", result.Confirmed, len(result.Unconfirmed))}
-	for _, name := range result.Unconfirmed {
-		if strings.HasPrefix(name, "node:") {
-			name += " (its clients are unknown, because it is unreachable or has just started)"
-		}
-		lines = append(lines, name)
+	summary := fmt.Sprintf("acknowledged by %d, not acknowledged by %d", result.Confirmed, len(result.Unconfirmed))
+	text := strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
+	if slices.ContainsFunc(result.Unconfirmed, func(name string) bool { return strings.HasPrefix(name, "node:") }) {
+		text += "a node in this list is unreachable or has just started, so its clients are unknown\n"
 	}
-	return strings.Join(lines, "\n  ") + "\n"
+	return text
 }
 
 // keepUntilSignal keeps an instance registered until ctx ends.
