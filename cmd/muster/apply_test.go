@@ -3,6 +3,8 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -128,4 +130,19 @@ func TestRegisterWarnsAboutKeptInstances(t *testing.T) {
 		}
 	}
 	run(t, addr, "discover web -o json").wantOutput("docker:h", `"ttl": "1h"`)
+}
+
+// Without the read, the command could take an instance away from its sync.
+func TestRegisterWritesNothingAfterAFailedRead(t *testing.T) {
+	node := serveNode(t, newLog(t).Join("n1", ""))
+	onlyWrites := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			<-r.Context().Done()
+			return
+		}
+		node.Config.Handler.ServeHTTP(w, r)
+	}))
+	defer onlyWrites.Close()
+	run(t, onlyWrites.URL, "register web --address 127.0.0.1 --port 1 --timeout 200ms").wantError(exitTimeout)
+	run(t, node.URL, "discover web").wantError(exitNotFound)
 }

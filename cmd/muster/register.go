@@ -119,12 +119,11 @@ func (p *process) registerOnce(ctx context.Context, instance registry.Instance) 
 	if err := p.setAddress(ctx, &instance.Address); err != nil {
 		return err
 	}
-	var old registry.Instance
-	if !p.connection.curl {
-		// The write reports a cluster that does not respond.
-		reading, cancel := context.WithTimeout(ctx, accessCheckTimeout)
-		defer cancel()
-		old, _ = fetch(reading, &p.connection, apiclient.GetInstance(instance.Service, instance.Normalize().ID))
+	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout) // for the read and the write together
+	defer cancel()
+	old, err := p.replacedInstance(ctx, instance)
+	if err != nil {
+		return err
 	}
 	if owner := old.Metadata[reconcile.OwnerKey]; owner != "" && old.Lease != nil {
 		// The instance must stay with its sync. Otherwise it would still be healthy after its container has stopped.
@@ -134,6 +133,19 @@ func (p *process) registerOnce(ctx context.Context, instance registry.Instance) 
 		p.hintKeptInstance(&old, &response.Body)
 		return showRegistration(response)
 	})
+}
+
+// replacedInstance returns the instance that a registration will replace, or the zero instance.
+func (p *process) replacedInstance(ctx context.Context, instance registry.Instance) (registry.Instance, error) {
+	if p.connection.curl {
+		return registry.Instance{}, nil
+	}
+	old, err := fetch(ctx, &p.connection, apiclient.GetInstance(instance.Service, instance.Normalize().ID))
+	// Who may not read may not write either, and the error of the write names the right permission.
+	if status := exitStatus(err); status == exitNotFound || status == exitDenied {
+		return registry.Instance{}, nil
+	}
+	return old, err
 }
 
 // hintKeptInstance warns if a registration has changed an instance that something else keeps up to date.
