@@ -3,6 +3,7 @@ package auth
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/registry"
@@ -46,6 +47,17 @@ func (p Permission) WithAdvice(service string) string {
 		return text + " " + service
 	}
 	return text
+}
+
+// RequireForChecks calls require with each permission that the health checks of an instance need, and returns the first error.
+func RequireForChecks(i *registry.Instance, require func(permission Permission, service string) error) error {
+	if !slices.ContainsFunc(i.Checks, registry.Check.IsProbe) {
+		return nil
+	}
+	if err := require(Checks, ""); err != nil || !i.Identity {
+		return err
+	}
+	return require(UseIdentity, i.Service) // These checks pass the access rules of the service.
 }
 
 // Permissions are what a token grants.

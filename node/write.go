@@ -142,17 +142,16 @@ func (n *Node) propose(ctx context.Context, command fsm.Command) (fsm.Result, er
 }
 
 func (n *Node) authorizeWrite(caller Caller, r WriteRequest) error {
+	require := func(permission auth.Permission, service string) error {
+		return n.authorize(caller, permission, service)
+	}
 	for position, op := range r.Operations {
 		service, _ := op.Target()
 		if r.fromEdit && service == registry.HostService {
 			continue
 		}
 		register, _ := op.(operation.Register)
-		err := cmp.Or(n.authorize(caller, auth.Write, service), n.authorizeChecks(caller, register.Instance.Checks))
-		if err == nil && register.Instance.Identity && slices.ContainsFunc(register.Instance.Checks, registry.Check.IsProbe) {
-			err = n.authorize(caller, auth.UseIdentity, service) // These checks pass the access rules of the service.
-		}
-		if err != nil {
+		if err := cmp.Or(require(auth.Write, service), auth.RequireForChecks(&register.Instance, require)); err != nil {
 			return operation.ErrorAt(position, r.Operations, err)
 		}
 	}

@@ -203,14 +203,7 @@ func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error
 
 // authorize checks the permissions in advance, because the nodes refuse a whole batch for one instance.
 func (c comparison) authorize(i *registry.Instance) error {
-	err := c.me.Require(auth.Write, i.Service)
-	if slices.ContainsFunc(i.Checks, registry.Check.IsProbe) {
-		err = cmp.Or(err, c.me.Require(auth.Checks, ""))
-		if i.Identity {
-			err = cmp.Or(err, c.me.Require(auth.UseIdentity, i.Service))
-		}
-	}
-	return err
+	return cmp.Or(c.me.Require(auth.Write, i.Service), auth.RequireForChecks(i, c.me.Require))
 }
 
 func sameEndpoint(a, b *registry.Instance) bool { return a.Address == b.Address && a.Port == b.Port }
