@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"slices"
 
-	"github.com/prometheus/procfs"
 	"go.yaml.in/yaml/v3"
 )
 
@@ -45,16 +43,10 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	return "start a cluster with 'muster dev', or set the addresses of its nodes with --addr"
 }
 
-// listeningAddresses returns where this machine listens for TCP. It finds nothing on other systems than Linux.
+// listeningAddresses returns where this machine listens for TCP.
 func listeningAddresses() (addresses []netip.AddrPort) {
 	const listenState = 10 // TCP_LISTEN in the kernel's tcp_states.h
-	proc, err := procfs.NewDefaultFS()
-	if err != nil {
-		return nil
-	}
-	tcp4, _ := proc.NetTCP()  //nolint:staticcheck // needs no netlink library
-	tcp6, _ := proc.NetTCP6() //nolint:staticcheck // needs no netlink library
-	for _, socket := range slices.Concat(tcp4, tcp6) {
+	for _, socket := range localSockets() {
 		if ip, ok := netip.AddrFromSlice(socket.LocalAddr); ok && socket.St == listenState {
 			addresses = append(addresses, netip.AddrPortFrom(ip.Unmap(), uint16(socket.LocalPort)))
 		}

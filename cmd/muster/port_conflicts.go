@@ -85,23 +85,14 @@ func (a listenAddress) explain(err error) error {
 // portOwner returns the name and pid of the process that uses the port of an address, or "another process" if it is unknown. Only
 // root can find the processes of other users.
 func portOwner(address string) string {
-	const unknown = "another process"
 	_, port, _ := net.SplitHostPort(address)
-	proc, err := procfs.NewDefaultFS()
-	if err != nil {
-		return unknown
-	}
-	tcp4, _ := proc.NetTCP()  //nolint:staticcheck // needs no netlink library
-	tcp6, _ := proc.NetTCP6() //nolint:staticcheck // needs no netlink library
-	udp4, _ := proc.NetUDP()
-	udp6, _ := proc.NetUDP6()
 	var sockets []string // as they appear among the file descriptors of a process
-	for _, socket := range slices.Concat(tcp4, tcp6, procfs.NetTCP(udp4), procfs.NetTCP(udp6)) {
+	for _, socket := range localSockets() {
 		if strconv.FormatUint(socket.LocalPort, 10) == port {
 			sockets = append(sockets, fmt.Sprintf("socket:[%d]", socket.Inode))
 		}
 	}
-	processes, _ := proc.AllProcs()
+	processes, _ := procfs.AllProcs()
 	for _, p := range processes {
 		targets, _ := p.FileDescriptorTargets()
 		if slices.ContainsFunc(targets, func(target string) bool { return slices.Contains(sockets, target) }) {
@@ -109,5 +100,18 @@ func portOwner(address string) string {
 			return fmt.Sprintf("%s (pid %d)", name, p.PID)
 		}
 	}
-	return unknown
+	return "another process"
+}
+
+// localSockets returns the TCP and UDP sockets of this machine. It finds them only on Linux.
+func localSockets() procfs.NetTCP {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return nil
+	}
+	tcp4, _ := proc.NetTCP()  //nolint:staticcheck // needs no netlink library
+	tcp6, _ := proc.NetTCP6() //nolint:staticcheck // needs no netlink library
+	udp4, _ := proc.NetUDP()
+	udp6, _ := proc.NetUDP6()
+	return slices.Concat(tcp4, tcp6, procfs.NetTCP(udp4), procfs.NetTCP(udp6))
 }

@@ -69,25 +69,24 @@ type Loop struct {
 // list is the last complete list of a source.
 type list struct {
 	entries []Entry
-	exists  bool  // false before the first complete list
-	err     error // not nil while the source fails
+	states  map[api.InstanceName]entryState // nil before the first complete list
+	err     error                           // not nil while the source fails
+}
+
+func newList(entries []Entry) list {
+	l := list{entries: entries, states: map[api.InstanceName]entryState{}}
+	for _, e := range entries {
+		l.states[nameOf(&e.Instance)] = stateOf(e)
+	}
+	return l
 }
 
 // writable returns the changes of a plan that are still right with this list. The plan is from the compared list, which may be older.
 func (l list) writable(plan Plan, compared list) Plan {
-	before, now := compared.states(), l.states()
 	return slices.DeleteFunc(plan, func(c Change) bool {
 		name := nameOf(&c.Instance)
-		return c.Err != nil || before[name] != now[name] || c.Action == Deregister && l.err != nil
+		return c.Err != nil || compared.states[name] != l.states[name] || c.Action == Deregister && l.err != nil
 	})
-}
-
-func (l list) states() map[api.InstanceName]entryState {
-	states := map[api.InstanceName]entryState{}
-	for _, e := range l.entries {
-		states[nameOf(&e.Instance)] = stateOf(e)
-	}
-	return states
 }
 
 // entryState is the part of an entry that decides about writes.
@@ -155,8 +154,8 @@ func (l *Loop) update(entries []Entry, err error) {
 		l.list.err = err
 		return
 	}
-	l.list, l.listedAt = list{entries: entries, exists: true}, time.Now()
-	if !maps.Equal(old.states(), l.list.states()) || !old.exists || old.err != nil {
+	l.list, l.listedAt = newList(entries), time.Now()
+	if !maps.Equal(old.states, l.list.states) || old.states == nil || old.err != nil {
 		concurrent.Notify(l.wake)
 	}
 }
@@ -220,9 +219,9 @@ func (l *Loop) confirm(changes Plan) {
 // brings back an instance that has stopped meanwhile. It reports whether somebody else has deregistered or taken an instance.
 func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool, err error) {
 	var heartbeats []api.Heartbeat
-	for _, e := range l.newest().entries {
-		if l.confirmed[stateOf(e)] {
-			heartbeats = append(heartbeats, api.Heartbeat{Service: e.Instance.Service, ID: e.Instance.ID, RegistrationID: Hash(owner.Name)})
+	for name, state := range l.newest().states {
+		if l.confirmed[state] {
+			heartbeats = append(heartbeats, api.Heartbeat{Service: name.Service, ID: name.ID, RegistrationID: Hash(owner.Name)})
 		}
 	}
 	if len(heartbeats) == 0 {

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
@@ -21,7 +22,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/cmd/muster/reconcile"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -94,20 +94,19 @@ func (e *Engine) Owner() string { return "docker:" + e.Name + "@" + e.Address }
 // Follow is a [reconcile.Source].
 func (e *Engine) Follow(ctx context.Context, update func([]reconcile.Entry, error)) {
 	received := make(chan events.Message)
-	var stopEvents func()
+	var stream sync.WaitGroup
+	defer stream.Wait()
+	openStream := sync.OnceFunc(func() { stream.Go(func() { e.api.followEvents(ctx, received) }) })
 	for {
 		entries, err := e.List(ctx)
 		if ctx.Err() != nil {
-			break
+			return
 		}
-		if err == nil && stopEvents == nil { // The version of the API is settled now, so two goroutines may use the library.
-			stopEvents = concurrent.Start(ctx, func(ctx context.Context) { e.api.followEvents(ctx, received) })
+		if err == nil {
+			openStream() // The version of the API is settled now, so two goroutines may use the library.
 		}
 		update(entries, err)
 		e.collectEvents(ctx, received)
-	}
-	if stopEvents != nil {
-		stopEvents()
 	}
 }
 
