@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// The time between two lists is listPause times the duration of the last one, within these limits. So lists take about 5% of a slow
+	// The time between two lists is listPause times the duration of a list, within these limits. So lists take about 5% of a slow
 	// engine's time. A container without events is inspected every maxInterval.
 	minInterval = time.Second
 	maxInterval = 30 * time.Second
@@ -51,6 +51,7 @@ type Engine struct {
 	api        engineAPI
 	containers map[string]*container // by ID
 	listAt     time.Time             // when the next list is due
+	listTook   time.Duration         // the duration of the last list
 }
 
 // container runs or is paused, and has the label of a service.
@@ -141,6 +142,8 @@ func (e *Engine) note(event events.Message) {
 			c.inspectAt = time.Time{}
 		}
 	case strings.HasPrefix(string(event.Action), "exec"): // Each run of a health check causes three of these.
+	case event.Action == events.ActionRename: // The names come from the list.
+		e.listAt = time.Time{}
 	case c != nil:
 		c.inspectAt = time.Time{}
 		c.noteStop(event)
@@ -156,7 +159,9 @@ func (e *Engine) List(ctx context.Context) ([]reconcile.Entry, error) {
 		if err != nil {
 			return nil, err
 		}
-		e.listAt = began.Add(min(max(listPause*time.Since(began), minInterval), maxInterval))
+		took := time.Since(began)
+		pause := listPause * min(took, e.listTook) // A single slow list does not count: it may have waited for a container that starts.
+		e.listAt, e.listTook = began.Add(min(max(pause, minInterval), maxInterval)), took
 		e.setContainers(list)
 	}
 	var inspections errgroup.Group

@@ -29,6 +29,7 @@ type fakeEngine struct {
 	states      sync.Map            // by name: a status of the health check, or "hangs"
 	down        atomic.Bool
 	inspections atomic.Int64
+	slowLists   atomic.Int64 // how many of the next lists take a second
 	last        atomic.Value // the last list or error, as a string
 }
 
@@ -63,6 +64,9 @@ func (f *fakeEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case strings.HasSuffix(r.URL.Path, "/events"):
 		f.stream(w, r)
 	case strings.HasSuffix(r.URL.Path, "/containers/json"):
+		if f.slowLists.Add(-1) >= 0 {
+			time.Sleep(time.Second)
+		}
 		var list []summary
 		for name := range f.states.Range {
 			list = append(list, summary{ID: name.(string), Labels: labels, State: "running"})
@@ -178,5 +182,21 @@ func TestOnlyTheContainerOfAnEventIsInspected(t *testing.T) {
 		if got := f.inspections.Load() - before; got != 1 {
 			f.Errorf("got %d inspections, want 1", got)
 		}
+	})
+}
+
+func TestOnlyRepeatedSlowListsPostponeTheNext(t *testing.T) {
+	withEngine(t, func(f *fakeEngine) {
+		f.slowLists.Store(1)
+		f.want(5*time.Second, "a=healthy")
+		f.states.Store("b", "healthy")
+		f.want(time.Second, "a=healthy b=healthy")
+
+		f.slowLists.Store(2)
+		f.want(5*time.Second, "a=healthy b=healthy")
+		f.states.Delete("b")
+		f.want(5*time.Second, "a=healthy b=healthy")
+		f.send("rename", "a", "")
+		f.want(eventDelay, "a=healthy")
 	})
 }
