@@ -58,7 +58,7 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 			return err
 		}
 	}
-	return v.node.authorizeChecks(v.caller, old.Checks) // They go to the new address.
+	return v.node.authorizeChecks(v.caller, &registry.Instance{Checks: old.Checks}) // They go to the new address.
 }
 
 // authorizeNewInstance checks a new instance on another host than the caller's. On a machine, it would take an ID from the applications

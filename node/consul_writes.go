@@ -80,7 +80,7 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 			continue
 		}
 		// Each is checked by itself, because the positions in the write mean nothing to the caller.
-		if err := cmp.Or(e.authorize(d, changes), n.authorizeChecks(caller, d.putChecks), op.Validate()); err != nil {
+		if err := cmp.Or(e.authorize(d, changes), n.authorizeChecks(caller, &registry.Instance{Checks: d.putChecks}), op.Validate()); err != nil {
 			return err
 		}
 		if changes {

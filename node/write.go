@@ -142,28 +142,22 @@ func (n *Node) propose(ctx context.Context, command fsm.Command) (fsm.Result, er
 }
 
 func (n *Node) authorizeWrite(caller Caller, r WriteRequest) error {
-	require := func(permission auth.Permission, service string) error {
-		return n.authorize(caller, permission, service)
-	}
 	for position, op := range r.Operations {
 		service, _ := op.Target()
 		if r.fromEdit && service == registry.HostService {
 			continue
 		}
 		register, _ := op.(operation.Register)
-		if err := cmp.Or(require(auth.Write, service), auth.RequireForChecks(&register.Instance, require)); err != nil {
+		if err := cmp.Or(n.authorize(caller, auth.Write, service), n.authorizeChecks(caller, &register.Instance)); err != nil {
 			return operation.ErrorAt(position, r.Operations, err)
 		}
 	}
 	return nil
 }
 
-// authorizeChecks checks the permission for health checks that make the nodes connect to an address.
-func (n *Node) authorizeChecks(caller Caller, checks []registry.Check) error {
-	if slices.ContainsFunc(checks, registry.Check.IsProbe) {
-		return n.authorize(caller, auth.Checks, "")
-	}
-	return nil
+// authorizeChecks checks the permissions for health checks that make the nodes connect to an address.
+func (n *Node) authorizeChecks(caller Caller, i *registry.Instance) error {
+	return auth.RequireForChecks(i, func(p auth.Permission, service string) error { return n.authorize(caller, p, service) })
 }
 
 // validate checks the limits of a request. [fsm.Write.Validate] checks the operations.

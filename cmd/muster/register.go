@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/reconcile"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -141,7 +142,7 @@ func (p *process) replacedInstance(ctx context.Context, instance registry.Instan
 		return registry.Instance{}, nil
 	}
 	old, err := fetch(ctx, &p.connection, apiclient.GetInstance(instance.Service, instance.Normalize().ID))
-	// Who may not read may not write either, and the error of the write names the right permission.
+	// A token that may not read may not write either. The error of the write names the right permission.
 	if status := exitStatus(err); status == exitNotFound || status == exitDenied {
 		return registry.Instance{}, nil
 	}
@@ -243,7 +244,7 @@ func showDrain(result *api.DrainResult) string {
 	}
 	summary := fmt.Sprintf("acknowledged by %d, not acknowledged by %d", result.Confirmed, len(result.Unconfirmed))
 	text := strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
-	if slices.ContainsFunc(result.Unconfirmed, func(name string) bool { return strings.HasPrefix(name, "node:") }) {
+	if slices.ContainsFunc(result.Unconfirmed, func(name string) bool { return strings.HasPrefix(name, drain.NodePrefix) }) {
 		text += "a node in this list is unreachable or has just started, so its clients are unknown\n"
 	}
 	return text
