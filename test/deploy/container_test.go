@@ -9,7 +9,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"sync"
 	"syscall"
+	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -95,7 +97,9 @@ func (c *container) enter() error {
 		err = errors.Join(err, m.into(root))
 	}
 	if c.readOnly {
-		err = errors.Join(err, makeReadOnly(root))
+		// This needs a second mount. Linux does not make a mount read-only while a file is open for writing through it,
+		// and a process that another goroutine is starting may have inherited one of the files above.
+		err = errors.Join(err, mount{source: root, target: "/", readOnly: true}.into(root))
 	}
 	return err
 }
@@ -115,13 +119,11 @@ func (m mount) into(root string) error {
 		return fmt.Errorf("mount %s: %w", m.target, err)
 	}
 	if m.readOnly {
-		return makeReadOnly(target)
+		if err := unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""); err != nil {
+			return fmt.Errorf("make %s read-only: %w", m.target, err)
+		}
 	}
 	return nil
-}
-
-func makeReadOnly(path string) error {
-	return unix.Mount("", path, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, "")
 }
 
 func (p *process) running() bool {
@@ -155,4 +157,31 @@ func (p *process) wait(limit time.Duration) error {
 func (p *process) stop(gracePeriod time.Duration) error {
 	_ = p.command.Process.Signal(syscall.SIGTERM)
 	return p.wait(gracePeriod)
+}
+
+// A container must start while the test starts other processes, and its root must be read-only.
+func TestContainersStartConcurrently(t *testing.T) {
+	require(t, noContainers)
+	var starts sync.WaitGroup
+	for range 8 {
+		c := &container{link: testcluster.Link{Namespace: "/proc/thread-self/ns/net"}, dir: t.TempDir(), readOnly: true}
+		for _, dir := range []string{"/bin", "/lib", "/lib64"} {
+			if _, err := os.Stat(dir); err == nil {
+				c.mounts = append(c.mounts, mount{dir, dir, true})
+			}
+		}
+		starts.Go(func() {
+			for range 50 {
+				p, err := c.start(nil, "/bin/sh", "-c", "! echo >/file")
+				if err == nil {
+					err = p.wait(timeout)
+				}
+				if err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	starts.Wait()
 }
