@@ -259,9 +259,10 @@ func TestFailedAcknowledgementIsRetried(t *testing.T) {
 			for range c.Watch(t.Context(), "payments") {
 			}
 		}()
-		time.Sleep(time.Second)
+		time.Sleep((150 + 300 + 600) * time.Millisecond) // the three delays with the most jitter
+		synctest.Wait()
 		if acks := n.acknowledged(); !slices.Contains(acks, index) || refused.Load() > 5 {
-			t.Errorf("acknowledged after 1 s: %v, after %d refusals, want the last index after at most 5", acks, refused.Load())
+			t.Errorf("acknowledged %v after %d refusals, want the last index after at most 5", acks, refused.Load())
 		}
 		_ = c.Close()
 	})
