@@ -21,7 +21,7 @@ func TestScreenshotsOfTheDemo(t *testing.T) {
 		t.Skip("takes five minutes; run scripts/long.sh dashboard")
 	}
 	b := newBrowser(t)
-	port := testcluster.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23)
+	port := testutil.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23)
 	demo := exec.CommandContext(t.Context(), testcluster.Binary(t), "demo", "--http-port", strconv.Itoa(port))
 	demo.Cancel = func() error { return demo.Process.Signal(os.Interrupt) }
 	demo.Stderr = t.Output()

@@ -58,7 +58,7 @@ func TestInstanceThatRetriesHideIsNamed(t *testing.T) {
 // startProxy starts muster proxy, and returns its base URL.
 func startProxy(t *testing.T, node string) string {
 	t.Helper()
-	address := testcluster.FreeAddress(t)
+	address := testutil.FreeAddress(t)
 	proxy := exec.CommandContext(t.Context(), testcluster.Binary(t), "proxy", "--addr", node, "--listen", address)
 	proxy.Stderr = t.Output()
 	if err := proxy.Start(); err != nil {

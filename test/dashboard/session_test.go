@@ -24,7 +24,6 @@ import (
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
-	"github.com/musterhq/muster/test/testcluster"
 )
 
 // secureNode is a secure cluster of one node with the services fares and payments.
@@ -44,7 +43,7 @@ func startSecureNode(t *testing.T) *secureNode {
 	}
 	s, err := server.Start(t.Context(), server.Config{
 		ID: "n1", DataDir: t.TempDir(), TLSDir: filepath.Join(dir, "n1"), Version: "test",
-		HTTPAddr: "127.0.0.1:0", PeerAddr: testcluster.FreeAddress(t), GossipAddr: testcluster.FreeAddress(t),
+		HTTPAddr: "127.0.0.1:0", PeerAddr: testutil.FreeAddress(t), GossipAddr: testutil.FreeAddress(t),
 	})
 	if err != nil {
 		t.Fatal(err)

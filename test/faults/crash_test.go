@@ -180,7 +180,7 @@ func TestWriteWithoutMajorityIsNotAcknowledged(t *testing.T) {
 
 // The power fails directly after a node has voted to form a cluster. The vote must survive, or the node could vote again.
 func TestBootstrapVoteSurvivesAPowerFailure(t *testing.T) {
-	disk, address := testcluster.NewDisk(t, 32), testcluster.FreeAddress(t)
+	disk, address := testcluster.NewDisk(t, 32), testutil.FreeAddress(t)
 	p := testcluster.StartProcess(t, "--bootstrap-expect", "3", "--data-dir", filepath.Join(disk.Path, "data"), "--peer-addr", address)
 	other, err := peer.Open(t.Context(), peer.Config{
 		Network: peer.TCP{}, Listen: "127.0.0.1:0", RaftID: "other", Log: slog.New(slog.DiscardHandler),

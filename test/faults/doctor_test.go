@@ -67,7 +67,7 @@ func TestDoctorWorksWithoutLeader(t *testing.T) {
 	c.Nodes[1].Kill()
 	c.Nodes[2].Pause()
 	waitForDoctor(t, c.Nodes[0], "reachability n2", "reachability n3", "quorum")
-	waitForDoctor(t, testcluster.StartProcess(t, "--bootstrap-expect", "3", "--join", testcluster.FreeAddress(t)), "quorum")
+	waitForDoctor(t, testcluster.StartProcess(t, "--bootstrap-expect", "3", "--join", testutil.FreeAddress(t)), "quorum")
 }
 
 func TestDoctorAcceptsBusyCluster(t *testing.T) {

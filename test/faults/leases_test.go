@@ -264,7 +264,7 @@ func TestFaultsExpireOnlyStoppedInstances(t *testing.T) {
 	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect", "3")
 	proxies := map[*testcluster.Process]*testcluster.Proxy{} // in front of the peer ports
 	for _, p := range c.Nodes {
-		peer := testcluster.FreeAddress(t)
+		peer := testutil.FreeAddress(t)
 		proxies[p] = testcluster.NewProxy(t, peer)
 		p.AddFlags("--peer-addr", peer, "--advertise-peer", proxies[p].Addr())
 		p.Start()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -98,7 +99,7 @@ func TestCheckOfConsulsAPIIsConfirmed(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 3)
 	body := fmt.Sprintf(`{"Name": "web", "Check": {"CheckID": %q, "TCP": "localhost:%d", "Interval": "1s", "Status": "passing"}}`,
-		strings.Repeat("x", 200), testcluster.FreePorts(t, 0)) // Nothing listens there.
+		strings.Repeat("x", 200), testutil.FreePorts(t, 0)) // Nothing listens there.
 	r, err := testcluster.Do(t.Context(), http.MethodPut, c.Nodes[0].HTTP+"/v1/agent/service/register", body)
 	if err != nil || r.Status != http.StatusOK {
 		t.Fatalf("got %+v, %v, want the status 200", r, err)

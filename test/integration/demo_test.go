@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/otlp"
 	"github.com/musterhq/muster/test/testcluster"
@@ -38,7 +39,7 @@ func startDemo(t *testing.T, env ...string) *runningDemo {
 		t.Fatal(err)
 	}
 	defer output.Close()
-	d := &runningDemo{port: testcluster.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23), temp: t.TempDir()}
+	d := &runningDemo{port: testutil.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23), temp: t.TempDir()}
 	d.t, d.log = t, output.Name()
 	d.command = exec.CommandContext(t.Context(), testcluster.Binary(t), "demo", "--http-port", strconv.Itoa(d.port))
 	d.command.Env = append(os.Environ(), "TMPDIR="+d.temp, "MUSTER_NONVOTER=true") // The nodes must ignore the setting.
@@ -117,7 +118,7 @@ func TestDemoLosesNoCall(t *testing.T) {
 
 func TestDemoPrintsATraceUnattended(t *testing.T) {
 	t.Parallel()
-	port := testcluster.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23)
+	port := testutil.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23)
 	output, err := muster(t, "demo", "--http-port", strconv.Itoa(port), "--script", "trace")
 	if want := `(?s)Paused payments-\d.*storefront.* try 2`; err != nil || !regexp.MustCompile(want).MatchString(output) {
 		t.Errorf("got the error %v and this output, want %s:\n%s", err, want, output)

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/otlp"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -69,7 +70,7 @@ func TestShopExample(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 3)
 	registryFlag := "-muster=" + strings.Join(c.URLs(), ",")
-	payments, address := buildExample(t, "payments"), testcluster.FreeAddress(t)
+	payments, address := buildExample(t, "payments"), testutil.FreeAddress(t)
 	collector := otlp.Start(t)
 	withGRPC := append(collector.Env(), "OTEL_EXPORTER_OTLP_PROTOCOL=grpc")
 	shop := startExample(t, buildExample(t, "shop"), withGRPC, registryFlag, "-listen="+address)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -139,7 +140,7 @@ func TestKilledNodeReturnsAtNewAddress(t *testing.T) {
 	before := waitForMembers(t, moved, "n1:voter", "n2:voter", "n3:voter")[moved.Name]
 	moved.Kill()
 	retry(t, c.Others(moved)[0].HTTP, apiclient.Register(instance("payments", "p1")))
-	moved.AddFlags("--peer-addr", testcluster.FreeAddress(t), "--gossip-addr", testcluster.FreeAddress(t))
+	moved.AddFlags("--peer-addr", testutil.FreeAddress(t), "--gossip-addr", testutil.FreeAddress(t))
 	moved.Start()
 	c.AwaitReady()
 	requireInstances(t, moved.HTTP, []string{"p1"})

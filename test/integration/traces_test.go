@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/test/otlp"
 	"github.com/musterhq/muster/test/testcluster"
@@ -81,7 +82,7 @@ func TestCollectorThatIsDownDelaysNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = unresponsive.Close() })
-	for name, address := range map[string]string{"unresponsive": unresponsive.Addr().String(), "refusing": testcluster.FreeAddress(t)} {
+	for name, address := range map[string]string{"unresponsive": unresponsive.Addr().String(), "refusing": testutil.FreeAddress(t)} {
 		for _, protocol := range []string{"http/protobuf", "grpc"} {
 			t.Run(name+" "+protocol, func(t *testing.T) {
 				t.Parallel()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/patch"
 	"github.com/musterhq/muster/test/testcluster"
@@ -39,7 +40,7 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	c.AwaitReady()
 	checked := instance("payments", "p1")
-	checked.Address, checked.Port = "127.0.0.1", testcluster.FreePorts(t, 0) // Nothing listens there.
+	checked.Address, checked.Port = "127.0.0.1", testutil.FreePorts(t, 0) // Nothing listens there.
 	checked.Checks = []registry.Check{{Type: "tcp", Interval: registry.Duration(time.Second), Fall: 1}}
 	mustCall(t, c.Nodes[0].HTTP, apiclient.Register(checked))
 

@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/test/testcluster"
 )
 
 // callPath is a way from a caller to an instance, with the processes whose CPU time counts.
@@ -91,8 +90,8 @@ func BenchmarkMutualTLS(b *testing.B) {
 		call := func() error { return c.call(b.Context(), w.method, "backend", w.path, w.body, new(bytes.Buffer)) }
 		return &callPath{name: name, call: call, pids: []int{first.command.Process.Pid, second.command.Process.Pid}}
 	}
-	forward := s.start("backend", fmt.Sprintf("run backend --port %d --identity --forward %s -- sleep 600", testcluster.FreePorts(b, 0), backend))
-	plain, secure, outer, inner := testcluster.FreeAddress(b), testcluster.FreeAddress(b), testcluster.FreeAddress(b), testcluster.FreeAddress(b)
+	forward := s.start("backend", fmt.Sprintf("run backend --port %d --identity --forward %s -- sleep 600", testutil.FreePorts(b, 0), backend))
+	plain, secure, outer, inner := testutil.FreeAddress(b), testutil.FreeAddress(b), testutil.FreeAddress(b), testutil.FreeAddress(b)
 	comparePaths(b,
 		through("proxy and --forward, plain", plain, s.start("shop", "proxy --listen "+plain), forward),
 		through("proxy and --forward, mutual TLS", secure, s.start("shop", "proxy --identity shop --listen "+secure), forward),

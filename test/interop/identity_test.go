@@ -137,7 +137,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 
 // serve starts an instance with the SDK, which speaks HTTP or gRPC.
 func (s *secureSystem) serve(name string, protocol registry.CheckType, identity bool) (address string, stop func()) {
-	c, port := s.client(name, identity), testcluster.FreePorts(s.t, 0)
+	c, port := s.client(name, identity), testutil.FreePorts(s.t, 0)
 	l, err := net.Listen("tcp", fmt.Sprint(instanceHost, ":", port))
 	must(s.t, err)
 	l = c.Listener(l)
@@ -171,7 +171,7 @@ func (s *secureSystem) runPython(name, flags, script string, args ...string) (st
 }
 
 func (s *secureSystem) serveOrders(identity bool) (stop func()) {
-	port := testcluster.FreePorts(s.t, 0, 1)
+	port := testutil.FreePorts(s.t, 0, 1)
 	defer s.awaitHealthy("orders", port)
 	if identity {
 		return s.runPython("orders", fmt.Sprintf("--port %d --identity --forward 127.0.0.1:%d", port, port+1), "orders.py", "127.0.0.1", fmt.Sprint(port+1))
@@ -363,7 +363,7 @@ func TestNginxUsesTheFilesOfAnIdentity(t *testing.T) {
 	s := startSecureSystem(t, 1)
 	s.enforce("payments", "gateway")
 	payments, _ := s.serve("payments", registry.CheckHTTP, true)
-	dir, port := s.files("gateway"), testcluster.FreePorts(t, 0)
+	dir, port := s.files("gateway"), testutil.FreePorts(t, 0)
 	testutil.WriteFile(t, dir+"/nginx.conf", fmt.Sprintf(`daemon off; pid nginx.pid; events {}
 http {
   access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
@@ -383,7 +383,7 @@ http {
 }
 
 func TestForwardDeliversAllAfterTheApplicationHasExited(t *testing.T) {
-	s, port := startSecureSystem(t, 1), testcluster.FreePorts(t, 0, 1)
+	s, port := startSecureSystem(t, 1), testutil.FreePorts(t, 0, 1)
 	const size, script = 3 << 20, `import socket
 server = socket.create_server(("127.0.0.1", %d))
 while not (conn := server.accept()[0]).recv(1): pass

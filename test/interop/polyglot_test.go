@@ -123,7 +123,7 @@ func (p *polyglot) start(service string) *instance {
 	requireTool(p.t, argv[0])
 	script, err := filepath.Abs(filepath.Join("../../examples/polyglot", argv[1]))
 	must(p.t, err)
-	port := testcluster.FreePorts(p.t, 0)
+	port := testutil.FreePorts(p.t, 0)
 	process := startProcess(p.t, p.env, testcluster.Binary(p.t), "run", service, "--addr", strings.Join(p.nodes, ","),
 		"--port", strconv.Itoa(port), "--proxy", "--", argv[0], script, strconv.Itoa(port))
 	return &instance{process: process, service: service, port: port, name: fmt.Sprintf("%s:%d", service, port)}

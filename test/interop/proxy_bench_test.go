@@ -213,7 +213,7 @@ func startRegistryWith(b *testing.B, backends []string) (nodes []string) {
 
 // startTraefikWith starts Traefik without access logs, metrics and traces. It keeps 200 idle connections to each backend by default.
 func startTraefikWith(b *testing.B, backends []string) (p *process, address string) {
-	address, config := testcluster.FreeAddress(b), filepath.Join(b.TempDir(), "routes.yml")
+	address, config := testutil.FreeAddress(b), filepath.Join(b.TempDir(), "routes.yml")
 	testutil.WriteFile(b, config, fmt.Sprintf(`
 http:
   routers:
@@ -229,7 +229,7 @@ http:
 
 // startHAProxyWith starts HAProxy as one process without logs. Without maxconn, it sizes its tables by the limit of open files.
 func startHAProxyWith(b *testing.B, backends []string) (p *process, address string) {
-	address, config := testcluster.FreeAddress(b), filepath.Join(b.TempDir(), "haproxy.cfg")
+	address, config := testutil.FreeAddress(b), filepath.Join(b.TempDir(), "haproxy.cfg")
 	testutil.WriteFile(b, config, fmt.Sprintf(`
 global
   maxconn 400

@@ -20,7 +20,7 @@ func startProxy(t testing.TB, nodes []string, env ...string) (p *process, addres
 
 func startProxyOf(t testing.TB, binary string, nodes []string, env ...string) (p *process, address string) {
 	t.Helper()
-	address = testcluster.FreeAddress(t)
+	address = testutil.FreeAddress(t)
 	p = startProcess(t, env, binary, "proxy", "--addr", strings.Join(nodes, ","), "--listen", address)
 	testutil.Eventually(t, timeout, func() error {
 		_, err := testcluster.Get(t.Context(), "http://"+address+"/metrics")

@@ -109,7 +109,7 @@ print(results.count(True), results.count(False))
 
 // startPython starts a proxy, and Python as its caller. The returned function stops Python, and returns its calls.
 func (e environment) startPython(t *testing.T) (stop func() (succeeded, failed int)) {
-	address := testcluster.FreeAddress(t)
+	address := testutil.FreeAddress(t)
 	proxy, log := e.muster(t, "proxy", "--listen", address)
 	start(t, proxy)
 	awaitOutput(t, log, "the proxy is ready")

@@ -238,7 +238,7 @@ func (c client) tryCluster(next, removed string) {
 func (c client) trySecureNode() {
 	pki := testutil.NewPKI(c.t)
 	node, err := server.Start(c.t.Context(), server.Config{
-		ID: "n1", DataDir: c.t.TempDir(), TLSDir: filepath.Join(pki, "n1"), BootstrapExpect: 3, Join: []string{testcluster.FreeAddress(c.t)},
+		ID: "n1", DataDir: c.t.TempDir(), TLSDir: filepath.Join(pki, "n1"), BootstrapExpect: 3, Join: []string{testutil.FreeAddress(c.t)},
 		HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
 	})
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/server"
 )
@@ -29,13 +30,13 @@ func StartNodes(t testing.TB, n int, configure func(i int, c *server.Config)) *C
 	dir := tempDir(t)
 	var gossip []string
 	for range n {
-		gossip = append(gossip, FreeAddress(t))
+		gossip = append(gossip, testutil.FreeAddress(t))
 	}
 	for i := range n {
 		name := fmt.Sprintf("n%d", i+1)
 		config := server.Config{
 			ID: name, DataDir: filepath.Join(dir, name), Version: "test",
-			HTTPAddr: FreeAddress(t), PeerAddr: FreeAddress(t), GossipAddr: gossip[i],
+			HTTPAddr: testutil.FreeAddress(t), PeerAddr: testutil.FreeAddress(t), GossipAddr: gossip[i],
 			Join: gossip, BootstrapExpect: n,
 			Logger: newLogger(t, filepath.Join(dir, name+".log")),
 		}

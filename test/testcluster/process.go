@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 // Process is a muster server that runs as a process of its own. Use it in one goroutine at a time.
@@ -78,10 +80,10 @@ func prepareProcesses(t testing.TB, data, flags []string) *Processes {
 	logs := tempDir(t)
 	var gossip []string
 	for range data {
-		gossip = append(gossip, FreeAddress(t))
+		gossip = append(gossip, testutil.FreeAddress(t))
 	}
 	for i := range data {
-		at := addresses{FreeAddress(t), FreeAddress(t), gossip[i]}
+		at := addresses{testutil.FreeAddress(t), testutil.FreeAddress(t), gossip[i]}
 		c.Nodes = append(c.Nodes, newProcess(t, logs, data[i], fmt.Sprintf("n%d", i+1), at, append(joinFlags(gossip), flags...)))
 	}
 	return c
@@ -91,7 +93,7 @@ func prepareProcesses(t testing.TB, data, flags []string) *Processes {
 func StartProcess(t testing.TB, flags ...string) *Process {
 	t.Helper()
 	dir := tempDir(t)
-	p := newProcess(t, dir, filepath.Join(dir, "n1"), "n1", addresses{FreeAddress(t), FreeAddress(t), FreeAddress(t)}, flags)
+	p := newProcess(t, dir, filepath.Join(dir, "n1"), "n1", addresses{testutil.FreeAddress(t), testutil.FreeAddress(t), testutil.FreeAddress(t)}, flags)
 	p.Start()
 	return p
 }
@@ -384,7 +386,7 @@ func (c *Processes) Prepare(flags ...string) *Process {
 	c.t.Helper()
 	first := c.Nodes[0]
 	name := fmt.Sprintf("n%d", len(c.Nodes)+1)
-	at := addresses{FreeAddress(c.t), FreeAddress(c.t), FreeAddress(c.t)}
+	at := addresses{testutil.FreeAddress(c.t), testutil.FreeAddress(c.t), testutil.FreeAddress(c.t)}
 	p := newProcess(c.t, filepath.Dir(first.logPath), filepath.Join(filepath.Dir(first.DataDir), name), name, at,
 		append(joinFlags(c.gossip()), flags...))
 	c.Nodes = append(c.Nodes, p)

@@ -81,7 +81,7 @@ func (c *clients) startLoad(ctx context.Context, running *sync.WaitGroup) {
 	c.Cleanup(instance.Close)
 	_, port, _ := net.SplitHostPort(instance.Listener.Addr().String())
 	c.start("register", "payments", "--address", "127.0.0.1", "--port", port, "--meta", "version="+c.name, "--ttl", "5s", "--keep")
-	proxy := &url.URL{Scheme: "http", Host: testcluster.FreeAddress(c)}
+	proxy := &url.URL{Scheme: "http", Host: testutil.FreeAddress(c)}
 	c.start("proxy", "--listen", proxy.Host, "--caller", c.name)
 	client := &http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(proxy)}, Timeout: 10 * time.Second}
 	call := func() error {

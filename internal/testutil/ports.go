@@ -1,4 +1,4 @@
-package testcluster
+package testutil
 
 import (
 	"context"
