@@ -205,6 +205,7 @@ func withStalledDisk(t *testing.T, f func(t *testing.T, m *Node)) {
 		}
 		f(t, m)
 		<-log.disk
+		synctest.Wait() // Raft must apply the first entry before the shutdown, or a goroutine stays; see [Node.await].
 		if err := m.raft.Shutdown().Error(); err != nil {
 			t.Error(err)
 		}

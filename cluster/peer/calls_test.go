@@ -111,6 +111,7 @@ func TestInterruptedCallMayHaveBeenHandled(t *testing.T) {
 		var k *peerPair
 		k = newPeerPair(t, "A", "A", map[string]Handler{"cut": func(context.Context, []byte) ([]byte, error) {
 			k.callee.Close()
+			synctest.Wait() // Other goroutines close the connections.
 			return nil, nil
 		}})
 		_, err := k.call(t, "cut", nil)
