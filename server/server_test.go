@@ -16,7 +16,7 @@ import (
 
 func TestFailedStartReleasesEverything(t *testing.T) {
 	n := newTestNode(t, "n1")
-	n.conf.HTTPAddr, n.conf.PeerAddr = freeAddr(t), freeAddr(t)
+	n.conf.HTTPAddr, n.conf.PeerAddr = testutil.FreeAddress(t), testutil.FreeAddress(t)
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", n.conf.PeerAddr)
 	if err != nil {
 		t.Fatal(err)
@@ -76,16 +76,6 @@ func BenchmarkRestart(b *testing.B) {
 	if err := n.Close(b.Context()); err != nil {
 		b.Fatal(err)
 	}
-}
-
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return l.Addr().String()
 }
 
 // Like a StatefulSet, the test stops the next node as soon as the last one is ready.

@@ -97,7 +97,11 @@ func (s *testService) serveHTTP2(h http.Handler, change func(*http.Server)) (id 
 // refuse adds an instance that refuses connections.
 func (s *testService) refuse() {
 	s.t.Helper()
-	l := s.listen()
+	if s.network == nil {
+		s.register(testutil.FreeAddress(s.t)) // Another test could get the port of a closed listener.
+		return
+	}
+	l := s.network.Listen()
 	_ = l.Close()
 	s.register(l.Addr().String())
 }

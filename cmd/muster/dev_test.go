@@ -12,6 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
 )
 
@@ -81,23 +82,10 @@ func TestDevRunsSampleServices(t *testing.T) {
 	c.stop(exitOK)
 }
 
-// freePorts returns the first port for a dev cluster of two nodes.
-func freePorts(t *testing.T) int {
-	t.Helper()
-	for port := 20_300; port < 30_000; port += 100 {
-		d := devCommand{nodes: 2, httpPort: port}
-		if checkPorts(t.Context(), d.listenAddresses()...) == nil {
-			return port
-		}
-	}
-	t.Fatal("no free ports")
-	return 0
-}
-
 func TestDevConfiguresNodes(t *testing.T) {
 	first, second := newStubServer(), newStubServer()
 	startNode, configs := startStubs(first, second)
-	port, dir := freePorts(t), t.TempDir()
+	port, dir := testutil.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13), t.TempDir()
 	command := startCLI(t, process{environ: os.Environ, startNode: startNode},
 		fmt.Sprintf("dev --nodes 2 --http-port %d --data-dir %s", port, dir))
 	for i := range 2 {

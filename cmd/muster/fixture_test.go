@@ -206,9 +206,7 @@ func waitForInstance(t *testing.T, addr, service, id string, registered bool) {
 // unusedAddress returns the URL of a port on which nothing listens.
 func unusedAddress(t *testing.T) string {
 	t.Helper()
-	l := listen(t)
-	defer func() { _ = l.Close() }()
-	return "http://" + l.Addr().String()
+	return "http://" + testutil.FreeAddress(t)
 }
 
 // listen returns a listener that accepts connections, as the kernel does, but never responds.

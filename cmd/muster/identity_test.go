@@ -278,8 +278,8 @@ func TestInstanceWithAnExpiredCertificateLosesItsLease(t *testing.T) {
 
 func TestRunForwardsAndProxyCalls(t *testing.T) {
 	m := startSecureMesh(t)
-	application, proxy := listen(t), strings.TrimPrefix(unusedAddress(t), "http://")
-	own := strings.TrimPrefix(unusedAddress(t), "http://")
+	application, proxy := listen(t), testutil.FreeAddress(t)
+	own := testutil.FreeAddress(t)
 	_, port, _ := net.SplitHostPort(own)
 	m.serveCaller(application)
 	wait, exit := exitOnRequest(t)

@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 func TestRunAddsLocalhostToNoProxy(t *testing.T) {
@@ -24,7 +26,7 @@ func TestRunAddsLocalhostToNoProxy(t *testing.T) {
 
 func TestProxyDoesNotUseItself(t *testing.T) {
 	for value, staysForHTTPS := range map[string]bool{"http://user:secret@alias:PORT/": false, "[::1]:PORT": false, "http://company:1": true} {
-		address := strings.TrimPrefix(unusedAddress(t), "http://")
+		address := testutil.FreeAddress(t)
 		_, port, _ := net.SplitHostPort(address)
 		value = strings.Replace(value, "PORT", port, 1)
 		stays := map[string]bool{"http_proxy": false, "HTTP_PROXY": false, "https_proxy": staysForHTTPS, "HTTPS_PROXY": staysForHTTPS}

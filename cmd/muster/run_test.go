@@ -7,11 +7,11 @@ import (
 	nethttp "net/http"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/clienttest"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -19,7 +19,7 @@ func TestRunListsProcessWhileItsPortIsOpen(t *testing.T) {
 	t.Parallel()
 	s := clienttest.NewServer()
 	defer s.Close()
-	addr, address := s.URL, strings.TrimPrefix(unusedAddress(t), "http://")
+	addr, address := s.URL, testutil.FreeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
 	number, _ := strconv.Atoi(port)
 	killed, err := s.Client().Register(t.Context(), registry.Instance{Service: "web", ID: "w1", Address: "127.0.0.1", Port: number})

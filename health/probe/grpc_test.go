@@ -14,6 +14,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -57,7 +58,7 @@ func TestGRPCServerWithoutHealthServiceFails(t *testing.T) {
 	c := registry.Check{Type: registry.CheckGRPC}
 	noService := startGRPC(t, func(*grpc.Server) {})
 	expect(t, p, target(t, noService, c), probe.Failed, "the server does not implement grpc.health.v1.Health")
-	expect(t, p, target(t, closedPort(t), c), probe.Refused, "connection refused")
+	expect(t, p, target(t, testutil.FreeAddress(t), c), probe.Refused, "connection refused")
 	for name, address := range map[string]string{
 		"closes connections": startTCP(t, func(conn net.Conn) { _ = conn.Close() }),
 		"HTTP/1.1 only":      startHTTP(t, func(http.ResponseWriter, *http.Request) {}),

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -79,16 +80,6 @@ func startTCP(t *testing.T, handle func(net.Conn)) (address string) {
 	return l.Addr().String()
 }
 
-func closedPort(t *testing.T) (address string) {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = l.Close()
-	return l.Addr().String()
-}
-
 func expect(t *testing.T, p *probe.Prober, target probe.Target, outcome probe.Outcome, output string) {
 	t.Helper()
 	if got := p.Probe(t.Context(), target); got.Outcome != outcome || got.Output != output {
@@ -101,9 +92,9 @@ func TestTCP(t *testing.T) {
 	tcp := registry.Check{Type: registry.CheckTCP}
 	address := startTCP(t, func(conn net.Conn) { _ = conn.Close() })
 	expect(t, p, target(t, address, tcp), probe.Passed, "connected")
-	expect(t, p, target(t, closedPort(t), tcp), probe.Refused, "connection refused")
+	expect(t, p, target(t, testutil.FreeAddress(t), tcp), probe.Refused, "connection refused")
 
-	otherPort := target(t, closedPort(t), tcp)
+	otherPort := target(t, testutil.FreeAddress(t), tcp)
 	otherPort.Check.Port = target(t, address, tcp).Port
 	expect(t, p, otherPort, probe.Passed, "connected")
 }

@@ -93,7 +93,8 @@ func prepareProcesses(t testing.TB, data, flags []string) *Processes {
 func StartProcess(t testing.TB, flags ...string) *Process {
 	t.Helper()
 	dir := tempDir(t)
-	p := newProcess(t, dir, filepath.Join(dir, "n1"), "n1", addresses{testutil.FreeAddress(t), testutil.FreeAddress(t), testutil.FreeAddress(t)}, flags)
+	at := addresses{testutil.FreeAddress(t), testutil.FreeAddress(t), testutil.FreeAddress(t)}
+	p := newProcess(t, dir, filepath.Join(dir, "n1"), "n1", at, flags)
 	p.Start()
 	return p
 }
