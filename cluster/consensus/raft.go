@@ -98,10 +98,7 @@ func (n *Node) Start(membership Membership) error {
 	if n.config.Tracer != nil {
 		machine.StateMachine = timedMachine{machine.StateMachine}
 	}
-	if err := workaround.DeleteReplacedLog(n.storage.Log(), n.storage.Snapshots()); err != nil {
-		return err
-	}
-	skipSnapshot, err := n.storage.Recover(machine.Applied())
+	skipSnapshot, err := recoverState(n.storage, n.config.Machine)
 	if err != nil {
 		return err
 	}

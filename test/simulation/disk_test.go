@@ -347,6 +347,7 @@ func (d *disk) newestSnapshot() raft.SnapshotMeta {
 }
 
 func (d *disk) StartRaft(config *raft.Config, machine raft.BatchingFSM, transport raft.Transport) (*raft.Raft, error) {
+	d.process.on.simulation.invariants.checkHash(d.process.machine.State()) // The node may have replayed entries.
 	r, err := raft.NewRaft(config, checkedMachine{machine, d.process}, d, d, d, transport)
 	if err != nil {
 		return nil, err
@@ -362,7 +363,7 @@ func (d *disk) StartRaft(config *raft.Config, machine raft.BatchingFSM, transpor
 }
 
 // The simulated log has no limit in bytes.
-func (*disk) LogBytes(_, _ uint64) int64      { return 0 }
-func (*disk) NewestSnapshot() (uint64, int64) { return 0, 0 }
-func (*disk) NeedsSnapshot() bool             { return false }
-func (*disk) TrimLog(int64) error             { return nil }
+func (*disk) LogBytes(_, _ uint64) int64        { return 0 }
+func (d *disk) NewestSnapshot() (uint64, int64) { return d.newestSnapshot().Index, 0 }
+func (*disk) NeedsSnapshot() bool               { return false }
+func (*disk) TrimLog(int64) error               { return nil }
