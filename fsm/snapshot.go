@@ -83,6 +83,9 @@ func (s *snapshot) Release() {}
 func (m *Machine) Restore(from io.ReadCloser) error {
 	defer func() { _ = from.Close() }()
 	next, _, err := readSnapshot(from, m.current.Load().Loader())
+	if err == nil && next.Commands > CommandVersion { // Its instances may have fields that this binary would ignore.
+		err = fmt.Errorf("it needs command version %d, and this binary has %d: use a newer muster", next.Commands, CommandVersion)
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err != nil {

@@ -118,7 +118,7 @@ func (l *Lessor) TakeOver(term uint64, ages []Age) {
 	}
 	now := l.now()
 	for _, age := range ages {
-		lease := l.leases[key{age.Lease.Service, age.Lease.ID, age.Lease.Check}]
+		lease := l.leases[keyOf(age.Lease.Service, age.Lease.ID, age.Lease.Check)]
 		if lease == nil || lease.term == l.term || lease.instance.expired || lease.name() != age.Lease {
 			continue
 		}

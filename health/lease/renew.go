@@ -41,9 +41,8 @@ type Heartbeat struct {
 	Digest         string // of the document that the process has registered; may be empty
 	Check          string // the name of a TTL check, or empty; with a check, Digest is that of its result
 
-	Outcome  Outcome
-	UpToDate bool                // the lease was renewed, and Digest is empty or that of its instance
-	Lease    operation.LeaseName // set if the lease has expired
+	Outcome Outcome
+	Lease   operation.LeaseName // set if the lease has expired
 }
 
 // Revival returns the operation that revives an expired lease. The node is the one that received the heartbeat.
@@ -66,7 +65,7 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 	now := l.now()
 	for n := range heartbeats {
 		h := &heartbeats[n]
-		lease := l.leases[key{h.Service, h.ID, h.Check}]
+		lease := l.leases[keyOf(h.Service, h.ID, h.Check)]
 		switch {
 		case lease == nil, h.Check != "" && lease.instance.expired: // Only a report in the log revives a check.
 			h.Outcome = NotFound
@@ -78,7 +77,7 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 			h.Outcome, h.Lease = Expired, lease.name()
 			l.setProposed(lease)
 		default:
-			h.Outcome, h.UpToDate = Renewed, h.Digest == "" || h.Digest == string(lease.instance.digest[:])
+			h.Outcome = Renewed
 			lease.restart(l.term, now, via)
 		}
 	}
@@ -161,7 +160,7 @@ func resultOf(state *catalog.State, h Heartbeat) result {
 	if outcome == Expired || outcome == Pending {
 		return undecided
 	}
-	if h.UpToDate {
+	if outcome == Renewed && h.Digest == "" {
 		return renewed
 	}
 	i, err := state.Instance(h.Service, h.ID)
@@ -183,14 +182,14 @@ func resultOf(state *catalog.State, h Heartbeat) result {
 	}
 }
 
-// resultOfCheck returns the result of a heartbeat that has not found a running TTL with its digest. The check may be nil.
+// resultOfCheck returns the result of a heartbeat for a check, which may be nil.
 func resultOfCheck(c *registry.Check, h Heartbeat) result {
 	switch {
 	case c == nil:
 		return missing
 	case h.Digest != codec.ReportDigest(c.Status, c.Output):
 		return differs
-	case c.AwaitsReport():
+	case h.Outcome != Renewed && c.AwaitsReport():
 		return undecided // The check is being changed.
 	default:
 		return renewed

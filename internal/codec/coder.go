@@ -29,6 +29,7 @@ type Coder struct {
 	out []byte
 
 	decoding bool
+	outline  bool   // see [DecodeOutline]
 	in       []byte // the whole record
 	at       cursor
 	elements int   // that [List] has decoded
@@ -61,8 +62,10 @@ func Append(b []byte, fields func(*Coder)) []byte {
 
 // Decode decodes b into a zero record. It skips unknown fields. It can't panic or need much more memory than b, whatever b
 // contains. The error is [ErrCorrupt].
-func Decode(b []byte, fields func(*Coder)) (err error) {
-	c := coders.Get().(*Coder)
+func Decode(b []byte, fields func(*Coder)) error { return coders.Get().(*Coder).decode(b, fields) }
+
+// decode returns the coder to the pool.
+func (c *Coder) decode(b []byte, fields func(*Coder)) (err error) {
 	c.decoding, c.in = true, b
 	c.decodeMessage(0, len(b), func() { fields(c) })
 	if err = c.err; err != nil && !errors.Is(err, ErrCorrupt) {

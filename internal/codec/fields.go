@@ -57,7 +57,9 @@ func Strings(c *Coder, number protowire.Number, name string, list *[]string) {
 		}
 	}
 	for c.reads(number, name, protowire.BytesType) {
-		*list = append(*list, c.text())
+		if !c.outline {
+			*list = append(*list, c.text())
+		}
 		c.next()
 	}
 }
@@ -162,6 +164,9 @@ func pairs(c *Coder, number protowire.Number, name string, m *map[string]string)
 	for c.reads(number, name, protowire.BytesType) {
 		key, value = "", ""
 		c.readMessage(name, pair)
+		if c.outline {
+			continue
+		}
 		if *m == nil {
 			*m = map[string]string{}
 		}

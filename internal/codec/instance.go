@@ -21,6 +21,16 @@ func DecodeInstance(b []byte) (*registry.Instance, error) {
 	return i, nil
 }
 
+// DecodeOutline is like [DecodeInstance], but it overwrites i, and leaves out maps and lists of strings, such as the metadata and the
+// tags. It still checks them, so it accepts the same records. The strings of i are parts of the record. It allocates little, which
+// matters when a node loads all instances.
+func DecodeOutline(record string, i *registry.Instance) error {
+	c := coders.Get().(*Coder)
+	c.outline, c.out, c.at.strings = true, append(c.out[:0], record...), record
+	*i = registry.Instance{}
+	return c.decode(c.out, func(c *Coder) { instanceFields(c, i) })
+}
+
 // instanceFields describes an instance. Durations are in nanoseconds, times in milliseconds since 1970. A new field changes
 // the hash of the state, so it may only be set when all nodes support it; see fsm.CommandVersion.
 func instanceFields(c *Coder, i *registry.Instance) {

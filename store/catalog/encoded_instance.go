@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"crypto/sha256"
+	"iter"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -15,11 +16,18 @@ import (
 // has no pointers for the garbage collector to follow. The empty record stands for no instance.
 type record string
 
-// encode returns the record of an instance and its ID. The ID is a part of the record, so it needs no memory of its own.
-func encode(i *registry.Instance) (id string, r record) {
-	encoded := string(codec.AppendInstance(make([]byte, 0, 512), i))
-	start := strings.Index(encoded, i.ID) // The encoding contains every string as it is.
-	return encoded[start : start+len(i.ID)], record(encoded)
+// encode returns the record of an instance, which may be nil.
+func encode(i *registry.Instance) record {
+	if i == nil {
+		return ""
+	}
+	return record(codec.AppendInstance(make([]byte, 0, 512), i))
+}
+
+// part returns a string of the instance as a part of its record, so that it needs no memory of its own.
+func (r record) part(text string) string {
+	start := strings.Index(string(r), text) // The encoding contains every string as it is.
+	return string(r[start : start+len(text)])
 }
 
 // decode returns a new instance, or nil for the empty record.
@@ -29,7 +37,7 @@ func (r record) decode() *registry.Instance {
 	}
 	i, err := codec.DecodeInstance([]byte(r))
 	if err != nil {
-		panic(err) // impossible: only encode creates records
+		panic(err) // impossible: records come from encode, or the loader has checked them
 	}
 	return i
 }
@@ -40,6 +48,17 @@ func (r record) hash() codec.Hash {
 		return codec.Hash{}
 	}
 	return sha256.Sum256(append(make([]byte, 0, 512), r...))
+}
+
+// Outlines is like [Service.Instances] with [codec.DecodeOutline]. Each instance is valid only until the next one.
+func (s *Service) Outlines() iter.Seq[*registry.Instance] {
+	return func(yield func(*registry.Instance) bool) {
+		i := new(registry.Instance)
+		s.instances.Scan(func(_ string, r record) bool {
+			_ = codec.DecodeOutline(string(r), i) // can't fail; see [record.decode]
+			return yield(i)
+		})
+	}
 }
 
 // decodedInstances holds the instances of one version of a service, sorted by ID. Readers decode each when they first need it.

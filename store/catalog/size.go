@@ -61,7 +61,5 @@ func (s *State) Grows(next *registry.Instance) bool {
 	if err != nil {
 		return true
 	}
-	_, oldRecord := encode(new(old.Normalize()))
-	_, nextRecord := encode(next)
-	return instanceSize(next, nextRecord) > instanceSize(old, oldRecord)
+	return instanceSize(next, encode(next)) > instanceSize(old, encode(new(old.Normalize())))
 }

@@ -135,6 +135,7 @@ type Loader struct {
 	Visit func(*registry.Instance)
 
 	txn       *Txn
+	outline   registry.Instance // of the last record
 	visited   codec.Hash
 	instances int
 	services  []ServiceSummary // of the instances
@@ -166,7 +167,8 @@ func checkKey(key []byte, service, id string) error {
 
 // AddInstance adds a record of [InstanceTable].
 func (l *Loader) AddInstance(key, value []byte) error {
-	i, err := codec.DecodeInstance(value)
+	i, r := &l.outline, record(value)
+	err := codec.DecodeOutline(string(r), i)
 	if err == nil {
 		err = checkKey(key, i.Service, i.ID)
 	}
@@ -179,9 +181,10 @@ func (l *Loader) AddInstance(key, value []byte) error {
 	l.services[len(l.services)-1].Instances++
 	l.instances++
 	if l.Visit == nil {
-		l.txn.store(operation.Change{New: i})
+		l.txn.store(operation.Change{New: i}, r)
 		return nil
 	}
+	i = r.decode()
 	if err := validateStored(i); err != nil {
 		return fmt.Errorf("instance %q of service %q: %w", i.ID, i.Service, err)
 	}

@@ -91,7 +91,7 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 func (t *Txn) applyChange(c operation.Change, index uint64) {
 	t.updateRetained(c)
 	t.changes = append(t.changes, c)
-	s, old := t.store(c)
+	s, old := t.store(c, encode(c.New))
 	if c.Visible() {
 		s.index, s.changedAt = max(s.index, index), t.now
 		t.hashService(s)
@@ -166,7 +166,7 @@ func (t *Txn) Changed() []string {
 // Restore stores an instance as it is, for the restore of a backup. Its service has at least the index of the instance
 // afterwards. The change log needs a call of [Txn.FinishRestore] in the same transaction.
 func (t *Txn) Restore(i *registry.Instance) {
-	s, _ := t.store(operation.Change{Old: t.Instance(i.Service, i.ID), New: i})
+	s, _ := t.store(operation.Change{Old: t.Instance(i.Service, i.ID), New: i}, encode(i))
 	t.restoreService(s, i.ModifyIndex)
 }
 
@@ -236,19 +236,17 @@ func (t *Txn) service(name string) *Service {
 	return s
 }
 
-// store changes an instance. It returns its service and its previous record.
-func (t *Txn) store(c operation.Change) (s *Service, old record) {
+// store changes an instance to the record r. It returns its service and its previous record. It keeps no pointer to the instances,
+// and needs only their outlines.
+func (t *Txn) store(c operation.Change, r record) (s *Service, old record) {
 	s = t.service(c.Instance().Service)
 	t.next.instances -= s.len
 	s.count(c.Old, -1)
 	s.count(c.New, 1)
 	t.next.instances += s.len
-	var r record
 	if c.New != nil {
-		var id string
-		id, r = encode(c.New)
 		t.next.hashes.instances.AddAll(r.hash())
-		old, _ = s.instances.Set(id, r)
+		old, _ = s.instances.Set(r.part(c.New.ID), r)
 	} else {
 		old, _ = s.instances.Delete(c.Old.ID)
 	}
