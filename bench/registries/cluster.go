@@ -90,14 +90,28 @@ func (c *cluster) start(host string) error {
 		return err
 	}
 	defer log.Close()
-	process := exec.Command(c.binary, c.arguments(dir, host, c.hosts)...)
+	process := command(c.cpus, c.binary, c.arguments(dir, host, c.hosts)...)
 	process.Stdout, process.Stderr = log, log
-	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	if err := process.Start(); err != nil {
 		return err
 	}
 	c.processes[host] = process
 	return nil
+}
+
+// command returns a process that ends with this one. It may use the given CPUs, or all if the list is empty.
+func command(cpus, binary string, arguments ...string) *exec.Cmd {
+	if cpus != "" {
+		binary, arguments = "taskset", append([]string{"--cpu-list", cpus, binary}, arguments...)
+	}
+	process := exec.Command(binary, arguments...)
+	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+	return process
+}
+
+// only returns a cluster whose CPU time and memory are those of one node.
+func (c *cluster) only(host string) *cluster {
+	return &cluster{system: c.system, processes: map[string]*exec.Cmd{host: c.processes[host]}}
 }
 
 // kill sends SIGKILL and waits until the process has exited.

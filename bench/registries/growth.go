@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -26,11 +27,13 @@ const snapshotFlag = "--snapshot-threshold=8192"
 
 // growth has the results for one size of the registry.
 type growth struct {
+	suffix                               string // see [column]
 	instances                            int
 	heartbeat, discovery, firstDiscovery result
 	write, writeDuringSnapshots          result
 	memoryFilled, memoryUsed             float64 // in MiB
-	fill, restart                        time.Duration
+	fill                                 time.Duration
+	afterKill, afterStop                 restart
 	snapshots, checkpoints, elections    int
 	earlyCheckpoints                     int // before the first snapshot
 	failures
@@ -91,7 +94,10 @@ func measureGrowth(ctx context.Context, c *cluster, instances int, d time.Durati
 	g.elections = lastTerm - firstTerm
 
 	log.Printf("%d instances: restart", instances)
-	g.restart, err = restartFollower(ctx, c)
+	if g.afterKill, err = restartFollower(ctx, c, syscall.SIGKILL); err != nil {
+		return g, err
+	}
+	g.afterStop, err = restartFollower(ctx, c, syscall.SIGTERM)
 	return g, err
 }
 
@@ -228,26 +234,45 @@ func term(ctx context.Context, c *cluster) (int, error) {
 	return status.Term, nil
 }
 
-func restartFollower(ctx context.Context, c *cluster) (time.Duration, error) {
+// restart is what a node has needed until it was ready.
+type restart struct {
+	took, cpu time.Duration
+	memory    float64 // in MiB
+}
+
+// restartFollower ends a follower with a signal, and starts it again.
+func restartFollower(ctx context.Context, c *cluster, signal os.Signal) (r restart, err error) {
 	hosts, err := c.leaderFirst(ctx)
 	if err != nil {
-		return 0, err
+		return r, err
 	}
-	c.kill(hosts[follower])
+	host := hosts[follower]
+	if err := c.processes[host].Process.Signal(signal); err != nil {
+		return r, err
+	}
+	_ = c.processes[host].Wait()
 	began := time.Now()
-	if err := c.start(hosts[follower]); err != nil {
-		return 0, err
+	if err := c.start(host); err != nil {
+		return r, err
 	}
-	err = c.awaitReady(ctx, hosts[follower])
-	return time.Since(began), err
+	if err := c.awaitReady(ctx, host); err != nil {
+		return r, err
+	}
+	r.took, r.cpu = time.Since(began), c.only(host).cpuTime()
+	r.memory, err = c.only(host).memory()
+	return r, err
 }
 
 // growthTable returns a column for each size, and the first error of each.
 func growthTable(sizes []growth) string {
 	lines := [][]string{{"instances"}}
 	var notes string
+	var largest growth // not of the baseline
 	for _, g := range sizes {
-		lines[0] = append(lines[0], humanize.Comma(int64(g.instances)))
+		if g.suffix == "" {
+			largest = g
+		}
+		lines[0] = append(lines[0], humanize.Comma(int64(g.instances))+g.suffix)
 		if g.first != nil {
 			notes += fmt.Sprintf("\nAn error with %d instances: %q\n", g.instances, g.first)
 		}
@@ -258,7 +283,7 @@ func growthTable(sizes []growth) string {
 		for _, g := range sizes {
 			line = append(line, figure{unit: unit}.format(of(g)))
 		}
-		lines = append(lines, append(line, ratio(of(sizes[len(sizes)-1]), of(sizes[0]))))
+		lines = append(lines, append(line, ratio(of(largest), of(sizes[0]))))
 	}
 	counted := func(name string, of func(growth) int) {
 		line := []string{name}
@@ -276,7 +301,13 @@ func growthTable(sizes []growth) string {
 	measured("memory after filling", memory.unit, func(g growth) float64 { return g.memoryFilled })
 	measured("memory after all loads", memory.unit, func(g growth) float64 { return g.memoryUsed })
 	measured("time to fill", " s", func(g growth) float64 { return g.fill.Seconds() })
-	measured("time to restart a node", " s", func(g growth) float64 { return g.restart.Seconds() })
+	restarted := func(name string, of func(growth) restart) {
+		measured(name+": time", " s", func(g growth) float64 { return of(g).took.Seconds() })
+		measured(name+": CPU", " s", func(g growth) float64 { return of(g).cpu.Seconds() })
+		measured(name+": memory", memory.unit, func(g growth) float64 { return of(g).memory })
+	}
+	restarted("start after a kill", func(g growth) restart { return g.afterKill })
+	restarted("start after a stop", func(g growth) restart { return g.afterStop })
 	counted("snapshots of each node", func(g growth) int { return g.snapshots })
 	counted("checkpoints of each node", func(g growth) int { return g.checkpoints })
 	counted("of these, in the CPU of a write", func(g growth) int { return g.earlyCheckpoints })

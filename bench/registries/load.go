@@ -16,6 +16,7 @@ type result struct {
 	p50, p99 float64 // of successful operations, in ms
 	cpu      float64 // of all servers for a successful operation, in µs
 	memory   float64 // in MiB
+	cores    float64 // CPU time of all servers, in percent of the elapsed time
 	failures
 
 	latencies []float64 // of successful operations, in ms

@@ -1,9 +1,9 @@
 // Registries compares Muster with etcd, Consul and the floor that Raft and net/http set. With -growth, it measures how
-// Muster's costs grow with the number of instances and of read replicas. With -consul-api, Muster and Consul get the same calls of
-// Consul's API and DNS. It needs Linux, and runs in the root of the repository.
+// Muster's costs grow with the number of instances and of read replicas. With -clients, it starts thousands of SDK clients. With
+// -consul-api, Muster and Consul get the same calls of Consul's API and DNS. It needs Linux, and runs in the root of the repository.
 //
-// make bench-registries, make bench-growth and scripts/long.sh consul build the binaries and run it. The two templates describe
-// the methods.
+// make bench-registries, make bench-growth, make bench-clients and scripts/long.sh consul build the binaries and run it. The templates
+// describe the methods.
 package main
 
 import (
@@ -23,13 +23,15 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"golang.org/x/sys/unix"
 )
 
 type options struct {
 	bin, docs, baseline string
 	growth, consulAPI   bool
-	sizes               string
+	clients, worker     bool
+	sizes, fleets       string
 	rows, systems       string
 	rounds              int
 	duration            time.Duration
@@ -47,11 +49,14 @@ func main() {
 	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats run for 24 times -duration")
 	flag.BoolVar(&o.consulAPI, "consul-api", false, "compare the CPU time of Consul's API and of DNS with Consul instead")
 	flag.StringVar(&o.sizes, "sizes", "10000,100000,1000000", "numbers of instances for -growth, in rising order")
+	flag.BoolVar(&o.clients, "clients", false, "measure many SDK clients instead; the outage lasts 240 times -duration")
+	flag.StringVar(&o.fleets, "fleets", "5000,10000+tls", "numbers of clients for -clients")
+	flag.BoolVar(&o.worker, "worker", false, "run clients for another process with -clients")
 	flag.StringVar(&o.docs, "docs", "", "output directory; by default docs/explanation, unless a flag limits or changes the measurements")
 	flag.Parse()
 	complete := true
 	flag.Visit(func(f *flag.Flag) {
-		complete = complete && slices.Contains([]string{"bin", "baseline", "growth"}, f.Name)
+		complete = complete && slices.Contains([]string{"bin", "baseline", "growth", "clients"}, f.Name)
 	})
 	if complete {
 		o.docs = "docs/explanation"
@@ -71,25 +76,82 @@ func run(ctx context.Context, o options) error {
 	if unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.TMPFS_MAGIC {
 		return fmt.Errorf("%s is in memory, where a sync costs nothing: set TMPDIR to a directory on a disk", os.TempDir())
 	}
-	if o.growth {
+	switch {
+	case o.growth:
 		return runGrowth(ctx, o)
+	case o.clients:
+		return runClients(ctx, o)
+	case o.worker:
+		return runWorker(ctx)
+	default:
+		return runComparison(ctx, o)
 	}
-	return runComparison(ctx, o)
+}
+
+// column is a size, and the version of Muster that is measured with it.
+type column struct {
+	size   string
+	binary string
+	suffix string // of the heading
+}
+
+// columns returns a column for each size in a list. A baseline gets one for the last size.
+func (o options) columns(sizes string) (columns []column, versions []*system) {
+	versions = []*system{musterSystem("Muster", filepath.Join(o.bin, "muster"))}
+	for size := range strings.SplitSeq(sizes, ",") {
+		columns = append(columns, column{size: size, binary: versions[0].binary})
+	}
+	if o.baseline != "" {
+		columns = append(columns, column{columns[len(columns)-1].size, o.baseline, ", baseline"})
+		versions = append(versions, musterSystem("baseline", o.baseline))
+	}
+	return columns, versions
+}
+
+func runClients(ctx context.Context, o options) (err error) {
+	began := time.Now()
+	columns, versions := o.columns(o.fleets)
+	var results []fleetResult
+	for _, col := range columns {
+		number, secure := strings.CutSuffix(col.size, "+tls")
+		clients, _ := strconv.Atoi(number)
+		if clients <= 0 {
+			return fmt.Errorf("-fleets has %q: use numbers such as 5000 or 5000+tls", col.size)
+		}
+		s, name := musterSystem("insecure", col.binary), humanize.Comma(int64(clients))
+		if secure {
+			s, name = secureSystem(col.binary), name+" with TLS"
+		}
+		s.cpus = nodeCPU
+		err = errors.Join(err, withCluster(ctx, s, func(c *cluster) error {
+			r, err := measureFleet(ctx, c, clients, 240*o.duration)
+			r.name = name + col.suffix
+			results = append(results, r)
+			return err
+		}))
+	}
+	page := map[string]any{"Conditions": conditions(versions, began), "Table": fleetTable(results)}
+	fmt.Print(page["Conditions"], "\n", page["Table"])
+	if o.docs == "" || err != nil {
+		return err
+	}
+	return writePage(o.docs, "benchmarks-clients.md", page)
 }
 
 func runGrowth(ctx context.Context, o options) error {
-	muster := musterSystem("Muster", filepath.Join(o.bin, "muster"), snapshotFlag)
+	columns, versions := o.columns(o.sizes)
 	began, d := time.Now(), 24*o.duration
 	var sizes []growth
 	var failed failures
-	for text := range strings.SplitSeq(o.sizes, ",") {
-		instances, err := strconv.Atoi(text)
+	for _, col := range columns {
+		instances, err := strconv.Atoi(col.size)
 		if err != nil || instances <= 0 || instances%serviceSize != 0 {
-			return fmt.Errorf("-sizes has %q: use multiples of %d", text, serviceSize)
+			return fmt.Errorf("-sizes has %q: use multiples of %d", col.size, serviceSize)
 		}
-		err = withCluster(ctx, muster, func(c *cluster) error {
+		err = withCluster(ctx, musterSystem("Muster", col.binary, snapshotFlag), func(c *cluster) error {
 			g, err := measureGrowth(ctx, c, instances, d)
 			g.note(err)
+			g.suffix = col.suffix
 			sizes = append(sizes, g)
 			failed.add(g.failures)
 			return ctx.Err()
@@ -99,12 +161,12 @@ func runGrowth(ctx context.Context, o options) error {
 		}
 	}
 	var steps []replicaCosts
-	err := withCluster(ctx, musterSystem("Muster", muster.binary), func(c *cluster) (err error) {
+	err := withCluster(ctx, versions[0], func(c *cluster) (err error) {
 		steps, err = measureReplicas(ctx, c, d)
 		return err
 	})
 	page := map[string]any{
-		"Conditions": conditions([]*system{muster}, began), "Table": growthTable(sizes), "Replicas": replicaTable(steps), "Duration": d,
+		"Conditions": conditions(versions, began), "Table": growthTable(sizes), "Replicas": replicaTable(steps), "Duration": d,
 	}
 	fmt.Print(page["Conditions"], "\n", page["Table"], "\n", page["Replicas"])
 	if o.docs == "" || err != nil {

@@ -34,8 +34,7 @@ func measureReplicas(ctx context.Context, c *cluster, d time.Duration) (steps []
 	if err != nil {
 		return nil, err
 	}
-	// The loads take their CPU time from the processes of a cluster, so this one has only that of the leader.
-	onlyLeader := &cluster{system: c.system, processes: map[string]*exec.Cmd{voters[leader]: c.processes[voters[leader]]}}
+	onlyLeader := c.only(voters[leader])
 	replicas := &cluster{system: c.system, dir: c.dir, hosts: c.hosts, processes: map[string]*exec.Cmd{}}
 	var replicaHosts []string
 	for n, count := range []int{0, 2, 8} {

@@ -43,6 +43,7 @@ var (
 	p50    = figure{"p50, less is better", " ms", func(r result) float64 { return r.p50 }}
 	p99    = figure{"p99, less is better", " ms", func(r result) float64 { return r.p99 }}
 	cpu    = figure{"CPU, less is better", " µs", func(r result) float64 { return r.cpu }}
+	cores  = figure{"share of a core, less is better", "%", func(r result) float64 { return r.cores }}
 	memory = figure{"RSS, less is better", " MiB", func(r result) float64 { return r.memory }}
 )
 

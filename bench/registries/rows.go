@@ -38,6 +38,7 @@ const (
 
 // The samples of a system in a round.
 const (
+	idleSamples = 2
 	killSamples = 2
 	loadSamples = 6
 )
@@ -46,6 +47,7 @@ const (
 func groups(d time.Duration) []group {
 	return []group{
 		{rows: []row{
+			{"three idle nodes", state, cores, idleSamples, idle(8 * d)},
 			{"leader killed: next write at a follower", state, p50, killSamples, failover(false)},
 			{"leader killed: next write through the SDK", sdk, p50, killSamples, failover(true)},
 			{"register, 1 client at the leader", writes, p50, loadSamples, registration(1, leader, d)},
@@ -66,6 +68,15 @@ func groups(d time.Duration) []group {
 		{once: true, rows: []row{
 			{"memory, 100,000 instances with leases", leases, memory, 1, memoryWith(100_000, true)},
 		}},
+	}
+}
+
+// idle measures a cluster without instances and clients for d.
+func idle(d time.Duration) measurement {
+	return func(ctx context.Context, c *cluster) (result, error) {
+		began, cpu := time.Now(), c.cpuTime()
+		sleep(ctx, d)
+		return result{cores: 100 * (c.cpuTime() - cpu).Seconds() / time.Since(began).Seconds()}, nil
 	}
 }
 

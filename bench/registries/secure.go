@@ -14,11 +14,8 @@ import (
 // secureSystem is Muster with --tls-dir. Its clients use HTTPS, and a token that may write the services. Only one of its clusters
 // can exist at a time.
 func secureSystem(binary string) *system {
-	var (
-		pki    string
-		config *tls.Config
-		token  struct{ Secret string }
-	)
+	var pki string
+	var config *tls.Config
 	s := musterSystem("secure", binary)
 	s.lacks = map[feature]string{sdk: "it only shows what TLS and tokens cost"}
 	s.beforeStart = func(c *cluster) error {
@@ -30,7 +27,8 @@ func secureSystem(binary string) *system {
 		if err := auth.Init(pki, "", subjects...); err != nil {
 			return err
 		}
-		caPool, err := auth.OpenCAPool(filepath.Join(pki, auth.CAFile))
+		s.caFile = filepath.Join(pki, auth.CAFile)
+		caPool, err := auth.OpenCAPool(s.caFile)
 		config = &tls.Config{RootCAs: caPool.Get()}
 		return err
 	}
@@ -40,18 +38,18 @@ func secureSystem(binary string) *system {
 	}
 	s.afterStart = func(ctx context.Context, c *cluster) error {
 		return await(ctx, func(ctx context.Context) error {
-			output, err := exec.CommandContext(ctx, binary, "token", "create", "bench", "--write", "service-*", "-o", "json",
+			output, err := exec.CommandContext(ctx, binary, "token", "create", "bench", "--write", "service-*", "--metrics", "-o", "json",
 				"--addr", c.hosts[0]+clientPort, "--tls-dir", filepath.Join(pki, "operator")).Output()
 			if err != nil {
 				return fmt.Errorf("muster token create: %w", err)
 			}
-			return json.Unmarshal(output, &token)
+			return json.Unmarshal(output, &struct{ Secret *string }{&s.token})
 		})
 	}
 	s.connect = func(host string) (connection, error) {
 		c := newHTTPConnection(host)
 		c.url, c.transport.TLSClientConfig = "https://"+host+clientPort, config
-		c.header.Set("Authorization", "Bearer "+token.Secret)
+		c.header.Set("Authorization", "Bearer "+s.token)
 		return musterConnection{c}, nil
 	}
 	return s

@@ -18,6 +18,9 @@ const (
 type system struct {
 	name   string
 	binary string // the path
+	cpus   string // that the nodes may use, such as "0,1"; empty means all
+
+	caFile, token string // of the running cluster, if it is secure
 
 	// arguments returns the command line of the node at host.
 	arguments func(dir, host string, hosts []string) []string
