@@ -23,7 +23,7 @@ import (
 
 // An older binary must not start on a state that it can not read.
 func TestStateKeepsNewestCommandVersion(t *testing.T) {
-	const newer = CommandVersion + 1
+	const newer = CommandVersion
 	if got := populated(t, 1, 5).State().Commands; got != 1 {
 		t.Errorf("after entries of version 1 it is %d; want 1", got)
 	}
@@ -39,6 +39,16 @@ func TestStateKeepsNewestCommandVersion(t *testing.T) {
 		if got := machine.State().Commands; got != newer {
 			t.Errorf("%s: it is %d, want %d", name, got, newer)
 		}
+	}
+}
+
+func TestSnapshotWithNewerCommandsIsRefused(t *testing.T) {
+	state := store.NewState()
+	state.Commands = CommandVersion + 1
+	m := newMachine()
+	err := m.Restore(io.NopCloser(bytes.NewReader(backupOf(t, NewMachine(state, m.clusterID)))))
+	if err == nil || !strings.Contains(err.Error(), "newer muster") || m.Healthy() == nil {
+		t.Errorf("got %v, want a failed machine that asks for a newer muster", err)
 	}
 }
 

@@ -188,12 +188,33 @@ func TestDecodeInstanceErrorNamesField(t *testing.T) {
 	}
 }
 
+func TestOutlineLacksOnlyMapsAndListsOfStrings(t *testing.T) {
+	got := full()
+	rapid.Check(t, func(t *rapid.T) {
+		record := codec.AppendInstance(nil, anyInstance().Draw(t, "instance"))
+		want, err := codec.DecodeInstance(record)
+		if err := errors.Join(err, codec.DecodeOutline(string(record), got)); err != nil {
+			t.Fatal(err)
+		}
+		want.Tags, want.Metadata, want.Superseded = nil, nil, nil
+		for n := range want.Checks {
+			want.Checks[n].Headers = nil
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Fatalf("(-want +got):\n%s", diff)
+		}
+	})
+}
+
 func FuzzDecodeInstance(f *testing.F) {
 	f.Add([]byte{})
 	f.Add(codec.AppendInstance(nil, full()))
 	f.Add([]byte{1003>>5 | 0xff, 0x3b})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		first, err := codec.DecodeInstance(b)
+		if outlineErr := codec.DecodeOutline(string(b), new(registry.Instance)); (outlineErr == nil) != (err == nil) {
+			t.Fatalf("the outline has the error %v, want %v", outlineErr, err)
+		}
 		if err != nil {
 			if !errors.Is(err, codec.ErrCorrupt) {
 				t.Fatalf("not an ErrCorrupt: %v", err)

@@ -129,4 +129,16 @@ var raftMutants = []mutant{
 		changes: []patch.SourceChange{inWorkaround("slow_candidate.go", "t.candidacy.record(request.Term)", "")},
 		tests:   []productTest{workaroundTest("TestCandidateWhoseVotesArriveLateLetsOthersTry")},
 	},
+	{
+		name: "m34", bug: "at its start, a node replays uncommitted entries that a snapshot from the leader has replaced",
+		changes: []patch.SourceChange{{
+			File: "cluster/consensus/replay.go", Old: "DeleteReplacedLog(storage.Log(), ", New: "DeleteReplacedLog(raft.NewInmemStore(), ",
+		}},
+		tests: []productTest{{dir: "cluster/consensus", name: "TestStartAppliesOnlyCommittedEntries"}},
+	},
+	{
+		name: "m35", bug: "at its start, a node skips its snapshot although the log has a gap after the checkpoint",
+		changes: []patch.SourceChange{{File: "cluster/consensus/replay.go", Old: "return false, nil", New: "return true, nil"}},
+		tests:   []productTest{{dir: "cluster/consensus", name: "TestStartAppliesOnlyCommittedEntries"}},
+	},
 }
