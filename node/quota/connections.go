@@ -28,25 +28,19 @@ const (
 	// freeHeader is how many bytes may arrive before a request without counting. It is enough for a TLS handshake and
 	// the usual headers.
 	freeHeader = 3 << 10
-
-	// The connections of an address queue for slots if it has more than this many; see [Conn.acquireSlot]. That costs CPU time, so
-	// cheaper work has a higher threshold.
-	fewConnections  = 32    // for a first request with its TLS handshake, and for large writes
-	someConnections = 256   // for later requests
-	manyConnections = 2_048 // for small writes, such as the events of all watches of a service
-
-	// smallWrite is the size in bytes up to which a write is small.
-	smallWrite = 2 << 10
 )
 
 // Connections limits the open connections of a node. If there are too many, it closes those that have been idle for the longest
-// time, and then those of the address that has most. The connections of a busy address are queued. It is safe for concurrent use.
+// time, and then those of the address that has most. It also lets them wait for the CPUs in a [queue]. It is safe for concurrent use.
 type Connections struct {
 	limit   int
 	memory  *Memory
 	log     *slog.Logger
 	warning rate.Sometimes
 	closed  atomic.Uint64
+
+	node, starts *queue // of all connections, and of all new ones
+	lateStarts   atomic.Uint64
 
 	mu        sync.Mutex
 	open      map[*Conn]struct{}
@@ -55,9 +49,8 @@ type Connections struct {
 
 // address is the source of one or more connections.
 type address struct {
-	ip          string
-	connections atomic.Int64
-	slots       chan struct{} // see [Conn.acquireSlot]
+	ip string
+	*queue
 }
 
 // NewConnections returns a limit for a number of connections. Long headers count in the memory quota until [Conn.Admitted].
@@ -65,11 +58,15 @@ func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 	return &Connections{
 		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
 		open: map[*Conn]struct{}{}, addresses: map[string]*address{},
+		node: newQueue(runtime.GOMAXPROCS(0)), starts: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
 	}
 }
 
 // Refusals returns how many connections were closed because of the limit.
 func (cs *Connections) Refusals() uint64 { return cs.closed.Load() }
+
+// LateStarts returns how many new connections were closed because they had waited too long behind others.
+func (cs *Connections) LateStarts() uint64 { return cs.lateStarts.Load() }
 
 // Limit returns a listener whose connections count. Each is a [*Conn].
 func (cs *Connections) Limit(l net.Listener) net.Listener { return listener{l, cs} }
@@ -106,10 +103,11 @@ func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.addresses[ip] == nil {
-		cs.addresses[ip] = &address{ip: ip, slots: make(chan struct{}, runtime.GOMAXPROCS(0))}
+		cs.addresses[ip] = &address{ip, newQueue(runtime.GOMAXPROCS(0))}
 	}
 	c.address = cs.addresses[ip]
 	c.address.connections.Add(1)
+	cs.node.connections.Add(1)
 	if cs.open[c] = struct{}{}; len(cs.open) <= cs.limit {
 		return nil
 	}
@@ -123,6 +121,7 @@ func (cs *Connections) remove(c *Conn) {
 		delete(cs.addresses, c.address.ip)
 	}
 	delete(cs.open, c)
+	cs.node.connections.Store(int64(len(cs.open)))
 }
 
 // choose returns the connections to close. The caller holds the lock.
@@ -167,8 +166,9 @@ type Conn struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 
-	used      atomic.Bool // SetIdle was called
-	keepsSlot atomic.Bool
+	used                  atomic.Bool // SetIdle was called
+	written               atomic.Bool // Write was called
+	keepsSlot, keepsStart atomic.Bool
 
 	mu       sync.Mutex
 	idle     bool
@@ -181,40 +181,10 @@ type Conn struct {
 // A closed connection no longer counts, so a request that continued would escape the limit.
 func (c *Conn) Context() context.Context { return c.ctx }
 
-// acquireSlot takes one of the slots of the address, and lets all other goroutines that are ready run first. The caller must release the
-// slot. The result is false if the connection is closed first.
-//
-// Go's scheduler is fair to goroutines, not to clients: if thousands of connections have data, Raft waits behind all of them and misses
-// its timeouts. Here the connections of an address wait outside the scheduler's queue, and only one for each CPU enters it at
-// a time. On an idle node, acquireSlot returns immediately.
-func (c *Conn) acquireSlot() bool {
-	select {
-	case c.address.slots <- struct{}{}:
-		runtime.Gosched()
-		return true
-	case <-c.ctx.Done():
-		return false
-	}
-}
-
-// yield waits for a slot and releases it immediately.
-func (c *Conn) yield() {
-	if c.acquireSlot() {
-		<-c.address.slots
-	}
-}
-
-// releaseSlot releases the slot that [Conn.Read] has kept, if any.
-func (c *Conn) releaseSlot() {
-	if c.keepsSlot.CompareAndSwap(true, false) {
-		<-c.address.slots
-	}
-}
-
 // SetIdle tells whether the connection waits for a request. It is no longer idle when the headers of a request are complete.
 func (c *Conn) SetIdle(idle bool) {
 	c.used.Store(true)
-	c.releaseSlot()
+	c.releaseSlots()
 	c.mu.Lock()
 	pipelined := !idle && c.received == 0 // The request was in a buffer, so the goroutine has not waited for it.
 	c.idle, c.since, c.received = idle, time.Now(), 0
@@ -223,7 +193,7 @@ func (c *Conn) SetIdle(idle bool) {
 	}
 	c.mu.Unlock()
 	if pipelined {
-		c.yield()
+		c.address.pass(c.ctx)
 	}
 }
 
@@ -235,38 +205,24 @@ func (c *Conn) Admitted() {
 	c.header.Release()
 }
 
-// Read implements [net.Conn]. It closes the connection if its client has reserved too much memory for headers.
+// Read implements [net.Conn]. It closes the connection if its client has reserved too much memory for headers, or after [maxStartWait].
 //
-// Before its first request, a connection keeps its slot until the next call of Read, Write, SetIdle or Close. So it has the slot during the
+// Before its first request, a connection keeps its slots until the next call of Read, Write, SetIdle or Close. So it has them during the
 // computation of a TLS handshake. The caller must not wait for anything else meanwhile.
 func (c *Conn) Read(b []byte) (int, error) {
-	c.releaseSlot()
+	c.releaseSlots()
 	n, err := c.Conn.Read(b)
-	switch open := c.address.connections.Load(); {
-	case n == 0:
-	case open > fewConnections && !c.used.Load():
-		c.keepsSlot.Store(c.acquireSlot())
-	case open > someConnections:
-		c.yield()
-	}
-	if c.count(n) != nil {
+	if n > 0 && !c.afterRead() || c.count(n) != nil {
 		_ = c.Close()
 		return 0, net.ErrClosed
 	}
 	return n, err
 }
 
-// BeforeWrite waits for a slot if the address is busy, and releases it immediately. The front end calls it for a response or events, before
-// it copies or encrypts the bytes. So waiting connections hold no buffers.
-func (c *Conn) BeforeWrite(bytes int) {
-	if open := c.address.connections.Load(); open > manyConnections || open > fewConnections && bytes > smallWrite {
-		c.yield()
-	}
-}
-
 // Write implements [net.Conn].
 func (c *Conn) Write(b []byte) (int, error) {
-	c.releaseSlot()
+	c.written.Store(true)
+	c.releaseSlots()
 	return c.Conn.Write(b)
 }
 
@@ -287,7 +243,7 @@ func (c *Conn) count(bytes int) error {
 func (c *Conn) Close() error {
 	c.all.remove(c)
 	c.cancel()
-	c.releaseSlot()
+	c.releaseSlots()
 	c.mu.Lock()
 	c.header.Release()
 	c.mu.Unlock()

@@ -6,7 +6,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -103,73 +102,5 @@ func TestUnfinishedHeadersCount(t *testing.T) {
 	first.Admitted()
 	if err := errors.Join(receive(first, 10_000), other.Close()); err != nil || m.Used() != 0 {
 		t.Errorf("after the headers: %v and %d bytes, want neither", err, m.Used())
-	}
-}
-
-func TestConnectionsOfABusyAddressAreQueued(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cs := NewConnections(1000, newMemory(), slog.New(slog.DiscardHandler))
-		c, _ := connect(cs, "127.0.0.1")
-		waits := func(f func()) bool {
-			for range cap(c.address.slots) { // Other connections have all slots.
-				c.address.slots <- struct{}{}
-			}
-			var done atomic.Bool
-			go func() { f(); done.Store(true) }()
-			synctest.Wait()
-			waiting := !done.Load()
-			for range cap(c.address.slots) {
-				<-c.address.slots
-			}
-			synctest.Wait()
-			return waiting
-		}
-		read := func() { _, _ = c.Read(make([]byte, 100)) }
-		if waits(func() { read(); c.SetIdle(false) }) {
-			t.Error("the only connection of an address waits for a slot")
-		}
-		if !waits(func() { c.SetIdle(true); c.SetIdle(false) }) {
-			t.Error("a pipelined request does not wait for a slot")
-		}
-		for range fewConnections {
-			connect(cs, "127.0.0.1")
-		}
-		write := func(bytes int) func() { return func() { c.BeforeWrite(bytes) } }
-		if waits(write(smallWrite)) || !waits(write(smallWrite+1)) {
-			t.Error("want that only a large write waits for a slot")
-		}
-		if waits(read) {
-			t.Error("a later request waits for a slot, although the address has few connections")
-		}
-		for range someConnections {
-			connect(cs, "127.0.0.1")
-		}
-		if !waits(read) {
-			t.Error("one of many connections does not wait for a slot")
-		}
-		if _ = c.Close(); waits(read) {
-			t.Error("a closed connection waits for a slot")
-		}
-	})
-}
-
-func TestHandshakeIsComputedInItsSlot(t *testing.T) {
-	cs := NewConnections(100, newMemory(), slog.New(slog.DiscardHandler))
-	for range fewConnections {
-		connect(cs, "127.0.0.1")
-	}
-	for name, next := range map[string]func(c *Conn){
-		"Read":    func(c *Conn) { _, _ = c.Read(nil) },
-		"Write":   func(c *Conn) { _, _ = c.Write(nil) },
-		"SetIdle": func(c *Conn) { c.SetIdle(false); _, _ = c.Read(make([]byte, 100)) }, // A request may wait for long.
-		"Close":   func(c *Conn) { _ = c.Close() },
-	} {
-		c, _ := connect(cs, "127.0.0.1")
-		if _, _ = c.Read(make([]byte, 100)); len(c.address.slots) != 1 {
-			t.Fatal("a new connection has not kept its slot after Read")
-		}
-		if next(c); len(c.address.slots) != 0 {
-			t.Fatalf("the connection still has a slot after %s", name)
-		}
 	}
 }
