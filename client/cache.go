@@ -288,8 +288,10 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 		}
 	}
 	c.unavailable = nil
-	sub.received = index
-	concurrent.Notify(c.ackReady)
+	if !sub.ackOnRequest || slices.ContainsFunc(events, func(e event) bool { return e.Ack }) {
+		sub.toAck = index
+		concurrent.Notify(c.ackReady)
+	}
 	concurrent.Notify(c.unsaved)
 	return reset, nil
 }

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/fsm"
@@ -88,6 +89,14 @@ func (c *testCluster) put(service, id string, status registry.Status) uint64 {
 
 func (c *testCluster) remove(service, id string) {
 	c.write(operation.Deregister{Service: service, ID: id})
+}
+
+// drain deregisters an instance, and lets the drain run in the background. It returns the index.
+func (c *testCluster) drain(ctx context.Context, service, id string) uint64 {
+	request := node.WriteRequest{Operations: []operation.Operation{operation.Deregister{Service: service, ID: id}}, Drain: api.MaxDrain}
+	go func() { _, _ = c.leader.Node.Write(ctx, node.Caller{}, request) }()
+	synctest.Wait()
+	return c.leader.Node.Applied()
 }
 
 // has reports whether an instance of the service payments is registered.

@@ -112,7 +112,7 @@ func (c *Client) handleEvent(w *apiclient.Watcher, sub *subscription, e api.Even
 	if e.Event == api.EventHello {
 		c.cache.mu.Lock()
 		defer c.cache.mu.Unlock()
-		sub.node, sub.watch = w.Node(), decoded.Watch
+		sub.node, sub.watch, sub.ackOnRequest = w.Node(), decoded.Watch, decoded.AckOnRequest
 		return nil
 	}
 	sub.pending = append(sub.pending, decoded)
@@ -145,6 +145,7 @@ type event struct {
 	Instances []*registry.Instance `json:"instances"` // of a snapshot
 	Policy    json.RawMessage      `json:"policy"`    // of a snapshot
 	Age       registry.Duration    `json:"age"`       // of a bookmark
+	Ack       bool                 `json:"ack"`       // of a bookmark
 }
 
 func decodeEvent(e api.Event) (decoded event, err error) {
@@ -170,8 +171,8 @@ const maxAckPause = 5 * time.Second
 // endWatchTimeout limits the call that ends a watch. If it fails, drains wait for the watch for a while.
 const endWatchTimeout = time.Second
 
-// acknowledge tells the node of a stream what all consumers have handled, until ctx ends with the stream. It always sends the
-// newest index, and one request at a time.
+// acknowledge tells the node of a stream what all consumers have handled, until ctx ends with the stream. It sends one
+// request at a time, and only if the node has asked for it.
 func (c *Client) acknowledge(ctx context.Context) {
 	var acknowledged uint64
 	delays := backoff.New(100*time.Millisecond, 1500*time.Millisecond)
@@ -220,7 +221,7 @@ func (c *cache) nextAck() (node, watch string, index uint64) {
 	if sub == nil {
 		return "", "", 0
 	}
-	index = sub.received
+	index = sub.toAck
 	for _, s := range c.services {
 		index = min(index, s.handledIndex())
 	}

@@ -228,7 +228,7 @@ func TestChangeIsAcknowledgedAfterItsConsumers(t *testing.T) {
 			}
 			switch step++; step {
 			case 1:
-				removed = cluster.put("payments", "p2", registry.Healthy)
+				removed = cluster.drain(t.Context(), "payments", "p1")
 				cluster.put("elsewhere", "e", registry.Healthy)
 			case 2:
 				time.Sleep(100 * time.Millisecond) // the change must not be acknowledged yet
@@ -244,11 +244,59 @@ func TestChangeIsAcknowledgedAfterItsConsumers(t *testing.T) {
 	})
 }
 
+func TestOnlyADrainCostsAnAcknowledgement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		n := startNode(t, cluster)
+		c := newClient(t, nil, n)
+		go func() {
+			for range c.Watch(t.Context(), "payments") {
+			}
+		}()
+		for _, service := range []string{"payments", "payments", "elsewhere"} {
+			cluster.put(service, "p1", registry.Healthy)
+			time.Sleep(time.Minute)
+		}
+		index := cluster.drain(t.Context(), "payments", "p1")
+		time.Sleep(time.Second)
+		if acks := n.acknowledged(); !slices.Contains(acks, index) || acks[0] < index-1 {
+			t.Errorf("acknowledged %v, want only the drain at %d", acks, index)
+		}
+		_ = c.Close()
+	})
+}
+
+func TestOlderNodeGetsAllEventsAcknowledged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, newCluster(t, "C1"))
+		n.intercept(func(to http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path != api.PathWatch {
+				return false
+			}
+			to.Header().Set(api.HeaderCluster, "C1")
+			fmt.Fprintln(to, `{"event":"hello","data":{"watch":"old"}}`+"\n"+`{"event":"bookmark","id":7,"data":{"index":7}}`)
+			_ = http.NewResponseController(to).Flush()
+			<-r.Context().Done()
+			return true
+		})
+		c := newClient(t, nil, n)
+		go func() {
+			for range c.Watch(t.Context(), "payments") {
+			}
+		}()
+		time.Sleep(time.Second)
+		if got := strings.Join(n.requests(), ", "); !strings.Contains(got, api.PathWatchAck("old")) {
+			t.Errorf("got the requests %s, want an acknowledgement", got)
+		}
+		_ = c.Close()
+	})
+}
+
 // Drains wait for the acknowledgement, and no later event would trigger another one.
 func TestFailedAcknowledgementIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")
-		index := cluster.put("payments", "p1", registry.Healthy)
+		cluster.put("payments", "p1", registry.Healthy)
 		n := startNode(t, cluster)
 		var refused atomic.Int32
 		n.intercept(func(to http.ResponseWriter, r *http.Request) bool {
@@ -259,6 +307,8 @@ func TestFailedAcknowledgementIsRetried(t *testing.T) {
 			for range c.Watch(t.Context(), "payments") {
 			}
 		}()
+		time.Sleep(time.Second)
+		index := cluster.drain(t.Context(), "payments", "p1")
 		time.Sleep((150 + 300 + 600) * time.Millisecond) // the three delays with the most jitter
 		synctest.Wait()
 		if acks := n.acknowledged(); !slices.Contains(acks, index) || refused.Load() > 5 {
@@ -287,6 +337,8 @@ func TestAcknowledgementsBackOff(t *testing.T) {
 			for range c.Watch(t.Context(), "payments") {
 			}
 		}()
+		time.Sleep(time.Second)
+		cluster.drain(t.Context(), "payments", "p1")
 		time.Sleep(time.Minute)
 		if tries := refused.Load(); tries < 10 || tries > 60 {
 			t.Errorf("%d tries within a minute, want 10 to 60", tries)

@@ -1932,11 +1932,13 @@ components:
       properties:
         index: {$ref: '#/components/schemas/Index'}
         age: {$ref: '#/components/schemas/Duration', description: How stale the state of the node may be.}
+        ack: {type: boolean, description: A drain waits until you acknowledge this event.}
     Hello:
       type: object
       required: [watch]
       properties:
         watch: {type: string, description: The id of the watch.}
+        ack_on_request: {type: boolean, description: 'You need to acknowledge only bookmarks with `ack`. Otherwise acknowledge all events.'}
     AckRequest:
       type: object
       required: [index]

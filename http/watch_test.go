@@ -329,7 +329,7 @@ func TestAcknowledgingWatch(t *testing.T) {
 		go func() {
 			_, _ = n.node.Node.Write(t.Context(), node.Caller{}, node.WriteRequest{Operations: unchanged, Drain: time.Minute})
 		}()
-		w.want(`bookmark 2 {"index":2,"age":"7ms"}`)
+		w.want(`bookmark 2 {"index":2,"age":"7ms","ack":true}`)
 		wantDuration(t, start, 0)
 		acknowledge(2).wantStatus(204)
 		acknowledge(1).wantStatus(204) // An acknowledgement may arrive late.

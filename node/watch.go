@@ -184,6 +184,15 @@ func (w *Watch) Close() {
 // that the watch is open.
 type Send func(events ...watch.Event) error
 
+// bookmarkKind says which bookmark follows the next changes.
+type bookmarkKind int
+
+const (
+	noBookmark bookmarkKind = iota
+	plainBookmark
+	ackBookmark // asks for an acknowledgement, because a drain waits
+)
+
 // Run sends events until send fails, ctx ends, the caller's token is revoked or expires, or the node shuts down or misses writes.
 // It returns the reason. The caller can then resume on any node.
 func (w *Watch) Run(ctx context.Context, send Send) error {
@@ -201,11 +210,11 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 		ackRequested = w.ack.Notify()
 	}
 	limiter := rate.NewLimiter(rate.Every(updateInterval), updateBurst)
-	for ticks, bookmark := 0, false; ; {
+	for ticks, bookmark := 0, noBookmark; ; {
 		if err := w.sendState(ctx, send, bookmark); err != nil {
 			return err
 		}
-		bookmark = false
+		bookmark = noBookmark
 		select {
 		case <-w.changes.C():
 			if !limiter.Allow() { // Wait alone costs more, because it searches ctx for a deadline.
@@ -215,10 +224,11 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 			if err := w.node.MissesWrites(); err != nil {
 				return err // The watch would send nothing, and its caller would not look for another node.
 			}
-			ticks++
-			bookmark = ticks%refreshesPerBookmark == 0
+			if ticks++; ticks%refreshesPerBookmark == 0 {
+				bookmark = plainBookmark
+			}
 		case <-ackRequested:
-			bookmark = true
+			bookmark = ackBookmark
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -230,7 +240,7 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 func (w *Watch) start(ctx context.Context, send Send) error {
 	if w.ack != nil {
 		id := w.ack.ID() + watchIDSeparator + w.node.peers.RaftID()
-		if err := send(watch.NewEvent(api.EventHello, api.Hello{Watch: id})); err != nil {
+		if err := send(watch.NewEvent(api.EventHello, api.Hello{Watch: id, AckOnRequest: true})); err != nil {
 			return err
 		}
 	}
@@ -248,7 +258,7 @@ func (w *Watch) start(ctx context.Context, send Send) error {
 }
 
 // sendState sends what has changed up to the latest state, and a bookmark if requested.
-func (w *Watch) sendState(ctx context.Context, send Send, bookmark bool) error {
+func (w *Watch) sendState(ctx context.Context, send Send, bookmark bookmarkKind) error {
 	defer w.caller.Release()
 	events, err := []watch.Event(nil), watch.ErrNotCheap
 	if !w.request.Transitions {
@@ -267,7 +277,7 @@ func (w *Watch) sendState(ctx context.Context, send Send, bookmark bool) error {
 }
 
 // computeEvents waits in the caller's queue for the CPUs. A watch buffers no events, so it can wait as long as that takes.
-func (w *Watch) computeEvents(ctx context.Context, bookmark bool) (events []watch.Event, err error) {
+func (w *Watch) computeEvents(ctx context.Context, bookmark bookmarkKind) (events []watch.Event, err error) {
 	w.caller.Release()
 	err = w.node.compute(ctx, w.caller, 0, func(ctx context.Context) (err error) {
 		events, err = w.nextEvents(ctx, bookmark, w.cursor.Advance)
@@ -277,7 +287,7 @@ func (w *Watch) computeEvents(ctx context.Context, bookmark bool) (events []watc
 }
 
 func (w *Watch) nextEvents(
-	ctx context.Context, bookmark bool, advance func(context.Context, *catalog.State, time.Duration) ([]watch.Event, error),
+	ctx context.Context, bookmark bookmarkKind, advance func(context.Context, *catalog.State, time.Duration) ([]watch.Event, error),
 ) ([]watch.Event, error) {
 	age, _ := w.node.freshness() // before the state, which is at least as new as the age says
 	state := w.node.state()
@@ -289,8 +299,8 @@ func (w *Watch) nextEvents(
 	if err != nil {
 		return nil, err
 	}
-	if last := len(events) - 1; bookmark && (last < 0 || events[last].Kind != api.EventBookmark) {
-		events = append(events, w.cursor.Bookmark(state.Index(), age))
+	if bookmark != noBookmark {
+		events = append(events, w.cursor.Bookmark(state.Index(), age, bookmark == ackBookmark))
 	}
 	if w.request.Transitions && synced && position < state.Index() {
 		return w.addTransitions(events, position, state.Index())

@@ -30,6 +30,9 @@ type Event struct {
 // Hello tells the client the id under which it acknowledges events.
 type Hello struct {
 	Watch string `json:"watch"`
+
+	// AckOnRequest means that the client needs to acknowledge only bookmarks with [Bookmark.Ack]. Older nodes need all events acknowledged.
+	AckOnRequest bool `json:"ack_on_request,omitempty"`
 }
 
 // Delta holds the changes of a service since the last event.
@@ -46,6 +49,7 @@ type Delta struct {
 type Bookmark struct {
 	Index uint64             `json:"index"`         // of the whole state
 	Age   *registry.Duration `json:"age,omitempty"` // of the node's state; see [HeaderAge]
+	Ack   bool               `json:"ack,omitempty"` // a drain waits until the client acknowledges this event
 }
 
 // AckRequest is the body of POST /v1/watch/{id}/ack: the client has applied all events up to Index. Index is a

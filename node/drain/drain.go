@@ -1,7 +1,7 @@
 // Package drain tells when the clients of a cluster have stopped using an instance that was deregistered.
 //
-// A client that wants to be waited for opens an acknowledging watch and reports which index it has applied. Every node keeps
-// the [Watchers] that are connected to it. The node that got the deregistration asks all nodes for their progress, until
+// A client that wants to be waited for opens an acknowledging watch and reports on request which index it has applied. Every node
+// keeps the [Watchers] that are connected to it. The node that got the deregistration asks all nodes for their progress, until
 // every client has acknowledged the index of the deregistration or the time is over.
 //
 // This package is part of the Muster server. It is not a stable API.

@@ -203,16 +203,10 @@ func (w *Watch) Sent(index uint64) {
 	w.watchers.mu.Lock()
 	defer w.watchers.mu.Unlock()
 	w.sent = index
-	if index >= w.requested {
-		select {
-		case <-w.notify:
-		default:
-		}
-	}
 }
 
-// Notify receives a value when a drain waits for an index that the client was not sent. Send it the newest state immediately, or
-// a bookmark if nothing has changed for it.
+// Notify receives a value when a drain needs an acknowledgement. Send the client the newest state immediately, and a bookmark that
+// asks for one. Clients may acknowledge without being asked, but that costs a request for each change and each client.
 func (w *Watch) Notify() <-chan struct{} { return w.notify }
 
 // Close ends the watch because its connection was lost, and reports whether it is now remembered. It does nothing after the first
@@ -318,8 +312,8 @@ func (ws *Watchers) watching(services []string) (found []*serviceWatches) {
 	return found
 }
 
-// request asks the open watches of some services to send an index to their clients, and returns those that have not acknowledged
-// it. Later watches start from a state that includes the index.
+// request asks the open watches of some services to have an index acknowledged, and returns those for which that is still to
+// come. Later watches start from a state that includes the index, and the next round of the drain asks them.
 func (ws *Watchers) request(services []string, index uint64) (pending []*Watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -329,8 +323,8 @@ func (ws *Watchers) request(services []string, index uint64) (pending []*Watch) 
 				continue
 			}
 			pending = append(pending, w)
-			if w.sent < index {
-				w.requested = max(w.requested, index)
+			if w.requested < index {
+				w.requested = index
 				concurrent.Notify(w.notify)
 			}
 		}

@@ -209,7 +209,7 @@ func TestRemovedWatchIsNotWaitedFor(t *testing.T) {
 	})
 }
 
-func TestProgressNotifiesWatchesThatAreBehind(t *testing.T) {
+func TestProgressAsksEachWatchOnceForAnIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ws := oldWatchers()
 		behind, sent := add(t, ws, "a", "payments"), add(t, ws, "b")
@@ -221,18 +221,17 @@ func TestProgressNotifiesWatchesThatAreBehind(t *testing.T) {
 		defer cancel()
 		startProgress(ctx, ws, 7)
 		startProgress(ctx, ws, 7)
-		if !notified(behind) || notified(behind) || notified(sent) || notified(done) || notified(other) {
-			t.Error("want one notification, for the watch that is behind")
+		if !notified(behind) || notified(behind) || !notified(sent) || notified(done) || notified(other) {
+			t.Error("want one notification, for each watch that has not acknowledged")
 		}
 		startProgress(ctx, ws, 9)
 		behind.Sent(8)
 		if !notified(behind) {
 			t.Error("no notification although a drain waits for a later index; want one")
 		}
-		startProgress(ctx, ws, 10)
-		behind.Sent(10)
+		startProgress(ctx, ws, 9)
 		if notified(behind) {
-			t.Error("a notification although the index was sent; want none")
+			t.Error("a second notification for an index; want none")
 		}
 	})
 }

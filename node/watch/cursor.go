@@ -53,9 +53,9 @@ func encode(body any) []byte {
 }
 
 // bookmark returns an event without changes. The age tells how long the node has not confirmed its state with the leader.
-func bookmark(index uint64, age time.Duration) Event {
+func bookmark(index uint64, age time.Duration, ack bool) Event {
 	rounded := registry.Duration(age.Truncate(time.Millisecond))
-	e := NewEvent(api.EventBookmark, api.Bookmark{Index: index, Age: &rounded})
+	e := NewEvent(api.EventBookmark, api.Bookmark{Index: index, Age: &rounded, Ack: ack})
 	e.Last, e.ID = true, index
 	return e
 }
@@ -122,7 +122,7 @@ func (c *Cursor) Advance(ctx context.Context, state *catalog.State, age time.Dur
 	switch last := len(events) - 1; {
 	case last < 0 && started:
 	case last < 0, events[last].Kind == api.EventReset: // A reset has no ID.
-		events = append(events, bookmark(c.position, age))
+		events = append(events, bookmark(c.position, age, false))
 	default:
 		events[last].Last, events[last].ID = true, c.position
 	}
@@ -152,10 +152,10 @@ func (c *Cursor) AdvanceIfCheap(ctx context.Context, state *catalog.State, age t
 }
 
 // Bookmark returns an event that moves the client to an index. Nothing that it watches may have changed since the last
-// state.
-func (c *Cursor) Bookmark(index uint64, age time.Duration) Event {
+// state. With ack, the event asks the client for an acknowledgement.
+func (c *Cursor) Bookmark(index uint64, age time.Duration, ack bool) Event {
 	c.position = max(c.position, index)
-	return bookmark(c.position, age)
+	return bookmark(c.position, age, ack)
 }
 
 // events returns the events of Advance, without an ID.

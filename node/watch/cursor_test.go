@@ -231,7 +231,7 @@ func TestReset(t *testing.T) {
 func TestBookmarkHasAge(t *testing.T) {
 	c := watch.New(of("a"))
 	advance(t, c, catalog.NewState())
-	e := c.Bookmark(7, 12*time.Millisecond+345*time.Microsecond)
+	e := c.Bookmark(7, 12*time.Millisecond+345*time.Microsecond, false)
 	if got, want := string(e.Data), `{"index":7,"age":"12ms"}`; got != want || e.ID != 7 || c.Position() != 7 {
 		t.Errorf("got %s with the ID %d, want %s", got, e.ID, want)
 	}
