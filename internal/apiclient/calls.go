@@ -257,7 +257,7 @@ func registrationOf(i registry.Instance) registration {
 // shortest lease.
 func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.HeartbeatResponse] {
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
-	r.idempotent, r.kind = true, heartbeat
+	r.idempotent, r.kind, r.prefer = true, heartbeat, preferWatched
 	r.timeout, r.hedgeDelay = timeout, timeout // All clients send heartbeats, so they hedge as late as possible.
 	return validated(r, func(h api.HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
 }

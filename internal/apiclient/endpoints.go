@@ -48,7 +48,20 @@ type endpoints struct {
 	discovered []*endpoint // from responses of the cluster
 	leader     string      // base URL; empty if unknown
 	stay       *endpoint   // see [endpoints.stayAt]; can be nil
+	watched    *endpoint   // the node that has last opened a watch; can be nil
 }
+
+// preference is the node that a call tries first, unless it is failing.
+type preference int
+
+const (
+	preferNone preference = iota
+	preferLeader
+
+	// preferWatched is for calls that a client repeats all the time. They share a connection with the acknowledgements of its watch.
+	// So the connections of all clients spread over the nodes, and a new leader does not get a handshake from each client.
+	preferWatched
+)
 
 // all returns all endpoints in the order in which they are asked by default. The caller must hold e.mu.
 func (e *endpoints) all() []*endpoint { return slices.Concat(e.configured, e.discovered) }
@@ -56,7 +69,7 @@ func (e *endpoints) all() []*endpoint { return slices.Concat(e.configured, e.dis
 // order returns all endpoints in the order in which to ask them. Failed nodes come last until their penalty ends.
 // After that, only one caller tries such a node first; the others wait for its result, which can take up to timeout.
 // A discovered address that has only failed stays behind those that work: a client behind a load balancer may never reach it.
-func (e *endpoints) order(leaderFirst bool, timeout time.Duration) []*endpoint {
+func (e *endpoints) order(prefer preference, timeout time.Duration) []*endpoint {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	now := time.Now()
@@ -71,7 +84,7 @@ func (e *endpoints) order(leaderFirst bool, timeout time.Duration) []*endpoint {
 		if c := penalty(a).Compare(penalty(b)); c != 0 {
 			return c
 		}
-		return cmp.Compare(e.rank(a, leaderFirst), e.rank(b, leaderFirst))
+		return cmp.Compare(e.rank(a, prefer), e.rank(b, prefer))
 	})
 	if first := nodes[0]; first.failing && !now.Before(first.penaltyUntil) {
 		first.penaltyUntil = now.Add(timeout)
@@ -79,15 +92,21 @@ func (e *endpoints) order(leaderFirst bool, timeout time.Duration) []*endpoint {
 	return nodes
 }
 
-func (e *endpoints) rank(n *endpoint, leaderFirst bool) int {
+func (e *endpoints) rank(n *endpoint, prefer preference) int {
 	switch {
 	case n == e.stay:
 		return 0
-	case leaderFirst && n.url.String() == e.leader:
+	case prefer == preferLeader && n.url.String() == e.leader, prefer == preferWatched && n == e.watched:
 		return 1
 	default:
 		return 2
 	}
+}
+
+func (e *endpoints) setWatched(n *endpoint) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.watched = n
 }
 
 // stayAt sends all calls to the node of the last response, if that was slow. The client has a connection to it, and an overloaded
@@ -202,8 +221,9 @@ func (e *endpoints) count() int {
 // delay after a failure starts at minRefreshDelay and doubles while nodes keep failing, so that clients do not
 // overload busy nodes.
 const (
-	refreshInterval = 30 * time.Second
+	refreshInterval = 90 * time.Second
 	minRefreshDelay = 500 * time.Millisecond
+	maxRefreshDelay = 30 * time.Second
 )
 
 // refresher tells [KeepEndpointsFresh] when to update the endpoints.
@@ -215,9 +235,8 @@ type refresher struct {
 // RefreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the client. It
 // removes former members, but never a configured address.
 func RefreshEndpoints(ctx context.Context, c *Client) error {
-	// The leader comes first, because a client that sends heartbeats has a connection to it.
 	call := getAddresses().request
-	result, _, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(true, call.timeout))
+	result, _, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(preferWatched, call.timeout))
 	if err != nil {
 		return err
 	}
@@ -235,7 +254,7 @@ func RefreshEndpoints(ctx context.Context, c *Client) error {
 // KeepEndpointsFresh calls [RefreshEndpoints] at the first use of the client, regularly and after the failure of a node, until
 // ctx ends. It makes no calls while the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
-	delay, afterFailure := rand.N(minRefreshDelay), backoff.New(minRefreshDelay, refreshInterval)
+	delay, afterFailure := rand.N(minRefreshDelay), backoff.New(minRefreshDelay, maxRefreshDelay)
 	for refreshed := false; concurrent.Sleep(ctx, delay) && c.awaitQuickResponse(ctx); {
 		switch err := RefreshEndpoints(ctx, c); {
 		case err == nil:
@@ -265,7 +284,7 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 func (c *Client) awaitQuickResponse(ctx context.Context) bool {
 	for start := time.Now(); concurrent.Receive(ctx, c.refresher.used); {
 		if c.latencies.expected(heartbeat) < localHedgeDelay || time.Since(start) > latencyLifetime {
-			c.endpoints.stayAt(nil, false) // The refresh finds out whether the leader has recovered.
+			c.endpoints.stayAt(nil, false) // The refresh finds out whether the preferred node has recovered.
 			return true
 		}
 	}

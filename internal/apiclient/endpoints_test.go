@@ -47,6 +47,28 @@ func TestWritesGoToTheLeader(t *testing.T) {
 	})
 }
 
+func TestHeartbeatsGoToTheNodeOfTheWatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hint := ""
+		first, watched, leader := serve(t, pointing(&hint)), serve(t, pointing(&hint)), serve(t, pointing(&hint))
+		hint = leader.url
+		c := client(t, first.url, watched.url)
+		do(t, c, ListServices(Query{}))
+		wantFirst := func(want string) {
+			t.Helper()
+			if got := c.nodesFor(SendHeartbeats(time.Second).request)[0].url.String(); got != want {
+				t.Errorf("heartbeats go to %s, want %s", got, want)
+			}
+		}
+		wantFirst(first.url)
+		w := &Watcher{Client: c, node: c.endpoints.configured[1]}
+		_, err := w.read(t.Context(), func() {})
+		wantFirst(watched.url)
+		c.nodeFailed(w.node, err)
+		wantFirst(first.url)
+	})
+}
+
 func TestUnreachableLeaderIsNotTriedForEveryWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hint := unreachable(t)
@@ -116,7 +138,7 @@ func TestRefreshFromNodeWithoutClusterChangesNothing(t *testing.T) {
 func TestFailedNodeIsAskedLastUntilItsPenaltyEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := client(t, "http://n1", "http://n2")
-		firstAsked := func() string { return c.endpoints.order(false, time.Second)[0].url.Host }
+		firstAsked := func() string { return c.endpoints.order(preferNone, time.Second)[0].url.Host }
 		n1 := c.endpoints.configured[0]
 		before := time.Duration(0)
 		for _, most := range []time.Duration{2 * minPenalty, 4 * minPenalty, 8 * minPenalty} {
@@ -228,7 +250,7 @@ func TestDiscoveredAddressThatHasNeverRespondedIsNotAskedFirstAgain(t *testing.T
 		firstAsked := func() *endpoint {
 			time.Sleep(2 * maxPenalty)
 			e.responded(e.first(), "http://leader")
-			return e.order(true, time.Second)[0]
+			return e.order(preferLeader, time.Second)[0]
 		}
 		leader := firstAsked()
 		e.failed(leader, io.EOF)

@@ -35,7 +35,10 @@ func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error
 
 // nodesFor returns all nodes in the order in which a call tries them.
 func (c *Client) nodesFor(call request) []*endpoint {
-	return c.endpoints.order(!call.isRead(), call.timeout)
+	if call.prefer == preferNone && !call.isRead() {
+		call.prefer = preferLeader
+	}
+	return c.endpoints.order(call.prefer, call.timeout)
 }
 
 // sendToNodes is like [Do] for the given nodes. It also returns the node of the last try.

@@ -120,7 +120,7 @@ func (w *Watcher) Node() string { return w.node.url.String() }
 // Run reads events until ctx ends, or until Prepare or Interrupted return an error. It returns the reason.
 func (w *Watcher) Run(ctx context.Context) error {
 	var delays watchDelays
-	w.node = w.Client.endpoints.order(false, localTimeout)[0]
+	w.node = w.Client.endpoints.order(preferNone, localTimeout)[0]
 	for {
 		if err := w.Prepare(); err != nil {
 			return err
@@ -172,7 +172,7 @@ func (d *watchDelays) next(opened bool, nodes int) time.Duration {
 }
 
 func (w *Watcher) otherNodes() []*endpoint {
-	return slices.DeleteFunc(w.Client.endpoints.order(false, localTimeout), func(n *endpoint) bool { return n == w.node })
+	return slices.DeleteFunc(w.Client.endpoints.order(preferNone, localTimeout), func(n *endpoint) bool { return n == w.node })
 }
 
 // errStopped ends a watch whose consumer has stopped the iteration.
@@ -306,6 +306,7 @@ func (w *Watcher) read(ctx context.Context, onOpen func()) (opened bool, err err
 			return context.Cause(ctx)
 		}
 		opened, w.Cluster = true, response.Header.Get(api.HeaderCluster)
+		w.Client.endpoints.setWatched(w.node)
 		lines := bufio.NewScanner(response.Body)
 		lines.Buffer(nil, maxEventSize)
 		lines.Split(splitLines(func() { idle.reset(watchIdleTimeout) }))
