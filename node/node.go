@@ -189,6 +189,9 @@ type Log interface {
 
 	// ReadyTerm returns the term in which this node is the leader and has applied all entries of earlier terms, or 0.
 	ReadyTerm() uint64
+
+	// Elected receives a value after ReadyTerm has got a new term. It is for a single receiver.
+	Elected() <-chan struct{}
 }
 
 // Peers names the nodes of the cluster and carries the calls between them that are not in the log, such as heartbeats. All

@@ -37,6 +37,7 @@ type batcher struct {
 	where    string                                       // ends the errors about the queue, such as "on the leader"
 
 	refusals atomic.Uint64 // because the queue was full
+	shared   atomic.Bool   // the last batch had several commands
 
 	mu       sync.Mutex
 	queue    []*proposal
@@ -211,6 +212,7 @@ func (b *batcher) next() []*proposal {
 	b.queue, b.backlog = rest, len(rest) > 0
 	if len(batch) > 0 {
 		b.inFlight[batch[0]] = time.Now()
+		b.shared.Store(len(batch) > 1)
 	}
 	return batch
 }

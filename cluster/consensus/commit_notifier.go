@@ -4,9 +4,15 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster/internal/concurrent"
 )
+
+// nextEntryWait delays the notification after an entry with several writes. Under such a load, the next entry usually comes first.
+const nextEntryWait = 5 * time.Millisecond
 
 // commitNotifier tells the followers immediately that an entry is committed.
 //
@@ -38,6 +44,9 @@ func (n *commitNotifier) run(ctx context.Context) {
 	for {
 		select {
 		case entry := <-n.pending:
+			if n.node.entries.shared.Load() {
+				concurrent.Sleep(ctx, nextEntryWait)
+			}
 			if n.node.ReadyTerm() == entry.Term && n.node.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
 				n.notify(entry)
 			}
@@ -88,6 +97,7 @@ func (n notifyingMachine) ApplyBatch(entries []*raft.Log) []any {
 	responses := n.StateMachine.ApplyBatch(entries)
 	last := entries[len(entries)-1]
 	n.node.notifier.committed(last.Index, last.Term)
+	concurrent.Notify(n.node.logGrown)
 	if slices.ContainsFunc(entries, func(e *raft.Log) bool { return e.Type == raft.LogConfiguration }) {
 		n.node.peers.Wake()
 	}

@@ -43,7 +43,7 @@ type Config struct {
 	// if the node can lead. A leader that can't lead transfers leadership. Without the function, the node can always lead.
 	CheckCanLead func() error
 
-	// ReadIndexInterval is how often a node asks for a read index, to know the age of its state. Default: 200 ms.
+	// ReadIndexInterval is how often a node asks for a read index, to know the age of its state. Default: 500 ms.
 	ReadIndexInterval time.Duration
 
 	// TuneRaft changes the configuration of Raft, in tests.

@@ -16,6 +16,7 @@ import (
 type leadership struct {
 	observations chan raft.Observation
 	readyTerm    atomic.Uint64 // the last term in which this node was a ready leader; see [Node.ReadyTerm]
+	elected      chan struct{}
 
 	mu      sync.Mutex
 	leader  string        // that this node follows
@@ -25,7 +26,9 @@ type leadership struct {
 }
 
 func newLeadership() *leadership {
-	return &leadership{observations: make(chan raft.Observation, 64), changed: make(chan struct{}), since: time.Now()}
+	return &leadership{
+		observations: make(chan raft.Observation, 64), elected: make(chan struct{}, 1), changed: make(chan struct{}), since: time.Now(),
+	}
 }
 
 // observeLeader starts to receive observations. Raft drops observations if the channel is full, because waiting for the receiver
@@ -95,6 +98,9 @@ func (n *Node) ReadyTerm() uint64 {
 	return 0
 }
 
+// Elected receives a value after [Node.ReadyTerm] has got a new term. It is for a single receiver.
+func (l *leadership) Elected() <-chan struct{} { return l.elected }
+
 // Leader returns the Raft id of the leader that this node follows, or "" if there is none. The channel is closed when the
 // leader changes, and sometimes without a change.
 func (l *leadership) Leader() (raftID string, changed <-chan struct{}) {
@@ -131,6 +137,7 @@ func (n *Node) becomeReady(ctx context.Context) {
 			term := n.Term()
 			if err := n.await(ctx, n.raft.Barrier(enqueueTryTimeout)); err == nil {
 				n.readyTerm.Store(term)
+				concurrent.Notify(n.elected)
 			} else if !concurrent.Sleep(ctx, leaderRetryInterval) {
 				return
 			}

@@ -18,7 +18,10 @@ const (
 	// smallWriteBytes is the size up to which a full log still takes a command, such as an ordinary registration.
 	smallWriteBytes = 4 << 10
 
-	logCheckInterval      = 100 * time.Millisecond
+	// The log is checked every logCheckInterval while it grows, and otherwise every idleLogCheckInterval.
+	logCheckInterval     = 100 * time.Millisecond
+	idleLogCheckInterval = 2 * time.Second
+
 	snapshotRetryInterval = 2 * time.Second
 )
 
@@ -46,6 +49,11 @@ func (n *Node) limitLog(ctx context.Context) {
 		due := n.storage.LogBytes(snapshot, n.config.Machine.Applied()) >= limit/2 || n.storage.NeedsSnapshot()
 		if due && n.await(ctx, n.raft.Snapshot()) != nil {
 			concurrent.Sleep(ctx, snapshotRetryInterval) // Raft has logged the error.
+		}
+		select {
+		case <-n.logGrown:
+		case <-time.After(idleLogCheckInterval):
+		case <-ctx.Done():
 		}
 	}
 }

@@ -47,6 +47,7 @@ type Node struct {
 	stepDown   *stepDownMonitor
 	stallGuard *workaround.StallGuard
 
+	logGrown    chan struct{} // has a value if entries were applied; see [Node.limitLog]
 	logRefusals atomic.Uint64 // see [Node.checkLogSpace]
 	slowDisk    atomic.Bool   // see [Node.probeDisk]
 
@@ -75,12 +76,13 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 
 	n.transport = workaround.NewTransport(workaround.Config{Stream: peers.RaftLayer(), Spool: storage.Spool, Logger: RaftLogger(log)})
 	n.leadership = newLeadership()
+	n.logGrown = make(chan struct{}, 1)
 	n.entries = newEntryBatcher(c.Machine, n.id, queueBytes, n.appendEntry)
 	n.entries.send = n.withinLogLimit(n.entries.send)
 	// The response has each instance that was changed. With this limit, it is no larger than the response to a single write can be.
 	n.forwards = newBatcher(n.forward, api.MaxOperations, queueBytes, "for the leader")
 	n.notifier = &commitNotifier{node: n, pending: make(chan raft.Log, 1)}
-	n.stepDown = &stepDownMonitor{cluster: n, checkCanLead: c.CheckCanLead, log: log}
+	n.stepDown = &stepDownMonitor{cluster: n, checkCanLead: c.CheckCanLead, log: log, refused: make(chan struct{}, 1)}
 	n.stallGuard = workaround.NewStallGuard(n.id, peers, c.Stalls, storage.Sync)
 	n.initReads()
 	n.initTransfers()

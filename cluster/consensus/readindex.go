@@ -26,7 +26,7 @@ const (
 	// confirmTimeout limits how long the leader waits for the voters, before the multiplier.
 	confirmTimeout = time.Second
 
-	defaultReadIndexInterval = 200 * time.Millisecond // see [Config.ReadIndexInterval]
+	defaultReadIndexInterval = 500 * time.Millisecond // see [Config.ReadIndexInterval]
 )
 
 // confirmation is the position of the leader at the start of a round in which a majority confirmed its leadership.

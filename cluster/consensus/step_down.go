@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// canLeadInterval is how often a leader checks whether it can lead.
-	canLeadInterval = 100 * time.Millisecond
+	// canLeadInterval is how often a leader checks whether it can lead. A refused write starts a check immediately.
+	canLeadInterval = time.Second
 
 	// canLeadTimeout limits how long another voter may take to report whether it can lead.
 	canLeadTimeout = 500 * time.Millisecond
@@ -40,7 +40,8 @@ type stepDownMonitor struct {
 	checkCanLead func() error // [Config.CheckCanLead]
 	log          *slog.Logger
 
-	stuck atomic.Bool // this node is the leader, can't lead, and found no successor
+	refused chan struct{} // has a value if a write waits for the transfer
+	stuck   atomic.Bool   // this node is the leader, can't lead, and found no successor
 
 	// Used only by run.
 	pauses    backoff.Backoff
@@ -49,7 +50,13 @@ type stepDownMonitor struct {
 }
 
 func (m *stepDownMonitor) run(ctx context.Context) {
-	for concurrent.Sleep(ctx, canLeadInterval) {
+	for {
+		select {
+		case <-time.After(canLeadInterval):
+		case <-m.refused:
+		case <-ctx.Done():
+			return
+		}
 		m.check(ctx)
 	}
 }
@@ -103,6 +110,7 @@ func (n *Node) eligibleVoters(ctx context.Context) (ids []string) {
 func (m *stepDownMonitor) refusal() error {
 	reason := m.checkCanLead()
 	if reason != nil && !m.stuck.Load() {
+		concurrent.Notify(m.refused)
 		return fault.ErrNotLeader
 	}
 	return reason

@@ -79,7 +79,7 @@ func (p *fakeVoters) transferred() []string {
 func runStepDownMonitor(t *testing.T, f func(p *fakeVoters, r *stepDownMonitor)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeVoters{leader: "n1", unableToLead: map[string]bool{}, down: map[string]bool{}}
-		r := &stepDownMonitor{cluster: p, checkCanLead: p.checkCanLead, log: slog.New(slog.DiscardHandler)}
+		r := &stepDownMonitor{cluster: p, checkCanLead: p.checkCanLead, log: slog.New(slog.DiscardHandler), refused: make(chan struct{}, 1)}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { r.run(ctx) })
@@ -104,7 +104,6 @@ func TestLeaderStepsDownForAVoterThatCanLead(t *testing.T) {
 		if err := r.refusal(); !errors.Is(err, fault.ErrNotLeader) {
 			t.Errorf("a write during the transfer fails with %v, and does not wait for the next leader", err)
 		}
-		time.Sleep(canLeadInterval)
 		synctest.Wait()
 		if got := p.transferred(); !slices.Equal(got, []string{"n3"}) {
 			t.Errorf("transferred to %v, want n3", got)

@@ -101,7 +101,7 @@ func (m *Manager) Run(ctx context.Context) {
 		if term := m.cluster.ReadyTerm(); term != 0 {
 			m.lead(ctx, term)
 		}
-		if !concurrent.Sleep(ctx, Tick) {
+		if !concurrent.Receive(ctx, m.cluster.Elected()) {
 			return
 		}
 	}

@@ -40,6 +40,7 @@ type testNode struct {
 	lessor    *Lessor
 	manager   *Manager
 	forwarder *Forwarder
+	elected   chan struct{}
 
 	cutOff       chan struct{} // closed when the node can be reached again; nil if it can
 	confirmErr   error         // the result of ReadIndex
@@ -54,7 +55,7 @@ func testWithCluster(t *testing.T, test func(t *testing.T, c *testCluster)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		for _, id := range []string{"n1", "n2", "n3"} {
-			n := &testNode{testCluster: c, id: id, lessor: NewLessor(id, func() bool { return false })}
+			n := &testNode{testCluster: c, id: id, elected: make(chan struct{}, 1), lessor: NewLessor(id, func() bool { return false })}
 			n.manager = NewManager(n, n.lessor, n.propose, c.currentState, slog.New(slog.DiscardHandler))
 			n.forwarder = NewForwarder(n, id)
 			c.nodes[id] = n
@@ -81,6 +82,7 @@ func (c *testCluster) setLeader(id string) {
 	c.leader = id
 	if id != "" {
 		c.term++
+		concurrent.Notify(c.nodes[id].elected)
 	}
 }
 
@@ -171,6 +173,8 @@ func (c *testCluster) renew(node string, ids ...string) {
 
 func (n *testNode) RaftID() string   { return n.id }
 func (n *testNode) Voters() []string { return []string{"n1", "n2", "n3"} }
+
+func (n *testNode) Elected() <-chan struct{} { return n.elected }
 
 func (n *testNode) ReadyTerm() uint64 {
 	n.mu.Lock()

@@ -44,7 +44,7 @@ func New(clusterID string) *Log { return &Log{clusterID: clusterID, term: 1} }
 // Join starts a node that has applied the whole log. The first node is the leader. The URL is where the caller serves the API of
 // the node. Options can change the configuration, for example to wrap [node.Config.Log] with a fault.
 func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
-	m := &Member{log: l, name: name, url: url}
+	m := &Member{log: l, name: name, url: url, elected: make(chan struct{}, 1)}
 	m.Machine = fsm.NewMachine(store.NewState(), m.ClusterID)
 	config := node.Config{
 		Name: name, Machine: m.Machine, Log: m, Peers: m, Admin: m, SaveUpload: saveUpload, Logger: slog.New(slog.DiscardHandler),
@@ -73,6 +73,7 @@ func (l *Log) SetLeader(m *Member) {
 	l.term++
 	if m != nil {
 		m.catchUp()
+		concurrent.Notify(m.elected)
 	}
 }
 
@@ -130,6 +131,7 @@ type Member struct {
 	log       *Log
 	name, url string
 	stop      func()
+	elected   chan struct{}
 	handlers  sync.Map // by name of the call
 
 	applied  int       // number of entries
@@ -228,6 +230,9 @@ func (m *Member) ReadyTerm() uint64 {
 	}
 	return 0
 }
+
+// Elected implements [node.Log].
+func (m *Member) Elected() <-chan struct{} { return m.elected }
 
 // ClusterID implements [node.Peers].
 func (m *Member) ClusterID() string { return m.log.clusterID }
