@@ -140,7 +140,7 @@ func (c *comparison) details() string {
 			if err := c.failed[at].first; err != nil {
 				notes = append(notes, fmt.Sprintf("- An error of %s in %q: %q\n", s.name, r.name, err))
 			}
-			if len(c.values(at, r.figure)) == 0 || r.figure.name == memory.name {
+			if len(c.values(at, r.figure)) == 0 || r.figure.name == memory.name || r.figure.name == cores.name {
 				continue
 			}
 			line := []string{

@@ -47,7 +47,7 @@ const (
 func groups(d time.Duration) []group {
 	return []group{
 		{rows: []row{
-			{"three idle nodes", state, cores, idleSamples, idle(8 * d)},
+			{"three idle nodes", state, cores, idleSamples, idle(12 * d)},
 			{"leader killed: next write at a follower", state, p50, killSamples, failover(false)},
 			{"leader killed: next write through the SDK", sdk, p50, killSamples, failover(true)},
 			{"register, 1 client at the leader", writes, p50, loadSamples, registration(1, leader, d)},
