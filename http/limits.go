@@ -105,6 +105,22 @@ func withConnection(_ context.Context, conn net.Conn) context.Context {
 	return context.WithValue(layers.counted.Context(), connectionKey{}, layers)
 }
 
+// queueHandshakes lets each handshake wait for the CPUs when its first message is complete, before the expensive part.
+func queueHandshakes(config *tls.Config) *tls.Config {
+	queued := config.Clone()
+	queued.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if err := hello.Conn.(*batchingConn).Conn.(*quota.Conn).BeforeHandshake(); err != nil {
+			_ = hello.Conn.Close() // Otherwise the client gets an alert, and takes it for a fault of its certificate.
+			return nil, err
+		}
+		if config.GetConfigForClient == nil {
+			return config, nil
+		}
+		return config.GetConfigForClient(hello)
+	}
+	return queued
+}
+
 // trackIdle implements [nethttp.Server.ConnState].
 func trackIdle(conn net.Conn, state nethttp.ConnState) {
 	if state == nethttp.StateActive || state == nethttp.StateIdle {

@@ -12,7 +12,7 @@ import (
 // ServeTLS is like [Server.Serve] for HTTPS.
 func (s *Server) ServeTLS(l net.Listener, config *tls.Config) error {
 	l = batchingListener{s.handler.node.LimitConnections(l), semaphore.NewWeighted(maxBatches)}
-	return s.serve(tls.NewListener(l, config))
+	return s.serve(tls.NewListener(l, queueHandshakes(config)))
 }
 
 type batchingListener struct {

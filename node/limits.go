@@ -102,7 +102,7 @@ func (l *limits) of(c Caller) *requestLimits {
 func (l *limits) metrics() []prometheus.Collector {
 	metrics := []prometheus.Collector{
 		metric.Refusals("connections", l.connections.Refusals),
-		metric.Refusals("new_connections", l.connections.LateStarts),
+		metric.Refusals("handshakes", l.connections.LateHandshakes),
 		metric.Refusals("filter_time", l.slowFilters.Load),
 		metric.Refusals("slow_client", l.slowClients.Load),
 	}

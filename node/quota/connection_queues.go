@@ -2,24 +2,30 @@ package quota
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/fault"
 )
 
 const (
 	// Connections use the queue of their address, or that of the node, if it has more than this many. That costs CPU time, so cheaper
 	// work has a higher threshold.
-	fewConnections  = 32    // for a first request with its TLS handshake, and for large writes
+	fewConnections  = 32    // for a first request, and for large writes
 	someConnections = 256   // for later requests
 	manyConnections = 2_048 // for small writes, such as the events of all watches of a service
 
 	// smallWrite is the size in bytes up to which a write is small.
 	smallWrite = 2 << 10
 
-	// maxStartWait is how long a new connection may wait behind other new ones. That leaves time for its handshake before the front end
-	// or the client gives up. With a longer queue, the node would compute only handshakes that come too late.
-	maxStartWait = 2 * time.Second
+	// maxHandshakeWait is how long a TLS handshake may wait behind others. That leaves time to finish it before the front end or the
+	// client gives up. With a longer queue, the node would compute only handshakes that come too late.
+	maxHandshakeWait = 2 * time.Second
+
+	// maxHandshakeDelay is how long the next handshake lets requests go first. So a busy node still accepts new clients.
+	maxHandshakeDelay = 5 * time.Millisecond
 )
 
 // queue is where connections wait for the CPUs.
@@ -27,11 +33,8 @@ const (
 // Go's scheduler is fair to goroutines, not to clients: if thousands of connections have data, Raft waits behind all of them and misses
 // its timeouts. So connections wait outside the scheduler, and only a few enter it at a time. On an idle node, nothing waits.
 //
-// A connection passes up to three queues, and keeps its slot in one while it waits in the next:
-//
-//  1. That of its address, so that one client can't fill the other two.
-//  2. That of all new connections, for its first message. So TLS handshakes can't fill the third, and use half of the CPUs at most.
-//  3. That of the node.
+// A connection first waits in a queue of its address, and keeps that slot while it waits in a queue of the node. So one client can't
+// fill the queues of the node. TLS handshakes have queues of their own, because each costs as much as several requests.
 type queue struct {
 	connections atomic.Int64 // that are open
 	slots       chan struct{}
@@ -69,41 +72,32 @@ func (c *Conn) wait(threshold int64) {
 	}
 }
 
-// afterRead waits until received bytes may be processed. It returns false if the connection must be closed.
-func (c *Conn) afterRead() bool {
-	if c.used.Load() {
-		c.wait(someConnections)
-		return true
-	}
-	if c.all.node.connections.Load() <= fewConnections {
-		return true
-	}
-	c.keepsSlot.Store(c.address.acquire(c.ctx))
-	if !c.written.Load() && !c.acquireStart() { // The rest of a handshake does not wait behind those that have not begun.
-		return false
-	}
-	c.all.node.pass(c.ctx)
-	return true
-}
+var errHandshakeWait = fmt.Errorf("%w: limit handshakes: the TLS handshake has waited %s behind others", fault.ErrOverloaded, maxHandshakeWait)
 
-func (c *Conn) acquireStart() bool {
-	ctx, cancel := context.WithTimeout(c.ctx, maxStartWait)
+// BeforeHandshake waits until the node may compute a TLS handshake. After an error, the front end must close the connection.
+//
+// The connection keeps its slot until the next call of Read, Write or Close. The caller must not wait for anything else meanwhile.
+func (c *Conn) BeforeHandshake() error {
+	waiting, cancel := context.WithTimeout(c.ctx, maxHandshakeWait)
 	defer cancel()
-	acquired := c.all.starts.acquire(ctx)
-	c.keepsStart.Store(acquired)
-	if !acquired && c.ctx.Err() == nil {
-		c.all.lateStarts.Add(1)
+	if c.address.handshakes.acquire(waiting) {
+		c.inHandshake.Store(c.all.handshakes.acquire(waiting))
+		c.address.handshakes.release()
 	}
-	return acquired
+	if !c.inHandshake.Load() {
+		c.all.lateHandshakes.Add(1)
+		return errHandshakeWait
+	}
+	delay, cancel := context.WithTimeout(c.ctx, maxHandshakeDelay)
+	defer cancel()
+	c.all.node.pass(delay)
+	return nil
 }
 
-// releaseSlots releases the slots that [Conn.afterRead] has kept, if any.
-func (c *Conn) releaseSlots() {
-	if c.keepsStart.CompareAndSwap(true, false) {
-		c.all.starts.release()
-	}
-	if c.keepsSlot.CompareAndSwap(true, false) {
-		c.address.release()
+// endHandshake releases the slot that [Conn.BeforeHandshake] has kept, if any.
+func (c *Conn) endHandshake() {
+	if c.inHandshake.CompareAndSwap(true, false) {
+		c.all.handshakes.release()
 	}
 }
 

@@ -1,6 +1,7 @@
 package quota
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
@@ -56,22 +57,19 @@ func TestConnectionsOfABusyAddressAreQueued(t *testing.T) {
 	})
 }
 
-func TestHandshakeIsComputedInItsSlot(t *testing.T) {
+// A client that stops in the middle of its handshake must not keep a slot.
+func TestHandshakeHasItsSlotOnlyWhileItIsComputed(t *testing.T) {
 	cs := NewConnections(100, newMemory(), slog.New(slog.DiscardHandler))
-	for range fewConnections {
-		connect(cs, "127.0.0.1")
-	}
 	for name, next := range map[string]func(c *Conn){
-		"Read":    func(c *Conn) { _, _ = c.Read(nil) },
-		"Write":   func(c *Conn) { _, _ = c.Write(nil) },
-		"SetIdle": func(c *Conn) { c.SetIdle(false); _, _ = c.Read(make([]byte, 100)) }, // A request may wait for long.
-		"Close":   func(c *Conn) { _ = c.Close() },
+		"Read":  func(c *Conn) { _, _ = c.Read(nil) },
+		"Write": func(c *Conn) { _, _ = c.Write(nil) },
+		"Close": func(c *Conn) { _ = c.Close() },
 	} {
 		c, _ := connect(cs, "127.0.0.1")
-		if _, _ = c.Read(make([]byte, 100)); len(c.address.slots) != 1 || len(cs.starts.slots) != 1 {
-			t.Fatal("a new connection has not kept its slot after Read")
+		if err := c.BeforeHandshake(); err != nil || len(cs.handshakes.slots) != 1 {
+			t.Fatalf("a handshake has no slot: %v", err)
 		}
-		if next(c); len(c.address.slots)+len(cs.starts.slots) != 0 {
+		if next(c); len(cs.handshakes.slots) != 0 {
 			t.Fatalf("the connection still has a slot after %s", name)
 		}
 	}
@@ -86,43 +84,40 @@ func manyAddresses() *Connections {
 	return cs
 }
 
-// startRead reads in the background, and waits until that has ended or is blocked.
-func startRead(c *Conn) <-chan error {
+// start calls f in the background, and waits until it has returned or is blocked.
+func start(f func() error) <-chan error {
 	result := make(chan error, 1)
-	go func() {
-		_, err := c.Read(make([]byte, 100))
-		result <- err
-	}()
+	go func() { result <- f() }()
 	synctest.Wait()
 	return result
 }
 
-func TestNewConnectionsDoNotDelayOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cs := manyAddresses()
-		connected, _ := connect(cs, "127.0.0.1")
-		connected.SetIdle(true)
-		halfway, _ := connect(cs, "127.0.0.2")
-		_, _ = halfway.Write(nil)
-		var computing *Conn
-		for n := range cap(cs.starts.slots) {
-			computing, _ = connect(cs, fmt.Sprint("127.0.2.", n))
-			<-startRead(computing)
-		}
-		next, _ := connect(cs, "127.0.0.3")
-		last, lastFake := connect(cs, "127.0.0.4")
-		nextRead, lastRead := startRead(next), startRead(last)
-		if len(nextRead) > 0 || len(startRead(connected)) == 0 || len(startRead(halfway)) == 0 {
-			t.Fatal("want that only a new handshake waits for the others")
-		}
+func startRead(c *Conn) <-chan error {
+	return start(func() error {
+		_, err := c.Read(make([]byte, 100))
+		return err
+	})
+}
 
-		start := time.Now()
-		_, _ = computing.Write(nil)
-		if err := <-nextRead; err != nil {
-			t.Errorf("the next handshake got %v, want the free slot", err)
+func TestHandshakesDelayOnlyOtherHandshakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cs, began := manyAddresses(), time.Now()
+		for range cap(cs.handshakes.slots) {
+			cs.handshakes.acquire(t.Context())
 		}
-		if err := <-lastRead; err == nil || !lastFake.closed || time.Since(start) != maxStartWait || cs.LateStarts() != 1 {
-			t.Errorf("the last one got %v after %s, with %d refusals; want a close after %s", err, time.Since(start), cs.LateStarts(), maxStartWait)
+		first, _ := connect(cs, "127.0.0.1")
+		second, _ := connect(cs, "127.0.0.1")
+		other, _ := connect(cs, "127.0.0.2")
+		firstResult, secondResult, otherResult := start(first.BeforeHandshake), start(second.BeforeHandshake), start(other.BeforeHandshake)
+		if connected, _ := connect(cs, "127.0.0.1"); len(firstResult) > 0 || len(startRead(connected)) == 0 {
+			t.Fatal("want that handshakes wait, and a request does not")
+		}
+		cs.handshakes.release()
+		if err := errors.Join(<-firstResult, first.Close(), <-otherResult); err != nil {
+			t.Errorf("got %v, want that the addresses alternate", err)
+		}
+		if err := <-secondResult; err == nil || time.Since(began) != maxHandshakeWait || cs.LateHandshakes() != 1 {
+			t.Errorf("got %v after %s, with %d refusals; want one after %s", err, time.Since(began), cs.LateHandshakes(), maxHandshakeWait)
 		}
 	})
 }
@@ -138,6 +133,10 @@ func TestConnectionsOfManyAddressesAreQueued(t *testing.T) {
 		read := startRead(c)
 		if len(read) > 0 {
 			t.Error("a request does not wait for a slot of the node")
+		}
+		began := time.Now()
+		if next, _ := connect(cs, "127.0.0.2"); next.BeforeHandshake() != nil || time.Since(began) != maxHandshakeDelay {
+			t.Errorf("a handshake has waited %s for the requests, want %s", time.Since(began), maxHandshakeDelay)
 		}
 		cs.node.release()
 		<-read

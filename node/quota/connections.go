@@ -39,8 +39,8 @@ type Connections struct {
 	warning rate.Sometimes
 	closed  atomic.Uint64
 
-	node, starts *queue // of all connections, and of all new ones
-	lateStarts   atomic.Uint64
+	node, handshakes *queue
+	lateHandshakes   atomic.Uint64
 
 	mu        sync.Mutex
 	open      map[*Conn]struct{}
@@ -51,6 +51,7 @@ type Connections struct {
 type address struct {
 	ip string
 	*queue
+	handshakes *queue
 }
 
 // NewConnections returns a limit for a number of connections. Long headers count in the memory quota until [Conn.Admitted].
@@ -58,15 +59,15 @@ func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 	return &Connections{
 		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
 		open: map[*Conn]struct{}{}, addresses: map[string]*address{},
-		node: newQueue(runtime.GOMAXPROCS(0)), starts: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
+		node: newQueue(runtime.GOMAXPROCS(0)), handshakes: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
 	}
 }
 
 // Refusals returns how many connections were closed because of the limit.
 func (cs *Connections) Refusals() uint64 { return cs.closed.Load() }
 
-// LateStarts returns how many new connections were closed because they had waited too long behind others.
-func (cs *Connections) LateStarts() uint64 { return cs.lateStarts.Load() }
+// LateHandshakes returns how many TLS handshakes were refused because they had waited too long behind others.
+func (cs *Connections) LateHandshakes() uint64 { return cs.lateHandshakes.Load() }
 
 // Limit returns a listener whose connections count. Each is a [*Conn].
 func (cs *Connections) Limit(l net.Listener) net.Listener { return listener{l, cs} }
@@ -103,7 +104,7 @@ func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.addresses[ip] == nil {
-		cs.addresses[ip] = &address{ip, newQueue(runtime.GOMAXPROCS(0))}
+		cs.addresses[ip] = &address{ip, newQueue(runtime.GOMAXPROCS(0)), newQueue(1)}
 	}
 	c.address = cs.addresses[ip]
 	c.address.connections.Add(1)
@@ -166,9 +167,8 @@ type Conn struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 
-	used                  atomic.Bool // SetIdle was called
-	written               atomic.Bool // Write was called
-	keepsSlot, keepsStart atomic.Bool
+	used        atomic.Bool // SetIdle was called
+	inHandshake atomic.Bool // see [Conn.BeforeHandshake]
 
 	mu       sync.Mutex
 	idle     bool
@@ -184,7 +184,6 @@ func (c *Conn) Context() context.Context { return c.ctx }
 // SetIdle tells whether the connection waits for a request. It is no longer idle when the headers of a request are complete.
 func (c *Conn) SetIdle(idle bool) {
 	c.used.Store(true)
-	c.releaseSlots()
 	c.mu.Lock()
 	pipelined := !idle && c.received == 0 // The request was in a buffer, so the goroutine has not waited for it.
 	c.idle, c.since, c.received = idle, time.Now(), 0
@@ -205,14 +204,18 @@ func (c *Conn) Admitted() {
 	c.header.Release()
 }
 
-// Read implements [net.Conn]. It closes the connection if its client has reserved too much memory for headers, or after [maxStartWait].
-//
-// Before its first request, a connection keeps its slots until the next call of Read, Write, SetIdle or Close. So it has them during the
-// computation of a TLS handshake. The caller must not wait for anything else meanwhile.
+// Read implements [net.Conn]. It closes the connection if its client has reserved too much memory for headers.
 func (c *Conn) Read(b []byte) (int, error) {
-	c.releaseSlots()
+	c.endHandshake()
 	n, err := c.Conn.Read(b)
-	if n > 0 && !c.afterRead() || c.count(n) != nil {
+	switch {
+	case n == 0:
+	case c.used.Load():
+		c.wait(someConnections)
+	default:
+		c.wait(fewConnections)
+	}
+	if c.count(n) != nil {
 		_ = c.Close()
 		return 0, net.ErrClosed
 	}
@@ -221,8 +224,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 
 // Write implements [net.Conn].
 func (c *Conn) Write(b []byte) (int, error) {
-	c.written.Store(true)
-	c.releaseSlots()
+	c.endHandshake()
 	return c.Conn.Write(b)
 }
 
@@ -243,7 +245,7 @@ func (c *Conn) count(bytes int) error {
 func (c *Conn) Close() error {
 	c.all.remove(c)
 	c.cancel()
-	c.releaseSlots()
+	c.endHandshake()
 	c.mu.Lock()
 	c.header.Release()
 	c.mu.Unlock()
