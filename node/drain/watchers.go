@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -41,6 +42,7 @@ const (
 // concurrent use.
 type Watchers struct {
 	started time.Time
+	waiting atomic.Int64 // drains
 
 	mu       sync.Mutex
 	watches  map[string]*Watch          // open watches by ID
@@ -99,6 +101,9 @@ func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) 
 	defer ws.mu.Unlock()
 	ws.clean()
 	ws.watches[w.id] = w
+	if ws.waiting.Load() > 0 { // The drain may have no further round in which it could ask.
+		concurrent.Notify(w.notify)
+	}
 	for _, service := range services {
 		if ws.services[service] == nil {
 			ws.services[service] = &serviceWatches{open: map[*Watch]struct{}{}, lost: map[string]lostWatch{}}
@@ -261,6 +266,8 @@ func (p Progress) complete() bool { return len(p.Pending)+len(p.Lost) == 0 && !p
 // Progress waits until all open watches of some services have acknowledged an index or have ended, or until ctx ends. Then it
 // returns the progress. The node must have applied the index. The names are those of watches that were lost on other nodes.
 func (ws *Watchers) Progress(ctx context.Context, services []string, index uint64, names []string) Progress {
+	ws.waiting.Add(1)
+	defer ws.waiting.Add(-1)
 	for _, w := range ws.request(services, index) {
 		w.wait(ctx, index)
 	}
@@ -312,8 +319,8 @@ func (ws *Watchers) watching(services []string) (found []*serviceWatches) {
 	return found
 }
 
-// request asks the open watches of some services to have an index acknowledged, and returns those for which that is still to
-// come. Later watches start from a state that includes the index, and the next round of the drain asks them.
+// request returns the open watches of some services that have not acknowledged an index, and asks each of them once to do so.
+// Later watches start from a state that includes the index.
 func (ws *Watchers) request(services []string, index uint64) (pending []*Watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -224,6 +224,9 @@ func TestProgressAsksEachWatchOnceForAnIndex(t *testing.T) {
 		if !notified(behind) || notified(behind) || !notified(sent) || notified(done) || notified(other) {
 			t.Error("want one notification, for each watch that has not acknowledged")
 		}
+		if !notified(add(t, ws, "late", "payments")) {
+			t.Error("a watch that opens during a drain is not asked")
+		}
 		startProgress(ctx, ws, 9)
 		behind.Sent(8)
 		if !notified(behind) {
