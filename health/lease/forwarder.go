@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// batchDelay is how long a heartbeat waits for others. So the leader gets at most 20 requests per second from a node.
-	batchDelay = 50 * time.Millisecond
+	// batchDelay is how long a heartbeat waits for others. So the leader gets at most 40 requests per second from a node.
+	batchDelay = 25 * time.Millisecond
 
 	// batchSize is the number of heartbeats that are sent without waiting for more. A batch can have almost twice as many,
 	// which is 3.5 MiB with the longest names. A request between nodes may have 4 MiB.
@@ -37,7 +37,7 @@ const (
 	forwardTimeout = 2 * time.Second
 
 	// requestTimeout is a bit shorter, because the error of the request explains to the client why there is no leader.
-	requestTimeout = forwardTimeout - 2*batchDelay
+	requestTimeout = forwardTimeout - 4*batchDelay
 
 	// An undecided heartbeat is sent again after minRetryDelay. The delay doubles each time, up to maxRetryDelay.
 	minRetryDelay = 25 * time.Millisecond
