@@ -172,7 +172,7 @@ const maxAckPause = 5 * time.Second
 const endWatchTimeout = time.Second
 
 // acknowledge tells the node of a stream what all consumers have handled, until ctx ends with the stream. It sends one
-// request at a time, and only if the node has asked for it.
+// request at a time, and only if the node needs it.
 func (c *Client) acknowledge(ctx context.Context) {
 	var acknowledged uint64
 	delays := backoff.New(100*time.Millisecond, 1500*time.Millisecond)

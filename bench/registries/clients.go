@@ -33,12 +33,15 @@ type fleet struct {
 	clients int
 	workers []*worker
 	minute  time.Duration // the unit of the phases; shorter in trial runs
+
+	floodResponses atomic.Int64
 }
 
 // fleetResult is a column of the table.
 type fleetResult struct {
 	name                     string
 	coldStart, flood, outage phase
+	floodRate                float64 // responses per second
 
 	// At rest.
 	requests, heartbeats float64 // per second
@@ -73,6 +76,7 @@ func measureFleet(ctx context.Context, c *cluster, clients int, minute time.Dura
 		return r, err
 	}
 	r.flood, err = f.measurePhase(ctx, "flood", f.floodLeader)
+	r.floodRate = float64(f.floodResponses.Load()) / (minute / 2).Seconds()
 	return r, err
 }
 
@@ -194,7 +198,7 @@ func (f *fleet) restartNodes(ctx context.Context, before *phase) (err error) {
 }
 
 // floodLeader opens connections to the leader as fast as it responds, each from another address.
-func (f *fleet) floodLeader(ctx context.Context, before *phase) error {
+func (f *fleet) floodLeader(ctx context.Context, _ *phase) error {
 	hosts, err := f.leaderFirst(ctx)
 	if err != nil {
 		return err
@@ -205,23 +209,21 @@ func (f *fleet) floodLeader(ctx context.Context, before *phase) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, f.minute/2)
 	defer cancel()
-	var opened atomic.Int64
 	var senders sync.WaitGroup
 	for n := range floodConnections {
 		senders.Go(func() {
 			for ctx.Err() == nil {
 				if sendOnce(ctx, dialerOf(f.clients+n), hosts[leader]+clientPort, message) {
-					opened.Add(1)
+					f.floodResponses.Add(1)
 				}
 			}
 		})
 	}
 	senders.Wait()
-	before.connections -= int(opened.Load())
 	return nil
 }
 
-// sendOnce sends a message on a new connection, and waits for the start of the response. It reports whether it has connected.
+// sendOnce sends a message on a new connection, and reports whether a response has begun.
 func sendOnce(ctx context.Context, dialer *net.Dialer, address string, message []byte) bool {
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
@@ -230,8 +232,8 @@ func sendOnce(ctx context.Context, dialer *net.Dialer, address string, message [
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	_, _ = conn.Write(message)
-	_, _ = conn.Read(make([]byte, 1))
-	return true
+	_, err = conn.Read(make([]byte, 1))
+	return err == nil
 }
 
 // clientHello returns the first message of a TLS handshake. It can be sent again and again, so only the node computes.
@@ -326,5 +328,6 @@ func fleetTable(results []fleetResult) string {
 	measured("drain: confirmations", "", func(r fleetResult) float64 { return float64(r.confirmed) })
 	addPhase("outage", func(r fleetResult) phase { return r.outage })
 	addPhase("flood", func(r fleetResult) phase { return r.flood })
+	measured("flood: responses to it", "/s", func(r fleetResult) float64 { return r.floodRate })
 	return table(lines)
 }

@@ -20,6 +20,9 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize"
+	"go.etcd.io/bbolt"
+
+	"github.com/musterhq/muster/internal/codec"
 )
 
 // snapshotFlag has the default threshold. Setting it makes a node check it every second instead of every two minutes.
@@ -238,6 +241,7 @@ func term(ctx context.Context, c *cluster) (int, error) {
 type restart struct {
 	took, cpu time.Duration
 	memory    float64 // in MiB
+	lag       int     // see [checkpointLag]
 }
 
 // restartFollower ends a follower with a signal, and starts it again.
@@ -251,6 +255,9 @@ func restartFollower(ctx context.Context, c *cluster, signal os.Signal) (r resta
 		return r, err
 	}
 	_ = c.processes[host].Wait()
+	if r.lag, err = checkpointLag(c.dataDir(host)); err != nil {
+		return r, err
+	}
 	began := time.Now()
 	if err := c.start(host); err != nil {
 		return r, err
@@ -261,6 +268,26 @@ func restartFollower(ctx context.Context, c *cluster, signal os.Signal) (r resta
 	r.took, r.cpu = time.Since(began), c.only(host).cpuTime()
 	r.memory, err = c.only(host).memory()
 	return r, err
+}
+
+// checkpointLag returns by how many entries the checkpoint of a stopped node is behind its newest snapshot.
+func checkpointLag(dataDir string) (lag int, err error) {
+	db, err := bbolt.Open(filepath.Join(dataDir, "state.db"), 0, &bbolt.Options{ReadOnly: true})
+	if err != nil {
+		return 0, err
+	}
+	defer db.Close()
+	var header struct{ Index int }
+	err = db.View(func(tx *bbolt.Tx) error {
+		return codec.DecodeJSON(tx.Bucket([]byte("meta")).Get([]byte("header")), &header)
+	})
+	snapshots, _ := filepath.Glob(filepath.Join(dataDir, "raft", "snapshots", "*[0-9]"))
+	for _, path := range snapshots {
+		var term, index int
+		_, _ = fmt.Sscanf(filepath.Base(path), "%d-%d-", &term, &index)
+		lag = max(lag, index-header.Index)
+	}
+	return lag, err
 }
 
 // growthTable returns a column for each size, and the first error of each.
@@ -307,6 +334,7 @@ func growthTable(sizes []growth) string {
 		measured(name+": memory", memory.unit, func(g growth) float64 { return of(g).memory })
 	}
 	restarted("start after a kill", func(g growth) restart { return g.afterKill })
+	counted("start after a kill: entries from checkpoint to snapshot", func(g growth) int { return g.afterKill.lag })
 	restarted("start after a stop", func(g growth) restart { return g.afterStop })
 	counted("snapshots of each node", func(g growth) int { return g.snapshots })
 	counted("checkpoints of each node", func(g growth) int { return g.checkpoints })

@@ -76,7 +76,7 @@ type StateMachine interface {
 
 // Storage keeps the log, the term, the vote and the snapshots of Raft. Recover, StartRaft and Close are not called concurrently.
 type Storage interface {
-	// Recover decides whether a start uses the checkpoint of the state machine, which is at index applied, or the newest Raft
+	// Recover reports whether the checkpoint of the state machine, which is at index applied, includes the newest Raft
 	// snapshot. See [raftlog.Store.Recover].
 	Recover(applied uint64) (fromCheckpoint bool, err error)
 

@@ -54,9 +54,9 @@ func TestStartAppliesOnlyCommittedEntries(t *testing.T) {
 			machine, want := clustertest.NewMachine(), clustertest.NewMachine()
 			machine.ApplyBatch(entriesOf(test.checkpoint))
 			want.ApplyBatch(slices.Concat(entriesOf(test.checkpoint), entriesOf(test.want)))
-			hasSnapshot, err := recoverState(storageWith(t, entriesOf(test.log), !test.unfinished), machine)
-			if err != nil || hasSnapshot == test.wantRestore || !slices.Equal(machine.Entries(), want.Entries()) {
-				t.Errorf("got the state %q and restore %t, %v; want %q and %t", machine.Entries(), !hasSnapshot, err, want.Entries(), test.wantRestore)
+			skipSnapshot, err := recoverState(storageWith(t, entriesOf(test.log), !test.unfinished), machine)
+			if err != nil || skipSnapshot == test.wantRestore || !slices.Equal(machine.Entries(), want.Entries()) {
+				t.Errorf("got the state %q and restore %t, %v; want %q and %t", machine.Entries(), !skipSnapshot, err, want.Entries(), test.wantRestore)
 			}
 		})
 	}

@@ -33,7 +33,7 @@ func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error
 	return response, err
 }
 
-// nodesFor returns all nodes in the order in which a call tries them.
+// nodesFor returns all nodes in the order in which a call tries them. A write without a preference goes to the leader.
 func (c *Client) nodesFor(call request) []*endpoint {
 	if call.prefer == preferNone && !call.isRead() {
 		call.prefer = preferLeader

@@ -79,7 +79,7 @@ type request struct {
 	ifAbsent bool   // whether it must not exist
 
 	kind       callKind
-	prefer     preference    // Without one, a write prefers the leader.
+	prefer     preference    // see [Client.nodesFor]
 	hedgeDelay time.Duration // see [localHedgeDelay]; 0 if the call is not hedged
 
 	snapshot     io.Reader // uploaded in place of body; can be nil

@@ -66,7 +66,7 @@ func (s *Store) checkLog() error {
 }
 
 // Recover prepares the storage for [Store.StartRaft]. The state machine has loaded a checkpoint that includes the log up to
-// the index applied. Recover reports whether to start from this checkpoint, or else from the newest snapshot.
+// the index applied. Recover reports whether this checkpoint includes the newest snapshot.
 //
 // Only the checkpoint says what was applied. A node that was killed while it installed a snapshot has the snapshot on disk,
 // but not in its state machine.

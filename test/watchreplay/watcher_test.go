@@ -112,7 +112,7 @@ func (w *watcher) read(t *rapid.T, limit int) {
 func (w *watcher) readBookmark(t *rapid.T) {
 	w.read(t, -1)
 	if w.node != nil {
-		w.receive(t, w.cursor.Bookmark(w.node.state().Index(), 0))
+		w.receive(t, w.cursor.Bookmark(w.node.state().Index(), 0, false))
 	}
 }
 
