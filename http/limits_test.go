@@ -2,6 +2,8 @@ package http
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -21,6 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
@@ -308,4 +311,30 @@ func TestSnapshotLargerThanTheCapacityIsRefused(t *testing.T) {
 	f.register("payments", "p1")
 	f.call("PUT", api.PathSnapshot, large.snapshot()).wantFailedWrite(api.CodeInvalidRequest, api.NotApplied, "limit state")
 	f.get("/v1/services/payments").wantStatus(200)
+}
+
+func TestHandshakeThatWaitsTooLongIsClosedWithoutAnAlert(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, pipes := newFixture(t), new(memnet.Network)
+		listener := pipes.Listen()
+		slow := func(*tls.ClientHelloInfo) (*tls.Config, error) {
+			time.Sleep(4 * time.Second)
+			return new(tls.Config), nil
+		}
+		go f.server.ServeTLS(listener, &tls.Config{GetConfigForClient: slow}) //nolint:errcheck // ends with the shutdown
+		defer f.server.Shutdown(t.Context())
+		began, results := time.Now(), make(chan error, runtime.GOMAXPROCS(0)+1)
+		for range cap(results) {
+			conn, err := pipes.DialContext(t.Context(), "tcp", listener.Addr().String())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			go func() { results <- tls.Client(conn, &tls.Config{ServerName: "n1"}).HandshakeContext(t.Context()) }()
+		}
+		if err := <-results; !errors.Is(err, io.EOF) {
+			t.Errorf("got %v, want a closed connection", err)
+		}
+		wantDuration(t, began, 2*time.Second)
+	})
 }
