@@ -139,6 +139,8 @@ func TestConnectionsOfManyAddressesAreQueued(t *testing.T) {
 			t.Errorf("a handshake has waited %s for the requests, want %s", time.Since(began), maxHandshakeDelay)
 		}
 		cs.node.release()
-		<-read
+		if err := <-read; err != nil {
+			t.Error(err)
+		}
 	})
 }
