@@ -64,7 +64,7 @@ func Append(b []byte, fields func(*Coder)) []byte {
 // contains. The error is [ErrCorrupt].
 func Decode(b []byte, fields func(*Coder)) error { return coders.Get().(*Coder).decode(b, fields) }
 
-// decode returns the coder to the pool.
+// decode is [Decode] with a coder from the pool. It puts the coder back.
 func (c *Coder) decode(b []byte, fields func(*Coder)) (err error) {
 	c.decoding, c.in = true, b
 	c.decodeMessage(0, len(b), func() { fields(c) })
