@@ -36,8 +36,7 @@ type batcher struct {
 	maxBytes int                                          // limits the bytes in the queue; an empty queue takes any command
 	where    string                                       // ends the errors about the queue, such as "on the leader"
 
-	refusals       atomic.Uint64 // because the queue was full
-	lastHadSeveral atomic.Bool   // commands in the last batch
+	refusals atomic.Uint64 // because the queue was full
 
 	mu       sync.Mutex
 	queue    []*proposal
@@ -212,7 +211,6 @@ func (b *batcher) next() []*proposal {
 	b.queue, b.backlog = rest, len(rest) > 0
 	if len(batch) > 0 {
 		b.inFlight[batch[0]] = time.Now()
-		b.lastHadSeveral.Store(len(batch) > 1)
 	}
 	return batch
 }

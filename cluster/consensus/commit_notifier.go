@@ -4,17 +4,13 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// nextEntryWait delays the notification after an entry with several writes. Under such a load, the next entry usually comes first.
-const nextEntryWait = 5 * time.Millisecond
-
-// commitNotifier tells the followers that an entry is committed.
+// commitNotifier tells the followers immediately that an entry is committed.
 //
 // Raft tells them with the next entry, or up to 100 ms later if there is none. Until then, a client that wrote on one node might
 // not find its write on another. A shorter CommitTimeout would send empty messages all the time. The notifier sends one
@@ -44,9 +40,6 @@ func (n *commitNotifier) run(ctx context.Context) {
 	for {
 		select {
 		case entry := <-n.pending:
-			if n.node.entries.lastHadSeveral.Load() {
-				concurrent.Sleep(ctx, nextEntryWait)
-			}
 			if n.node.ReadyTerm() == entry.Term && n.node.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
 				n.notify(entry)
 			}
