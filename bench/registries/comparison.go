@@ -76,7 +76,15 @@ func (c *comparison) record(at cell, r result) {
 	c.failed[at] = r.failures
 }
 
-// values resamples a figure of all samples that have it.
+// failures returns those of all rows and systems.
+func (c *comparison) failures() (all failures) {
+	for _, f := range c.failed {
+		all.add(f)
+	}
+	return all
+}
+
+// values returns a figure of all samples that have it.
 func (c *comparison) values(at cell, f figure) (values []float64) {
 	for _, r := range c.results[at] {
 		if v := f.of(r); v > 0 {

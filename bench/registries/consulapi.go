@@ -61,20 +61,19 @@ func withConsulAPI(s *system, dnsFlags func(host string) []string) *system {
 // consulAPIGroups returns the rows. A load runs for d in each sample.
 func consulAPIGroups(d time.Duration) []group {
 	return []group{{rows: []row{
-		{"health/service, 10 instances", state, cpu, loadSamples, atAllNodes(smallService.health(defaultMode), d)},
-		{"health/service, 10 instances, stale", state, cpu, loadSamples, atAllNodes(smallService.health(staleMode), d)},
-		{"health/service, 100 instances", state, cpu, loadSamples, atAllNodes(largeService.health(defaultMode), d)},
-		{"health/service, 100 instances, stale", state, cpu, loadSamples, atAllNodes(largeService.health(staleMode), d)},
-		{"DNS A, 10 instances", state, cpu, loadSamples, atAllNodes(smallService.lookUp, d)},
+		{"health/service, 10 instances", state, cpu, loadSamples, atAllNodes(16, smallService.health(defaultMode), d)},
+		{"health/service, 10 instances, stale", state, cpu, loadSamples, atAllNodes(16, smallService.health(staleMode), d)},
+		{"health/service, 100 instances", state, cpu, loadSamples, atAllNodes(16, largeService.health(defaultMode), d)},
+		{"health/service, 100 instances, stale", state, cpu, loadSamples, atAllNodes(16, largeService.health(staleMode), d)},
+		{"DNS A, 10 instances", state, cpu, loadSamples, atAllNodes(16, smallService.lookUp, d)},
 		{"one change to 5,000 blocking queries", state, cpu, 1, blockingQueries(5000, defaultMode, 4*d)},
 		{"one change to 5,000 blocking queries, stale", state, cpu, 1, blockingQueries(5000, staleMode, 4*d)},
 	}}}
 }
 
-// atAllNodes sends the operations of 16 clients to the nodes round robin, so that a faster node does not get more of them.
-func atAllNodes(do operation, d time.Duration) measurement {
+// atAllNodes sends the operations of each client to the nodes round robin, so that a faster node does not get more of them.
+func atAllNodes(clients int, do operation, d time.Duration) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
-		const clients = 16
 		all, err := newLoad(c, clients*len(c.hosts), c.hosts...)
 		if err != nil {
 			return result{}, err

@@ -104,7 +104,8 @@ func measureGrowth(ctx context.Context, c *cluster, instances int, d time.Durati
 	return g, err
 }
 
-// fillWithBatches counts and retries a batch that fails, so that an election appears in the results and does not end the run.
+// fillWithBatches adds instances until the cluster has those of g. It counts and retries a batch that fails, so that an election
+// appears in the results and does not end the run.
 func (g *growth) fillWithBatches(ctx context.Context, c *cluster) error {
 	const batchSize = 500
 	var mu sync.Mutex
@@ -120,19 +121,20 @@ func (g *growth) fillWithBatches(ctx context.Context, c *cluster) error {
 	defer l.close()
 	r := l.run(ctx, func(ctx context.Context, node connection, n int) error {
 		var operations []string
-		for number := n * batchSize; number < min((n+1)*batchSize, g.instances); number++ {
+		first := c.used + n*batchSize
+		for number := first; number < min(first+batchSize, g.instances); number++ {
 			operations = append(operations, `{"register":`+musterDocument(instance{number: number, lease: true})+"}")
 		}
 		body := `{"operations":[` + strings.Join(operations, ",") + "]}"
 		return await(ctx, func(ctx context.Context) error {
-			err := node.(musterConnection).expect(ctx, http.MethodPost, "/v1/batch", body, instance{number: n * batchSize}.id())
+			err := node.(musterConnection).expect(ctx, http.MethodPost, "/v1/batch", body, instance{number: first}.id())
 			mu.Lock()
 			defer mu.Unlock()
 			g.note(err)
 			return err
 		})
-	}, func(n int) bool { return n*batchSize >= g.instances })
-	g.fill = time.Since(began)
+	}, func(n int) bool { return c.used+n*batchSize >= g.instances })
+	g.fill, c.used = time.Since(began), g.instances
 	return r.first
 }
 

@@ -160,6 +160,13 @@ func runGrowth(ctx context.Context, o options) error {
 			return err
 		}
 	}
+	var sideBySide string
+	if o.baseline != "" {
+		c, err := compare(ctx, versions, []group{growthGroup(sizes[len(sizes)-1].instances, o.duration)}, 1)
+		failed.note(err)
+		failed.add(c.failures())
+		sideBySide = c.summary() + "\n" + c.details()
+	}
 	var steps []replicaCosts
 	err := withCluster(ctx, versions[0], func(c *cluster) (err error) {
 		steps, err = measureReplicas(ctx, c, d)
@@ -167,8 +174,9 @@ func runGrowth(ctx context.Context, o options) error {
 	})
 	page := map[string]any{
 		"Conditions": conditions(versions, began), "Table": growthTable(sizes), "Replicas": replicaTable(steps), "Duration": d,
+		"SideBySide": sideBySide,
 	}
-	fmt.Print(page["Conditions"], "\n", page["Table"], "\n", page["Replicas"])
+	fmt.Print(page["Conditions"], "\n", page["Table"], "\n", sideBySide, page["Replicas"])
 	if o.docs == "" || err != nil {
 		return errors.Join(err, failed.first)
 	}
@@ -186,10 +194,7 @@ func runComparison(ctx context.Context, o options) error {
 		"Conditions": conditions(systems, began), "Summary": c.summary(), "Details": c.details(),
 		"Rounds": o.rounds, "Kills": killSamples, "Loads": loadSamples, "Duration": o.duration,
 	}
-	var failed failures
-	for _, f := range c.failed {
-		failed.add(f)
-	}
+	failed := c.failures()
 	if o.consulAPI {
 		fmt.Print(page["Conditions"], "\n", page["Summary"])
 		return errors.Join(err, failed.first)
