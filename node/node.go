@@ -95,7 +95,8 @@ func New(c Config) *Node {
 	n.limits = newLimits(n)
 	c.Machine.SetCapacity(c.Memory.State())
 
-	lessor, cluster := lease.NewLessor(c.Name, c.Machine.RecentlyRestored), leaseCluster{c.Log, c.Peers, n}
+	lessor := lease.NewLessor(c.Name, c.Machine.RecentlyRestored, n.limits.connections.Reconnecting)
+	cluster := leaseCluster{c.Log, c.Peers, n}
 	n.leases = lease.NewManager(cluster, lessor, n.Decide, n.state, c.Logger)
 	n.heartbeats = lease.NewForwarder(cluster, c.Name)
 	n.leases.HandleCalls(c.Peers)

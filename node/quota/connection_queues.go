@@ -3,6 +3,7 @@ package quota
 import (
 	"context"
 	"fmt"
+	"net"
 	"runtime"
 	"sync/atomic"
 	"time"
@@ -83,6 +84,9 @@ func (c *Conn) BeforeHandshake() error {
 	if c.address.handshakes.acquire(waiting) {
 		c.inHandshake.Store(c.all.handshakes.acquire(waiting))
 		c.address.handshakes.release()
+	}
+	if c.ctx.Err() != nil {
+		return net.ErrClosed
 	}
 	if !c.inHandshake.Load() {
 		c.all.lateHandshakes.Add(1)

@@ -112,6 +112,9 @@ func TestHandshakesDelayOnlyOtherHandshakes(t *testing.T) {
 		if connected, _ := connect(cs, "127.0.0.1"); len(firstResult) > 0 || len(startRead(connected)) == 0 {
 			t.Fatal("want that handshakes wait, and a request does not")
 		}
+		if closed, _ := connect(cs, "127.0.0.3"); closed.Close() != nil || closed.BeforeHandshake() == nil || cs.LateHandshakes() > 0 {
+			t.Error("want that the handshake of a closed connection fails, and does not count as late")
+		}
 		cs.handshakes.release()
 		if err := errors.Join(<-firstResult, first.Close(), <-otherResult); err != nil {
 			t.Errorf("got %v, want that the addresses alternate", err)
@@ -133,6 +136,10 @@ func TestConnectionsOfManyAddressesAreQueued(t *testing.T) {
 		read := startRead(c)
 		if len(read) > 0 {
 			t.Error("a request does not wait for a slot of the node")
+		}
+		pipelined, _ := connect(cs, "127.0.0.3")
+		if len(start(func() error { pipelined.SetIdle(false); return nil })) > 0 {
+			t.Error("a pipelined request does not wait for a slot of the node")
 		}
 		began := time.Now()
 		if next, _ := connect(cs, "127.0.0.2"); next.BeforeHandshake() != nil || time.Since(began) != maxHandshakeDelay {

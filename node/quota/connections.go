@@ -28,6 +28,12 @@ const (
 	// freeHeader is how many bytes may arrive before a request without counting. It is enough for a TLS handshake and
 	// the usual headers.
 	freeHeader = 3 << 10
+
+	// Clients count as reconnecting for reconnectTime when the open connections first reach a multiple of peakStep. That applies only
+	// in the startPeriod of a node, so that a flood of connections can't keep stopped instances healthy later.
+	peakStep      = 256
+	reconnectTime = 30 * time.Second
+	startPeriod   = 2 * time.Minute
 )
 
 // Connections limits the open connections of a node. If there are too many, it closes those that have been idle for the longest
@@ -38,6 +44,7 @@ type Connections struct {
 	log     *slog.Logger
 	warning rate.Sometimes
 	closed  atomic.Uint64
+	started time.Time
 
 	node, handshakes *queue
 	lateHandshakes   atomic.Uint64
@@ -45,6 +52,8 @@ type Connections struct {
 	mu        sync.Mutex
 	open      map[*Conn]struct{}
 	addresses map[string]*address
+	peak      int       // the most connections so far, rounded down to a multiple of peakStep
+	peakTime  time.Time // when it was reached
 }
 
 // address is the source of one or more connections.
@@ -58,7 +67,7 @@ type address struct {
 func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 	return &Connections{
 		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
-		open: map[*Conn]struct{}{}, addresses: map[string]*address{},
+		open: map[*Conn]struct{}{}, addresses: map[string]*address{}, started: time.Now(),
 		node: newQueue(runtime.GOMAXPROCS(0)), handshakes: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
 	}
 }
@@ -68,6 +77,17 @@ func (cs *Connections) Refusals() uint64 { return cs.closed.Load() }
 
 // LateHandshakes returns how many TLS handshakes were refused because they had waited too long behind others.
 func (cs *Connections) LateHandshakes() uint64 { return cs.lateHandshakes.Load() }
+
+// Reconnecting reports whether the node has just started, and its open connections still grow. That happens when many clients
+// return after an outage. They can need longer than a TTL, so a missing heartbeat does not mean that an instance has stopped.
+func (cs *Connections) Reconnecting() bool {
+	if time.Since(cs.started) >= startPeriod {
+		return false
+	}
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return time.Since(cs.peakTime) < reconnectTime
+}
 
 // Limit returns a listener whose connections count. Each is a [*Conn].
 func (cs *Connections) Limit(l net.Listener) net.Listener { return listener{l, cs} }
@@ -109,7 +129,11 @@ func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 	c.address = cs.addresses[ip]
 	c.address.connections.Add(1)
 	cs.node.connections.Add(1)
-	if cs.open[c] = struct{}{}; len(cs.open) <= cs.limit {
+	cs.open[c] = struct{}{}
+	if len(cs.open) >= cs.peak+peakStep {
+		cs.peak, cs.peakTime = len(cs.open), time.Now()
+	}
+	if len(cs.open) <= cs.limit {
 		return nil
 	}
 	return cs.choose()
@@ -192,7 +216,7 @@ func (c *Conn) SetIdle(idle bool) {
 	}
 	c.mu.Unlock()
 	if pipelined {
-		c.address.pass(c.ctx)
+		c.wait(0)
 	}
 }
 
