@@ -68,7 +68,7 @@ func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 	return &Connections{
 		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
 		open: map[*Conn]struct{}{}, addresses: map[string]*address{}, started: time.Now(),
-		node: newQueue(runtime.GOMAXPROCS(0)), handshakes: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
+		node: newQueue(nodeSlots * runtime.GOMAXPROCS(0)), handshakes: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
 	}
 }
 
