@@ -35,7 +35,7 @@ func (l *Lessor) Promote(term uint64) {
 		l.suspended = false // Another leader may have seen the end long ago.
 	}
 	l.leading, l.transferred, l.term = true, false, term
-	l.termStart = l.clock.advance()
+	l.firstTTLStart = l.clock.advance()
 	l.promotedAt = l.clock.last
 }
 
@@ -59,12 +59,12 @@ func (l *Lessor) periodStart(lease *record) time.Duration {
 	case lease.term == l.term:
 		return lease.start
 	case !lease.instance.expired:
-		return l.termStart // Rule 2, without visiting every lease in Promote.
+		return l.firstTTLStart // Rule 2, without visiting every lease in Promote.
 	default:
 		// The wait for deregistration can take days, so it continues when the leader changes. But at least one TTL must be
 		// left: there may have been no leader to receive a heartbeat.
 		waited := l.promotedAt - lease.expiredAt
-		return l.termStart - min(waited, max(0, lease.period()-time.Duration(lease.instance.ttl)))
+		return l.firstTTLStart - min(waited, max(0, lease.period()-time.Duration(lease.instance.ttl)))
 	}
 }
 
@@ -122,7 +122,7 @@ func (l *Lessor) TakeOver(term uint64, ages []Age) {
 		if lease == nil || lease.term == l.term || lease.instance.expired || lease.name() != age.Lease {
 			continue
 		}
-		lease.restart(l.term, min(now-age.Age, l.termStart), age.Via)
+		lease.restart(l.term, min(now-age.Age, l.firstTTLStart), age.Via)
 		l.wheel.schedule(lease, l.deadline(lease))
 	}
 }
