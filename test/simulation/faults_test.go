@@ -25,7 +25,10 @@ const (
 	severalNodes              // Writes may fail.
 )
 
-var heldMessages = faultKind{"messages held back", oneFollower, (*simulation).holdMessages}
+var (
+	heldMessages  = faultKind{"messages held back", oneFollower, (*simulation).holdMessages}
+	lostResponses = faultKind{"responses lost", oneNode, (*simulation).loseResponses}
+)
 
 // faults are all other faults.
 var faults = []faultKind{

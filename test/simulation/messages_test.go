@@ -88,13 +88,25 @@ func (s *simulation) holdMessages(n *node) (end func()) {
 	r.kinds = randomKinds(s.random)
 	s.log.Info("messages are held back", "incoming", r.incoming, "requests", r.kinds[0], "responses", r.kinds[1], "share", r.share,
 		"delay", r.delay, "until_term_changes", r.untilTermChanges, "lost", r.breaksConnection)
-	s.schedule.mu.Lock()
-	defer s.schedule.mu.Unlock()
-	s.schedule.rules = append(s.schedule.rules, r)
+	return s.schedule.add(r)
+}
+
+// loseResponses is a fault that loses half of a node's responses to entries. The leader then sends entries that the node already has.
+func (s *simulation) loseResponses(n *node) (end func()) {
+	r := &rule{node: n, share: 0.5, breaksConnection: true, ended: make(chan struct{})}
+	r.kinds[1][entries] = true
+	return s.schedule.add(r)
+}
+
+// add applies a rule until the returned function is called.
+func (s *schedule) add(r *rule) (end func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rules = append(s.rules, r)
 	return func() {
-		s.schedule.mu.Lock()
-		defer s.schedule.mu.Unlock()
-		s.schedule.rules = slices.DeleteFunc(s.schedule.rules, func(other *rule) bool { return other == r })
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.rules = slices.DeleteFunc(s.rules, func(other *rule) bool { return other == r })
 		close(r.ended)
 	}
 }

@@ -37,7 +37,7 @@ func is(kinds ...kind) func(message) bool {
 	return func(m message) bool { return slices.Contains(kinds, m.kind) }
 }
 
-// awaitMoment returns when a moment has begun, with the nodes that are involved in it.
+// awaitMoment returns when a moment has begun, with the two nodes that are involved in it: a sender and a receiver.
 func (s *simulation) awaitMoment(m moment) (involved []*node, end func()) {
 	s.log.Info("moment is caused", "moment", m.name)
 	end = m.cause(s)

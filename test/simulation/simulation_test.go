@@ -92,6 +92,7 @@ type mix struct {
 	snapshotThreshold, trailingLogs uint64
 	faults                          []faultKind
 	moments                         []moment
+	losesResponses                  bool // at each moment, beside the other faults
 	longestFault                    time.Duration
 	clientPause                     time.Duration // between two calls of a client, at most
 	roundPause                      time.Duration // between two rounds, at most
@@ -101,7 +102,7 @@ func newMix(random *rand.Rand) mix {
 	m := mix{
 		voters: oneOf(random, 3, 3, 5), multiplier: oneOf(random, 1, 1, 1, 1, 2, 4),
 		snapshotThreshold: oneOf[uint64](random, 8, 20, 60, 2000),
-		faults:            someOf(random, faults), moments: someOf(random, moments),
+		faults:            someOf(random, faults), moments: someOf(random, moments), losesResponses: random.IntN(2) == 0,
 		clientPause: oneOf(random, time.Second, 5*time.Second, time.Minute, time.Minute), // New writes can hide that a node is stuck.
 		roundPause:  oneOf(random, time.Second, time.Second, time.Second, time.Minute),
 	}
@@ -293,6 +294,9 @@ func (s *simulation) injectFaults() {
 	moment := oneOf(s.random, s.mix.moments...)
 	majorityWorks := moment.scope != severalNodes && s.allVote()
 	involved, end := s.awaitMoment(moment)
+	if s.mix.losesResponses { // The node is not a victim: the leader retries, so it still counts for a majority.
+		end = both(s.injectFault(lostResponses, involved[1]), end)
+	}
 	var victims, mayBlockAsLeader []*node
 	for i := range oneOf(s.random, 1, 1, 2, 3) {
 		if i > 0 {
