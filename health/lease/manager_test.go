@@ -54,8 +54,9 @@ func testWithCluster(t *testing.T, test func(t *testing.T, c *testCluster)) {
 		c := &testCluster{t: t, nodes: map[string]*testNode{}, state: catalog.NewState()}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
+		never := func() bool { return false }
 		for _, id := range []string{"n1", "n2", "n3"} {
-			n := &testNode{testCluster: c, id: id, elected: make(chan struct{}, 1), lessor: NewLessor(id, func() bool { return false }, func() bool { return false })}
+			n := &testNode{testCluster: c, id: id, elected: make(chan struct{}, 1), lessor: NewLessor(id, never, never)}
 			n.manager = NewManager(n, n.lessor, n.propose, c.currentState, slog.New(slog.DiscardHandler))
 			n.forwarder = NewForwarder(n, id)
 			c.nodes[id] = n

@@ -19,7 +19,7 @@ const (
 	manyConnections = 2_048 // for small writes, such as the events of all watches of a service
 
 	// nodeSlots is the size of the queue of the node, for each core. A slot admits one request while all other goroutines run once. That
-	// can take 50 ms under a flood, so a single slot would starve the heartbeats of other clients.
+	// takes long under a flood, so few slots would delay the heartbeats of other clients. scripts/long.sh flood measures this.
 	nodeSlots = 32
 
 	// smallWrite is the size in bytes up to which a write is small.

@@ -130,7 +130,13 @@ func TestConnectionsOfManyAddressesAreQueued(t *testing.T) {
 		cs := manyAddresses()
 		c, _ := connect(cs, "127.0.0.1")
 		c.SetIdle(true)
-		for range cap(cs.node.slots) {
+		for range cap(c.address.slots) { // as many as one address can have
+			cs.node.acquire(t.Context())
+		}
+		if other, _ := connect(cs, "127.0.0.4"); len(startRead(other)) == 0 {
+			t.Fatal("one address can fill the queue of the node")
+		}
+		for len(cs.node.slots) < cap(cs.node.slots) {
 			cs.node.acquire(t.Context())
 		}
 		read := startRead(c)

@@ -45,6 +45,7 @@ type Connections struct {
 	warning rate.Sometimes
 	closed  atomic.Uint64
 	started time.Time
+	notice  sync.Once // that clients are reconnecting
 
 	node, handshakes *queue
 	lateHandshakes   atomic.Uint64
@@ -114,6 +115,11 @@ func (l listener) Accept() (net.Conn, error) {
 		l.all.warning.Do(func() {
 			l.all.log.Warn("the API has too many connections and closes some: raise the limit of open files (ulimit -n) or the memory",
 				"limit", l.all.limit, "client", excess[len(excess)-1].address.ip)
+		})
+	}
+	if l.all.Reconnecting() {
+		l.all.notice.Do(func() {
+			l.all.log.Info("many clients are connecting: as the leader, this node waits longer for first heartbeats", "limit", startPeriod)
 		})
 	}
 	return c, nil
