@@ -68,11 +68,13 @@ func (q *queue) pass(ctx context.Context) {
 }
 
 // wait passes the queues of the address and of the node, each if it has more connections than a threshold.
+//
+// The connections of the busiest address do not count for other addresses. Its own queue limits them, so its flood is no reason to wait.
 func (c *Conn) wait(threshold int64) {
 	if c.address.connections.Load() > threshold && c.address.acquire(c.ctx) {
-		defer c.address.release()
-	}
-	if c.all.node.connections.Load() > threshold {
+		c.all.node.pass(c.ctx)
+		c.address.release()
+	} else if c.all.node.connections.Load()-c.all.busiest.Load().connections.Load() > threshold {
 		c.all.node.pass(c.ctx)
 	}
 }

@@ -78,7 +78,7 @@ func TestHandshakeHasItsSlotOnlyWhileItIsComputed(t *testing.T) {
 // manyAddresses returns a node with one connection from each of many addresses.
 func manyAddresses() *Connections {
 	cs := NewConnections(1000, newMemory(), slog.New(slog.DiscardHandler))
-	for n := range someConnections {
+	for n := range 2 * someConnections {
 		connect(cs, fmt.Sprint("127.0.1.", n))
 	}
 	return cs
@@ -154,6 +154,25 @@ func TestConnectionsOfManyAddressesAreQueued(t *testing.T) {
 		cs.node.release()
 		if err := <-read; err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestOneBusyAddressMakesNoOtherWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cs := NewConnections(1000, newMemory(), slog.New(slog.DiscardHandler))
+		other, _ := connect(cs, "127.0.0.1")
+		defer other.Close()
+		for range cap(cs.node.slots) {
+			cs.node.acquire(t.Context())
+		}
+		for n, busy := range []string{"127.0.0.2", "127.0.0.3"} {
+			for range someConnections {
+				connect(cs, busy)
+			}
+			if waits := len(startRead(other)) == 0; waits != (n > 0) {
+				t.Errorf("beside %d busy addresses, waits is %t, want that a request waits only beside two", n+1, waits)
+			}
 		}
 	})
 }

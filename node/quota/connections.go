@@ -49,6 +49,7 @@ type Connections struct {
 
 	node, handshakes *queue
 	lateHandshakes   atomic.Uint64
+	busiest          atomic.Pointer[address] // It had the most connections when it last opened one.
 
 	mu        sync.Mutex
 	open      map[*Conn]struct{}
@@ -133,7 +134,9 @@ func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 		cs.addresses[ip] = &address{ip, newQueue(runtime.GOMAXPROCS(0)), newQueue(1)}
 	}
 	c.address = cs.addresses[ip]
-	c.address.connections.Add(1)
+	if count, busiest := c.address.connections.Add(1), cs.busiest.Load(); busiest == nil || count > busiest.connections.Load() {
+		cs.busiest.Store(c.address)
+	}
 	cs.node.connections.Add(1)
 	cs.open[c] = struct{}{}
 	if len(cs.open) >= cs.peak+peakStep {
