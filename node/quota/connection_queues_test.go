@@ -162,7 +162,7 @@ func TestOneBusyAddressMakesNoOtherWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cs := NewConnections(1000, newMemory(), slog.New(slog.DiscardHandler))
 		other, _ := connect(cs, "127.0.0.1")
-		defer other.Close()
+		defer cs.node.release() // This ends the last read.
 		for range cap(cs.node.slots) {
 			cs.node.acquire(t.Context())
 		}
