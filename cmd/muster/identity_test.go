@@ -38,9 +38,10 @@ type secureMesh struct {
 	stopNode              func()
 }
 
-func startSecureMesh(t *testing.T) secureMesh {
+func startSecureMesh(t *testing.T) secureMesh { return startSecureMeshWith(t, testutil.NewPKI(t)) }
+
+func startSecureMeshWith(t *testing.T, pki string) secureMesh {
 	t.Parallel()
-	pki := testutil.NewPKI(t)
 	s, err := server.Start(t.Context(), server.Config{
 		ID: "n1", DataDir: t.TempDir(), TLSDir: pki + "/n1", HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
 	})
@@ -182,7 +183,12 @@ func (callerHealth) Check(ctx context.Context, _ *healthpb.HealthCheckRequest) (
 }
 
 func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
-	m := startSecureMesh(t)
+	// The node trusts both CAs, as after the first step of a rotation. Otherwise its checks would reject the new certificates.
+	current, next := testutil.NewPKI(t), testutil.NewPKI(t)
+	for _, pki := range []string{current, next} {
+		testutil.Concatenate(t, pki+"/n1/services.crt", current+"/services.crt", next+"/services.crt")
+	}
+	m := startSecureMeshWith(t, current)
 	clients, listeners := map[string]*client.Client{"shop": m.client(client.Config{Identity: "shop"})}, map[string]net.Listener{}
 	for _, name := range []string{"payments", "ledger"} {
 		m.operator("allow " + name + " shop").wantSuccess()
@@ -211,13 +217,7 @@ func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
 	m.await(overHTTP, "caller=shop ")
 	m.await(overGRPC, "caller=shop ")
 
-	// A check of another service gets neither a new connection nor the open one of the node.
-	_, port, _ := net.SplitHostPort(listeners["payments"].Addr().String())
-	m.operator("register thief --identity --check-http /health --interval 1s --address 127.0.0.1 --port " + port).wantSuccess()
-	m.await(func() string { return m.operator("why thief").stdout }, "identity of another service")
-
-	beforeHTTP, beforeGRPC, next := overHTTP(), overGRPC(), testutil.NewPKI(t)
-	testutil.Concatenate(t, next+"/n1/services.crt", m.pki+"/services.crt", next+"/services.crt")
+	beforeHTTP, beforeGRPC := overHTTP(), overGRPC()
 	for _, name := range []string{"payments", "ledger", "shop"} {
 		mtls.IdentityOf(clients[name]).Update(testutil.ServiceCertificate(t, next, name), nil)
 	}
@@ -226,6 +226,12 @@ func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
 	m.want(overGRPC(), "caller=shop ")
 	m.operator("allow ledger shop --remove").wantSuccess()
 	m.await(overGRPC, "shop may not call ledger")
+
+	// A check of another service gets neither a new connection nor the open one of the node. This comes last, because each of
+	// its failed handshakes can make payments renew its certificate.
+	_, port, _ := net.SplitHostPort(listeners["payments"].Addr().String())
+	m.operator("register thief --identity --check-http /health --interval 1s --address 127.0.0.1 --port " + port).wantSuccess()
+	m.await(func() string { return m.operator("why thief").stdout }, "identity of another service")
 }
 
 // A watch has no policy while its service has no instances. That must not open the listener.
