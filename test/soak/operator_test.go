@@ -27,7 +27,7 @@ func (s *system) operate(duration time.Duration) {
 	faults, injected, start := s.allFaults(), 0, time.Now()
 	injectNext := func() {
 		s.inject(faults[injected%len(faults)])
-		s.muster("cluster", "transfer", s.cluster.Nodes[injected%2].Name) // The nodes that never restart lead in turn.
+		s.makeLeader(s.cluster.Nodes[injected%2]) // The nodes that never restart lead in turn.
 		injected++
 	}
 	for round := 1; time.Since(start) < duration; round++ {
@@ -129,7 +129,7 @@ func (s *system) allFaults() []fault {
 
 // inject returns when the cluster has recovered from a fault.
 func (s *system) inject(f fault) {
-	s.muster("cluster", "transfer", f.leader.Name)
+	s.makeLeader(f.leader)
 	s.t.Logf("%s fault: %s", time.Now().Format(time.StampMilli), f.name)
 	s.faults.begin(f)
 	f.begin()
@@ -138,6 +138,14 @@ func (s *system) inject(f fault) {
 	s.cluster.AwaitReady()
 	time.Sleep(recoveryTime)
 	s.faults.end()
+}
+
+// makeLeader transfers the leadership. It tries twice, because the leader refuses if a busy node has not caught up in time.
+func (s *system) makeLeader(node *testcluster.Process) {
+	if err := s.tryMuster("cluster", "transfer", node.Name); err != nil {
+		s.t.Log(err)
+		s.muster("cluster", "transfer", node.Name)
+	}
 }
 
 // faultLog remembers the latest fault. That is enough, because faults are further apart than an activity takes.
