@@ -54,9 +54,7 @@ func requestsOfClients(t *testing.T, delay, ttl time.Duration, coldStart bool) (
 }
 
 func TestSlowerClusterGetsNoMoreRequests(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes much CPU time with the race detector")
-	}
+	testutil.SkipSlowWithRace(t)
 	for _, coldStart := range []bool{true, false} {
 		for _, ttl := range []time.Duration{DefaultTTL, time.Minute} {
 			usual := requestsOfClients(t, 0, ttl, coldStart)

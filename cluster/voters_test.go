@@ -127,9 +127,7 @@ func TestNodeThatCannotConnectToAVoterGetsNoVote(t *testing.T) {
 
 // The next leader has not reached one voter for a long time, but the previous leader has.
 func TestTimeWithoutAResponseCountsFromTheElection(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes over 20 s with the race detector; make test runs it without")
-	}
+	testutil.SkipSlowWithRace(t)
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(5, func(c *Config) { c.Membership.DeadAfter = 20 * time.Second })

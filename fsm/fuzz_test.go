@@ -45,9 +45,7 @@ func seedScripts() [][]byte {
 }
 
 func TestSeedsOfFuzzCommandsReachAllRulesAndTables(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes seconds of CPU time in one goroutine")
-	}
+	testutil.SkipSlowWithRace(t)
 	rules, tables := map[history.Rule]bool{}, map[string]bool{}
 	for _, script := range seedScripts() {
 		state := runScript(t, script, "text")

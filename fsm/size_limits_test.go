@@ -24,9 +24,7 @@ func liveHeap() int {
 
 // The test measures the heap, because an estimate does not notice a short string that keeps a whole registration in memory.
 func TestInstancesThatAreGoneTakeLimitedMemory(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes seconds of CPU time in one goroutine")
-	}
+	testutil.SkipSlowWithRace(t)
 	for name, form := range map[string]struct{ jobs, services, nameBytes, metadata, maxMiB int }{
 		"long names":                {jobs: 8_000, services: 8_000, nameBytes: registry.MaxNameBytes, maxMiB: 10},
 		"large metadata":            {jobs: 200, services: 200, nameBytes: 8, metadata: 60, maxMiB: 7},
@@ -65,9 +63,7 @@ func TestInstancesThatAreGoneTakeLimitedMemory(t *testing.T) {
 
 // The size limits grow and shrink with the registry, also within a batch of entries.
 func TestAllNodesRemoveTheSameRecords(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes seconds of CPU time in one goroutine")
-	}
+	testutil.SkipSlowWithRace(t)
 	const together, batches = 500, 12
 	var entries []*raft.Log
 	for n := range 2 * batches {

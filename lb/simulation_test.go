@@ -67,9 +67,7 @@ func (s *simulation) after(d time.Duration, f func()) { heap.Push(&s.events, eve
 
 func simulate(t *testing.T, strategy string, duration time.Duration, setUp func(*simulation)) (s *simulation) {
 	t.Helper()
-	if testutil.RaceDetector {
-		t.Skip("takes seconds of CPU time in one goroutine")
-	}
+	testutil.SkipSlowWithRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		s = &simulation{random: rand.New(rand.NewPCG(1, 2))}
 		for range simClients {

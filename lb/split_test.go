@@ -66,9 +66,7 @@ func triedVersions(t *testing.T, s *lb.Service, q lb.Query, o lb.Outcome) string
 }
 
 func TestShareDependsOnNeitherStrategyNorSpeed(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes seconds of CPU time in one goroutine")
-	}
+	testutil.SkipSlowWithRace(t)
 	for _, strategy := range lb.Strategies() {
 		for _, canary := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) {

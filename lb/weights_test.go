@@ -50,9 +50,7 @@ func succeeding(milliseconds ...time.Duration) behavior {
 }
 
 func TestWeightIsAShare(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes much CPU time with the race detector")
-	}
+	testutil.SkipSlowWithRace(t)
 	for name, behave := range map[string]behavior{
 		"equal":            succeeding(10, 10),
 		"ten times faster": succeeding(100, 10),
@@ -93,9 +91,7 @@ func TestLatencyChoosesAmongEqualWeights(t *testing.T) {
 }
 
 func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes much CPU time with the race detector")
-	}
+	testutil.SkipSlowWithRace(t)
 	for name, c := range map[string]struct {
 		latency time.Duration
 		result  lb.Result

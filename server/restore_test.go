@@ -10,9 +10,7 @@ import (
 )
 
 func TestNoLeaseExpiresSoonAfterARestore(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes over 20 s with the race detector; make test runs it without")
-	}
+	testutil.SkipSlowWithRace(t)
 	for name, test := range map[string]struct {
 		change func(t *testing.T, nodes []*testNode)
 		late   time.Duration // how much later than promised a lease may expire

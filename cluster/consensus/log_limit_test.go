@@ -101,9 +101,7 @@ func TestLeaderReplacesACorruptedSnapshotThatAFollowerNeeds(t *testing.T) {
 }
 
 func TestFullLogRefusesOnlyLargeWritesUntilTheNextSnapshot(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes over 20 s with the race detector; make test runs it without")
-	}
+	testutil.SkipSlowWithRace(t)
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(2, smallDisk)

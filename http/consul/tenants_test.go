@@ -110,9 +110,7 @@ func (t *tenant) readAll() string {
 }
 
 func TestTenantsAreApart(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("makes one call at a time, and is slow with the race detector")
-	}
+	testutil.SkipSlowWithRace(t)
 	succeeded := map[string]bool{}
 	for seed := range uint64(10) {
 		withCluster(t, func(c cluster) {
@@ -224,9 +222,7 @@ func TestChecksDoNotAppearUnderAnotherInstance(t *testing.T) {
 }
 
 func TestFloodOfMaintenancesEndsOnlyThoseOfItsClient(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("makes one call at a time, and is slow with the race detector")
-	}
+	testutil.SkipSlowWithRace(t)
 	withCluster(t, func(c cluster) {
 		const instance = `{"address": "10.0.0.1", "port": 80}`
 		leave := func(by client, service string) {

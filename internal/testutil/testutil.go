@@ -33,6 +33,15 @@ func EnvNumber(t testing.TB, name string, defaultValue uint64) uint64 {
 	return n
 }
 
+// SkipSlowWithRace skips a test if the race detector is enabled, which makes code about ten times slower. It is for tests that need much
+// CPU time because of their size, and whose concurrent code also runs in smaller tests. `make test` still runs them.
+func SkipSlowWithRace(t testing.TB) {
+	t.Helper()
+	if RaceDetector {
+		t.Skip("too slow with the race detector; make test runs it without")
+	}
+}
+
 // Eventually calls check until it returns nil. It fails the test with the last error if that takes longer than the timeout.
 // Choose a long timeout, because the machine may be busy.
 func Eventually(t testing.TB, timeout time.Duration, check func() error) {

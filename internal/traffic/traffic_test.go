@@ -98,9 +98,7 @@ func BenchmarkFloodOfReports(b *testing.B) {
 
 // docs/reference/api-concepts.md promises this number.
 func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("it has one goroutine, and is slow with the race detector")
-	}
+	testutil.SkipSlowWithRace(t)
 	heap := func() int {
 		var stats runtime.MemStats
 		runtime.GC()

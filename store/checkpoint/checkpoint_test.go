@@ -643,9 +643,7 @@ func TestSmallOrFullFileIsNotCompacted(t *testing.T) {
 }
 
 func TestFileDoesNotGrowWithoutLimit(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes seconds of CPU time in one goroutine")
-	}
+	testutil.SkipSlowWithRace(t)
 	path := newPath(t)
 	c, _ := open(t, path)
 	c.compactSize = 512 << 10
@@ -835,9 +833,7 @@ func detectCorruption(t *testing.T, content []byte, want store.State) (path stri
 }
 
 func TestFlippedBitIsDetectedOrHarmless(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes seconds of CPU time in one goroutine")
-	}
+	testutil.SkipSlowWithRace(t)
 	const leafPage = 2 // of bbolt
 	content, want := newContent(t)
 	size := os.Getpagesize()

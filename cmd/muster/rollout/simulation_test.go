@@ -122,9 +122,7 @@ func (sc scenario) run(name string, rollouts int) (back int) {
 
 // TestSimulation has fixed seeds. `scripts/long.sh rollouts` runs it with 1,000 rollouts for each scenario, and with more rates.
 func TestSimulation(t *testing.T) {
-	if testutil.RaceDetector {
-		t.Skip("takes seconds of CPU time in one goroutine")
-	}
+	testutil.SkipSlowWithRace(t)
 	rollouts, rates, failures := int(testutil.EnvNumber(t, "MUSTER_SIMULATED_ROLLOUTS", 0)), []float64{10, 100, 1000}, []float64{0, 0.005, 0.05}
 	if rollouts == 0 {
 		rollouts, rates, failures = 20, []float64{100}, []float64{0.005}
