@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -45,6 +46,7 @@ func TestLostInstanceIsRegisteredAgain(t *testing.T) {
 
 // Registering lost instances can take longer than their TTL. The others still need their heartbeats.
 func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
+	testutil.SkipSlowWithRace(t)
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		const ttl = 3 * time.Second
 		for n := range 2500 {
@@ -120,6 +122,7 @@ func TestRegistrationsShareCalls(t *testing.T) {
 
 // A thousand clients start at the same moment and lose the registry at the same moment.
 func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
+	testutil.SkipSlowWithRace(t)
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, _ *Client) {
 		for i := range 1000 {
 			c := f.client(t)
