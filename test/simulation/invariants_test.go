@@ -63,19 +63,27 @@ func (v *invariants) termChange(n *node) <-chan struct{} {
 }
 
 // checkApplied checks that no two nodes apply different entries at one index.
-func (v *invariants) checkApplied(n *node, entry *raft.Log) {
+func (v *invariants) checkApplied(p *process, entry *raft.Log) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if other := v.applied[entry.Index]; other != nil && (other.Term != entry.Term || !bytes.Equal(other.Data, entry.Data)) {
 		v.fail("different entries at index %d: %s applies one of term %d, and another node has applied one of term %d",
-			entry.Index, n.config.Self.Name, entry.Term, other.Term)
+			entry.Index, p.on.config.Self.Name, entry.Term, other.Term)
 	}
 	v.applied[entry.Index] = entry
+
+	// A new leader begins with entries that the state machine does not get. They replace the uncommitted ones, so checkLog needs them.
+	for index := entry.Index - 1; v.applied[index] == nil; index-- {
+		var earlier raft.Log
+		if p.disk.GetLog(index, &earlier) != nil {
+			break
+		}
+		v.applied[index] = &earlier
+	}
 }
 
 // checkLog checks that the log of a node has the committed entries, up to the last one that it has applied. It may send them to others.
-func (v *invariants) checkLog(n *node) {
-	p := n.process()
+func (v *invariants) checkLog(p *process) {
 	if p == nil {
 		return
 	}
@@ -85,7 +93,7 @@ func (v *invariants) checkLog(n *node) {
 		var entry raft.Log
 		if committed := v.applied[index]; committed != nil && p.disk.GetLog(index, &entry) == nil && entry.Term != committed.Term {
 			v.fail("the log of %s has an entry that was never committed: term %d instead of %d at index %d",
-				n.config.Self.Name, entry.Term, committed.Term, index)
+				p.on.config.Self.Name, entry.Term, committed.Term, index)
 		}
 	}
 }
@@ -108,7 +116,7 @@ type checkedMachine struct {
 
 func (m checkedMachine) ApplyBatch(entries []*raft.Log) []any {
 	for _, entry := range entries {
-		m.process.on.simulation.invariants.checkApplied(m.process.on, entry)
+		m.process.on.simulation.invariants.checkApplied(m.process, entry)
 	}
 	return m.BatchingFSM.ApplyBatch(entries)
 }
@@ -124,5 +132,6 @@ func (m checkedMachine) Restore(from io.ReadCloser) error {
 		n.simulation.failf("a snapshot takes the state of %s back from index %d to %d", n.config.Self.Name, before, after)
 	}
 	n.simulation.invariants.checkHash(m.process.machine.State())
+	n.simulation.invariants.checkLog(m.process) // now, because the next snapshot would delete a wrong entry
 	return nil
 }

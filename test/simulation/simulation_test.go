@@ -388,7 +388,7 @@ func (s *simulation) awaitHealthy() {
 		return nil
 	})
 	for _, n := range s.members() {
-		s.invariants.checkLog(n)
+		s.invariants.checkLog(n.process())
 	}
 	s.log.Info("cluster is healthy", "after", time.Since(start))
 	s.leases.setHealthy(true)
