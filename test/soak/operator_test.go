@@ -142,10 +142,12 @@ func (s *system) inject(f fault) {
 
 // makeLeader transfers the leadership. It tries twice, because the leader refuses if a busy node has not caught up in time.
 func (s *system) makeLeader(node *testcluster.Process) {
-	if err := s.tryMuster("cluster", "transfer", node.Name); err != nil {
+	err := s.tryMuster("cluster", "transfer", node.Name)
+	if err != nil && strings.Contains(err.Error(), "has not caught up with the log") {
 		s.t.Log(err)
-		s.muster("cluster", "transfer", node.Name)
+		err = s.tryMuster("cluster", "transfer", node.Name)
 	}
+	s.check(err)
 }
 
 // faultLog remembers the latest fault. That is enough, because faults are further apart than an activity takes.
