@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 )
 
@@ -30,6 +31,10 @@ const (
 	// routeTimeout is how long they may take to respond, before the multiplier.
 	routeTimeout = 500 * time.Millisecond
 
+	// faultDelay is how long a fault between this node and one leader must last before it is reported, before the multiplier.
+	// Every change of the leader looks like such a fault for a moment: this node follows nobody, although another node leads.
+	faultDelay = workaround.HeartbeatTimeout
+
 	// Requests to the leader must fail for routeWarningDelay before the node logs it. The reason may change with every node
 	// that stops, and is logged every routeWarningInterval at most.
 	routeWarningDelay    = 2 * time.Second
@@ -43,6 +48,9 @@ type routeWatcher struct {
 
 	follows string    // the leader that this node follows
 	failing time.Time // when the leader stopped responding or was lost; zero while it responds
+
+	found   string    // the leader that the other nodes have named; "" if there is none
+	foundAt time.Time // when they first named it
 
 	logged   string // the last warning; "" after the leader has responded again
 	loggedAt time.Time
@@ -73,7 +81,7 @@ func (w *routeWatcher) run(ctx context.Context) {
 // leader has missed a single request, and its response may be late.
 func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderView, ok bool) {
 	if leader != w.follows {
-		w.follows, w.failing = leader, time.Time{}
+		w.follows, w.failing, w.found = leader, time.Time{}, ""
 	}
 	direct := leaderView{route: route{leader: leader}}
 	if leader == w.id {
@@ -93,14 +101,18 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 	w.failing = cmp.Or(w.failing, time.Now())
 	members := w.peers.Refresh(ctx, w.Scaled(routeTimeout))
 	view.route = chooseRoute(members, w.id, w.failing)
+	if view.leader != w.found {
+		w.found, w.foundAt = view.leader, time.Now()
+	}
 	if view.leader == "" {
 		view.noWrites = w.describeNoLeader(leader, members)
 		return view, true
 	}
 	view.noWrites = w.peers.Get(cmp.Or(view.via, view.leader)).Status.WriteError.Decode()
-	view.fault = w.describeFault(leader, view.route)
-	if view.fault == "" {
-		w.failing = time.Time{}
+	if text := w.describeFault(leader, view.route); text == "" {
+		w.failing, w.found = time.Time{}, ""
+	} else if time.Since(w.foundAt) >= w.Scaled(faultDelay) {
+		view.fault = text
 	}
 	return view, true
 }

@@ -116,6 +116,27 @@ func TestFirewallBetweenTheLeaderAndAnotherNode(t *testing.T) {
 	})
 }
 
+// During a transfer, the next leader follows nobody while the previous one still leads. It must not refuse watches for that.
+func TestChangeOfTheLeaderIsNoNetworkFault(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		_, leader, followers := w.settledCluster(3)
+		next := followers[0]
+		for range 2 { // The time of the first transfer must not count for the second.
+			next.follow("")
+			time.Sleep(400 * time.Millisecond)
+			if err := next.FollowError(); !errors.Is(err, fault.ErrNoLeader) {
+				t.Errorf("FollowError returned %v, want ErrNoLeader", err)
+			}
+			if text := next.LeaderFault(); text != "" {
+				t.Errorf("the node says %q, want no fault", text)
+			}
+			next.follow(leader.RaftID())
+			time.Sleep(time.Second)
+		}
+	})
+}
+
 // A node that sends its own requests through another node does not do so with requests of others. They could go in circles.
 func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 	t.Parallel()
@@ -152,7 +173,7 @@ func TestLeaderThatStopsDuringACheckIsNotReachedThroughAnotherNode(t *testing.T)
 			t.Fatal("the first check has a result, want none")
 		}
 		if view, _ := watcher.check(t.Context(), leader.RaftID()); view.via != "" {
-			t.Errorf("the node says %q, want no way to the leader", view.fault)
+			t.Errorf("requests go through %s, want no way to the leader", view.via)
 		}
 	})
 }

@@ -143,7 +143,7 @@ func (n *Node) FollowError() error {
 	if leader != "" {
 		return nil
 	}
-	return n.WriteError()
+	return cmp.Or(n.WriteError(), n.describeNoLeader("", nil))
 }
 
 // describeNoLeader returns the error of requests that find no leader. The parameter follows is the leader that this node
