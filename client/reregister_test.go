@@ -69,6 +69,7 @@ func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
 }
 
 func TestRegistrationsShareCalls(t *testing.T) {
+	testutil.SkipSlowWithRace(t)
 	withRegistry(t, 3, func(t *testing.T, f *faultyNetwork, c *Client) {
 		began := time.Now()
 		for i := range 1000 {

@@ -79,6 +79,7 @@ func (n *testNode) waitForHealth(within time.Duration, tolerance int, want map[*
 
 // Everything works until the leader fails: the next one needs new connections.
 func TestFirewallForNewConnectionsLowersTheFailureTolerance(t *testing.T) {
+	testutil.SkipSlowWithRace(t)
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(3)

@@ -113,6 +113,7 @@ func TestVoterWithABlockedPeerPortIsReplaced(t *testing.T) {
 }
 
 func TestNodeThatCannotConnectToAVoterGetsNoVote(t *testing.T) {
+	testutil.SkipSlowWithRace(t)
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(3)
