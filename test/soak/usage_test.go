@@ -30,20 +30,23 @@ type resource struct {
 	name  string
 	noise int // a difference that is too small to count, even if it exceeds the tolerance
 	read  func(context.Context, *process) (int, error)
+
+	survivesRestart bool
 }
 
 var resources = []resource{
-	{"heap KiB", 128, readHeap},
-	{"resident KiB", 2048, readResident},
-	{"goroutines", 8, readGoroutines},
-	{"files", 5, readFiles},
-	{"disk KiB", 16, readDisk},
+	{name: "heap KiB", noise: 128, read: readHeap},
+	{name: "resident KiB", noise: 2048, read: readResident},
+	{name: "goroutines", noise: 8, read: readGoroutines},
+	{name: "files", noise: 5, read: readFiles},
+	{name: "disk KiB", noise: 16, read: readDisk, survivesRestart: true},
 }
 
 // process is a process whose resources are recorded.
 type process struct {
 	name     string
 	pid      atomic.Int64
+	restarts int
 	profiles string // address of Go's profiles
 	dir      string // where it stores data, or ""
 	samples  []sample
@@ -58,14 +61,16 @@ type sample struct {
 type usage []*process
 
 func (u *usage) add(name string, pid int, profiles, dir string) {
-	*u = append(*u, &process{name: name, profiles: profiles, dir: dir})
-	u.restarted(name, pid)
+	p := &process{name: name, profiles: profiles, dir: dir}
+	p.pid.Store(int64(pid))
+	*u = append(*u, p)
 }
 
 func (u *usage) restarted(name string, pid int) {
 	for _, p := range *u {
 		if p.name == name {
 			p.pid.Store(int64(pid))
+			p.restarts++
 		}
 	}
 }
@@ -184,6 +189,8 @@ func (u *usage) compare(duration time.Duration) (table string, problems []string
 			switch {
 			case !okBefore || !okAfter:
 				problems = append(problems, fmt.Sprintf("%s: too few samples of %s", p.name, r.name))
+			case p.restarts > 0 && !r.survivesRestart:
+				// The value depends on how long ago the last restart was, and on how many clients have come back since.
 			case after-before > max(r.noise, int(tolerance*float64(before))):
 				problems = append(problems, fmt.Sprintf("%s: %s grew from %d to %d", p.name, r.name, before, after))
 			}
@@ -211,14 +218,16 @@ func TestCompareFindsOnlyGrowthInTheSecondHalf(t *testing.T) {
 	for name, test := range map[string]struct {
 		value    func(minute int) int
 		lasts    time.Duration
+		restarts int
 		problems int
 	}{
-		"a cache that is full after 40 minutes": {func(m int) int { return 1000 * min(m, 40) }, fullRun, 0},
-		"a log that is compacted":               {func(m int) int { return 10_000 * (1 + m%5) }, fullRun, 0},
-		"a leak":                                {func(m int) int { return 30_000 + 100*m }, fullRun, len(resources)},
-		"a process that has died":               {func(int) int { return 1000 }, time.Hour, len(resources)},
+		"a cache that is full after 40 minutes": {func(m int) int { return 1000 * min(m, 40) }, fullRun, 0, 0},
+		"a log that is compacted":               {func(m int) int { return 10_000 * (1 + m%5) }, fullRun, 0, 0},
+		"a leak":                                {func(m int) int { return 30_000 + 100*m }, fullRun, 0, len(resources)},
+		"a disk that fills despite restarts":    {func(m int) int { return 30_000 + 100*m }, fullRun, 20, 1},
+		"a process that has died":               {func(int) int { return 1000 }, time.Hour, 0, len(resources)},
 	} {
-		p := new(process)
+		p := &process{restarts: test.restarts}
 		for at := time.Duration(0); at < test.lasts; at += sampleInterval {
 			p.samples = append(p.samples, sample{at, slices.Repeat([]int{test.value(int(at.Minutes()))}, len(resources))})
 		}
