@@ -41,7 +41,7 @@ func startClients(t *testing.T) *clients {
 	t.Helper()
 	c := &clients{t: t, n: int(testutil.EnvNumber(t, "MUSTER_RECONNECT", 0)), ttl: 15 * time.Second}
 	if c.n == 0 {
-		c.n, c.ttl = 200, 3*time.Second
+		c.n, c.ttl = 200, 6*time.Second // With the race detector, a heartbeat can be 2 s late while all clients register.
 	}
 	c.cluster = testcluster.StartProcesses(t, 3)
 	for first := 0; first < c.n; first += clientsPerWorker {
