@@ -67,7 +67,6 @@ A policy has the fields that 'muster policy --help' lists. Without split or acce
 	flags.BoolVar(&options.DryRun, "dry-run", false, "print the difference, and change nothing")
 	flags.BoolVar(&remove, "remove", false, "deregister all instances of the owners")
 	annotate(flags, explicitFlag, "file", "prune", "remove")
-	p.disableConnectionFlags(cmd, "addr", "format", "timeout", "token-file", "ca-file", "tls-dir")
 	return cmd
 }
 

@@ -54,7 +54,6 @@ func TestCommandsBehindABalancer(t *testing.T) {
 	} {
 		run(t, addr+"/", line).wantSuccess()
 	}
-	run(t, addr+"/", "services --curl").want(exitOK, "curl "+addr+"/v1/services\n")
 
 	sdk, err := client.New(client.Config{Addrs: []string{addr}})
 	if err != nil {

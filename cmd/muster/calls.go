@@ -45,7 +45,7 @@ large registry.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			service := registry.FoldName(strings.Join(args, ""))
 			call := apiclient.ListCalls(service, window)
-			if watch && !p.connection.curl {
+			if watch {
 				return p.watchCalls(cmd.Context(), call, service)
 			}
 			return send(cmd.Context(), p, call, func(r apiclient.Response[api.CallList]) string { return p.showCalls(r.Body, service) })

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -20,13 +19,12 @@ import (
 type connectionFlags struct {
 	addr    []string
 	format  choice
-	curl    bool
 	timeout time.Duration
 
 	credentials apiclient.Credentials
 }
 
-var connectionFlagNames = []string{"addr", "format", "curl", "timeout", "token-file", "ca-file", "tls-dir"}
+var connectionFlagNames = []string{"addr", "format", "timeout", "token-file", "ca-file", "tls-dir"}
 
 const defaultAddr = "127.0.0.1:7300"
 
@@ -35,7 +33,6 @@ func (c *connectionFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringSliceVar(&c.addr, "addr", []string{defaultAddr},
 		"addresses of nodes or load balancers, tried in this order; HTTPS with --ca-file or --tls-dir")
 	flags.VarP(&c.format, "format", "o", "output format")
-	flags.BoolVar(&c.curl, "curl", false, "print the equivalent curl command instead of sending the request")
 	flags.DurationVar(&c.timeout, "timeout", 30*time.Second, "time limit for the request, including retries")
 	flags.StringVar(&c.credentials.TokenFile, "token-file", "", "file with a token for a secure cluster; or set "+apiclient.EnvToken)
 	flags.StringVar(&c.credentials.CAFile, "ca-file", "", "CA certificate of a secure cluster (ca.crt)")
@@ -141,21 +138,17 @@ func (p *process) chooseCredential(fromFlags apiclient.Credentials) {
 	}
 }
 
-// withClient calls use with a client. With --curl, it prints the command that curl returns instead.
-func (p *process) withClient(curl func(*apiclient.Client) string, use func(*apiclient.Client) error) error {
+// withClient calls use with a client.
+func (p *process) withClient(use func(*apiclient.Client) error) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	if p.connection.curl {
-		_, err := fmt.Fprintln(p.stdout, curl(client))
-		return err
-	}
 	return use(client)
 }
 
-// fetch sends a request whose response a command needs, also with --curl.
+// fetch sends a request and returns the body of the response.
 func fetch[T any](ctx context.Context, c *connectionFlags, call apiclient.Call[T]) (body T, _ error) {
 	client, err := c.client()
 	if err != nil {
@@ -171,21 +164,13 @@ func fetch[T any](ctx context.Context, c *connectionFlags, call apiclient.Call[T
 // showFunc formats a response for people, as text or as a table.
 type showFunc[T any] func(response apiclient.Response[T]) string
 
-// send sends a request and prints the response. With --curl, it prints the command instead.
+// send sends a request and prints the response.
 func send[T any](ctx context.Context, p *process, call apiclient.Call[T], show showFunc[T]) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	if p.connection.curl {
-		command, err := apiclient.Curl(client, call)
-		if err != nil {
-			return err
-		}
-		_, err = fmt.Fprintln(p.stdout, command)
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
 	defer cancel()
 	response, err := apiclient.Do(ctx, client, call)

@@ -2,66 +2,63 @@ package main
 
 import (
 	"cmp"
+	"fmt"
 	"io"
-	"os/exec"
+	"net/http"
+	"slices"
 	"strings"
 	"testing"
 )
 
-func TestCurl(t *testing.T) {
-	const (
-		node     = "http://127.0.0.1:7300"
-		services = node + "/v1/services"
-		instance = services + "/payments/instances/p1"
-		jsonBody = " -H 'Content-Type: application/json' -d "
-	)
+func TestCommandsSendTheirRequests(t *testing.T) {
+	const instance = "/v1/services/payments/instances/p1"
 	for line, want := range map[string]string{
-		"services":                     "curl " + services,
-		"why payments p1 --consistent": "curl '" + instance + "/history?consistency=linearizable'",
-		"discover payments --tag v2 --meta a=b --consistent --status any": "curl '" + services +
-			"/payments?consistency=linearizable&meta.a=b&status=any&tag=v2'",
-		"register payments --address 10.0.0.7 --port 8080 --id p1 --tag v2 --check-http /health": "curl -X PUT " +
-			instance + jsonBody + `'{"address":"10.0.0.7","port":8080,"tags":["v2"],"checks":[{"type":"http","path":"/health"}]}'`,
-		"register payments --address a --port 1 --id p1 --check-https /up --check-tls-skip-verify": "curl -X PUT " + instance + jsonBody +
-			`'{"address":"a","port":1,"checks":[{"name":"https","type":"http","path":"/up","tls":true,"tls_skip_verify":true}]}'`,
-		"register a/b --address ::1 --port 80": "curl -X POST " + services + "/a%2Fb/instances" + jsonBody +
-			`'{"address":"::1","port":80}'`,
-		"deregister payments p1":            "curl -X DELETE " + instance,
-		"deregister payments p1 --drain 5s": "curl -X DELETE '" + instance + "?drain=5s'",
-		"health payments p1 unhealthy --output it's": "curl -X PUT " + instance + "/health" + jsonBody +
-			`'{"status":"unhealthy","output":"it'\''s"}'`,
-		"maintenance payments p1 off": "curl -X PUT " + instance + "/maintenance" + jsonBody +
-			`'{"enabled":false}'`,
-		"cluster --addr http://[::1]:7300,http://127.0.0.1:7310":   "curl --globoff 'http://[::1]:7300/v1/cluster'",
-		"services --addr https://muster.example:443/ --timeout 1s": "curl https://muster.example:443/v1/services",
-		"watch a b --zone eu": "curl -N -H 'Accept: application/x-ndjson' '" + node +
-			"/v1/watch?service=a&service=b&zone=eu'",
-		"snapshot save f":    "curl --fail-with-body -o f " + node + "/v1/cluster/snapshot",
-		"snapshot restore f": "curl --fail-with-body -T f " + node + "/v1/cluster/snapshot",
+		"services":                     "GET /v1/services",
+		"why payments p1 --consistent": "GET " + instance + "/history?consistency=linearizable",
+		"discover payments --tag v2 --meta a=b --consistent --status any": "GET /v1/services/payments" +
+			"?consistency=linearizable&meta.a=b&status=any&tag=v2",
+		"register payments --address 10.0.0.7 --port 8080 --id p1 --tag v2 --check-http /health": "PUT " + instance +
+			` {"address":"10.0.0.7","port":8080,"tags":["v2"],"checks":[{"type":"http","path":"/health"}]}`,
+		"register payments --address a --port 1 --id p1 --check-https /up --check-tls-skip-verify": "PUT " + instance +
+			` {"address":"a","port":1,"checks":[{"name":"https","type":"http","path":"/up","tls":true,"tls_skip_verify":true}]}`,
+		"register a/b --address ::1 --port 80":       `POST /v1/services/a%2Fb/instances {"address":"::1","port":80}`,
+		"deregister payments p1":                     "DELETE " + instance,
+		"deregister payments p1 --drain 5s":          "DELETE " + instance + "?drain=5s",
+		"health payments p1 unhealthy --output it's": "PUT " + instance + `/health {"status":"unhealthy","output":"it's"}`,
+		"maintenance payments p1 off":                "PUT " + instance + `/maintenance {"enabled":false}`,
+		"cluster":                                    "GET /v1/cluster",
+		"watch a b --zone eu":                        "GET /v1/watch?service=a&service=b&zone=eu",
+		"snapshot save -":                            "GET /v1/cluster/snapshot",
 	} {
-		runCLI(t, process{}, line+" --curl").want(exitOK, want+"\n")
+		if got := requestsOf(t, nil, line); !strings.Contains(got, want+"\n") {
+			t.Errorf("%s: got the requests\n%swant %s", line, got, want)
+		}
 	}
 }
 
-func TestCurlCommandsWork(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip("curl is not installed")
-	}
+// requestsOf runs a command against a node that refuses everything. It returns a line for each request, with the method, the
+// path and the body.
+func requestsOf(t *testing.T, environ []string, line string) string {
+	t.Helper()
+	var requests buffer
+	addr := serveHandler(t, func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		request := fmt.Sprintf("%s %s %s", r.Method, r.RequestURI, body)
+		fmt.Fprintln(&requests, strings.TrimSpace(request))
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusForbidden)
+		fmt.Fprint(w, `{"error":{"code":"forbidden","message":"refused by the test"}}`)
+	})
+	environ = append(slices.Clone(environ), "MUSTER_ADDR="+addr)
+	runCLI(t, process{environ: func() []string { return environ }}, line)
+	return requests.String()
+}
+
+func TestSpecialCharactersReachTheRegistry(t *testing.T) {
 	addr := serveCluster(t)
-	for _, test := range []struct {
-		line string
-		more []string
-	}{
-		{"register a/odd:one --address 10.0.0.7 --port 80 --id p1 --tag <b> --meta", []string{"note=$HOME `id` 'x' \\ & é"}},
-		{"health a/odd:one p1 healthy --output", []string{"\"fine\"\n!"}},
-		{"maintenance a/odd:one p1 on --reason", []string{"it's late"}},
-	} {
-		printed := run(t, addr, test.line, append(test.more, "--curl")...).wantSuccess().stdout
-		script := strings.Replace(printed, "curl", "curl -sf", 1)
-		if output, err := exec.CommandContext(t.Context(), "sh", "-c", script).CombinedOutput(); err != nil {
-			t.Errorf("%s: %v %s", script, err, output)
-		}
-	}
+	run(t, addr, "register a/odd:one --address 10.0.0.7 --port 80 --id p1 --tag <b> --meta", "note=$HOME `id` 'x' \\ & é").wantSuccess()
+	run(t, addr, "health a/odd:one p1 healthy --output", "\"fine\"\n!").wantSuccess()
+	run(t, addr, "maintenance a/odd:one p1 on --reason", "it's late").wantSuccess()
 	got := run(t, addr, "discover a/odd:one --status any -o json").stdout
 	for _, value := range []string{"$HOME `id` 'x' \\\\ & é", "<b>", `\"fine\"\n!`, "it's late"} {
 		if !strings.Contains(got, value) {

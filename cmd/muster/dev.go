@@ -44,7 +44,6 @@ type devCommand struct {
 	nodes    int
 	httpPort int
 	dataDir  string
-	demo     bool
 	secure   bool
 	log      logFlags
 
@@ -80,12 +79,11 @@ node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of t
 	annotate(flags, zeroAllowedFlag, "http-port")
 	flags.StringVar(&d.dataDir, "data-dir", "",
 		"directory for the data of the nodes (default a temporary one, deleted at exit)")
-	flags.BoolVar(&d.demo, "demo", false, "also run sample services that call each other")
 	flags.BoolVar(&d.secure, "secure", false, "run a secure cluster, with TLS and tokens")
 	flags.Var((*domainNames)(&d.allowedHosts), "allowed-host", allowedHostHelp)
 	flags.Var((*domainNames)(&d.dnsDomains), "dns-domain", dnsDomainHelp)
 	d.log.addTo(flags, "error")
-	return withPprof(cmd, &d.allowedHosts)
+	return cmd
 }
 
 func (d *devCommand) validate() error {
@@ -137,18 +135,11 @@ func (p *process) runDev(ctx context.Context, d *devCommand) (err error) {
 	if err == nil && d.secure {
 		err = d.tls.createToken(ctx, nodes[0].URL())
 	}
-	var samples *demo.Samples
-	if err == nil && d.demo {
-		samples, err = d.startSamples(ctx, nodes)
-	}
 	if err == nil {
 		err = d.printBanner(p.stdout, nodes, time.Since(start), dirInfo)
 	}
 	if err == nil {
 		err = p.waitForFailure(ctx, nodes)
-	}
-	if samples != nil {
-		samples.Close(ctx)
 	}
 	if _, failed := errors.AsType[*nodeError](err); failed {
 		return err
@@ -156,23 +147,6 @@ func (p *process) runDev(ctx context.Context, d *devCommand) (err error) {
 	defer d.exporter.Close(ctx)
 	d.log.muteErrors() // While all nodes stop, each reports that it can't reach the others.
 	return errors.Join(ignoreIfDone(ctx, err), closeNodes(ctx, nodes))
-}
-
-func (d *devCommand) startSamples(ctx context.Context, nodes []*devNode) (*demo.Samples, error) {
-	ctx, cancel := context.WithTimeout(ctx, demoTimeout)
-	defer cancel()
-	var registry demo.Registry
-	for _, n := range nodes {
-		registry.URLs = append(registry.URLs, n.URL())
-	}
-	if d.secure {
-		caPool, err := auth.OpenCAPool(d.tls.file(auth.CAFile))
-		if err != nil {
-			return nil, err
-		}
-		registry.TokenFile, registry.CAPool = d.tls.tokenFile(), caPool.Get()
-	}
-	return demo.StartSamples(ctx, registry, d.exporter)
 }
 
 func nodeName(i int) string { return "n" + strconv.Itoa(i+1) }
@@ -315,9 +289,6 @@ func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Du
 		fmt.Fprintf(&b, "  %-4s %s\n", nodeName(i), n.URL())
 	}
 	fmt.Fprintf(&b, "\nThe dashboard is at %s/ui/\n", first)
-	if d.demo {
-		b.WriteString("The sample services of a shop are running and call each other.\n")
-	}
 	if d.secure {
 		b.WriteString(d.tls.firstSteps(first, last))
 	} else {

@@ -70,18 +70,6 @@ func TestDevRunsCluster(t *testing.T) {
 	wantNoTemporaryFiles(t)
 }
 
-func TestDevRunsSampleServices(t *testing.T) {
-	t.Setenv("MUSTER_TOKEN_FILE", "missing.token") // left from 'muster dev --secure', which has deleted the file
-	c := startCLI(t, process{environ: os.Environ, startNode: startNode}, "dev --demo --nodes 1 --http-port 0")
-	c.stdout.waitFor(t, "Ctrl-C")
-	_, addr, _ := strings.Cut(c.stdout.String(), "The dashboard is at ")
-	addr, _, _ = strings.Cut(addr, "/ui/")
-	if i := findInstance(t, addr, "payments", "payments-1"); i == nil || i.Zone == "" || i.Metadata["version"] == "" {
-		t.Errorf("got the instance %+v, want one with a zone and a version", i)
-	}
-	c.stop(exitOK)
-}
-
 func TestDevConfiguresNodes(t *testing.T) {
 	first, second := newStubServer(), newStubServer()
 	startNode, configs := startStubs(first, second)

@@ -28,9 +28,6 @@ The exit status is 1 if a check fails, and 4 if no node responds. Warnings do no
 }
 
 func (p *process) runDoctor(ctx context.Context) error {
-	if p.connection.curl {
-		return usagef("--curl is not available for 'muster doctor', because it sends several requests to each node")
-	}
 	client, err := p.connection.client()
 	if err != nil {
 		return err

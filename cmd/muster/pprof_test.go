@@ -48,7 +48,7 @@ func TestPprofListensOnlyOnLoopback(t *testing.T) {
 
 func TestPprofPortInUsePreventsStart(t *testing.T) {
 	address := listen(t).Addr().String()
-	for _, line := range []string{serverLine(t), "dev --http-port 0"} {
+	for _, line := range []string{serverLine(t), "proxy --listen 127.0.0.1:0"} {
 		runCLI(t, process{}, line, "--pprof-addr", address).wantError(exitFailed, "already listens on "+address, "--pprof-addr")
 	}
 }

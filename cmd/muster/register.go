@@ -138,9 +138,6 @@ func (p *process) registerOnce(ctx context.Context, instance registry.Instance) 
 
 // replacedInstance returns the instance that a registration will replace, or the zero instance.
 func (p *process) replacedInstance(ctx context.Context, instance registry.Instance) (registry.Instance, error) {
-	if p.connection.curl {
-		return registry.Instance{}, nil
-	}
 	old, err := fetch(ctx, &p.connection, apiclient.GetInstance(instance.Service, instance.Normalize().ID))
 	// A token that may not read may not write either. The error of the write names the missing permission.
 	if status := exitStatus(err); status == exitNotFound || status == exitDenied {
@@ -184,7 +181,7 @@ registers the same id, the command leaves the instance to it and exits with stat
 				return err
 			case keep && instance.Lease == nil:
 				return usagef("--keep requires --ttl")
-			case keep && !p.connection.curl:
+			case keep:
 				return p.keepUntilSignal(cmd.Context(), instance)
 			}
 			return p.registerOnce(cmd.Context(), instance)

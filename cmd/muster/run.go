@@ -87,10 +87,7 @@ refuses the certificate, the application does not start. With --identity-dir, it
 			if err := r.checkProxyFlags(cmd.Flags()); err != nil {
 				return err
 			}
-			if !p.connection.curl {
-				return p.runRegistered(cmd.Context(), &r, instance, args[1:])
-			}
-			return p.registerOnce(cmd.Context(), instance)
+			return p.runRegistered(cmd.Context(), &r, instance, args[1:])
 		},
 	}
 	r.addTo(cmd.Flags())

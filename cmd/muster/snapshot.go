@@ -42,8 +42,7 @@ long the node may send nothing.`,
   muster snapshot save --stale --addr 10.0.0.1:7300 survivor.snapshot`,
 		Args: exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			curl := func(c *apiclient.Client) string { return apiclient.CurlSaveSnapshot(c, stale, args[0]) }
-			return p.withClient(curl, func(c *apiclient.Client) error {
+			return p.withClient(func(c *apiclient.Client) error {
 				return p.saveSnapshot(cmd.Context(), args[0], p.downloadSnapshot(cmd.Context(), c, stale, args[0]))
 			})
 		},
@@ -159,8 +158,7 @@ revoked since.`,
   gunzip < backup.snapshot.gz | muster snapshot restore -`,
 		Args: exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			curl := func(c *apiclient.Client) string { return apiclient.CurlRestoreSnapshot(c, tokens.value, args[0]) }
-			return p.withClient(curl, func(c *apiclient.Client) error {
+			return p.withClient(func(c *apiclient.Client) error {
 				return p.restoreSnapshot(cmd, c, tokens.value, args[0])
 			})
 		},
@@ -236,9 +234,6 @@ exit status is 1.`,
 
 // inspectSnapshot verifies a snapshot file and prints its summary.
 func (p *process) inspectSnapshot(cmd *cobra.Command, path string, show func(fsm.Summary) string) error {
-	if p.connection.curl {
-		return usagef("--curl has no effect on '%s', which sends no request", cmd.CommandPath())
-	}
 	file, err := openSnapshot(cmd.Context(), path)
 	if err != nil {
 		return err

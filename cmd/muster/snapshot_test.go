@@ -175,8 +175,6 @@ func TestSnapshotErrors(t *testing.T) {
 		"snapshot save " + missing + "/x":         {exitFailed, "no such file or directory"},
 		"snapshot inspect " + missing:             {exitFailed, "no such file or directory"},
 		"snapshot restore " + missing:             {exitFailed, "no such file or directory"},
-		"snapshot inspect --curl " + dir:          {exitUsage, "--curl has no effect on 'muster snapshot inspect'"},
-		"snapshot verify --curl " + dir:           {exitUsage, "sends no request"},
 		"snapshot save --addr ftp://x " + missing: {exitUsage, "is not a node address"},
 	} {
 		t.Run(line, func(t *testing.T) { run(t, addr, line).wantError(test.status, test.message) })

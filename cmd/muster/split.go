@@ -132,9 +132,6 @@ func (p *process) hintIneffectiveShares(s rollout.Service, split registry.Split)
 // showSplit lists the versions that have a share or instances.
 func (p *process) showSplit(ctx context.Context, s rollout.Service) error {
 	split := s.Policy.Split
-	if p.connection.curl {
-		return send(ctx, p, apiclient.GetPolicy(s.Policy.Service, apiclient.Query{}), showPolicy)
-	}
 	if len(s.Healthy) == 0 && s.Policy.ModifyIndex == 0 {
 		return fmt.Errorf("%w: %q has neither instances nor a policy", registry.ErrServiceNotFound, s.Policy.Service)
 	}

@@ -80,7 +80,6 @@ The instances have a lease of 30 seconds. Stopping the sync deregisters nothing,
 	flags.Var((*domainNames)(&f.allowedHosts), "allowed-host", "domain `name` that requests for the metrics may have in the header Host; can be repeated")
 	f.log.addTo(flags, "info")
 	annotate(flags, explicitFlag, "remove")
-	p.disableConnectionFlags(cmd, "addr", "format", "timeout", "token-file", "ca-file", "tls-dir")
 	return cmd
 }
 

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -107,7 +106,6 @@ func TestSecureCluster(t *testing.T) {
 	}}
 	for want, r := range map[string]result{
 		"token shop (" + created.ID + ")":    runCLI(t, fromEnvironment, "why shop"),
-		`"$MUSTER_TOKEN"`:                    runCLI(t, fromEnvironment, "services --curl"),
 		"write shop; read pay*":              runCLI(t, fromEnvironment, "token list"+operator),
 		"the certificate of n1 expires":      run(t, addr, "doctor"+operator),
 		"127.0.0.1, muster://muster/node/n1": issued,
@@ -121,14 +119,6 @@ func TestSecureCluster(t *testing.T) {
 	}
 	if got := run(t, addr, "cluster -o json"+shop).wantSuccess().stdout; strings.Contains(got, "gossip_keys") {
 		t.Errorf("a client that is no operator gets the TLS status: %s", got)
-	}
-	if _, err := exec.LookPath("curl"); err == nil {
-		for _, credentials := range []string{shop, operator} {
-			script := run(t, addr, "discover shop --curl"+credentials).wantSuccess().stdout
-			if output, _ := exec.CommandContext(t.Context(), "sh", "-c", script).Output(); !strings.Contains(string(output), `"port":80`) {
-				t.Errorf("%s prints %s, want the instance", script, output)
-			}
-		}
 	}
 
 	run(t, "https://"+addr, "services").wantError(exitUnreachable, "--ca-file")
@@ -166,7 +156,7 @@ func TestSecureCluster(t *testing.T) {
 
 func TestDevSecure(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	c := startCLI(t, process{environ: os.Environ, startNode: startNode}, "dev --http-port 0 --secure --demo")
+	c := startCLI(t, process{environ: os.Environ, startNode: startNode}, "dev --http-port 0 --secure")
 	c.stdout.waitFor(t, "Ctrl-C")
 	var environment []string
 	examples := regexp.MustCompile(`(?m)^  (export|muster) (.*)$`).FindAllStringSubmatch(c.stdout.String(), -1)

@@ -54,8 +54,7 @@ without missing a change.
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request := apiclient.WatchRequest{Services: args, All: all, Query: q.query()}
-			curl := func(c *apiclient.Client) string { return apiclient.CurlWatch(c, request) }
-			return p.withClient(curl, func(c *apiclient.Client) error { return p.printChanges(cmd.Context(), c, request) })
+			return p.withClient(func(c *apiclient.Client) error { return p.printChanges(cmd.Context(), c, request) })
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "watch all services, including new ones")

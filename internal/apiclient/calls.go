@@ -221,7 +221,7 @@ func isInstance(service, id string) func(registry.Instance) bool {
 }
 
 // registration is the body of a registration. Unlike [registry.Instance], it omits default values and the fields that
-// the server owns, so that the requests that [Curl] prints are short. Service and id are in the path.
+// the server owns. Service and id are in the path.
 type registration struct {
 	Address  string              `json:"address"`
 	Port     int                 `json:"port"`

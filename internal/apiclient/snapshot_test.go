@@ -193,16 +193,3 @@ func TestStalledRestoreHasUnknownOutcome(t *testing.T) {
 		}
 	})
 }
-
-func TestCurlForSnapshots(t *testing.T) {
-	c := client(t, "http://[::1]:7300")
-	for got, want := range map[string]string{
-		CurlSaveSnapshot(c, false, "my file"): "curl --globoff --fail-with-body -o 'my file' 'http://[::1]:7300/v1/cluster/snapshot'",
-		CurlSaveSnapshot(c, true, "-"):        "curl --globoff --fail-with-body 'http://[::1]:7300/v1/cluster/snapshot?stale=true'",
-		CurlRestoreSnapshot(c, "", "f"):       "curl --globoff --fail-with-body -T f 'http://[::1]:7300/v1/cluster/snapshot'",
-	} {
-		if got != want {
-			t.Errorf("got  %s\nwant %s", got, want)
-		}
-	}
-}

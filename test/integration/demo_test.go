@@ -43,6 +43,7 @@ func startDemo(t *testing.T, env ...string) *runningDemo {
 	d.t, d.log = t, output.Name()
 	d.command = exec.CommandContext(t.Context(), testcluster.Binary(t), "demo", "--http-port", strconv.Itoa(d.port))
 	d.command.Env = append(os.Environ(), "TMPDIR="+d.temp, "MUSTER_NONVOTER=true") // The nodes must ignore the setting.
+	d.command.Env = append(d.command.Env, "MUSTER_TOKEN_FILE=missing.token")       // left from 'muster dev --secure'
 	d.command.Env = append(d.command.Env, env...)
 	d.command.Stdout, d.command.Stderr = output, output
 	d.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -105,23 +106,16 @@ func TestDemoLosesNoCall(t *testing.T) {
 	d.press("t", `(?s)Trace \w{32}.*orders +orders-\d.*payments +payments-\d`)
 	d.press("p", `Paused payments-\d`)
 	paused := regexp.MustCompile(`Paused (payments-\d)`).FindStringSubmatch(d.readLog())[1]
-	d.press("t", `(?s)░ +no response.* try 2`)
+	d.press("t", `(?s)Paused payments-\d.*storefront.*░ +no response.* try 2`)
 	d.waitForStatus(paused, registry.Unhealthy)
 	d.press("k", `(?s)Killed the leader.*is the new leader.*the quorum needs two`)
 	d.press("r", "is back")
-	d.waitForStatus(paused, registry.Healthy)
+	if i := d.waitForStatus(paused, registry.Healthy); i.Zone == "" || i.Metadata["version"] == "" {
+		t.Errorf("got the instance %+v, want one with a zone and a version", i)
+	}
 	d.press("q", `Stopped after \d+ calls; 0 failed`)
 	if err := errors.Join(d.command.Wait(), d.checkCleanup(t.Context())); err != nil {
 		t.Errorf("%v\n%s", err, d.readLog())
-	}
-}
-
-func TestDemoPrintsATraceUnattended(t *testing.T) {
-	t.Parallel()
-	port := testutil.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13, 20, 21, 22, 23)
-	output, err := muster(t, "demo", "--http-port", strconv.Itoa(port), "--script", "trace")
-	if want := `(?s)Paused payments-\d.*storefront.* try 2`; err != nil || !regexp.MustCompile(want).MatchString(output) {
-		t.Errorf("got the error %v and this output, want %s:\n%s", err, want, output)
 	}
 }
 

@@ -254,7 +254,7 @@ func startExitHook(script string, args ...string) (*exitHook, error) {
 	shell.Stdin = read
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := shell.Start(); err != nil {
-		return nil, errors.Join(fmt.Errorf("start a shell for the cleanup: %w; try 'muster dev --demo'", err), write.Close())
+		return nil, errors.Join(fmt.Errorf("start a shell for the cleanup: %w; try 'muster dev'", err), write.Close())
 	}
 	return &exitHook{shell, write}, nil
 }

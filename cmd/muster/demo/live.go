@@ -18,7 +18,6 @@ import (
 const (
 	restartDelay    = 10 * time.Second // long enough to see the dead node in the dashboard
 	refreshInterval = 200 * time.Millisecond
-	statsWindow     = 3 * time.Second
 	maxRetryAge     = time.Minute // of a trace with a retry that is preferred to the last trace
 
 	keyHelp        = "k kill leader  p pause instance  f fail with 500  r repair  t trace  q quit"
@@ -26,7 +25,7 @@ const (
 	ctrlC, ctrlD   = 3, 4
 )
 
-// liveDemo is muster demo without a script.
+// liveDemo handles the keys and the screen of muster demo.
 type liveDemo struct {
 	cluster *Cluster
 	samples *Samples
@@ -65,7 +64,7 @@ func RunLive(ctx context.Context, cluster *Cluster, samples *Samples, out io.Wri
 		}
 	}
 	samples.StopCalls()
-	stats := samples.Stats(statsWindow)
+	stats := samples.Stats()
 	d.eventf("Stopped after %d calls; %d failed.", stats.Calls, stats.Failed)
 	if stats.LastError != nil {
 		d.eventf("The last error: %v", stats.LastError)
@@ -236,7 +235,7 @@ func (d *liveDemo) refresh(ctx context.Context) error {
 		d.leader, leaderText = leader, "leader "+leader.Name
 	}
 	d.screen.setStatus(fmt.Sprintf("%s   %s   %d of %d nodes",
-		d.samples.Stats(statsWindow), leaderText, len(d.cluster.Nodes)-len(d.restartAt), len(d.cluster.Nodes)))
+		d.samples.Stats(), leaderText, len(d.cluster.Nodes)-len(d.restartAt), len(d.cluster.Nodes)))
 	return nil
 }
 

@@ -21,7 +21,7 @@ const (
 func (s *Samples) StartVersion(ctx context.Context, bad bool) (version string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	client, err := apiclient.New(s.nodes.URLs...)
+	client, err := apiclient.New(s.nodes...)
 	if err != nil {
 		return "", err
 	}
@@ -43,7 +43,7 @@ func (s *Samples) StartVersion(ctx context.Context, bad bool) (version string, e
 
 // RollOut runs a short rollout of payments; see [rollout.Run]. Unlike the other methods, it may run concurrently with them.
 func (s *Samples) RollOut(ctx context.Context, version string, progress func(line string)) error {
-	client, err := apiclient.New(s.nodes.URLs...)
+	client, err := apiclient.New(s.nodes...)
 	if err != nil {
 		return err
 	}

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -38,8 +36,8 @@ const (
 	// maxCalls limits the calls in progress. On a slow machine they would pile up, and starve the nodes of muster dev.
 	maxCalls = 20
 
-	// MaxWindow is the longest time for which [Samples.Stats] can return the rate and the latency.
-	MaxWindow = time.Minute
+	// statsWindow is the time that the rate and the latency of [Stats] cover.
+	statsWindow = 3 * time.Second
 )
 
 type sample struct {
@@ -81,7 +79,7 @@ func (s sample) id(n int) string { return fmt.Sprintf("%s-%d", s.name, s.firstNu
 // Samples are the services of a shop in this process. storefront starts 50 checkouts a second, which cause all calls. Each
 // instance has its own port and its own SDK client. The methods are not safe for concurrent use.
 type Samples struct {
-	nodes     Registry
+	nodes     []string // URLs
 	exporter  *tracing.Exporter
 	releases  int
 	instances []*instance
@@ -95,7 +93,7 @@ type Samples struct {
 
 	mu     sync.Mutex
 	totals Stats
-	recent []call // that ended within MaxWindow, the oldest first
+	recent []call // that ended within statsWindow, the oldest first
 }
 
 type call struct {
@@ -103,18 +101,9 @@ type call struct {
 	duration time.Duration
 }
 
-// Registry is the cluster in which the samples register.
-type Registry struct {
-	URLs []string // of the nodes
-
-	// Only for a secure cluster.
-	TokenFile string
-	CAPool    *x509.CertPool
-}
-
-// StartSamples registers the instances. It returns when all are healthy and the calls have
+// StartSamples registers the instances at the nodes with the given URLs. It returns when all are healthy and the calls have
 // begun. The context limits only the start. Call [Samples.Close] to end them. The exporter may be nil.
-func StartSamples(ctx context.Context, nodes Registry, exporter *tracing.Exporter) (*Samples, error) {
+func StartSamples(ctx context.Context, nodes []string, exporter *tracing.Exporter) (*Samples, error) {
 	callCtx, stopCalls := context.WithCancel(context.WithoutCancel(ctx))
 	s := &Samples{nodes: nodes, exporter: exporter, stopCalls: stopCalls, traces: newRecorder()}
 	if err := s.startInstances(ctx); err != nil {
@@ -198,7 +187,7 @@ func (s *Samples) record(start time.Time, err error) {
 		s.totals.Failed++
 		s.totals.LastError = err
 	}
-	for len(s.recent) > 0 && time.Since(s.recent[0].end) > MaxWindow {
+	for len(s.recent) > 0 && time.Since(s.recent[0].end) > statsWindow {
 		s.recent = s.recent[1:]
 	}
 	s.recent = append(s.recent, call{time.Now(), time.Since(start)})
@@ -213,20 +202,17 @@ type Stats struct {
 	P99  time.Duration // within the window
 }
 
-// P99MS returns P99 in milliseconds.
-func (s Stats) P99MS() float64 { return float64(s.P99.Microseconds()) / 1000 }
-
 func (s Stats) String() string {
-	return fmt.Sprintf("%3.0f calls/s   %d of %d failed   p99 %.1f ms", s.Rate, s.Failed, s.Calls, s.P99MS())
+	return fmt.Sprintf("%3.0f calls/s   %d of %d failed   p99 %.1f ms", s.Rate, s.Failed, s.Calls, s.P99.Seconds()*1000)
 }
 
-// Stats returns the totals, and the rate and the latency within a window that ends now.
-func (s *Samples) Stats(window time.Duration) Stats {
+// Stats returns the totals, and the rate and the latency of the last few seconds.
+func (s *Samples) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var durations []time.Duration
 	for _, c := range s.recent {
-		if time.Since(c.end) <= window {
+		if time.Since(c.end) <= statsWindow {
 			durations = append(durations, c.duration)
 		}
 	}
@@ -234,7 +220,7 @@ func (s *Samples) Stats(window time.Duration) Stats {
 	if len(durations) > 0 {
 		slices.Sort(durations)
 		stats.P99 = durations[len(durations)*99/100]
-		stats.Rate = float64(len(durations)) / min(window, time.Since(s.started)).Seconds()
+		stats.Rate = float64(len(durations)) / min(statsWindow, time.Since(s.started)).Seconds()
 	}
 	return stats
 }
@@ -334,19 +320,14 @@ type instance struct {
 // zone returns the zone of the node or the instance with a number.
 func zone(n int) string { return fmt.Sprintf("zone-%c", 'a'+n%3) }
 
-func startInstance(ctx context.Context, nodes Registry, service sample, n int, traces trace.TracerProvider) (*instance, error) {
+func startInstance(ctx context.Context, nodes []string, service sample, n int, traces trace.TracerProvider) (*instance, error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
 	i := &instance{service: service, id: service.id(n), version: service.versions[n], tracer: traces.Tracer(span.Scope)}
-	i.toRegistry.TLSClientConfig = &tls.Config{RootCAs: nodes.CAPool}
-	config := client.Config{Addrs: nodes.URLs, TokenFile: nodes.TokenFile, Name: i.id, Transport: i, TracerProvider: traces}
-	if config.TokenFile == "" {
-		config.Token = "none" // An insecure cluster ignores it. Without one, the SDK takes the user's own token from the environment.
-	} else {
-		config.Identity = service.name
-	}
+	config := client.Config{Addrs: nodes, Name: i.id, Transport: i, TracerProvider: traces}
+	config.Token = "none" // An insecure cluster ignores it. Without one, the SDK takes the user's own token from the environment.
 	if i.client, err = client.New(config); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
@@ -361,7 +342,6 @@ func startInstance(ctx context.Context, nodes Registry, service sample, n int, t
 	routes.Handle("/", mesh.Handler(i, mesh.WithTracerProvider(traces)))
 	routes.Handle("/health", i) // without a span
 	i.server = &http.Server{Handler: routes, ReadHeaderTimeout: callTimeout}
-	listener = i.client.Listener(listener)
 	i.serving.Go(func() { _ = i.server.Serve(listener) })
 
 	track := "stable"

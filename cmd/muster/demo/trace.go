@@ -76,20 +76,20 @@ func (r *recorder) choose(maxAge time.Duration) (Trace, bool) {
 
 // Trace is a call of storefront with all calls that it has caused.
 type Trace struct {
-	ID    string    `json:"trace_id"`
-	Start time.Time `json:"start"`
-	Calls []Call    `json:"calls"` // each is followed by those that it has caused
+	ID    string
+	Start time.Time
+	Calls []Call // each is followed by those that it has caused
 }
 
 // Call is the root of a trace, or one try to call a service, with the times that the caller has measured.
 type Call struct {
-	Depth      int     `json:"depth"` // 0 for the root
-	Service    string  `json:"service"`
-	Instance   string  `json:"instance"` // "" if the request has reached none
-	Try        int     `json:"try"`      // from 1
-	StartMS    float64 `json:"start_ms"` // after the start of the trace
-	DurationMS float64 `json:"duration_ms"`
-	Failure    string  `json:"failure,omitempty"`
+	Depth      int // 0 for the root
+	Service    string
+	Instance   string  // "" if the request has reached none
+	Try        int     // from 1
+	StartMS    float64 // after the start of the trace
+	DurationMS float64
+	Failure    string
 }
 
 // calls returns the call with the spans of a client and a server, and then the calls of that server. The server may be nil.
