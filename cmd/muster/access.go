@@ -51,7 +51,6 @@ Nobody is refused before 'muster enforce SERVICE on'. After that, a caller that 
 		},
 	}
 	cmd.Flags().BoolVar(&remove, "remove", false, "remove the callers")
-	annotate(cmd.Flags(), explicitFlag, "remove")
 	return cmd
 }
 
@@ -100,7 +99,6 @@ would be refused. 'muster access' shows all that.`,
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "enforce the rules even if calls may fail")
-	annotate(cmd.Flags(), explicitFlag, "force")
 	return cmd
 }
 

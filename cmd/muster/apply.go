@@ -66,7 +66,6 @@ A policy has the fields that 'muster policy --help' lists. Without split or acce
 	flags.BoolVar(&options.Prune, "prune", false, "deregister the instances of the owners that the files no longer have")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "print the difference, and change nothing")
 	flags.BoolVar(&remove, "remove", false, "deregister all instances of the owners")
-	annotate(flags, explicitFlag, "file", "prune", "remove")
 	return cmd
 }
 

@@ -3,10 +3,8 @@ package main
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/auth"
@@ -24,8 +22,6 @@ type connectionFlags struct {
 	credentials apiclient.Credentials
 }
 
-var connectionFlagNames = []string{"addr", "format", "timeout", "token-file", "ca-file", "tls-dir"}
-
 const defaultAddr = "127.0.0.1:7300"
 
 func (c *connectionFlags) addTo(flags *pflag.FlagSet) {
@@ -37,29 +33,6 @@ func (c *connectionFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&c.credentials.TokenFile, "token-file", "", "file with a token for a secure cluster; or set "+apiclient.EnvToken)
 	flags.StringVar(&c.credentials.CAFile, "ca-file", "", "CA certificate of a secure cluster (ca.crt)")
 	flags.StringVar(&c.credentials.TLSDir, "tls-dir", "", "directory with the certificate of an operator, and ca.crt")
-}
-
-// disableConnectionFlags hides the connection flags in the help of a command that uses no cluster, and refuses them. It leaves
-// flags of the command itself that have the same name.
-func (p *process) disableConnectionFlags(cmd *cobra.Command, except ...string) {
-	disabled := slices.DeleteFunc(slices.Clone(connectionFlagNames), func(name string) bool {
-		return slices.Contains(except, name) || cmd.Flags().Lookup(name) != nil
-	})
-	help := cmd.HelpFunc()
-	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
-		for _, name := range disabled {
-			cmd.Root().PersistentFlags().Lookup(name).Hidden = true
-		}
-		help(cmd, args)
-	})
-	cmd.PreRunE = func(cmd *cobra.Command, _ []string) (err error) {
-		cmd.Flags().Visit(func(f *pflag.Flag) {
-			if slices.Contains(disabled, f.Name) {
-				err = usagef("--%s has no effect on '%s'; it is for commands that send requests to a cluster", f.Name, cmd.CommandPath())
-			}
-		})
-		return err
-	}
 }
 
 // client returns a client for single requests.

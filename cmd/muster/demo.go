@@ -59,8 +59,7 @@ With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export 
 	cmd.Flags().IntVar(&port, "http-port", 0,
 		"HTTP port of the first node (default 7300, or 7400, 7500 and so on if ports are in use)")
 	cmd.Flags().Var(&allowedHosts, "allowed-host", allowedHostHelp)
-	p.disableConnectionFlags(cmd)
-	return cmd
+	return limitCommonFlags(cmd)
 }
 
 // chooseDemoPorts returns nodes with the ports of muster dev. If port is 0, it looks for free ports.

@@ -83,7 +83,7 @@ node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of t
 	flags.Var((*domainNames)(&d.allowedHosts), "allowed-host", allowedHostHelp)
 	flags.Var((*domainNames)(&d.dnsDomains), "dns-domain", dnsDomainHelp)
 	d.log.addTo(flags, "error")
-	return cmd
+	return limitCommonFlags(cmd)
 }
 
 func (d *devCommand) validate() error {

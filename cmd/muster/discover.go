@@ -34,7 +34,6 @@ func (q *queryFlags) addTo(flags *pflag.FlagSet) {
 	flags.Var(q.metadata, "meta", "only instances with this metadata; can be repeated to require several")
 	flags.StringVar(&q.filter, "filter", "",
 		`only instances that match an expression, for example '"v2" in tags and zone != "eu-1a"'`)
-	annotate(flags, filterFlag, "tag", "zone", "meta", "filter")
 }
 
 func addConsistentFlag(flags *pflag.FlagSet, value *bool) {

@@ -72,6 +72,18 @@ func isInteger(v pflag.Value) bool {
 
 func isCommaList(v pflag.Value) bool { return v.Type() == "stringSlice" || v.Type() == "network" }
 
+// The annotations of flags for [refuseZeros].
+const (
+	zeroAllowedFlag = "zero-allowed" // a number for which the command itself handles 0
+	zeroHint        = "zero-hint"    // its value tells the user what to do instead of setting 0
+)
+
+func annotate(flags *pflag.FlagSet, annotation, name string) {
+	if err := flags.SetAnnotation(name, annotation, []string{}); err != nil {
+		panic(err) // The name is misspelled.
+	}
+}
+
 // refuseZeros returns an error if a number was set to 0, but would get its default, because 0 stands for a flag that is not set.
 // This applies to all numbers without [zeroAllowedFlag].
 func refuseZeros(flags *pflag.FlagSet) (err error) {

@@ -68,29 +68,36 @@ func TestAllFlagsAreStrict(t *testing.T) {
 }
 
 func TestNoValueIsIgnored(t *testing.T) {
-	run(t, "", "cluster remove --curl", "").wantError(exitUsage, "NODE must not be empty")
-	run(t, "", "services --curl --meta a=1 --meta a=2").wantError(exitUsage, "already has the value")
-	for _, line := range []string{"addr: []", "tag: []", `zone: ""`, "meta: {a: 1, a: 2}"} {
-		run(t, "", "services --curl --config", writeConfig(t, line)).wantError(exitUsage, "line 1")
+	run(t, "", "cluster remove", "").wantError(exitUsage, "NODE must not be empty")
+	run(t, "", "services --meta a=1 --meta a=2").wantError(exitUsage, "already has the value")
+	for _, line := range []string{"addr: []", `zone: ""`, "meta: {a: 1, a: 2}"} {
+		run(t, "", "run web --port 1 --config "+writeConfig(t, line)+" -- true").wantError(exitUsage, "line 1")
 	}
 }
 
+const tagWithComma = `a,"b"`
+
 func TestOneTagIsOneTag(t *testing.T) {
-	const tag, inQuery, inBody = `a,"b"`, "tag=a%2C%22b%22", `"tags":["a,\"b\""]`
-	withVariable := process{environ: func() []string { return []string{"MUSTER_TAG=" + tag} }}
+	const inQuery, inBody = "tag=a%2C%22b%22", `"tags":["a,\"b\""]`
 	for line, want := range map[string]string{
-		"services": inQuery, "discover web": inQuery, "watch web": inQuery,
-		"register web --address a --port 1": inBody, "run web --address a --port 1 -- true": inBody,
+		"services": inQuery, "discover web": inQuery, "watch web": inQuery, "register web --address a --port 1": inBody,
 	} {
-		for source, r := range map[string]result{
-			"flag":     run(t, "", "--curl --tag="+tag+" "+line),
-			"variable": runCLI(t, withVariable, "--curl "+line),
-			"file":     run(t, "", "--curl --config="+writeConfig(t, "tag: "+tag)+" "+line),
-			"list":     run(t, "", "--curl --config="+writeConfig(t, "tag:", "- "+tag)+" "+line),
-		} {
-			if !strings.Contains(r.stdout, want) {
-				t.Errorf("%s with a %s: got %s%s, want %s", line, source, r.stdout, r.stderr, want)
-			}
+		if got := requestsOf(t, nil, line+" --tag="+tagWithComma); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s, want %s", line, got, want)
+		}
+	}
+}
+
+func TestOneTagIsOneTagInEachSource(t *testing.T) {
+	for source, test := range map[string]struct{ variable, flag string }{
+		"flag":     {flag: "--tag=" + tagWithComma},
+		"variable": {variable: "MUSTER_TAG=" + tagWithComma},
+		"file":     {flag: "--config=" + writeConfig(t, "tag: "+tagWithComma)},
+		"list":     {flag: "--config=" + writeConfig(t, "tag:", "- "+tagWithComma)},
+	} {
+		instance := instanceOfRun(t, []string{test.variable}, "--port 1 "+test.flag)
+		if want := []string{tagWithComma}; !slices.Equal(instance.Tags, want) {
+			t.Errorf("with a %s: got the tags %q, want %q", source, instance.Tags, want)
 		}
 	}
 }

@@ -59,20 +59,15 @@ and a service mesh with canary releases and mutual TLS, in one program.
 To try it, run 'muster demo'. That starts a cluster with sample services and a dashboard on this machine.
 'muster dev' starts an empty cluster for your own services.`
 
-	commonRules = `Every flag can also be set in the environment (--http-addr as MUSTER_HTTP_ADDR) and in a YAML file (--config).
-Flags override the environment, and the environment overrides the file. Some flags, such as those that grant
-permissions, count only on the command line. An empty value is wrong usage, but an empty variable counts as unset.
+	commonRules = `Settings can also come from the environment (--http-addr as MUSTER_HTTP_ADDR) or from a YAML file (--config). Settings are the
+flags that all commands have in common, and the flags of server, proxy, run and sync, except --check, --dry-run and --remove.
+All other flags work only on the command line. Flags override the environment, and the environment overrides the file.
+An empty value is wrong usage, but an empty variable counts as unset.
 
 Exit status:
   0  success        3  not found            6  conflict or failed precondition
   1  failure        4  no node reachable    7  access denied
   2  wrong usage    5  no leader            8  timeout`
-)
-
-// The groups of the commands that send no requests to an existing cluster.
-const (
-	groupTry   = "Try Muster"
-	groupNodes = "Run nodes"
 )
 
 // run executes a command line and returns the exit status.
@@ -116,7 +111,13 @@ func (p *process) root(started *bool) *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cmp.Or(p.loadSettings(cmd), refuseZeros(cmd.Flags())); err != nil {
+			if err := refuseUnusedFlags(cmd); err != nil {
+				return err
+			}
+			if err := p.loadSettings(cmd); err != nil {
+				return err
+			}
+			if err := refuseZeros(cmd.Flags()); err != nil {
 				return err
 			}
 			*started = true
@@ -125,10 +126,10 @@ func (p *process) root(started *bool) *cobra.Command {
 	}
 	root.SetFlagErrorFunc(flagError)
 	root.SetVersionTemplate("{{.Version}}\n")
-	p.connection.addTo(root.PersistentFlags())
-	root.PersistentFlags().String(configFlag, "", "YAML file with settings; its keys are the names of the flags")
+	p.addCommonFlags(root)
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		hideUnusedFlags(cmd)
 		help(cmd, args)
 		if cmd == root {
 			fmt.Fprintf(cmd.OutOrStdout(), "\n%s\n", commonRules)
@@ -148,17 +149,13 @@ func (p *process) addCommands(root *cobra.Command) {
 			root.AddCommand(cmd)
 		}
 	}
-	local := func(cmd *cobra.Command) *cobra.Command {
-		p.disableConnectionFlags(cmd)
-		return cmd
-	}
-	group(groupTry, p.demo(), local(p.dev()))
+	group("Try Muster", p.demo(), p.dev())
 	group("Register services", p.register(), p.runCommand(), p.apply(), p.sync(), p.deregister(), p.health(), p.maintenance())
 	group("Find and call services", p.services(), p.discover(), p.watch(), p.proxy(), p.policy())
 	group("Release a version", p.split(), p.rollout())
 	group("Control access", p.allow(), p.access(), p.enforce(), p.token())
 	group("Find the cause of a problem", p.calls(), p.why(), p.doctor())
-	group(groupNodes, local(p.server()), local(p.recover()), local(p.tls()))
+	group("Run nodes", p.server(), p.recover(), p.tls())
 	group("Operate a cluster", p.cluster(), p.snapshot())
 	root.AddCommand(p.version())
 }

@@ -71,7 +71,6 @@ waits until their callers know, like 'muster deregister --drain'. A token needs 
 	cmd.Flags().StringVar(&reason, "reason", "", "reason for the maintenance")
 	cmd.Flags().StringVar(&host, "host", "", "address of a machine as its instances have registered it, or the name of a cluster member")
 	cmd.Flags().DurationVar(&drain, "drain", 5*time.Second, "with --host, time to wait for clients that acknowledge changes")
-	annotate(cmd.Flags(), explicitFlag, "host") // It changes what the arguments mean.
 	return cmd
 }
 

@@ -65,7 +65,6 @@ Only an operator changes or deletes access. A file without it keeps the rules.`,
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "replace the whole policy with this file; - is the standard input")
 	cmd.Flags().BoolVar(&remove, "delete", false, "delete the policy")
-	annotate(cmd.Flags(), explicitFlag, "file", "delete")
 	return cmd
 }
 

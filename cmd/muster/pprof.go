@@ -9,27 +9,31 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/internal/allowedhost"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/server"
 )
 
-// withPprof adds the flag --pprof-addr to a command, and returns the command. If the flag is set, the process serves Go's profiles
+// withPprof adds the setting --pprof-addr to a command, and returns the command. If it is set, the process serves Go's profiles
 // while the command runs.
 //
 // Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are allowed, even with
 // --insecure.
 func withPprof(cmd *cobra.Command, allowedHosts *[]string) *cobra.Command {
-	address := cmd.Flags().String("pprof-addr", "", "loopback address for Go's profiles, such as 127.0.0.1:6060 (default no profiles)")
+	var address string
+	addSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
+		settings.StringVar(&address, "pprof-addr", "", "loopback address for Go's profiles, such as 127.0.0.1:6060 (default no profiles)")
+	})
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if *address != "" && !server.IsLoopback(*address) {
+		if address != "" && !server.IsLoopback(address) {
 			return usagef("--pprof-addr must be a loopback address with a port, such as 127.0.0.1:6060, not %q: profiles have no "+
-				"authentication; from another machine, use ssh -L or kubectl port-forward", *address)
+				"authentication; from another machine, use ssh -L or kubectl port-forward", address)
 		}
-		if onlyCheck, _ := cmd.Flags().GetBool("check"); *address != "" && !onlyCheck { // The node that runs has the port.
-			stop, err := servePprof(cmd.Context(), *address, *allowedHosts)
+		if onlyCheck, _ := cmd.Flags().GetBool("check"); address != "" && !onlyCheck { // The node that runs has the port.
+			stop, err := servePprof(cmd.Context(), address, *allowedHosts)
 			if err != nil {
 				return err
 			}

@@ -49,7 +49,6 @@ func (f *proxyFlags) addTo(flags *pflag.FlagSet, prefix, listen string) {
 		"domain `name` that requests for the metrics of the proxy may have in the header Host; can be repeated")
 	f.strategy = choice{value: lb.Strategies()[0], allowed: lb.Strategies()}
 	flags.Var(&f.strategy, prefix+"strategy", "`name` of the strategy that balances requests: "+joinOr(lb.Strategies()))
-	flags.StringVar(&f.zone, prefix+"zone", "", "zone whose instances the proxy prefers")
 	flags.DurationVar(&f.tryTimeout, prefix+"try-timeout", 0,
 		"longest wait for the response headers of an instance; with 0, only the policy of a service sets a limit")
 	annotate(flags, zeroAllowedFlag, prefix+"try-timeout")
@@ -122,15 +121,20 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 		},
 	}
 	cmd.Flags().SortFlags = false
-	flags.addTo(cmd.Flags(), "", "127.0.0.1:7380")
-	cmd.Flags().StringVar(&caller, "caller", "", "name of the calling application in the dashboard and in traces (default --identity, or proxy)")
-	cmd.Flags().StringVar(&identity.name, "identity", "", "call with mutual TLS as the `service` with this name; the proxy must listen on loopback")
-	identity.addTo(cmd.Flags())
-	cmd.Flags().DurationVar(&stopTimeout, "stop-timeout", 10*time.Second,
-		"longest time that a stop waits for requests and connections; 0 closes them immediately")
-	annotate(cmd.Flags(), zeroAllowedFlag, "stop-timeout")
-	log.addTo(cmd.Flags(), "info")
-	p.disableConnectionFlags(cmd, "addr", "token-file", "ca-file", "tls-dir")
+	addSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
+		flags.addTo(settings, "", "127.0.0.1:7380")
+		settings.StringVar(&flags.zone, "zone", "", "zone whose instances the proxy prefers")
+		settings.StringVar(&caller, "caller", "",
+			"name of the calling application in the dashboard and in traces (default --identity, or proxy)")
+		settings.StringVar(&identity.name, "identity", "",
+			"call with mutual TLS as the `service` with this name; the proxy must listen on loopback")
+		identity.addTo(settings)
+		settings.DurationVar(&stopTimeout, "stop-timeout", 10*time.Second,
+			"longest time that a stop waits for requests and connections; 0 closes them immediately")
+		annotate(settings, zeroAllowedFlag, "stop-timeout")
+		log.addTo(settings, "info")
+	})
+	limitCommonFlags(cmd, "config", "addr", "token-file", "ca-file", "tls-dir")
 	return withPprof(cmd, &flags.allowedHosts)
 }
 

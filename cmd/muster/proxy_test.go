@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/clienttest"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -95,6 +96,33 @@ func TestRunWithProxy(t *testing.T) {
 	c.wantStatus(exitOK)
 }
 
+func TestRunPrefersItsZoneAtAPortForTCP(t *testing.T) {
+	t.Parallel()
+	addr := serveCluster(t)
+	for _, zone := range []string{"a", "b", "c"} {
+		url := serveHandler(t, func(w nethttp.ResponseWriter, _ *nethttp.Request) {
+			w.Header().Set("Zone", zone)
+			w.Header().Set("Connection", "close") // The proxy chooses an instance for each connection.
+		})
+		host, port, _ := net.SplitHostPort(strings.TrimPrefix(url, "http://"))
+		run(t, addr, "register db --address "+host+" --port "+port+" --zone "+zone).wantSuccess()
+	}
+	tcp := testutil.FreeAddress(t)
+	wait, exit := exitOnRequest(t)
+	c := start(t, addr, "run shop --port 1 --zone b --proxy-tcp "+tcp+"=db -- sh -c", "echo started; "+wait)
+	c.stdout.waitFor(t, "started")
+	for range 20 {
+		response, err := nethttp.Get("http://" + tcp)
+		must(t, err)
+		must(t, response.Body.Close())
+		if zone := response.Header.Get("Zone"); zone != "b" {
+			t.Errorf("got a response from the zone %q, want b", zone)
+		}
+	}
+	exit()
+	c.wantStatus(exitOK)
+}
+
 func TestRunStartsProcessWhoseTracingTheProxyDoesNotSupport(t *testing.T) {
 	t.Setenv("OTEL_TRACES_EXPORTER", "console")
 	run(t, serveInstances(t), "run shop --port 1 --proxy -- sh -c", "echo $OTEL_TRACES_EXPORTER").want(exitOK, "console\n")
@@ -110,11 +138,12 @@ func TestProxyRefusesWrongFlags(t *testing.T) {
 	run(t, addr, proxy+"--caller a+b").wantError(exitUsage, "--caller")
 	run(t, addr, proxy+"--try-timeout -1s").wantError(exitUsage, "--try-timeout")
 	run(t, addr, proxy+"--timeout 1s").wantError(exitUsage, "--timeout")
-	run(t, addr, "run web --port 1 --proxy-tcp 5432=postgres -- true").wantError(exitUsage, "--proxy-tcp needs --proxy")
+	run(t, addr, "run web --port 1 --proxy-strategy random -- true").wantError(exitUsage, "--proxy-strategy needs --proxy")
+	run(t, addr, "run web --port 1 --proxy=false --proxy-tcp 5432=postgres -- true").wantError(exitUsage, "--proxy-tcp needs --proxy")
 
 	used := listen(t).Addr().(*net.TCPAddr)
 	run(t, addr, "proxy --listen "+used.String()).wantError(exitFailed, "already listens", "--listen")
-	run(t, addr, fmt.Sprintf("run web --port 1 --proxy --proxy-tcp %d=postgres -- echo started", used.Port)).
+	run(t, addr, fmt.Sprintf("run web --port 1 --proxy-tcp %d=postgres -- echo started", used.Port)).
 		wantError(exitFailed, "already listens", "--proxy-tcp")
 }
 

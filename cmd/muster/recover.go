@@ -62,7 +62,7 @@ Without --yes, the command only shows what it would do.`,
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "directory of the stopped node (required)")
 	cmd.Flags().BoolVar(&yes, "yes", false, "form the new cluster")
-	return cmd
+	return limitCommonFlags(cmd)
 }
 
 func describeRecovery(w io.Writer, dir string, recovery *server.Recovery) error {

@@ -22,7 +22,7 @@ const (
 )
 
 func TestReferenceIsUpToDate(t *testing.T) {
-	want := reference(t)
+	want := reference()
 	if *update {
 		if err := os.WriteFile(referencePath, []byte(want), 0o600); err != nil {
 			t.Fatal(err)
@@ -38,7 +38,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 }
 
 // reference returns the page about all commands.
-func reference(t *testing.T) string {
+func reference() string {
 	root := new(process).root(new(bool))
 	root.InitDefaultCompletionCmd()
 	var page strings.Builder
@@ -53,7 +53,7 @@ func reference(t *testing.T) string {
 	page.WriteString("\n[Configuration](configuration.md) has the rules for variables and files. These are the common flags:\n\n")
 	page.WriteString(flagTable(root.PersistentFlags()))
 	for _, cmd := range commands {
-		page.WriteString(section(t, cmd))
+		page.WriteString(section(cmd))
 	}
 	return page.String()
 }
@@ -78,7 +78,7 @@ func commandsBelow(parent *cobra.Command) (all []*cobra.Command) {
 	return all
 }
 
-func section(t *testing.T, cmd *cobra.Command) string {
+func section(cmd *cobra.Command) string {
 	description := cmd.Long
 	if description == "" {
 		description = cmd.Short + "."
@@ -87,7 +87,7 @@ func section(t *testing.T, cmd *cobra.Command) string {
 	if cmd.HasAvailableLocalFlags() {
 		parts = append(parts, flagTable(cmd.LocalFlags()))
 	}
-	if common := commonFlags(t, cmd); common != "" {
+	if common := commonFlags(cmd); common != "" {
 		parts = append(parts, common)
 	}
 	if cmd.HasExample() {
@@ -96,18 +96,21 @@ func section(t *testing.T, cmd *cobra.Command) string {
 	return strings.Join(parts, "\n")
 }
 
-// commonFlags names the common flags of a command that refuses some. Only its help knows which.
-func commonFlags(t *testing.T, cmd *cobra.Command) string {
-	help := run(t, "", strings.TrimPrefix(cmd.CommandPath(), "muster")+" --help").wantSuccess().stdout
-	_, shown, _ := strings.Cut(help, "Global Flags:")
-	var taken, all []string
+// commonFlags names the common flags of a command that refuses some.
+func commonFlags(cmd *cobra.Command) string {
+	var taken, refused []string
 	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
-		if all = append(all, f.Name); regexp.MustCompile(`(?m)^ +(-., )?--` + f.Name + ` `).MatchString(shown) {
+		if takesFlag(cmd, f) {
 			taken = append(taken, "`--"+f.Name+"`")
+		} else {
+			refused = append(refused, f.Name)
 		}
 	})
-	if len(taken) == len(all) {
+	switch {
+	case len(refused) == 0:
 		return ""
+	case len(taken) == 0:
+		return "It takes none of the [common flags](#all-commands).\n"
 	}
 	return "Of the [common flags](#all-commands), it takes only " + strings.Join(taken, ", ") + ".\n"
 }

@@ -189,7 +189,6 @@ registers the same id, the command leaves the instance to it and exits with stat
 	}
 	r.addTo(cmd.Flags())
 	cmd.Flags().BoolVar(&r.instance.Identity, "identity", false, "the application itself accepts mutual TLS, with the certificate of the service")
-	annotate(cmd.Flags(), explicitFlag, "identity")
 	cmd.Flags().BoolVar(&keep, "keep", false, "keep running, send heartbeats, and deregister the instance on exit")
 	return cmd
 }

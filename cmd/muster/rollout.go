@@ -61,8 +61,7 @@ but without a rollback if somebody else changes the split.`,
 	cmd.Flags().DurationVar(&config.StepTime, "step-time", config.StepTime, "shortest time of a step")
 	cmd.Flags().IntVar(&config.MinCalls, "min-calls", config.MinCalls, "calls that the version and the rest each need in a step")
 	cmd.Flags().DurationVar(&config.MaxWait, "max-wait", config.MaxWait, "roll back if a step still waits after this time")
-	p.disableConnectionFlags(cmd, "addr", "timeout", "token-file", "ca-file", "tls-dir")
-	return cmd
+	return limitCommonFlags(cmd, "config", "addr", "timeout", "token-file", "ca-file", "tls-dir")
 }
 
 // parseSteps leaves out a last step of 100, because that is the end of every rollout.

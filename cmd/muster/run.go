@@ -70,7 +70,7 @@ listens at --port, accepts mutual TLS there, follows 'muster allow', and passes 
 refuses the certificate, the application does not start. With --identity-dir, it starts when the files are there.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
   muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080
-  muster run shop --port 8000 --proxy --proxy-tcp 5432=postgres -- node shop.js
+  muster run shop --port 8000 --proxy-tcp 5432=postgres -- node shop.js
   muster run shop --port 8000 --identity --forward 127.0.0.1:8001 --proxy -- node shop.js`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			dash := cmd.ArgsLenAtDash()
@@ -84,24 +84,35 @@ refuses the certificate, the application does not start. With --identity-dir, it
 			if err != nil {
 				return err
 			}
+			r.proxy.zone = instance.Zone
+			if !cmd.Flags().Changed("proxy") {
+				r.withProxy = len(r.proxy.tcp) > 0
+			}
 			if err := r.checkProxyFlags(cmd.Flags()); err != nil {
 				return err
 			}
 			return p.runRegistered(cmd.Context(), &r, instance, args[1:])
 		},
 	}
-	r.addTo(cmd.Flags())
-	r.ttl = client.DefaultTTL
-	cmd.Flags().Lookup("ttl").DefValue = client.DefaultTTL.String()
-	cmd.Flags().Lookup("ttl").Usage = "lease: the instance becomes unhealthy without a heartbeat for this long"
-	cmd.Flags().BoolVar(&r.watchPort, "watch-port", true, "list the instance only while its port accepts TCP connections")
-	cmd.Flags().DurationVar(&r.drain, "drain", defaultRunDrain, "longest time that SIGTERM and SIGINT wait for the deregistration")
-	cmd.Flags().BoolVar(&r.withProxy, "proxy", false, "run a proxy through which the application calls other services")
-	r.proxy.addTo(cmd.Flags(), "proxy-", "127.0.0.1:0")
-	cmd.Flags().BoolVar(&r.withIdentity, "identity", false, "get a certificate for the service, for mutual TLS")
-	cmd.Flags().StringVar(&r.forward, "forward", "", "accept mutual TLS at --port, and pass each connection to the application at this loopback `address`")
-	r.identity.addTo(cmd.Flags())
+	addSettings(cmd.Flags(), r.addSettingsTo)
 	return withPprof(cmd, &r.proxy.allowedHosts)
+}
+
+func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
+	r.registrationFlags.addTo(settings)
+	r.ttl = client.DefaultTTL
+	settings.Lookup("ttl").DefValue = client.DefaultTTL.String()
+	settings.Lookup("ttl").Usage = "lease: the instance becomes unhealthy without a heartbeat for this long"
+	settings.Lookup("zone").Usage = "zone of the instance; the proxy prefers instances in this zone"
+	settings.BoolVar(&r.watchPort, "watch-port", true, "list the instance only while its port accepts TCP connections")
+	settings.DurationVar(&r.drain, "drain", defaultRunDrain, "longest time that SIGTERM and SIGINT wait for the deregistration")
+	settings.BoolVar(&r.withProxy, "proxy", false,
+		"run a proxy through which the application calls other services; --proxy-tcp implies it")
+	r.proxy.addTo(settings, "proxy-", "127.0.0.1:0")
+	settings.BoolVar(&r.withIdentity, "identity", false, "get a certificate for the service, for mutual TLS")
+	settings.StringVar(&r.forward, "forward", "",
+		"accept mutual TLS at --port, and pass each connection to the application at this loopback `address`")
+	r.identity.addTo(settings)
 }
 
 // checkProxyFlags refuses flags of the proxy on a command line that starts none.

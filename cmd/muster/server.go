@@ -156,10 +156,13 @@ listens only on the loopback interface, unless --insecure is set.`,
 			return nil
 		},
 	}
-	addServerFlags(cmd.Flags(), &c)
-	log.addTo(cmd.Flags(), "info")
+	cmd.Flags().SortFlags = false
+	addSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
+		addServerFlags(settings, &c)
+		log.addTo(settings, "info")
+	})
 	cmd.Flags().BoolVar(&check, "check", false, "check the settings and the TLS files, and exit; also works while the node runs")
-	annotate(cmd.Flags(), explicitFlag, "check")
+	limitCommonFlags(cmd, "config")
 	return withPprof(cmd, &c.AllowedHosts)
 }
 
@@ -181,7 +184,6 @@ func (p *process) checkServer(ctx context.Context, c server.Config) error {
 }
 
 func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
-	flags.SortFlags = false
 	flags.StringVar(&c.DataDir, "data-dir", "", "directory for the log and the state of the node (required)")
 	flags.StringVar(&c.ID, "node-id", "", "name of the node, unique in the cluster (default host name)")
 	flags.StringVar(&c.HTTPAddr, "http-addr", "127.0.0.1:7300", "listen address for the API and metrics")
@@ -216,8 +218,6 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.Var((*byteSize)(&c.DiskReserve), "disk-reserve",
 		"refuse writes if less disk space is free, for example 256MiB (default the smaller of 5% and 256MiB)")
 	flags.IntVar(&c.RaftMultiplier, "raft-multiplier", 1, "multiplies the timeouts of Raft, for slow networks or disks")
-	flags.Uint64Var(&c.SnapshotThreshold, "snapshot-threshold", 0, "log entries between two Raft snapshots (default 8192)")
-	flags.Uint64Var(&c.TrailingLogs, "trailing-logs", 0, "log entries to keep after a snapshot (default 10240)")
 	flags.Var((*networks)(&c.CheckAllow), "check-allow",
 		"network that health checks may reach even if it is denied by default, and in which expect_body works; can be repeated")
 	flags.Var((*networks)(&c.CheckDeny), "check-deny",
@@ -225,6 +225,12 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringVar(&c.Zone, "zone", "", "zone of the node")
 	flags.StringVar(&c.Datacenter, "datacenter", "dc1", "data center of the node")
 	flags.Var(keyValues(c.Meta), "node-meta", "metadata of the node; can be repeated")
+
+	// Only tests need these flags, to get snapshots after a few writes.
+	flags.Uint64Var(&c.SnapshotThreshold, "snapshot-threshold", 0, "log entries between two Raft snapshots (default 8192)")
+	flags.Uint64Var(&c.TrailingLogs, "trailing-logs", 0, "log entries to keep after a snapshot (default 10240)")
+	flags.Lookup("snapshot-threshold").Hidden = true
+	flags.Lookup("trailing-logs").Hidden = true
 }
 
 func listenAddresses(c server.Config) []listenAddress {

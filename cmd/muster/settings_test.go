@@ -5,12 +5,16 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 )
 
@@ -102,18 +106,19 @@ func TestSettingsErrorsHavePosition(t *testing.T) {
 		environ string
 		message string
 	}{
-		"unknown key":      {"# comment|data-dir: d|data-dri: e", "", "muster.yaml, line 3: data-dri: unknown key"},
-		"underscore":       {"data_dir: d", "", "line 1: data_dir: unknown key, did you mean data-dir?"},
-		"client setting":   {"status: any", "", "line 1: status: unknown key"},
-		"config in file":   {"config: other.yaml", "", "line 1: config: unknown key"},
-		"duplicate key":    {"zone: a||zone: b", "", "line 3: zone is already set in line 1"},
-		"list as document": {"- zone", "", "line 1: expected settings"},
-		"two documents":    {"zone: a|---|zone: b", "", "more than one YAML document"},
-		"invalid YAML":     {"zone: [a", "", "line 1"},
-		"nested map":       {"node-meta:|  a:|    b: c", "", "line 2: node-meta: a map can only contain single values"},
-		"list for string":  {"zone: [a, b]", "", "line 1: zone: must be a single value (string)"},
-		"map for string":   {"zone: {a: b}", "", "line 1: zone: must be a single value (string)"},
-		"number in file":   {"bootstrap-expect: three", "", `line 1: bootstrap-expect: invalid value "three"`},
+		"unknown key":             {"# comment|data-dir: d|data-dri: e", "", "muster.yaml, line 3: data-dri: unknown key"},
+		"underscore":              {"data_dir: d", "", "line 1: data_dir: unknown key, did you mean data-dir?"},
+		"client setting":          {"status: any", "", "line 1: status: unknown key"},
+		"config in file":          {"config: other.yaml", "", "line 1: config: --config works only on the command line"},
+		"flag that is no setting": {"check: true", "", "line 1: check: --check works only on the command line"},
+		"duplicate key":           {"zone: a||zone: b", "", "line 3: zone is already set in line 1"},
+		"list as document":        {"- zone", "", "line 1: expected settings"},
+		"two documents":           {"zone: a|---|zone: b", "", "more than one YAML document"},
+		"invalid YAML":            {"zone: [a", "", "line 1"},
+		"nested map":              {"node-meta:|  a:|    b: c", "", "line 2: node-meta: a map can only contain single values"},
+		"list for string":         {"zone: [a, b]", "", "line 1: zone: must be a single value (string)"},
+		"map for string":          {"zone: {a: b}", "", "line 1: zone: must be a single value (string)"},
+		"number in file":          {"bootstrap-expect: three", "", `line 1: bootstrap-expect: invalid value "three"`},
 		"number in environ": {"", "MUSTER_BOOTSTRAP_EXPECT=three",
 			`MUSTER_BOOTSTRAP_EXPECT: invalid value "three": must be a whole decimal number`},
 		"pair in environ": {"", "MUSTER_NODE_META=a=b,c", `MUSTER_NODE_META: invalid value "c": must have the form key=value`},
@@ -155,18 +160,22 @@ func TestSharedConfigFile(t *testing.T) {
 	if got := runCLI(t, p, "discover payments").wantSuccess().stdout; !strings.Contains(got, "10.0.0.7:80") {
 		t.Errorf("the zone of the server is a filter, want the instance: %s", got)
 	}
-	runCLI(t, p, "recover").wantError(exitFailed, dir+" has no data of a node")
+	runCLI(t, p, "recover").wantError(exitUsage, "--data-dir is missing")
+	runCLI(t, p, "recover --config "+file).wantError(exitUsage, "--config has no effect")
+	if i := instanceOfRun(t, environ, "--port 1"); i.Zone != "" {
+		t.Errorf("muster run has taken the zone %q of the server from the shared file", i.Zone)
+	}
 	c, r := serverConfig(t, environ, "")
 	r.want(exitOK, "")
 	if c.DataDir != dir || c.Zone != "eu-1a" {
 		t.Errorf("got %+v, want the data directory and the zone of the file", c)
 	}
 
-	if got := runCLI(t, p, "discover payments --config "+file).wantSuccess().stdout; strings.Contains(got, "10.0.0.7:80") {
-		t.Errorf("the zone in a file for this command is no filter: %s", got)
+	if i := instanceOfRun(t, nil, "--port 1 --config "+file); i.Zone != "eu-1a" {
+		t.Errorf("got the zone %q, want that in the file for this command", i.Zone)
 	}
 	environ = []string{"MUSTER_CONFIG=" + writeConfig(t, "data-dri: d")}
-	for _, line := range []string{"services", "version", "server", "recover"} {
+	for _, line := range []string{"services", "version", "server"} {
 		runCLI(t, p, line).wantError(exitUsage, "line 1: data-dri: unknown key")
 	}
 }
@@ -176,27 +185,98 @@ func TestVariablesOfServiceLinksAreIgnored(t *testing.T) {
 		"MUSTER_PORT=tcp://10.96.0.5:7300", "MUSTER_HTTP_PORT=tcp://[fd00::5]:7300", "MUSTER_WATCH_PORT=udp://10.96.0.6:53",
 		"MUSTER_SERVICE_HOST=10.96.0.5", "MUSTER_SERVICE_PORT=7300", "MUSTER_PORT_7300_TCP_ADDR=10.96.0.5",
 	}
-	p := process{environ: func() []string { return environ }}
-	line := "run web --curl --address 10.0.0.7 --config " + writeConfig(t, "port: 8080") + " -- true"
-	if got := runCLI(t, p, line).wantSuccess().stdout; !strings.Contains(got, `"port":8080`) {
-		t.Errorf("got %s, want the port of the file", got)
+	if i := instanceOfRun(t, environ, "--config "+writeConfig(t, "port: 8080")); i.Port != 8080 {
+		t.Errorf("got the port %d, want that of the file", i.Port)
 	}
-	runCLI(t, p, "dev --nodes -1").wantError(exitUsage, "--nodes")
-	environ = []string{"MUSTER_PORT=http"}
-	runCLI(t, p, line).wantError(exitUsage, "MUSTER_PORT")
+	p := process{environ: func() []string { return []string{"MUSTER_PORT=http"} }}
+	runCLI(t, p, "run web -- true").wantError(exitUsage, "MUSTER_PORT")
 }
 
-func TestVariablesDoNotFilterSilently(t *testing.T) {
-	p := process{environ: func() []string { return []string{"MUSTER_ZONE=eu-1a", "MUSTER_TAG=v2"} }}
-	for _, line := range []string{"services", "discover web", "watch web"} {
-		r := runCLI(t, p, line+" --curl").wantSuccess()
-		if strings.Contains(r.stdout, "eu-1a") || !strings.Contains(r.stdout, "tag=v2") || !strings.Contains(r.stderr, "MUSTER_TAG=v2") {
-			t.Errorf("%s: got %q and %q, want no zone, and the tag with a message", line, r.stdout, r.stderr)
+// instanceOfRun returns the instance that muster run registers with an environment and a line of flags.
+func instanceOfRun(t *testing.T, environ []string, flags string) *registry.Instance {
+	t.Helper()
+	addr := serveCluster(t)
+	wait, exit := exitOnRequest(t)
+	p := process{environ: func() []string { return environ }}
+	c := startCLI(t, p, "run web --id w1 --address 127.0.0.1 --watch-port=false --addr "+addr+" "+flags+" -- sh -c", wait)
+	waitForInstance(t, addr, "web", "w1", true)
+	instance := findInstance(t, addr, "web", "w1")
+	exit()
+	c.wantStatus(exitOK)
+	return instance
+}
+
+func TestVariablesDoNotChangeSingleRequests(t *testing.T) {
+	environ := []string{"MUSTER_ZONE=eu-1a", "MUSTER_TAG=v2", "MUSTER_STATUS=any", "MUSTER_FORCE=true"}
+	for _, line := range []string{
+		"services", "discover web", "watch web", "register web --address 127.0.0.1 --port 80", "cluster remove n2", "cluster init",
+	} {
+		want := requestsOf(t, nil, line)
+		if got := requestsOf(t, environ, line); got != want || got == "" {
+			t.Errorf("%s: got the requests\n%swant the same as without variables:\n%s", line, got, want)
 		}
 	}
-	if got := runCLI(t, p, "register web --address 10.0.0.7 --port 80 --curl").stdout; !strings.Contains(got, "eu-1a") {
-		t.Errorf("got %s, want an instance in the zone of the variable", got)
+}
+
+// The flags that can come from the environment or a file. Add a flag only if its command keeps running, and if it does not confirm,
+// force or remove anything; see [addSettings].
+const commonSettings = "addr ca-file format timeout tls-dir token-file"
+
+var settingsOfCommands = map[string]string{
+	"muster server": `advertise-gossip advertise-http advertise-peer allow-stale-start allowed-host bootstrap-expect check-allow
+		check-deny data-dir datacenter dead-after disk-reserve dns-addr dns-domain dns-ttl gossip-addr http-addr insecure join
+		log-format log-level maintenance-retention node-id node-meta nonvoter peer-addr pprof-addr public raft-multiplier
+		service-cert-ttl snapshot-threshold tls-dir trailing-logs trusted-proxy zone`,
+	"muster proxy": `allowed-host cache-file caller identity identity-dir identity-socket listen log-format log-level metrics-addr
+		pprof-addr stop-timeout strategy tcp try-timeout zone`,
+	"muster run": `address allowed-host check-grpc check-http check-https check-tcp check-tls-skip-verify deregister-after drain
+		forward id identity identity-dir identity-socket interval meta port pprof-addr proxy proxy-cache-file proxy-listen
+		proxy-metrics-addr proxy-strategy proxy-tcp proxy-try-timeout tag ttl watch-port weight zone`,
+	"muster sync docker": "address allowed-host host-name log-format log-level metrics-addr",
+}
+
+func TestOnlyListedFlagsComeFromTheEnvironmentOrAFile(t *testing.T) {
+	root := new(process).root(new(bool))
+	forEachCommand(root, func(cmd *cobra.Command) {
+		check := func(f *pflag.Flag, want bool) {
+			if got := isLoaded(t, cmd, f.Name, variableName(f.Name)+"=1"); got != want {
+				t.Errorf("%s takes --%s from the environment: %t, want %t", cmd.CommandPath(), f.Name, got, want)
+			}
+			if got := isLoaded(t, cmd, f.Name, "MUSTER_CONFIG="+writeConfig(t, f.Name+": 1")); got && !want {
+				t.Errorf("%s takes --%s from a file, want it only on the command line", cmd.CommandPath(), f.Name)
+			}
+		}
+		listed := strings.Fields(settingsOfCommands[cmd.CommandPath()])
+		if cmd == root {
+			listed = strings.Fields(commonSettings)
+		}
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			check(f, slices.Contains(listed, f.Name))
+		})
+		cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
+			isListed := slices.Contains(strings.Fields(commonSettings), f.Name)
+			check(f, isListed && takesFlag(cmd, f))
+		})
+	})
+}
+
+// forEachCommand visits a command and all commands below it, also hidden ones.
+func forEachCommand(cmd *cobra.Command, visit func(*cobra.Command)) {
+	visit(cmd)
+	for _, sub := range cmd.Commands() {
+		forEachCommand(sub, visit)
 	}
+}
+
+// isLoaded reports whether a new process with one variable tries to set a flag of a command. The value need not be valid.
+func isLoaded(t *testing.T, like *cobra.Command, flag, variable string) bool {
+	t.Helper()
+	p := &process{environ: func() []string { return []string{variable} }}
+	cmd, _, err := p.root(new(bool)).Find(strings.Fields(like.CommandPath())[1:])
+	must(t, err)
+	must(t, cmd.ParseFlags(nil))
+	_ = p.loadSettings(cmd)
+	return cmd.Flags().Changed(flag)
 }
 
 func TestServerFlags(t *testing.T) {
@@ -210,9 +290,14 @@ func TestServerFlags(t *testing.T) {
 			t.Errorf("--%s is missing", name)
 		}
 	}
-	for _, name := range connectionFlagNames {
+	for _, name := range strings.Fields(commonSettings) {
 		if name != "tls-dir" && strings.Contains(help, "--"+name+" ") {
 			t.Errorf("--%s has no effect on a server, but is in the help", name)
+		}
+	}
+	for _, name := range []string{"snapshot-threshold", "trailing-logs"} {
+		if strings.Contains(help, name) {
+			t.Errorf("--%s is only for tests, but is in the help", name)
 		}
 	}
 	if !strings.Contains(help, `(default "127.0.0.1:7300")`) {

@@ -164,7 +164,6 @@ revoked since.`,
 		},
 	}
 	cmd.Flags().Var(&tokens, "tokens", "for a cluster without tokens: stay without, or restore those of the snapshot")
-	annotate(cmd.Flags(), explicitFlag, "tokens")
 	return cmd
 }
 

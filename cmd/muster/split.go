@@ -56,7 +56,6 @@ Without shares, the command shows them, with the calls of the last minute.`,
 		},
 	}
 	cmd.Flags().BoolVar(&remove, "clear", false, "remove all shares, except those in the arguments")
-	annotate(cmd.Flags(), explicitFlag, "clear")
 	return cmd
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/cmd/muster/reconcile"
 	"github.com/musterhq/muster/cmd/muster/reconcile/docker"
@@ -72,15 +73,21 @@ The instances have a lease of 30 seconds. Stopping the sync deregisters nothing,
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&f.address, "address", "", "address at which callers reach this host (default the one from which this machine reaches the nodes)")
-	flags.StringVar(&f.hostName, "host-name", "", "name in the owner of the instances; two engines on one host need different ones (default the engine's)")
+	addSettings(flags, f.addSettingsTo)
 	flags.BoolVar(&f.dryRun, "dry-run", false, "print the difference between the containers and the registry, and exit")
 	flags.BoolVar(&f.remove, "remove", false, "deregister all instances of this host, and exit")
-	flags.StringVar(&f.metricsAddr, "metrics-addr", "", "listen address for /metrics (default no metrics)")
-	flags.Var((*domainNames)(&f.allowedHosts), "allowed-host", "domain `name` that requests for the metrics may have in the header Host; can be repeated")
-	f.log.addTo(flags, "info")
-	annotate(flags, explicitFlag, "remove")
 	return cmd
+}
+
+func (f *syncFlags) addSettingsTo(settings *pflag.FlagSet) {
+	settings.StringVar(&f.address, "address", "",
+		"address at which callers reach this host (default the one from which this machine reaches the nodes)")
+	settings.StringVar(&f.hostName, "host-name", "",
+		"name in the owner of the instances; two engines on one host need different ones (default the engine's)")
+	settings.StringVar(&f.metricsAddr, "metrics-addr", "", "listen address for /metrics (default no metrics)")
+	settings.Var((*domainNames)(&f.allowedHosts), "allowed-host",
+		"domain `name` that requests for the metrics may have in the header Host; can be repeated")
+	f.log.addTo(settings, "info")
 }
 
 // identify sets the name and the address of an engine, unless flags have. Together they are the owner.

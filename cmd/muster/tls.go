@@ -18,7 +18,7 @@ import (
 func (p *process) tls() *cobra.Command {
 	cmd := commandGroup("tls", "Make the certificates and keys of a secure cluster", p.tlsInit(), p.tlsIssue())
 	for _, sub := range cmd.Commands() {
-		p.disableConnectionFlags(sub)
+		limitCommonFlags(sub)
 	}
 	return cmd
 }

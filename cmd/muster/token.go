@@ -48,7 +48,6 @@ file of the client, and revoke the old one.`,
 	flags.BoolVar(&r.Permissions.Metrics, "metrics", false, "allow reading the metrics and the events of the cluster")
 	flags.BoolVar(&r.Permissions.Operator, "operator", false, "allow everything")
 	flags.Var((*lifetime)(&r.ExpiresIn), "expires", "how long the token lasts, such as 30d (default until it is revoked)")
-	annotate(flags, explicitFlag, "read", "write", "identity", "checks", "metrics", "operator")
 	return cmd
 }
 

@@ -33,8 +33,8 @@ func TestParseAddress(t *testing.T) {
 		switch {
 		case err != nil && !strings.Contains(err.Error(), want):
 			t.Errorf("%q: %v, want %q", address, err, want)
-		case err == nil && c.endpoints.first().String() != want:
-			t.Errorf("%q becomes %s, want %s", address, c.endpoints.first(), want)
+		case err == nil && c.endpoints.configured[0].url.String() != want:
+			t.Errorf("%q becomes %s, want %s", address, c.endpoints.configured[0].url, want)
 		}
 	}
 	if _, err := New(); err == nil {
@@ -48,8 +48,8 @@ func TestDuplicateAddressesAreIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.endpoints.setDiscovered([]string{"http://N2:7300"})
-	if c.endpoints.count() != 2 || c.endpoints.first().String() != "http://n1:7300" {
-		t.Errorf("%d nodes are known, first %s, want 2, first n1", c.endpoints.count(), c.endpoints.first())
+	if c.endpoints.count() != 2 || c.endpoints.configured[0].url.String() != "http://n1:7300" {
+		t.Errorf("%d nodes are known, first %s, want 2, first n1", c.endpoints.count(), c.endpoints.configured[0].url)
 	}
 }
 

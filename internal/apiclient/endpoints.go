@@ -202,8 +202,6 @@ func (e *endpoints) setDiscovered(addresses []string) {
 // mayBeBalancer reports whether the client may reach all nodes through one address, so that only a new connection leads to another node.
 func (e *endpoints) mayBeBalancer() bool { return len(e.configured) == 1 }
 
-func (e *endpoints) first() *url.URL { return e.configured[0].url }
-
 func (e *endpoints) configuredURLs() (urls []*url.URL) {
 	for _, n := range e.configured {
 		urls = append(urls, n.url)

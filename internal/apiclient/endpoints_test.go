@@ -116,7 +116,7 @@ func TestRefreshReplacesDiscoveredEndpoints(t *testing.T) {
 				want++
 			}
 		}
-		if c.endpoints.count() != want || c.endpoints.first().String() != node.url {
+		if c.endpoints.count() != want || c.endpoints.configured[0].url.String() != node.url {
 			t.Errorf("after %v %d nodes are known, want %d", now, c.endpoints.count(), want)
 		}
 	}
@@ -249,7 +249,7 @@ func TestDiscoveredAddressThatHasNeverRespondedIsNotAskedFirstAgain(t *testing.T
 		e := &client(t, "http://balancer").endpoints
 		firstAsked := func() *endpoint {
 			time.Sleep(2 * maxPenalty)
-			e.responded(e.first(), "http://leader")
+			e.responded(e.configured[0].url, "http://leader")
 			return e.order(preferLeader, time.Second)[0]
 		}
 		leader := firstAsked()
