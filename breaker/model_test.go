@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 // model is a simple, slow breaker. TestModel compares the real one with it.
@@ -280,7 +282,7 @@ func stress(t *testing.T, c Config) {
 	}
 
 	var down atomic.Bool
-	call := func() {
+	call := func(random *rand.Rand) {
 		if n := b.Counts().Probes; n > probes {
 			t.Errorf("%d concurrent probes, want at most %d", n, probes)
 		}
@@ -289,7 +291,7 @@ func stress(t *testing.T, c Config) {
 			return
 		}
 		defer p.Report(Failure)
-		switch n := rand.IntN(1000); {
+		switch n := random.IntN(1000); {
 		case n == 0:
 			runtime.Goexit()
 		case n == 1:
@@ -302,13 +304,15 @@ func stress(t *testing.T, c Config) {
 	}
 	end := time.Now().Add(300 * time.Millisecond)
 	var wg sync.WaitGroup
+	seeds := testutil.NewRand(t)
 	for range 1000 {
+		random := testutil.ForkRand(seeds)
 		wg.Go(func() {
 			for time.Now().Before(end) {
 				var one sync.WaitGroup
-				one.Go(call) // on its own goroutine because of Goexit
+				one.Go(func() { call(random) }) // on its own goroutine because of Goexit
 				one.Wait()
-				if rand.IntN(100) == 0 {
+				if random.IntN(100) == 0 {
 					down.Store(!down.Load())
 				}
 			}

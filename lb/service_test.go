@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -314,9 +315,11 @@ func TestConcurrentUse(t *testing.T) {
 			s := b.Service("payments")
 			end := time.Now().Add(250 * time.Millisecond)
 			var wg sync.WaitGroup
+			seeds := testutil.NewRand(t)
+			random := testutil.ForkRand(seeds)
 			wg.Go(func() {
 				for n := 0; time.Now().Before(end); n++ {
-					id := fmt.Sprintf("i%04d", rand.IntN(19)) // One instance stays.
+					id := fmt.Sprintf("i%04d", random.IntN(19)) // One instance stays.
 					if n%2 == 0 {
 						_ = reg.Deregister("payments", id)
 					} else {
@@ -327,9 +330,10 @@ func TestConcurrentUse(t *testing.T) {
 				}
 			})
 			for n := range 1000 {
+				random := testutil.ForkRand(seeds)
 				wg.Go(func() {
 					for time.Now().Before(end) {
-						if err := useBalancer(t, b, n); err != nil && !errors.Is(err, breaker.ErrOpen) && !errors.Is(err, lb.ErrAllTried) {
+						if err := useBalancer(t, b, n, random); err != nil && !errors.Is(err, breaker.ErrOpen) && !errors.Is(err, lb.ErrAllTried) {
 							t.Errorf("got %v, want nil, ErrOpen or ErrAllTried", err)
 						}
 					}
@@ -341,11 +345,11 @@ func TestConcurrentUse(t *testing.T) {
 	}
 }
 
-func useBalancer(t *testing.T, b *lb.Balancer, n int) error {
+func useBalancer(t *testing.T, b *lb.Balancer, n int, random *rand.Rand) error {
 	outcome := lb.Outcome{
-		Result: lb.Result(rand.IntN(5)),
+		Result: lb.Result(random.IntN(5)),
 	}
-	if rand.IntN(4) == 0 {
+	if random.IntN(4) == 0 {
 		outcome.Err = errDown
 	}
 	switch n % 3 {
@@ -361,7 +365,7 @@ func useBalancer(t *testing.T, b *lb.Balancer, n int) error {
 		return err
 	default:
 		var tried lb.Tried
-		for range 1 + rand.IntN(3) {
+		for range 1 + random.IntN(3) {
 			q := lb.Query{Key: fmt.Sprint(n), Tried: &tried, Zone: fmt.Sprint("z", n%4)}
 			call, err := b.Service("payments").Acquire(t.Context(), q)
 			if err != nil {

@@ -1,7 +1,6 @@
 package lb_test
 
 import (
-	"math/rand/v2"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -32,7 +31,9 @@ func percentages(t *testing.T, s *lb.Service, callers int, behave behavior) [3]f
 			for range 10_000 / callers {
 				call := acquire(t, s)
 				n := number(call.Instance().ID)
+				mu.Lock() // behave may use a random number generator.
 				latency, result := behave(n)
+				mu.Unlock()
 				time.Sleep(latency)
 				call.Done(lb.Outcome{Result: result})
 				mu.Lock()
@@ -51,21 +52,22 @@ func succeeding(milliseconds ...time.Duration) behavior {
 
 func TestWeightIsAShare(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
+	random := testutil.NewRand(t)
 	for name, behave := range map[string]behavior{
 		"equal":            succeeding(10, 10),
 		"ten times faster": succeeding(100, 10),
 		"ten times slower": succeeding(10, 100),
 		"varying latencies": func(int) (time.Duration, lb.Result) {
-			return time.Duration(rand.ExpFloat64() * float64(50*time.Millisecond)), lb.Success
+			return time.Duration(random.ExpFloat64() * float64(50*time.Millisecond)), lb.Success
 		},
 		"a few long calls": func(int) (time.Duration, lb.Result) {
-			if rand.IntN(100) == 0 {
+			if random.IntN(100) == 0 {
 				return 2 * time.Second, lb.Success
 			}
 			return time.Millisecond, lb.Success
 		},
 		"one URL fails everywhere": func(int) (time.Duration, lb.Result) {
-			if rand.IntN(20) == 0 {
+			if random.IntN(20) == 0 {
 				return time.Millisecond, lb.ServerError
 			}
 			return time.Millisecond, lb.Success
@@ -92,6 +94,7 @@ func TestLatencyChoosesAmongEqualWeights(t *testing.T) {
 
 func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
+	random := testutil.NewRand(t)
 	for name, c := range map[string]struct {
 		latency time.Duration
 		result  lb.Result
@@ -112,7 +115,7 @@ func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
 				s, works := weightedService(t, 10_000, 3, 1), succeeding(10, 10, 10)
 				percentages(t, s, callers, works)
 				got := percentages(t, s, callers, func(n int) (time.Duration, lb.Result) {
-					if n == 0 && rand.Float64() < c.rate {
+					if n == 0 && random.Float64() < c.rate {
 						return c.latency, c.result
 					}
 					return works(n)

@@ -3,7 +3,6 @@ package registry_test
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
@@ -196,14 +196,16 @@ func TestWatchersSeeFinalState(t *testing.T) {
 			}
 		})
 	}
+	seeds := testutil.NewRand(t)
 	for w := range writers {
+		random := testutil.ForkRand(seeds)
 		writing.Go(func() {
 			id := fmt.Sprint("w", w)
 			for range each {
 				if _, err := reg.Register(sample.Named(name(w), id)); err != nil {
 					t.Error(err)
 				}
-				if rand.N(2) == 0 {
+				if random.IntN(2) == 0 {
 					if err := reg.ReportHealth(name(w), id, "", registry.Report{Status: registry.Unhealthy}); err != nil {
 						t.Error(err)
 					}

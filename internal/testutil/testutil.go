@@ -18,6 +18,11 @@ func NewRand(t testing.TB) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 0))
 }
 
+// ForkRand returns a generator for another goroutine. Its numbers follow from the seed of the parent.
+func ForkRand(parent *rand.Rand) *rand.Rand {
+	return rand.New(rand.NewPCG(parent.Uint64(), 0))
+}
+
 // EnvNumber returns the number in an environment variable, or the default if the variable is not set. It fails the test if
 // the value is not a number.
 func EnvNumber(t testing.TB, name string, defaultValue uint64) uint64 {

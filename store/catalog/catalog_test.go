@@ -3,7 +3,6 @@ package catalog_test
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -77,12 +77,14 @@ func TestConcurrentWaitForIndex(t *testing.T) {
 	const last = 2_000
 	c := catalog.New(stateAt(0))
 	var wg sync.WaitGroup
+	seeds := testutil.NewRand(t)
 	for range 16 {
+		random := testutil.ForkRand(seeds)
 		wg.Go(func() {
 			for c.State().Index() < last {
-				index := min(last, c.State().Index()+rand.Uint64N(20))
+				index := min(last, c.State().Index()+random.Uint64N(20))
 				ctx, cancel := context.WithCancel(t.Context())
-				if rand.N(3) == 0 {
+				if random.IntN(3) == 0 {
 					go cancel()
 				}
 				if err := c.WaitForIndex(ctx, index); err == nil && c.State().Index() < index {

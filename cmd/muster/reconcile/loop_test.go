@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"strconv"
 	"strings"
@@ -152,13 +151,15 @@ func TestFollowsTheList(t *testing.T) {
 }
 
 func TestRestartWritesNothing(t *testing.T) {
+	random := testutil.NewRand(t)
 	withFixture(t, func(f *fixture) {
 		h := f.start("h")
 		h.set("a:1 b:2")
 		f.want(moment, "a:1 b:2")
 		for range 10 {
 			h.set("a:1 b:2!")
-			f.want(time.Minute+rand.N(leaseTTL), "a:1 b:2!")
+			partOfLease := time.Duration(random.Int64N(int64(leaseTTL)))
+			f.want(time.Minute+partOfLease, "a:1 b:2!")
 			h.stop()
 			h = f.start("h")
 			f.want(19*time.Second, "a:1 b:2!")
