@@ -34,7 +34,7 @@ func TestDevRunsCluster(t *testing.T) {
 		t.Fatalf("got the addresses %q and the examples %q, want 3 and 5", addresses, examples)
 	}
 	if _, err := exec.LookPath("curl"); err != nil {
-		t.Log("NOT TESTED: the examples with curl, which is not installed")
+		testutil.ReportUnavailable(t, "some examples need curl, which is not installed")
 		examples = append(examples[2:4], "muster register hello --address 127.0.0.1 --port 8080 --addr "+addresses[0])
 	}
 	for _, example := range examples {

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 // round of three faults, the calls must be linearizable, and all nodes and watchers must have the same state.
 func TestConsistencyUnderRandomFaults(t *testing.T) {
 	if !testcluster.InNamespace() {
-		t.Skip("SKIPPED: this machine does not allow network namespaces")
+		testutil.SkipUnavailable(t, "this machine does not allow network namespaces")
 	}
 	duration := time.Duration(testutil.EnvNumber(t, "MUSTER_CHAOS_SECONDS", 40)) * time.Second
 	c := startCluster(t, duration)

@@ -73,7 +73,7 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 			c.disks[p] = disks[n]
 		}
 	} else {
-		t.Log("NOT TESTED: disk faults, which need root")
+		testutil.ReportUnavailable(t, "disk faults need root")
 		c.NamespaceCluster = testcluster.StartInNamespaces(t, 3, flags...)
 	}
 	if secure {
@@ -88,7 +88,7 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 	c.addresses.update(c.spare)
 	c.addresses.update(c.Nodes...)
 	if err := c.EnablePacketFaults(); err != nil {
-		t.Logf("NOT TESTED: bad links: %v", err)
+		testutil.ReportUnavailable(t, "packet faults can't be injected: %v", err)
 	} else {
 		c.faults = append(c.faults, linkFaults...)
 	}
@@ -333,11 +333,11 @@ func both(first, second func()) func() {
 // Packet faults must affect one direction of one link, until the network is healed.
 func TestPacketFaultsAffectOneDirection(t *testing.T) {
 	if !testcluster.InNamespace() {
-		t.Skip("SKIPPED: this machine does not allow network namespaces")
+		testutil.SkipUnavailable(t, "this machine does not allow network namespaces")
 	}
 	c := testcluster.StartInNamespaces(t, 3)
 	if err := c.EnablePacketFaults(); err != nil {
-		t.Skipf("SKIPPED: packet faults: %v", err)
+		testutil.SkipUnavailable(t, "packet faults can't be injected: %v", err)
 	}
 	from, to, other := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	connect := func(to *testcluster.Process, timeout time.Duration) error {

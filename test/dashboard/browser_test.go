@@ -40,10 +40,7 @@ func findChromium(t testing.TB) string {
 			return path
 		}
 	}
-	if os.Getenv("CI") != "" {
-		t.Fatal("chromium is not installed")
-	}
-	t.Skip("chromium is not installed")
+	testutil.SkipUnavailable(t, "chromium is not installed")
 	return ""
 }
 

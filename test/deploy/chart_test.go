@@ -16,13 +16,14 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
 func TestChartValues(t *testing.T) {
 	t.Parallel()
-	requireTools(t, "helm")
+	testutil.RequireTools(t, "helm")
 	s := newShell(t)
 	s.run(t, "helm lint --strict deploy/helm/muster/ --set tls.secretName=tls,readReplicas=1")
 	for values, want := range map[string]string{

@@ -52,7 +52,7 @@ type composeService struct {
 
 func composeServices(t *testing.T, profiles string) map[string]composeService {
 	t.Helper()
-	requireTools(t, "docker-compose")
+	testutil.RequireTools(t, "docker-compose")
 	return parseCompose(t, newShell(t).run(t, "COMPOSE_PROFILES="+profiles+" docker-compose -f deploy/compose.yaml config --format json"))
 }
 
@@ -122,7 +122,7 @@ func TestComposeCluster(t *testing.T) {
 		return nil
 	})
 	t.Run("Prometheus", func(t *testing.T) {
-		requireTools(t, "prometheus")
+		testutil.RequireTools(t, "prometheus")
 		e.up(t, "prometheus")
 		for path, want := range map[string]string{
 			`query?query=sum(muster_ready{job="muster"})`: `,"3"]`,

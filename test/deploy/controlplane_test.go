@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -35,7 +36,7 @@ type kubernetes struct {
 func startKubernetes(t *testing.T) *kubernetes {
 	t.Helper()
 	require(t, noContainers)
-	requireTools(t, "helm", "kubectl", "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
+	testutil.RequireTools(t, "helm", "kubectl", "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 	transport := &http.Transport{TLSClientConfig: unverified.tls, MaxIdleConnsPerHost: 16}
 	k := &kubernetes{shell: newShell(t), api: caller{transport: transport, token: rand.Text()}}
 	k.env = append(k.env, "KUBECONFIG="+filepath.Join(k.dir, "kubeconfig"),

@@ -39,22 +39,11 @@ func TestMain(m *testing.M) {
 	testcluster.RunTests(m)
 }
 
-// require skips the test after an error. In CI, it fails the test instead.
+// require skips the test after an error that says what this machine lacks.
 func require(t *testing.T, err error) {
 	t.Helper()
-	if err != nil && os.Getenv("CI") != "" {
-		t.Fatal(err)
-	} else if err != nil {
-		t.Skipf("NOT RUN: %v", err)
-	}
-}
-
-func requireTools(t *testing.T, tools ...string) {
-	t.Helper()
-	for _, tool := range tools {
-		if _, err := exec.LookPath(tool); err != nil {
-			require(t, fmt.Errorf("%w; scripts/install-interop.sh installs it", err))
-		}
+	if err != nil {
+		testutil.SkipUnavailable(t, "%v", err)
 	}
 }
 

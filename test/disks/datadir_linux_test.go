@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -34,7 +35,7 @@ func TestWrittenFileSurvivesAPowerFailure(t *testing.T) {
 
 func TestBecomeOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("NOT RUN: only root can change the user")
+		testutil.SkipUnavailable(t, "only root can change the user")
 	}
 	const uid, gid = 4711, 4712
 	parent := t.TempDir()

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/raftlog"
 )
 
@@ -34,7 +35,7 @@ func newSmallStore(t *testing.T) *smallStore {
 	s.open()
 	t.Cleanup(func() { must(t, s.Close()) })
 	if err := unix.Mount("none", s.disk, "tmpfs", 0, "size=256k,nr_inodes=256"); err != nil {
-		t.Skipf("NOT RUN: can't mount a disk: %v", err)
+		testutil.SkipUnavailable(t, "a disk can't be mounted: %v", err)
 	}
 	t.Cleanup(func() { must(t, unix.Unmount(s.disk, unix.MNT_DETACH)) })
 	return s

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -81,16 +82,12 @@ func TestEnablingTLSAndTokens(t *testing.T) {
 }
 
 func TestMutualTLS(t *testing.T) {
-	if _, err := exec.LookPath("python3"); err != nil {
-		t.Skip("the service of the guide needs Python")
-	}
+	testutil.RequireTools(t, "python3")
 	startShellWithMuster(t, t.TempDir()).runPage(readPage(t, "docs/guides/mutual-tls.md"))
 }
 
 func TestProxy(t *testing.T) {
-	if _, err := exec.LookPath("python3"); err != nil {
-		t.Skip("the service of the guide needs Python")
-	}
+	testutil.RequireTools(t, "python3")
 	startShellWithMuster(t, t.TempDir()).runPage(readPage(t, "docs/guides/proxy.md"))
 }
 

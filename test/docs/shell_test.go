@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -58,7 +59,7 @@ type shell struct {
 func startShell(t *testing.T, dir string, env ...string) *shell {
 	t.Helper()
 	if !testcluster.InNamespace() {
-		t.Skip("SKIPPED: this machine does not allow network namespaces")
+		testutil.SkipUnavailable(t, "this machine does not allow network namespaces")
 	}
 	bash := exec.CommandContext(t.Context(), "bash")
 	bash.Dir, bash.Env = dir, append(os.Environ(), env...)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -18,7 +19,7 @@ import (
 // learn which connection is broken.
 func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 	if !testcluster.InNamespace() {
-		t.Skip("SKIPPED: this machine does not allow network namespaces")
+		testutil.SkipUnavailable(t, "this machine does not allow network namespaces")
 	}
 	c := testcluster.StartInNamespaces(t, 3, testcluster.StableLeader)
 	for _, cut := range []struct {

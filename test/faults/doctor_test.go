@@ -111,7 +111,7 @@ func TestDoctorFindsLagAndFullDisk(t *testing.T) {
 func TestDoctorFindsClosedPorts(t *testing.T) {
 	longDoctorTest(t)
 	if !testcluster.InNamespace() {
-		t.Skip("NOT RUN: this test needs network namespaces")
+		testutil.SkipUnavailable(t, "this machine does not allow network namespaces")
 	}
 	c := testcluster.StartInNamespaces(t, 3)
 	leader := c.Leader()

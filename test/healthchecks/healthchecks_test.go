@@ -35,7 +35,7 @@ type cluster struct {
 func startCluster(t testing.TB, flags ...string) *cluster {
 	t.Helper()
 	if !testcluster.InNamespace() {
-		t.Skip("NOT RUN: this machine has no network namespaces for tests")
+		testutil.SkipUnavailable(t, "this machine does not allow network namespaces")
 	}
 	return &cluster{testcluster.StartInNamespaces(t, 3, flags...), t}
 }

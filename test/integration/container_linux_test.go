@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -19,7 +20,7 @@ import (
 func skipUnlessWorks(t *testing.T, line ...string) {
 	t.Helper()
 	if output, err := exec.CommandContext(t.Context(), line[0], line[1:]...).CombinedOutput(); err != nil || os.Geteuid() != 0 {
-		t.Skipf("NOT RUN: this test needs root and %s: %v %s", line[0], err, output)
+		testutil.SkipUnavailable(t, "this test needs root and %s: %v %s", line[0], err, output)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -30,7 +31,7 @@ func mountSmallDisk(t *testing.T, p *testcluster.Process) {
 	}
 	err := syscall.Mount("tmpfs", p.DataDir, "tmpfs", 0, "size=96m,mode=700")
 	if errors.Is(err, fs.ErrPermission) {
-		t.Skipf("NOT RUN: this test must mount file systems; run it as root: %v", err)
+		testutil.SkipUnavailable(t, "this test must mount file systems; run it as root: %v", err)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +143,7 @@ func changeSyncs(t *testing.T, p *testcluster.Process, file, change string) (und
 		"-P", filepath.Join(p.DataDir, file), "-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:"+change)
 	strace.Stderr = output
 	if err := strace.Start(); err != nil {
-		t.Skipf("NOT RUN: this test needs strace: %v", err)
+		testutil.SkipUnavailable(t, "this test needs strace: %v", err)
 	}
 	exited := make(chan struct{})
 	go func() {
@@ -157,7 +158,7 @@ func changeSyncs(t *testing.T, p *testcluster.Process, file, change string) (und
 		}
 		select {
 		case <-exited:
-			t.Skipf("NOT RUN: strace can't attach to a process: %s", b)
+			testutil.SkipUnavailable(t, "strace can't attach to a process: %s", b)
 		default:
 		}
 		return errors.New("strace has not attached to the process")
@@ -274,7 +275,7 @@ func TestStallOfSharedStorageEndsNoNode(t *testing.T) {
 func TestNodeThatStartsOnAStalledDiskSaysSo(t *testing.T) {
 	t.Parallel()
 	if err := exec.CommandContext(t.Context(), "strace", "-D", "true").Run(); err != nil {
-		t.Skipf("NOT RUN: this test needs strace: %v", err)
+		testutil.SkipUnavailable(t, "this test needs strace: %v", err)
 	}
 	files := []string{"raft/raft.db", "state.db"}
 	c := testcluster.PrepareProcesses(t, len(files))

@@ -19,7 +19,7 @@ func TestPodman(t *testing.T) { testContainers(t, "podman") }
 
 func TestDocker(t *testing.T) {
 	if _, err := exec.LookPath("dockerd"); err != nil {
-		t.Skip("dockerd is not on PATH; make interop does not install it, because its package starts a daemon")
+		testutil.SkipUnavailable(t, "dockerd is not on PATH; make interop does not install it, because its package starts a daemon")
 	}
 	testContainers(t, "docker")
 }
@@ -132,7 +132,7 @@ func newCgroup(t *testing.T) *os.File {
 	root, _ := exec.CommandContext(t.Context(), "findmnt", "--first-only", "-n", "-t", "cgroup2", "-o", "TARGET").Output()
 	dir, err := os.MkdirTemp(cmp.Or(strings.TrimSpace(string(root)), "/no-cgroup2"), "muster-")
 	if err != nil {
-		t.Skipf("SKIPPED: containers need root and cgroup v2: %v", err)
+		testutil.SkipUnavailable(t, "containers need root and cgroup v2: %v", err)
 	}
 	cgroup, err := os.Open(dir)
 	must(t, err)

@@ -75,7 +75,7 @@ func TestMutantsAreFound(t *testing.T) {
 				if all && test.search == 0 { // A search that finds nothing takes long; scripts/long.sh simulate does that.
 					r := test.run(t.Context(), "", testTimeout)
 					if r.outcome == skipped {
-						t.Skipf("NOT RUN: this machine can't run %s in %s:\n%s", test.name, test.dir, r.output)
+						testutil.SkipUnavailable(t, "this machine can't run %s in %s:\n%s", test.name, test.dir, r.output)
 					}
 					if r.outcome != passed {
 						t.Fatalf("%s in %s %s without the mutant:\n%s", test.name, test.dir, r.outcome, r.output)

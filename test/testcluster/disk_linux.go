@@ -29,7 +29,7 @@ type Disk struct {
 func NewDisk(t testing.TB, mebibytes int) *Disk {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("SKIPPED: only root can mount a disk")
+		testutil.SkipUnavailable(t, "only root can mount a disk")
 	}
 	dir := t.TempDir()
 	d := &Disk{Path: filepath.Join(dir, diskMount), t: t, image: filepath.Join(dir, "image")}
@@ -40,10 +40,10 @@ func NewDisk(t testing.TB, mebibytes int) *Disk {
 		t.Fatal(err)
 	}
 	if err := run("mkfs.ext4", "-q", "-F", d.image); err != nil {
-		t.Skipf("SKIPPED: create an ext4 file system: %v", err)
+		testutil.SkipUnavailable(t, "an ext4 file system can't be created: %v", err)
 	}
 	if err := d.mount(); err != nil {
-		t.Skipf("SKIPPED: mount a disk: %v", err)
+		testutil.SkipUnavailable(t, "a disk can't be mounted: %v", err)
 	}
 	t.Cleanup(func() { _ = run("umount", "-l", d.Path) })
 	return d

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 // inNamespace is an environment variable that is set if the test process has a network namespace of its own.
@@ -240,7 +242,7 @@ func (c *NamespaceCluster) ClosePort(p *Process, protocol string, port int) {
 	table := fmt.Sprintf("table ip %s%d { chain input { type filter hook input priority 0; %[1]s dport %d drop; }; }",
 		protocol, port)
 	if err := run("nsenter", "--net=/run/netns/"+p.Name, "nft", table); err != nil {
-		c.t.Skipf("NOT RUN: close a port: %v", err)
+		testutil.SkipUnavailable(c.t, "a port can't be closed: %v", err)
 	}
 }
 
