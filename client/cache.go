@@ -288,7 +288,7 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 		}
 	}
 	c.unavailable = nil
-	if !sub.ackOnRequest || slices.ContainsFunc(events, func(e event) bool { return e.Ack }) {
+	if slices.ContainsFunc(events, func(e event) bool { return e.Ack }) {
 		sub.toAck = index
 		concurrent.Notify(c.ackReady)
 	}

@@ -37,8 +37,7 @@ type savedService struct {
 	StateIndex uint64              `json:"state_index"` // of the whole state
 	VerifiedAt time.Time           `json:"verified_at"`
 
-	KnowsIdentities bool             `json:"knows_identities"` // always true; older versions have not saved [registry.Instance.Identity]
-	ListenerRules   *registry.Access `json:"listener_rules,omitempty"`
+	ListenerRules *registry.Access `json:"listener_rules,omitempty"`
 }
 
 // loadCacheFile loads the cache file. An invalid file is ignored.
@@ -53,9 +52,6 @@ func (c *Client) loadCacheFile() {
 	}
 	for _, s := range services {
 		c.calls.Observe(s.Cluster, s.StateIndex)
-		if !s.KnowsIdentities { // An older SDK has dropped fields. With this index, the watch begins with a snapshot.
-			s.StateIndex = 0
-		}
 		c.cache.load(s)
 	}
 }
@@ -123,7 +119,7 @@ func (c *cache) saved() []savedService {
 			services = append(services, savedService{
 				Service: s.name, Index: s.data.snapshot.Index, Instances: s.data.snapshot.Instances, Policy: s.data.encodedPolicy,
 				Cluster: s.version.cluster, StateIndex: s.version.index, VerifiedAt: s.version.verifiedAt,
-				KnowsIdentities: true, ListenerRules: s.listenerRules,
+				ListenerRules: s.listenerRules,
 			})
 		}
 	}

@@ -18,12 +18,12 @@ func TestCallsAreReportedSoonAndThenAsTheNodeAsks(t *testing.T) {
 		cluster := newCluster(t, "c1")
 		n := startNode(t, cluster)
 		reports := make(chan api.CallReport, 100)
-		var old atomic.Bool // The node names no interval.
+		var noInterval atomic.Bool // The response names no interval.
 		n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 			var body api.HeartbeatRequest
 			if r.URL.Path == api.PathHeartbeats && json.Unmarshal(peekBody(r), &body) == nil {
 				reports <- body.Calls[0]
-				if old.Load() {
+				if noInterval.Load() {
 					_, _ = io.WriteString(w, `{"renewed": 0}`)
 					return true
 				}
@@ -42,12 +42,12 @@ func TestCallsAreReportedSoonAndThenAsTheNodeAsks(t *testing.T) {
 		}
 		want("payments", 3, 5, 5)
 		synctest.Wait()
-		old.Store(true)
+		noInterval.Store(true)
 		want("payments", 5, 10, 20, 40, 60, 60)
 		want("ledger", 3, 6, 12, 24)
 
 		synctest.Wait()
-		old.Store(false)
+		noInterval.Store(false)
 		cluster.log.SetLeader(n.member)
 		_, _ = c.DiscoverWith(t.Context(), "ledger", Linearizable()) // The response names the new leader.
 		want("ledger", 6)

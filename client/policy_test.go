@@ -3,7 +3,6 @@ package client
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"path/filepath"
@@ -73,10 +72,7 @@ func TestCacheFileKeepsThePolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, file := newCluster(t, "C1"), filepath.Join(t.TempDir(), "cache")
 		cluster.setRetries(2)
-		index := cluster.put("payments", "p1", registry.Healthy)
-		// An earlier SDK has seen the latest index, but has ignored the policy.
-		old := fmt.Sprintf(`[{"service":"payments","index":%d,"instances":[{"id":"p1"}],"cluster":"C1","state_index":%[1]d}]`, index)
-		testutil.WriteFile(t, file, fmt.Sprintf(`{"format":1,"checksum":%d,"services":%s}`, checksum([]byte(old)), old))
+		cluster.put("payments", "p1", registry.Healthy)
 		n := startNode(t, cluster)
 		keep(t, n, file)
 		n.Close()

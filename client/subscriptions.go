@@ -27,7 +27,7 @@ const (
 )
 
 // subscription is a set of services that the stream carries. The cache replaces it when a service joins or leaves.
-// The lock of the cache guards node, watch, ackOnRequest and toAck. Only [Client.stream] uses after, minIndex and pending.
+// The lock of the cache guards node, watch and toAck. Only [Client.stream] uses after, minIndex and pending.
 type subscription struct {
 	names    []string
 	services map[string]*cachedService
@@ -37,10 +37,9 @@ type subscription struct {
 	ctx    context.Context // ends when the subscription is replaced
 	cancel context.CancelFunc
 
-	node, watch  string  // where and with which id to acknowledge
-	ackOnRequest bool    // see [api.Hello]
-	toAck        uint64  // index of the last events that need an acknowledgement
-	pending      []event // events of an index that has not arrived completely
+	node, watch string  // where and with which id to acknowledge
+	toAck       uint64  // index of the last events that need an acknowledgement
+	pending     []event // events of an index that has not arrived completely
 }
 
 // manageSubscriptions adds services to the stream when they are used, and removes unused ones, until ctx ends.

@@ -112,7 +112,8 @@ func (c *Client) handleEvent(w *apiclient.Watcher, sub *subscription, e api.Even
 	if e.Event == api.EventHello {
 		c.cache.mu.Lock()
 		defer c.cache.mu.Unlock()
-		sub.node, sub.watch, sub.ackOnRequest = w.Node(), decoded.Watch, decoded.AckOnRequest
+		sub.node = w.Node()
+		sub.watch = decoded.Watch
 		return nil
 	}
 	sub.pending = append(sub.pending, decoded)

@@ -266,32 +266,6 @@ func TestOnlyADrainCostsAnAcknowledgement(t *testing.T) {
 	})
 }
 
-func TestOlderNodeGetsAllEventsAcknowledged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := startNode(t, newCluster(t, "C1"))
-		n.intercept(func(to http.ResponseWriter, r *http.Request) bool {
-			if r.URL.Path != api.PathWatch {
-				return false
-			}
-			to.Header().Set(api.HeaderCluster, "C1")
-			fmt.Fprintln(to, `{"event":"hello","data":{"watch":"old"}}`+"\n"+`{"event":"bookmark","id":7,"data":{"index":7}}`)
-			_ = http.NewResponseController(to).Flush()
-			<-r.Context().Done()
-			return true
-		})
-		c := newClient(t, nil, n)
-		go func() {
-			for range c.Watch(t.Context(), "payments") {
-			}
-		}()
-		time.Sleep(time.Second)
-		if got := strings.Join(n.requests(), ", "); !strings.Contains(got, api.PathWatchAck("old")) {
-			t.Errorf("got the requests %s, want an acknowledgement", got)
-		}
-		_ = c.Close()
-	})
-}
-
 // Drains wait for the acknowledgement, and no later event would trigger another one.
 func TestFailedAcknowledgementIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

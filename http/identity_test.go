@@ -80,7 +80,7 @@ func TestOnlyAnOperatorChangesAccessRules(t *testing.T) {
 		{admin, "PUT", `{"access": {"allow": ["Shop", "billing*", "shop"], "enforce": true}}`, true},
 		{owner, "PUT", `{"retries": 1, "access": {"allow": ["*"]}}`, true},
 		{owner, "PUT", `{"access": {}}`, true},
-		{admin, "PUT", `{"retries": 1}`, true}, // as a command line does that knows no rules
+		{admin, "PUT", `{"retries": 1}`, true}, // A policy without the field keeps the rules.
 		{owner, "DELETE", "", true},
 		{admin, "PUT", `{"access": {}}`, false},
 		{admin, "PUT", "{" + rules + "}", true},

@@ -1938,7 +1938,6 @@ components:
       required: [watch]
       properties:
         watch: {type: string, description: The id of the watch.}
-        ack_on_request: {type: boolean, description: 'You need to acknowledge only bookmarks with `ack`. Otherwise acknowledge all events.'}
     AckRequest:
       type: object
       required: [index]

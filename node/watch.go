@@ -240,7 +240,7 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 func (w *Watch) start(ctx context.Context, send Send) error {
 	if w.ack != nil {
 		id := w.ack.ID() + watchIDSeparator + w.node.peers.RaftID()
-		if err := send(watch.NewEvent(api.EventHello, api.Hello{Watch: id, AckOnRequest: true})); err != nil {
+		if err := send(watch.NewEvent(api.EventHello, api.Hello{Watch: id})); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 )
 
@@ -80,15 +79,4 @@ func TestLeaderWithoutATracerAppliesTracedWrites(t *testing.T) {
 			t.Errorf("result %v, error %v, want applied a", result, err)
 		}
 	})
-}
-
-func TestOlderVersionsReadABatchWithTraceContext(t *testing.T) {
-	var older [][]byte
-	olderFields := func(c *codec.Coder) {
-		codec.List(c, 1, "commands", &older, func(data *[]byte) { codec.Bytes(c, 1, "data", data) })
-	}
-	sent := commandBatch{{[]byte("a"), traceparent}, {data: []byte("b")}}
-	if err := codec.Decode(codec.Append(nil, sent.Fields), olderFields); err != nil || fmt.Sprintf("%s", older) != "[a b]" {
-		t.Errorf("got %q and error %v, want a and b", older, err)
-	}
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,8 +17,6 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
-
-var errTooOldForAccess = fmt.Errorf("%w: it knows no access rules; upgrade all nodes first", fault.ErrNodeTooOld)
 
 func (p *process) allow() *cobra.Command {
 	var remove bool
@@ -167,13 +164,11 @@ func firstFew(names []string) string {
 // changeAccess changes the access rules of a service, and keeps the rest of its policy.
 func (p *process) changeAccess(ctx context.Context, service string, change func(*registry.Access) error) error {
 	me, err := fetch(ctx, &p.connection, apiclient.GetMe())
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !me.Permissions.Operator: // The node would keep the rules as they are.
+	}
+	if !me.Permissions.Operator { // The node would keep the rules as they are.
 		return me.Require(auth.Operator, "")
-	case len(me.Permissions.Identity) == 0: // A newer node lists it for each operator.
-		return errTooOldForAccess
 	}
 	return p.withService(ctx, service, func(s rollout.Service) error {
 		next := s.Policy.Clone()
@@ -216,11 +211,7 @@ Only instances with an identity know their callers. They report a new one within
 		Args:              exactArgs("SERVICE"),
 		ValidArgsFunction: p.completeService,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			err := send(cmd.Context(), p, apiclient.GetAccess(args[0], apiclient.Query{}), showAccess)
-			if errors.Is(err, api.ErrPathNotFound) {
-				return errTooOldForAccess
-			}
-			return err
+			return send(cmd.Context(), p, apiclient.GetAccess(args[0], apiclient.Query{}), showAccess)
 		},
 	}
 }

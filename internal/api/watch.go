@@ -30,9 +30,6 @@ type Event struct {
 // Hello tells the client the id under which it acknowledges events.
 type Hello struct {
 	Watch string `json:"watch"`
-
-	// AckOnRequest means that the client needs to acknowledge only bookmarks with [Bookmark.Ack]. Older nodes need all events acknowledged.
-	AckOnRequest bool `json:"ack_on_request,omitempty"`
 }
 
 // Delta holds the changes of a service since the last event.

@@ -3,7 +3,6 @@ package apiclient
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 
 	"github.com/musterhq/muster/auth"
@@ -11,15 +10,12 @@ import (
 	"github.com/musterhq/muster/internal/fault"
 )
 
-// RequestCertificate has a node sign a certificate request. If that node has no CA for services or is too old, it asks each of the others.
+// RequestCertificate has a node sign a certificate request. If that node has no CA for services, it asks each of the others.
 func RequestCertificate(ctx context.Context, c *Client, body api.CertificateRequest) (auth.IssuedCertificate, error) {
 	r := request{
 		method: http.MethodPost, path: api.PathCertificates, body: body, idempotent: true, timeout: localTimeout, hedgeDelay: localHedgeDelay,
 	}
 	response, err := Do(ctx, c, Call[auth.IssuedCertificate]{r})
-	if errors.Is(err, api.ErrPathNotFound) {
-		err = fmt.Errorf("%w: the node issues no certificates to services; upgrade all nodes first", fault.ErrConflict)
-	}
 	if errors.Is(err, fault.ErrConflict) {
 		for _, node := range c.nodesFor(r) {
 			if response, err := send[auth.IssuedCertificate](ctx, c, node.url, r); err == nil {

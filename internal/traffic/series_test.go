@@ -115,7 +115,7 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 	})
 }
 
-func TestSeriesNamesOlderNode(t *testing.T) {
+func TestSeriesNamesMissingNode(t *testing.T) {
 	m := NewMonitor(twoNodes{})
 	m.Report("client", []api.CallReport{{From: "web", To: "payments", Period: registry.Duration(Window), Count: 1}}, 0)
 	got := mustSeries(t, m, everyName, "payments")

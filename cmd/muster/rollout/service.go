@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
@@ -26,8 +25,6 @@ func ReadService(ctx context.Context, client *apiclient.Client, name string) (Se
 	switch policy, err := apiclient.Do(ctx, client, apiclient.GetPolicy(name, query)); {
 	case err == nil:
 		s.Policy = policy.Body
-	case errors.Is(err, api.ErrPathNotFound):
-		return s, fmt.Errorf("%w: it knows no policies; upgrade all nodes first", fault.ErrNodeTooOld)
 	case !errors.Is(err, registry.ErrPolicyNotFound):
 		return s, err
 	}
