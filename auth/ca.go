@@ -139,7 +139,7 @@ func Init(dir, cluster string, subjects ...Subject) (err error) {
 	if ca, err = OpenCA(dir, cluster); err != nil {
 		return err
 	}
-	if _, err := ca.createServicesCA(); err != nil {
+	if err := ca.createServicesCA(); err != nil {
 		return err
 	}
 	for _, s := range subjects {

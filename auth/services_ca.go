@@ -38,8 +38,8 @@ const (
 const DefaultServiceValidity = 24 * time.Hour
 
 // ErrNoServicesCA means that a node can't issue certificates to services.
-var ErrNoServicesCA = errors.New("this node has no CA for services: run 'muster tls issue --services', and copy " +
-	ServicesCAFile + " and " + ServicesKeyFile + " into the TLS directory of each node")
+var ErrNoServicesCA = errors.New("this node has no CA for services: copy " + ServicesCAFile + " and " + ServicesKeyFile +
+	", which 'muster tls init' makes, into the TLS directory of each node")
 
 // servicesCA issues the certificates of services. It is one version of the files. Its methods are safe for concurrent use.
 type servicesCA struct {
@@ -78,7 +78,7 @@ func (d *NodeDir) parseServicesCA(certificates, key []byte, clusterCAs []*x509.C
 		}
 		if slices.ContainsFunc(clusterCAs, func(other *x509.Certificate) bool { return sameKey(c, other) || signedBy(c, other) }) {
 			return nil, fmt.Errorf("%s: %q verifies under %s, so its key could issue an operator's certificate: "+
-				"use a separate CA, such as that of 'muster tls issue --services'", path, c.Subject, CAFile)
+				"use a separate CA, such as the one that 'muster tls init' makes for services", path, c.Subject, CAFile)
 		}
 	}
 	issuer, parsedKey := certificateOfKey(trusted, key)
@@ -262,15 +262,15 @@ func (ca *CA) servicesFiles() ([]file, error) {
 	return []file{{ServicesCAFile, certificates, publicMode}, {ServicesKeyFile, key, keyMode}}, errors.Join(certificatesErr, keyErr)
 }
 
-// IssueServices creates the services' CA unless the directory has one, and copies it into the TLS directories of the nodes there. It
-// returns these directories.
-func (ca *CA) IssueServices() (dirs []string, _ error) {
+// CopyServicesCA copies the services' CA into the TLS directories of the nodes in the CA's directory, and returns these
+// directories. A rotation needs that, because [CA.Issue] would also replace the other files.
+func (ca *CA) CopyServicesCA() (dirs []string, _ error) {
 	files, err := ca.servicesFiles()
-	if err == nil && files == nil {
-		files, err = ca.createServicesCA()
-	}
 	if err != nil {
 		return nil, err
+	}
+	if files == nil {
+		return nil, fmt.Errorf("%s has no %s and %s: 'muster tls init' makes them", ca.dir, ServicesCAFile, ServicesKeyFile)
 	}
 	trusted, err := parseCertificates(files[0].content)
 	if issuer, _ := certificateOfKey(trusted, files[1].content); err != nil || issuer == nil {
@@ -293,16 +293,15 @@ func (ca *CA) IssueServices() (dirs []string, _ error) {
 	return dirs, nil
 }
 
-func (ca *CA) createServicesCA() ([]file, error) {
+func (ca *CA) createServicesCA() error {
 	certificate, key, err := new(CA).sign(&x509.Certificate{
 		Subject: pkix.Name{CommonName: "Muster services " + rand.Text()[:8]}, URIs: []*url.URL{spiffeID(ca.cluster, "")},
 		KeyUsage: x509.KeyUsageCertSign, IsCA: true, MaxPathLenZero: true,
 	}, caValidity)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	files := []file{{ServicesCAFile, certificate, publicMode}, {ServicesKeyFile, key, keyMode}}
-	return files, writeFiles(ca.dir, nil, files...)
+	return writeFiles(ca.dir, nil, file{ServicesCAFile, certificate, publicMode}, file{ServicesKeyFile, key, keyMode})
 }
 
 // certificateOfKey returns the certificate of a key in the PEM format, and the parsed key, or nil. A renewed CA has several certificates with

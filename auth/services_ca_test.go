@@ -170,7 +170,7 @@ func TestIntermediateOfAnotherCA(t *testing.T) {
 	})
 }
 
-func TestServicesCAIsAddedToOldDirectories(t *testing.T) {
+func TestServicesCAIsCopiedToTheNodes(t *testing.T) {
 	ca, d := signingNode(t)
 	for _, path := range append(orPanic(filepath.Glob(ca.dir+"/services.*")), d.file(ServicesCAFile), d.file(ServicesKeyFile)) {
 		orPanic(0, os.Remove(path))
@@ -180,9 +180,13 @@ func TestServicesCAIsAddedToOldDirectories(t *testing.T) {
 	if _, err := d.issueTo("shop"); !errors.Is(err, ErrNoServicesCA) {
 		t.Errorf("got %v, want %v", err, ErrNoServicesCA)
 	}
+	if _, err := ca.CopyServicesCA(); !strings.Contains(fmt.Sprint(err), "muster tls init") {
+		t.Errorf("got %v, want an error that says how to make the CA", err)
+	}
+	orPanic(0, ca.createServicesCA())
 	var issued []*ServiceCertificate
 	for range 2 {
-		if dirs := orPanic(ca.IssueServices()); !slices.Equal(dirs, []string{d.path}) {
+		if dirs := orPanic(ca.CopyServicesCA()); !slices.Equal(dirs, []string{d.path}) {
 			t.Errorf("the key was copied to %s, want only the node", dirs)
 		}
 		d.replace()

@@ -339,9 +339,6 @@ func (d devTLSDir) issue(nodes int) error {
 	if err != nil {
 		return err
 	}
-	if _, err := ca.IssueServices(); err != nil { // An older version may have made the directory.
-		return err
-	}
 	_, err = ca.Issue(auth.Subject{Role: auth.RoleOperator, Name: "operator"})
 	for i := 0; i < nodes && err == nil; i++ {
 		_, err = ca.Issue(auth.Subject{Role: auth.RoleNode, Name: nodeName(i)})
@@ -349,11 +346,11 @@ func (d devTLSDir) issue(nodes int) error {
 	return err
 }
 
-// createToken writes a token for all services to the token file, unless that of an earlier run still works and can get certificates.
+// createToken writes a token for all services to the token file, unless that of an earlier run still works.
 func (d devTLSDir) createToken(ctx context.Context, node string) error {
 	earlier := connectionFlags{addr: []string{node}, timeout: devReadyTimeout}
 	earlier.credentials = apiclient.Credentials{CAFile: d.file(auth.CAFile), TokenFile: d.tokenFile()}
-	if me, err := fetch(ctx, &earlier, apiclient.GetMe()); err == nil && len(me.Permissions.Identity) > 0 {
+	if _, err := fetch(ctx, &earlier, apiclient.GetMe()); err == nil {
 		return nil
 	}
 	client, err := apiclient.NewWith(apiclient.Options{Addresses: []string{node}, Credentials: apiclient.Credentials{TLSDir: d.operator()}})

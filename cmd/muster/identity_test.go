@@ -329,7 +329,7 @@ func TestIdentityMistakes(t *testing.T) {
 	run(t, serveCluster(t), line+" -- true").wantError(exitConflict, "need a secure cluster")
 
 	must(t, errors.Join(os.Remove(m.pki+"/n1/services.crt"), os.Remove(m.pki+"/n1/services.key")))
-	m.await(func() string { return run(t, m.addr, "run web --port 1 --identity"+m.asOperator+" -- true").stderr }, "muster tls issue --services")
+	m.await(func() string { return run(t, m.addr, "run web --port 1 --identity"+m.asOperator+" -- true").stderr }, "copy services.crt and services.key")
 	c := m.client(client.Config{Identity: "web"})
 	defer c.Listener(listen(t)).Close()
 	if _, err := c.Register(t.Context(), registry.Instance{Service: "web", Address: "127.0.0.1", Port: 1}); !errors.Is(err, client.ErrNoCertificate) {

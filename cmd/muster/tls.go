@@ -144,8 +144,7 @@ The directory also gets the present ca.crt from --dir, and that of a node gets g
 hosts keeps those that it had. Nothing is written if the node could not start with the files. A running node uses them within a second.
 The old certificate stays valid until it expires.
 
---services creates the CA for mutual TLS between services, unless --dir has one. It copies services.crt and services.key into the
-directories of all nodes in --dir.`,
+--services copies only services.crt and services.key from --dir into the directories of all nodes there. A rotation needs that.`,
 		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
   muster tls issue --dir pki --node n1 --node n2 --node n3
   muster tls issue --dir pki --operator anna --expires 24h`,
@@ -163,7 +162,7 @@ directories of all nodes in --dir.`,
 				return fmt.Errorf("%w; --dir must be a directory that 'muster tls init' has made", err)
 			}
 			if services {
-				dirs, err := ca.IssueServices()
+				dirs, err := ca.CopyServicesCA()
 				if err != nil {
 					return err
 				}
@@ -182,6 +181,6 @@ directories of all nodes in --dir.`,
 	}
 	f.addTo(cmd, "that of the CA")
 	cmd.Flags().StringArrayVar(&f.operators, "operator", nil, "`NAME` of an operator; can be repeated")
-	cmd.Flags().BoolVar(&services, "services", false, "add the services' CA to the directories of all nodes")
+	cmd.Flags().BoolVar(&services, "services", false, "copy the services' CA to the directories of all nodes")
 	return cmd
 }

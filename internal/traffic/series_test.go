@@ -62,7 +62,7 @@ func TestSteadyCallsGiveAConstantRate(t *testing.T) {
 	}
 }
 
-// twoNodes has a second node with a monitor. Without one, it is of a version that has no series.
+// twoNodes has a second node with a monitor. Without one, calls to that node fail.
 type twoNodes struct {
 	unresponsiveCluster
 	other *Monitor

@@ -255,7 +255,8 @@ func capture(t *testing.T) (stop func() (packets, readable int)) {
 // The test follows docs/guides/mutual-tls.md. Certificates last 45 s, so that the steps of the rotation are 17 s apart.
 func TestMutualTLSFailsNoCall(t *testing.T) {
 	s, results := startSecureSystem(t, 3, "--service-cert-ttl=45s"), filepath.Join(t.TempDir(), "results")
-	must(t, exec.CommandContext(t.Context(), "find", s.pki, "-name", "services.*", "-delete").Run())
+	// The nodes get the services' CA only in step 1.
+	must(t, exec.CommandContext(t.Context(), "find", s.pki, "-mindepth", "2", "-name", "services.*", "-delete").Run())
 	var calls atomic.Int64
 	stopCapture := capture(t)
 	_, stopPayments := s.serve("payments", registry.CheckHTTP, false)

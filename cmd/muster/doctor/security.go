@@ -83,7 +83,7 @@ func (s *survey) compareServicesCAs() (f findings) {
 	case differ:
 		f.add(Warning, "", text, advice+" Do that before the next step of a rotation.")
 	case !anyCA && slices.ContainsFunc(s.tokens, func(t api.Token) bool { return len(t.Permissions.Identity) > 0 }):
-		f.add(Warning, "", "tokens have the permission identity, but no node has a CA for services", "Run 'muster tls issue --services'. "+advice)
+		f.add(Warning, "", "tokens have the permission identity, but no node has a CA for services", advice+" 'muster tls init' makes them.")
 	}
 	return f
 }
