@@ -18,10 +18,7 @@ import (
 // CommandVersion is the newest version of commands that this binary can apply. A change that older binaries must not ignore
 // needs a new version, which [Command.MinVersion] returns for the commands that contain it. The leader refuses these
 // until all nodes support the version. So a cluster can be upgraded node by node.
-//
-// Version 2 has added TTL checks, [registry.Check.DeregisterAfter], and the instances and hosts of Consul's API. Version 3 has added policies.
-// Version 4 has added identities: the field of an instance, the permission, and the access rules.
-const CommandVersion = 4
+const CommandVersion = 1
 
 // Command is a change of the state that the log carries: a [Write], a [PolicyChange], a step of a restore, or a change of the tokens.
 type Command interface {

@@ -78,6 +78,24 @@ func TestResultRoundTrip(t *testing.T) {
 	}
 }
 
+// newerCommand is a command that needs the next command version.
+type newerCommand struct{ Write }
+
+func (newerCommand) MinVersion() int { return CommandVersion + 1 }
+
+// The leader refuses a forwarded command by this version.
+func TestCheckCommandReturnsTheVersionOfTheCommand(t *testing.T) {
+	const kind = 'n'
+	m := newMachine()
+	m.decoders[kind] = func([]byte) (Command, error) {
+		return newerCommand{writeOf(registerOp("orders", "i1", "1"))}, nil
+	}
+	_, version, err := m.CheckCommand(encodeCommand(kind, nil))
+	if err != nil || version != CommandVersion+1 {
+		t.Errorf("got version %d and the error %v, want version %d", version, err, CommandVersion+1)
+	}
+}
+
 func TestCheckCommand(t *testing.T) {
 	m := newMachine()
 	write := writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders", ID: "i2"})

@@ -23,7 +23,7 @@ import (
 
 // Package server checks that a node reads the files of every version. That proves nothing about a format which they do not contain.
 func TestStoredFilesContainEveryCommandAndTable(t *testing.T) {
-	dirs, err := filepath.Glob("../server/testdata/formats/[0-9]*")
+	dirs, err := filepath.Glob("../server/testdata/formats/[^.]*")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestStoredFilesContainEveryCommandAndTable(t *testing.T) {
 	for _, part := range allParts() {
 		if !slices.Contains(found, part) {
 			t.Errorf("the files of no version contain %s: add it to changeEverything in package server, "+
-				"and write the files of the next version as docs/decisions/0028-fixed-formats.md describes", part)
+				"and write the files as docs/decisions/0028-fixed-formats.md describes", part)
 		}
 	}
 }

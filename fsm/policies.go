@@ -20,7 +20,7 @@ type PolicyChange struct {
 	Delete bool
 	If     operation.Precondition
 
-	// DeleteAccess makes a deletion remove the access rules too. Nodes of version 3 may ignore it, because their cluster has no rules.
+	// DeleteAccess makes a deletion remove the access rules too.
 	DeleteAccess bool
 }
 
@@ -28,12 +28,7 @@ type PolicyChange struct {
 func (PolicyChange) Keys() []string { return nil }
 
 // MinVersion implements [Command].
-func (p PolicyChange) MinVersion() int {
-	if p.Policy.Access != nil {
-		return 4
-	}
-	return 3
-}
+func (PolicyChange) MinVersion() int { return 1 }
 
 // Idempotent reports whether the change has an idempotency key.
 func (p PolicyChange) Idempotent() bool { return p.Key != "" }

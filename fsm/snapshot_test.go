@@ -23,22 +23,24 @@ import (
 
 // An older binary must not start on a state that it can not read.
 func TestStateKeepsNewestCommandVersion(t *testing.T) {
-	const newer = CommandVersion
-	if got := populated(t, 1, 5).State().Commands; got != 1 {
-		t.Errorf("after entries of version 1 it is %d; want 1", got)
-	}
-	state := store.NewState()
-	state.Commands = newer
-	m := NewMachine(state, newMachine().clusterID)
-	mustApply(t, m, entryOf(101, writeOf(registerOp("later", "i0", "1"))))
+	m := populated(t, 1, 5)
 	restored := newMachine()
 	if err := restored.Restore(io.NopCloser(bytes.NewReader(backupOf(t, m)))); err != nil {
 		t.Fatal(err)
 	}
-	for name, machine := range map[string]*Machine{"applied": m, "restored": restored, "loaded": NewMachine(m.State(), m.clusterID)} {
-		if got := machine.State().Commands; got != newer {
-			t.Errorf("%s: it is %d, want %d", name, got, newer)
+	for name, machine := range map[string]*Machine{"applied": m, "restored": restored} {
+		if got := machine.State().Commands; got != 1 {
+			t.Errorf("%s: after entries of version 1 it is %d, want 1", name, got)
 		}
+	}
+
+	const newer = CommandVersion + 1
+	state := store.NewState()
+	state.Commands = newer
+	loaded := NewMachine(state, m.clusterID)
+	mustApply(t, loaded, entryOf(101, writeOf(registerOp("later", "i0", "1"))))
+	if got := loaded.State().Commands; got != newer {
+		t.Errorf("after an entry of a lower version it is %d, want still %d", got, newer)
 	}
 }
 

@@ -23,17 +23,11 @@ func CreateToken(token *auth.Token) Command { return createToken{token} }
 type createToken struct{ token *auth.Token }
 
 func (c createToken) Keys() []string  { return nil }
+func (createToken) MinVersion() int   { return 1 }
 func (createToken) Idempotent() bool  { return true }
 func (c createToken) Validate() error { return c.token.Validate() }
 func (c createToken) Encode() []byte {
 	return encodeCommand(kindCreateToken, store.EncodeToken(c.token))
-}
-
-func (c createToken) MinVersion() int {
-	if len(c.token.Permissions.Identity) > 0 {
-		return 4
-	}
-	return 1
 }
 
 func decodeCreateToken(b []byte) (Command, error) {

@@ -3,7 +3,6 @@ package fsm
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/codec"
@@ -34,21 +33,8 @@ type Write struct {
 // Encode returns the write as a command for the log.
 func (w Write) Encode() []byte { return encodeCommand(kindWrite, w.payload()) }
 
-// MinVersion returns the lowest command version that a node must support to apply the write.
-// Only a registration can add what needs a later version. So all nodes support it before another operation refers to it.
-func (w Write) MinVersion() int {
-	isNew := func(c registry.Check) bool { return !c.IsProbe() || c.DeregisterAfter != 0 }
-	version := 1
-	for _, op := range w.Operations {
-		switch r, _ := op.(operation.Register); {
-		case r.Instance.Identity:
-			return 4
-		case r.Instance.Consul != nil || slices.ContainsFunc(r.Instance.Checks, isNew):
-			version = 2
-		}
-	}
-	return version
-}
+// MinVersion implements [Command].
+func (Write) MinVersion() int { return 1 }
 
 // Keys names the instances that the write changes. Two writes with a common key need different log entries: they would have
 // the same index, and a client could not tell the two versions of an instance apart with If-Match. A write to the record of a host

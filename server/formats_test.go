@@ -18,8 +18,11 @@ import (
 )
 
 // formatsDir has a directory for each version, with files that all later versions must read; see docs/decisions/0028-fixed-formats.md.
-// If a test in this file fails, change the code and not the files.
+// If a test in this file fails for a released version, change the code and not the files.
 const formatsDir = "testdata/formats"
+
+// unreleased stands for a version until the first release. Its files may be written again; see [TestWriteFormats].
+const unreleased = "unreleased"
 
 // storedSecret belongs to an operator's token in the files of every version.
 const storedSecret = "muster_ONLYFORTESTS"
@@ -40,9 +43,9 @@ type storedContent struct {
 // forEachVersion runs a test with a stopped node at the time when the files of a version were written. So no lease, token or
 // maintenance has ended since.
 func forEachVersion(t *testing.T, test func(t *testing.T, n *testNode, dir string, want storedContent)) {
-	dirs, err := filepath.Glob(filepath.Join(formatsDir, "[0-9]*"))
+	dirs, err := filepath.Glob(filepath.Join(formatsDir, "[^.]*"))
 	if err != nil || len(dirs) == 0 {
-		t.Fatalf("%s has the versions %q and the error %v, want at least 0.1", formatsDir, dirs, err)
+		t.Fatalf("%s has the versions %q and the error %v, want at least one", formatsDir, dirs, err)
 	}
 	for _, dir := range dirs {
 		t.Run(filepath.Base(dir), func(t *testing.T) {

@@ -307,7 +307,7 @@ func TestStaleSnapshotNeedsNoLeader(t *testing.T) {
 func TestBackupOfEveryVersionIsVerifiedAndRestored(t *testing.T) {
 	paths, err := filepath.Glob("../../server/testdata/formats/*/backup.snapshot")
 	if err != nil || len(paths) == 0 {
-		t.Fatalf("got the backups %q and the error %v, want at least that of version 0.1", paths, err)
+		t.Fatalf("got the backups %q and the error %v, want at least one", paths, err)
 	}
 	for _, path := range paths {
 		addr := serveCluster(t)

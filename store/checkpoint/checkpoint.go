@@ -259,9 +259,9 @@ const (
 	headerKey    = "header"
 )
 
-// format is the version of the checkpoint's format. It is the same as fsm.CommandVersion, because each version of the commands has
-// stored data that older versions of muster would lose. Until the state includes such a command, a node can be downgraded.
-const format = 4
+// format is the version of the checkpoint's format. It is the same as fsm.CommandVersion, because a new version of the commands
+// stores data that older versions of muster would lose. Until the state includes such a command, a node can be downgraded.
+const format = 1
 
 // header is JSON, so that all later versions can read it.
 type header struct {

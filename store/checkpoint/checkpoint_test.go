@@ -1014,7 +1014,7 @@ func TestLoadNewerFormat(t *testing.T) {
 
 	replaceHeader(map[string]any{"format": format + 2, "min_reader": format + 1})
 	_, err := c.Load()
-	requireError(t, err, ErrNewerFormat, path, "reads format 5, and this one reads format 4: use a newer muster")
+	requireError(t, err, ErrNewerFormat, path, "reads format 2, and this one reads format 1: use a newer muster")
 }
 
 // All later versions must be able to read the header.
@@ -1022,13 +1022,18 @@ func TestHeaderFormat(t *testing.T) {
 	s := newState(3)
 	s.Index, s.Commands = 1<<64-1, 2
 	b, err := encodeHeader(s)
-	want := `{"format":4,"min_reader":2,"cluster_id":"01J0CLUSTER","index":18446744073709551615,"term":3,"state_hash":"` +
+	want := `{"format":1,"min_reader":2,"cluster_id":"01J0CLUSTER","index":18446744073709551615,"term":3,"state_hash":"` +
 		s.Hash().String() + `","instances":3,"commands":2}`
 	if got := string(b[4:]); got != want || err != nil {
 		t.Errorf("got  %s\nwant %s, %v", got, want, err)
 	}
+
+	s.Commands = format // This binary refuses a higher version.
+	if b, err = encodeHeader(s); err != nil {
+		t.Fatal(err)
+	}
 	h, err := decodeHeader(b)
-	if err != nil || h.Index != s.Index || h.Commands != 2 {
+	if err != nil || h.Index != s.Index || h.Commands != format {
 		t.Errorf("got %+v, %v; want the encoded index and version", h, err)
 	}
 }

@@ -11,22 +11,24 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// In both versions of the binary, health checks need commands of version 4. Only the newer one can read them, and
+// In both versions of the binary, health checks need commands of version 2. Only the newer one can read them, and
 // checkpoints with their results.
 var (
 	olderVersion = []patch.SourceChange{{
 		File: "fsm/write.go",
-		Old:  "func (w Write) MinVersion() int {",
+		Old:  "func (Write) MinVersion() int { return 1 }",
 		New: `func (w Write) MinVersion() int {
 	for _, op := range w.Operations {
 		if _, ok := op.(operation.UpdateCheck); ok {
-			return 5
+			return 2
 		}
-	}`,
+	}
+	return 1
+}`,
 	}}
 	newerVersion = append([]patch.SourceChange{
-		{File: "fsm/command.go", Old: "const CommandVersion = 4\n", New: "const CommandVersion = 5\n"},
-		{File: "store/checkpoint/checkpoint.go", Old: "const format = 4\n", New: "const format = 5\n"},
+		{File: "fsm/command.go", Old: "const CommandVersion = 1\n", New: "const CommandVersion = 2\n"},
+		{File: "store/checkpoint/checkpoint.go", Old: "const format = 1\n", New: "const format = 2\n"},
 	}, olderVersion...)
 )
 

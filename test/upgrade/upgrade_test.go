@@ -24,11 +24,8 @@ import (
 
 func TestMain(m *testing.M) { testcluster.RunTests(m) }
 
-// newFeatures has a command line for each command version that needs it. Add one with each new version.
-var newFeatures = map[int][]string{
-	3: {"split", "payments", "new=10"},
-	4: {"allow", "payments", "shop"},
-}
+// newFeatures has a command line for each command version after the first. Add one with each new version.
+var newFeatures = map[int][]string{}
 
 // buildRevision returns the binary of a Git revision, and its command version.
 func buildRevision(t *testing.T, revision string) (binary string, commandVersion int) {
