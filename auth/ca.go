@@ -45,7 +45,7 @@ const (
 )
 
 // roleCA is the role in the CA's own certificate, which keeps the name of the cluster. It has no permissions.
-const roleCA Role = "authority"
+const roleCA Role = "ca"
 
 const (
 	publicMode = 0o644
@@ -124,7 +124,7 @@ func Init(dir, cluster string, subjects ...Subject) (err error) {
 	}()
 	ca := new(CA)
 	certificate, key, err := ca.sign(&x509.Certificate{
-		Subject:  pkix.Name{CommonName: "Muster authority " + rand.Text()[:8]}, // People must tell two apart during a rotation.
+		Subject:  pkix.Name{CommonName: "Muster CA " + rand.Text()[:8]}, // People must tell two apart during a rotation.
 		URIs:     []*url.URL{Identity{Cluster: cmp.Or(cluster, DefaultCluster), Role: roleCA}.uri()},
 		KeyUsage: x509.KeyUsageCertSign, IsCA: true, MaxPathLenZero: true,
 	}, caValidity)

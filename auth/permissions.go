@@ -90,9 +90,9 @@ func (p *Permissions) Allows(permission Permission, service string) bool {
 // Validate returns nil or a [registry.InvalidError].
 func (p *Permissions) Validate() error {
 	if len(p.Read)+len(p.Write)+len(p.Identity) == 0 && !p.Metrics && !p.Operator {
-		return &registry.InvalidError{Field: "rights", Reason: "must include one of read, write, identity, metrics and operator"}
+		return &registry.InvalidError{Field: "permissions", Reason: "must include one of read, write, identity, metrics and operator"}
 	}
-	return cmp.Or(p.Read.Validate("rights.read"), p.Write.Validate("rights.write"), p.Identity.Validate("rights.identity"))
+	return cmp.Or(p.Read.Validate("permissions.read"), p.Write.Validate("permissions.write"), p.Identity.Validate("permissions.identity"))
 }
 
 // AllServices is the pattern that matches every service. As the name of a service, only this pattern matches it.

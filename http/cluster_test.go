@@ -113,5 +113,5 @@ func TestTransferLeadershipAndRemoveNode(t *testing.T) {
 }
 
 func TestMe(t *testing.T) {
-	newFixture(t).get("/v1/me").wantBody(`{"name":"anonymous","rights":{"read":["*"],"write":["*"],"checks":true,"metrics":true,"operator":true,"identity":["*"]}}`)
+	newFixture(t).get("/v1/me").wantBody(`{"name":"anonymous","permissions":{"read":["*"],"write":["*"],"checks":true,"metrics":true,"operator":true,"identity":["*"]}}`)
 }

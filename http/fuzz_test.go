@@ -125,7 +125,7 @@ var jsonWrites = []struct{ method, target, body string }{
 	{"POST", api.PathWatchAck("w"), `{"index": 1}`},
 	{"POST", api.PathCluster, `{"force": true}`},
 	{"POST", api.PathLeadership, `{"to": "n1"}`},
-	{"POST", api.PathTokens, `{"name": "shop", "rights": {"read": ["pay*"], "checks": true}, "expires_in": "1h"}`},
+	{"POST", api.PathTokens, `{"name": "shop", "permissions": {"read": ["pay*"], "checks": true}, "expires_in": "1h"}`},
 }
 
 func TestFieldNamesAreExactOnAllRoutes(t *testing.T) {

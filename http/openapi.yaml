@@ -2394,32 +2394,32 @@ components:
       items: {type: string, description: 'The name of a service, a prefix such as `pay*`, or `*`.'}
     Me:
       type: object
-      required: [name, rights]
+      required: [name, permissions]
       properties:
         name: {type: string}
         identity: {type: string, description: The token or the certificate in a secure cluster.}
-        rights: {$ref: '#/components/schemas/Permissions', description: Includes the permissions that others imply.}
+        permissions: {$ref: '#/components/schemas/Permissions', description: Includes the permissions that others imply.}
     TokenID: {type: string, pattern: '^[0-9a-f]{16}$', description: The first digits of the SHA-256 of the secret.}
     Token:
       type: object
       description: >-
         Both times come from the clock of the node that received the request to create it. If that clock is wrong, the token expires that
         much too early or too late.
-      required: [id, name, rights, created_at]
+      required: [id, name, permissions, created_at]
       properties:
         id: {$ref: '#/components/schemas/TokenID'}
         name: {$ref: '#/components/schemas/Name'}
-        rights: {$ref: '#/components/schemas/Permissions'}
+        permissions: {$ref: '#/components/schemas/Permissions'}
         created_at: {$ref: '#/components/schemas/Time'}
         expires_at: {$ref: '#/components/schemas/Time', description: Absent if the token does not expire.}
     CreateTokenRequest:
       type: object
-      required: [name, rights]
+      required: [name, permissions]
       properties:
         name:
           $ref: '#/components/schemas/Name'
           description: Identifies the client. Tokens with one name share idempotency keys and watches.
-        rights: {$ref: '#/components/schemas/Permissions', description: '`read` and `write` may have 256 patterns each.'}
+        permissions: {$ref: '#/components/schemas/Permissions', description: '`read` and `write` may have 256 patterns each.'}
         expires_in: {$ref: '#/components/schemas/Duration', description: At most 100 years. By default the token does not expire.}
     CreatedToken:
       allOf:

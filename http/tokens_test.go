@@ -86,7 +86,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
 		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,
 		"certificate":      certificateRequest(t, "payments"),
-		"create_token":     `{"name": "new", "rights": {"metrics": true}}`,
+		"create_token":     `{"name": "new", "permissions": {"metrics": true}}`,
 	}
 	forEachRoute(t, func(t *testing.T, name, method, path string) {
 		synctest.Test(t, func(t *testing.T) {
@@ -206,7 +206,7 @@ func TestChangesOfOperatorsAreAlwaysLogged(t *testing.T) {
 	f := newFixture(t, secure(), func(c *node.Config) { c.Logger = logger })
 	admin := f.token("admin", operator)
 	for range 40 {
-		created := decode[api.CreatedToken](f.call("POST", api.PathTokens, `{"name": "new", "rights": {"metrics": true}}`, admin.header))
+		created := decode[api.CreatedToken](f.call("POST", api.PathTokens, `{"name": "new", "permissions": {"metrics": true}}`, admin.header))
 		f.call("DELETE", api.PathTokens+"/"+created.ID, "", admin.header).wantStatus(200)
 		f.call("DELETE", api.PathNodes+"/n2", "", admin.header).wantStatus(200)
 	}
@@ -383,13 +383,13 @@ func TestCreateUseAndRevokeAToken(t *testing.T) {
 	logger := slog.New(slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	f := newFixtureWith(t, Config{Logger: logger}, secure("web"), func(c *node.Config) { c.Logger = logger })
 	admin := f.token("admin", operator).header
-	const request = `{"name": "shop", "rights": {"write": ["payments"], "read": ["ord*"]}, "expires_in": "1h"}`
+	const request = `{"name": "shop", "permissions": {"write": ["payments"], "read": ["ord*"]}, "expires_in": "1h"}`
 	created := decode[api.CreatedToken](f.call("POST", api.PathTokens, request, admin).wantStatus(201))
 	if created.ExpiresAt.Sub(created.CreatedAt) != time.Hour {
 		t.Errorf("got %+v, want a token for an hour", created.Token)
 	}
 	shop, identity := "Authorization: bearer "+created.Secret, "token shop ("+created.ID+")"
-	f.get(api.PathMe, shop).wantBody(`{"name":"shop","identity":"` + identity + `","rights":` +
+	f.get(api.PathMe, shop).wantBody(`{"name":"shop","identity":"` + identity + `","permissions":` +
 		`{"read":["ord*","payments","web"],"write":["payments"],"checks":false,"metrics":false,"operator":false}}`)
 	f.call("PUT", instance1, minimalInstance, shop).wantStatus(201)
 	if by := decode[api.History](f.get(instance1+"/history", shop)).Transitions[0].Cause.By; by.Identity != identity {
@@ -427,15 +427,15 @@ func TestInvalidTokensAreNotCreated(t *testing.T) {
 	admin := f.token("admin", operator).header
 	defer f.wantNoWrite()()
 	for body, field := range map[string]string{
-		`{"name": "a b", "rights": {"metrics": true}}`:                    "name",
-		`{"name": "a", "rights": {"checks": true}}`:                       "rights",
-		`{"name": "a", "rights": {"read": ["*pay"]}}`:                     "rights.read",
-		`{"name": "a", "rights": {"write": [""]}}`:                        "rights.write",
-		`{"name": "a", "rights": {"metrics": true}, "expires_in": "-1s"}`: "expires_in",
+		`{"name": "a b", "permissions": {"metrics": true}}`:                    "name",
+		`{"name": "a", "permissions": {"checks": true}}`:                       "permissions",
+		`{"name": "a", "permissions": {"read": ["*pay"]}}`:                     "permissions.read",
+		`{"name": "a", "permissions": {"write": [""]}}`:                        "permissions.write",
+		`{"name": "a", "permissions": {"metrics": true}, "expires_in": "-1s"}`: "expires_in",
 	} {
 		f.call("POST", api.PathTokens, body, admin).wantProblem(api.CodeInvalidRequest, field)
 	}
-	newFixture(t).call("POST", api.PathTokens, `{"name": "a", "rights": {"operator": true}}`).wantProblem(api.CodeConflict, "--tls-dir")
+	newFixture(t).call("POST", api.PathTokens, `{"name": "a", "permissions": {"operator": true}}`).wantProblem(api.CodeConflict, "--tls-dir")
 }
 
 func TestRestoreAndTokens(t *testing.T) {

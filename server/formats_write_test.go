@@ -148,10 +148,10 @@ func (n *testNode) interruptRestore(steps int) {
 }
 
 func (n *testNode) changeTokens(name string) {
-	n.request(201, "POST /v1/tokens", `{"name": "`+name+`", "rights": {"read": ["r*"], "write": ["w"], "identity": ["i"], "checks": true},
+	n.request(201, "POST /v1/tokens", `{"name": "`+name+`", "permissions": {"read": ["r*"], "write": ["w"], "identity": ["i"], "checks": true},
 		"expires_in": "48h"}`)
-	n.request(201, "POST /v1/tokens", `{"name": "`+name+`-metrics", "rights": {"metrics": true}}`)
-	created := n.request(201, "POST /v1/tokens", `{"name": "revoked", "rights": {"metrics": true}}`)
+	n.request(201, "POST /v1/tokens", `{"name": "`+name+`-metrics", "permissions": {"metrics": true}}`)
+	created := n.request(201, "POST /v1/tokens", `{"name": "revoked", "permissions": {"metrics": true}}`)
 	var revoked struct{ ID string }
 	if err := json.Unmarshal([]byte(created), &revoked); err != nil {
 		n.t.Fatal(err)

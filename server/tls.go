@@ -128,7 +128,7 @@ func (s *Server) certificateMetrics() []prometheus.Collector {
 	return []prometheus.Collector{
 		metric.Gauge(name, help, prometheus.Labels{"certificate": "node"},
 			func() float64 { return float64(s.tls.Status().ExpiresAt.Unix()) }),
-		metric.Gauge(name, help, prometheus.Labels{"certificate": "authority"},
+		metric.Gauge(name, help, prometheus.Labels{"certificate": "ca"},
 			func() float64 { return float64(s.tls.Status().CAExpiresAt.Unix()) }),
 		servicesCAMetric{s.tls},
 	}

@@ -59,7 +59,7 @@ var tenantWrites = []string{
 	`!PUT hosts/$HOST/maintenance {"enabled": $BOOL}`,
 	`!DELETE watch/$ID`, `!POST watch/$ID/ack {"index": 1}`,
 	`!POST cluster {}`, `!POST cluster/leadership {}`, `!DELETE cluster/nodes/$HOST`, `!PUT cluster/snapshot $TEXT`,
-	`!POST tokens {"name": "$TEXT", "rights": {"write": ["*"]}}`, `!DELETE tokens/$ID`,
+	`!POST tokens {"name": "$TEXT", "permissions": {"write": ["*"]}}`, `!DELETE tokens/$ID`,
 	`!POST certificates {"service": "$SERVICE", "csr": "$TEXT"}`,
 }
 

@@ -12,14 +12,14 @@ import (
 type Me struct {
 	Name        string           `json:"name"`
 	Identity    string           `json:"identity,omitempty"` // see [Origin]
-	Permissions auth.Permissions `json:"rights"`
+	Permissions auth.Permissions `json:"permissions"`
 }
 
 // Token describes a token, without its secret.
 type Token struct {
 	ID          string           `json:"id"`
 	Name        string           `json:"name"`
-	Permissions auth.Permissions `json:"rights"`
+	Permissions auth.Permissions `json:"permissions"`
 	CreatedAt   time.Time        `json:"created_at"`
 	ExpiresAt   time.Time        `json:"expires_at,omitzero"`
 }
@@ -27,7 +27,7 @@ type Token struct {
 // CreateTokenRequest is the body of POST /v1/tokens.
 type CreateTokenRequest struct {
 	Name        string            `json:"name"`
-	Permissions auth.Permissions  `json:"rights"`
+	Permissions auth.Permissions  `json:"permissions"`
 	ExpiresIn   registry.Duration `json:"expires_in,omitempty"` // 0 means never
 }
 

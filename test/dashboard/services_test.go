@@ -251,7 +251,7 @@ func TestNoPermission(t *testing.T) {
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /muster/", http.StripPrefix("/muster", httputil.NewSingleHostReverseProxy(target)))
-	mux.Handle("GET /muster/v1/me", respondWith(http.StatusOK, `{"name": "ana", "rights": {"read": ["fare*"], "write": ["fares"]}}`))
+	mux.Handle("GET /muster/v1/me", respondWith(http.StatusOK, `{"name": "ana", "permissions": {"read": ["fare*"], "write": ["fares"]}}`))
 	mux.Handle("GET /muster/v1/calls", respondWith(http.StatusForbidden, `{"code": "forbidden"}`))
 	mux.Handle("PUT /", respondWith(http.StatusForbidden, `{"code": "forbidden", "detail": "the token has expired"}`))
 	proxy := httptest.NewServer(mux)

@@ -185,7 +185,7 @@ func (c client) tryReads() {
 	c.call(400, "GET /v1/calls/series", "")
 	c.call(404, "GET /v1/services/unknown/access", "")
 	c.call(409, "POST /v1/certificates", `{"service": "shop", "csr": "none"}`)
-	c.call(409, "POST /v1/tokens", `{"name": "shop", "rights": {"metrics": true}}`)
+	c.call(409, "POST /v1/tokens", `{"name": "shop", "permissions": {"metrics": true}}`)
 }
 
 func (c client) tryWatches() {
@@ -266,7 +266,7 @@ func (c client) trySecureNode() {
 	operator.call(200, "GET /v1/cluster/self/diagnosis", "")
 
 	token := operator.call(201, "POST /v1/tokens", `{"name": "shop", "expires_in": "720h",
-		"rights": {"read": ["pay*"], "write": ["payments"], "checks": true, "metrics": false, "operator": false}}`)
+		"permissions": {"read": ["pay*"], "write": ["payments"], "checks": true, "metrics": false, "operator": false}}`)
 	bearer := []string{"Authorization", "Bearer " + token.field("secret")}
 	anonymous.call(200, "GET /v1/me", "", bearer...)
 	anonymous.call(201, "PUT "+p1, minimal, bearer...)

@@ -13,7 +13,7 @@ const MAX_LOST_LEADERS = 2; // in a day, for a cluster that counts as stable
 const EXPIRY_WARNING = 30 * DAY; // as in muster doctor
 
 const names = nodes => list(nodes.map(node => node.id));
-const maySeeEvents = () => user()?.rights.metrics ?? true;
+const maySeeEvents = () => user()?.permissions.metrics ?? true;
 const isHealthyVoter = node => node.role === 'voter' && node.health === 'healthy';
 
 /** Returns the condition of a node for its mark. */
@@ -194,7 +194,7 @@ function role(view, c, node) {
   if (nodeCondition(node) === 'unhealthy') return 'does not respond';
   if (node.role !== 'voter') return 'non-voting follower';
   if (node.state !== 'leader') return node.state;
-  const possible = c.nodes.filter(isHealthyVoter).length > 1 && !nodeIsDown() && user()?.rights.operator;
+  const possible = c.nodes.filter(isHealthyVoter).length > 1 && !nodeIsDown() && user()?.permissions.operator;
   const label = view.transferredTerm === c.term ? 'Transferring…' : 'Transfer leadership';
   return ['leader ', possible && button(label, transfer, {class: 'quiet', id: 'transfer'})];
 }

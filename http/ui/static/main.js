@@ -71,7 +71,7 @@ function freshness() {
   let text = 'No data';
   if (live) text = 'Live';
   else if (state.services) text = state.confirmedAt ? `As of ${exactClock(state.confirmedAt)}` : 'Age unknown';
-  const readOnly = user()?.rights.write.length === 0;
+  const readOnly = user()?.permissions.write.length === 0;
   return [
     h('b', {class: !live && 'old'}, text),
     h('span', {}, ` from ${thisNode().id}`, readOnly && ', read-only'),

@@ -109,13 +109,13 @@ export function unavailable(what, error) {
 /** Says that the node leaves out services, or is null if the user may read all. */
 export function readLimit() {
   if (may('read', '*')) return null;
-  const {read} = user().rights;
+  const {read} = user().permissions;
   return read.length ? ['Your token shows only ', list(read), '.'] : 'Your token may read no service.';
 }
 
 export function noPermission(what, needs) {
-  const {name = 'anonymous', rights} = user() ?? {};
-  const readable = rights?.read.filter(pattern => pattern !== '*') ?? [];
+  const {name = 'anonymous', permissions} = user() ?? {};
+  const readable = permissions?.read.filter(pattern => pattern !== '*') ?? [];
   return message(`You may not see ${what}.`,
     h('p', {}, `You are signed in as ${name}.`, readable.length > 0 && [' You may read ', list(readable), '.']),
     h('p', {}, 'The operators of this cluster can give you access. Send them this line:'),

@@ -88,7 +88,7 @@ export const isLive = () => state.watching && !isStale();
 /** Reports whether the user has the permission 'read' or 'write' on a service. The node enforces permissions, not the page. */
 export function may(permission, service) {
   const matches = pattern => pattern.endsWith('*') ? service.startsWith(pattern.slice(0, -1)) : pattern === service;
-  return user()?.rights[permission].some(pattern => matches(pattern.toLowerCase())) ?? true;
+  return user()?.permissions[permission].some(pattern => matches(pattern.toLowerCase())) ?? true;
 }
 
 // Recent calls
