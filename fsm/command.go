@@ -80,9 +80,8 @@ var errUnreadable = errors.New("can't read a log entry")
 type logEntry struct {
 	index, term uint64
 	version     int
-	proposedAt  int64         // in nanoseconds since 1970
-	leader      string        // the Raft ID of the node that proposed the entry
-	retention   time.Duration // of maintenances, by the setting of the leader
+	proposedAt  int64  // in nanoseconds since 1970
+	leader      string // the Raft ID of the node that proposed the entry
 	commands    []Command
 }
 
@@ -92,12 +91,11 @@ func (e *logEntry) time() time.Time { return time.Unix(0, e.proposedAt) }
 func (e *logEntry) header(c *codec.Coder) {
 	codec.Number(c, 1, "proposed_at", &e.proposedAt)
 	codec.String(c, 2, "leader", &e.leader)
-	codec.Number(c, 4, "retention", &e.retention)
 }
 
 // EncodeEntry returns a log entry with commands. The version is the highest that one of them needs.
-func (m *Machine) EncodeEntry(version int, leader string, commands [][]byte) []byte {
-	e := logEntry{version: version, proposedAt: time.Now().UnixNano(), leader: leader, retention: m.retention}
+func (*Machine) EncodeEntry(version int, leader string, commands [][]byte) []byte {
+	e := logEntry{version: version, proposedAt: time.Now().UnixNano(), leader: leader}
 	return e.encode(commands)
 }
 

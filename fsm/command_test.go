@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -18,7 +17,6 @@ func TestEntryRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := logEntry{
 			proposedAt: rapid.Int64().Draw(t, "time"),
-			retention:  time.Duration(rapid.Int64().Draw(t, "retention")),
 			leader:     rapid.String().Draw(t, "leader"),
 			version:    1,
 		}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -26,7 +25,6 @@ type Machine struct {
 	decoders  decoders
 	catalog   *catalog.Catalog
 	observers []Observer
-	retention time.Duration // of maintenances
 	capacity  int           // see [Machine.SetCapacity]
 	refusals  atomic.Uint64 // because of the capacity
 	loaded    uint64        // index of the checkpoint
@@ -92,10 +90,6 @@ type Observer interface {
 
 // Observe adds an observer. Call it before Raft starts.
 func (m *Machine) Observe(o Observer) { m.observers = append(m.observers, o) }
-
-// SetMaintenanceRetention sets how long the maintenance of a deregistered instance is retained while this node leads. The
-// log entries contain the value, so nodes with different settings have the same state. Call it before Raft starts.
-func (m *Machine) SetMaintenanceRetention(d time.Duration) { m.retention = d }
 
 // Healthy returns an error if the state must not be used any more, because [Machine.Stop] was called or an entry can't be
 // read.
@@ -194,7 +188,6 @@ func (t *txn) apply(e *logEntry) []any {
 	t.entry = e
 	t.registry.SetIndex(e.index)
 	t.registry.SetTime(e.time())
-	t.registry.SetMaintenanceRetention(e.retention)
 	t.state.Index, t.state.Term, t.state.Commands = e.index, e.term, max(t.state.Commands, e.version)
 	responses := make([]any, len(e.commands))
 	for n, command := range e.commands {

@@ -406,7 +406,6 @@ func TestRestoreDuringSnapshotAndCheckpoint(t *testing.T) {
 
 func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 	leader := newMachine()
-	leader.SetMaintenanceRetention(1000 * time.Hour)
 	path := filepath.Join(t.TempDir(), "state.db")
 	load := func() (*checkpoint.File, store.State) {
 		file, err := checkpoint.Open(path)
@@ -436,7 +435,7 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 		}
 	}
 	want := leader.State().Registry.Retained()
-	if len(want) != 2 || time.Until(want[0].Until.Time()) < 999*time.Hour {
+	if len(want) != 2 || time.Until(want[0].Until.Time()) < registry.MaintenanceRetention-time.Hour {
 		t.Fatalf("retained: %+v", want)
 	}
 	file, state := load()

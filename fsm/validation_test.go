@@ -36,7 +36,7 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 			operation.ExpireLease{LeaseName: lease, Cause: operation.Cause{Evidence: strings.Repeat("\x80", 257)}}).Encode(),
 		"a restore by a client that is not UTF-8": commit(codec.Client{UserAgent: "\x80"}),
 		"a header after the command":              codec.Append(writeOf(op).Encode(), (&logEntry{proposedAt: 1}).header),
-		"a header before the command":             append(codec.Append(nil, (&logEntry{retention: 1}).header), writeOf(op).Encode()...),
+		"a header before the command":             append(codec.Append(nil, (&logEntry{proposedAt: 1}).header), writeOf(op).Encode()...),
 	} {
 		if _, _, err := newMachine().CheckCommand(command); err == nil {
 			t.Errorf("%s is accepted, want an error", name)

@@ -245,8 +245,8 @@ paths:
       description: |
         An instance in maintenance stays registered, but discovery leaves it out.
 
-        If the instance is deregistered, by a client or after its lease, its maintenance is retained for 24 hours
-        (`--maintenance-retention`), by the clock of the leader. A registration of the same service and id in this time continues it, and
+        If the instance is deregistered, by a client or after its lease, its maintenance is retained for 24 hours,
+        by the clock of the leader. A registration of the same service and id in this time continues it, and
         `{"enabled": false}` ends it. Retained maintenances are limited to 2 MiB, which is about 10,000 with short reasons. Beyond that,
         the client that has started most of them loses its oldest. Permission: `write` on the service.
       parameters:

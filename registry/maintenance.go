@@ -2,9 +2,9 @@ package registry
 
 import "time"
 
-// DefaultMaintenanceRetention is how long the maintenance of a deregistered instance is retained. It continues if the
+// MaintenanceRetention is how long the maintenance of a deregistered instance is retained. It continues if the
 // instance is registered again in time, so that the restart of an application does not undo the decision of an operator.
-const DefaultMaintenanceRetention = 24 * time.Hour
+const MaintenanceRetention = 24 * time.Hour
 
 // maxRetained limits the maintenances that a [Registry] retains. Beyond it, the oldest one ends.
 const maxRetained = 10_000
@@ -49,7 +49,7 @@ func (r retainedMaintenances) add(i *Instance, at Revision) {
 func (r retainedMaintenances) take(service, id string, now Time) Maintenance {
 	m := r[instanceKey{service, id}]
 	delete(r, instanceKey{service, id})
-	if now >= m.since.Time+Time(DefaultMaintenanceRetention.Milliseconds()) {
+	if now >= m.since.Time+Time(MaintenanceRetention.Milliseconds()) {
 		return Maintenance{}
 	}
 	return m.maintenance

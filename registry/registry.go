@@ -162,7 +162,7 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 }
 
 // SetMaintenance takes an instance out of discovery without deregistering it, or puts it back. The error is
-// [ErrInstanceNotFound] or [ErrInvalid]. A maintenance outlasts a deregistration by [DefaultMaintenanceRetention], and can
+// [ErrInstanceNotFound] or [ErrInvalid]. A maintenance outlasts a deregistration by [MaintenanceRetention], and can
 // be ended in this time.
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
 	service = FoldName(service)

@@ -63,10 +63,6 @@ type Config struct {
 	// gets the vote back when it returns. 0 means 1 hour.
 	DeadAfter time.Duration
 
-	// MaintenanceRetention is how long the maintenance of a deregistered instance is retained. The setting of the leader
-	// applies. 0 means 24 hours.
-	MaintenanceRetention time.Duration
-
 	// AllowStaleStart allows local reads after the start, before the node has received what it has missed.
 	AllowStaleStart bool
 

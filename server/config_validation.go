@@ -67,9 +67,6 @@ func (c Config) Validate() error {
 	if c.NonVoter && len(c.Join) == 0 {
 		return errors.New("--nonvoter needs --join: a read replica must join a cluster")
 	}
-	if c.MaintenanceRetention != 0 && c.MaintenanceRetention < time.Second {
-		return fmt.Errorf("--maintenance-retention must be at least 1s, not %s", c.MaintenanceRetention)
-	}
 	if c.DeadAfter < 0 || c.DeadAfter > 0 && c.DeadAfter < time.Second {
 		return fmt.Errorf("--dead-after must be at least 1s, not %s", c.DeadAfter)
 	}

@@ -120,7 +120,6 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	}
 	s.checkpoint = checkpoint
 	s.machine = fsm.NewMachine(state, func() string { return s.member.ClusterID() })
-	s.machine.SetMaintenanceRetention(s.config.MaintenanceRetention)
 	if s.member, err = cluster.New(ctx, s.clusterConfig(rejoin, sockets.gossip)); err != nil {
 		return err
 	}

@@ -21,8 +21,8 @@ func (p *process) maintenance() *cobra.Command {
 		Long: `With 'on', take an instance out of discovery without deregistering it. With 'off', put it back. Without arguments, list
 all instances and hosts in maintenance.
 
-A maintenance continues after a restart of the application, if the instance is registered again within 24 hours (see
---maintenance-retention of 'muster server'). It can be ended while the instance is not registered.
+A maintenance continues after a restart of the application, if the instance is registered again within 24 hours.
+It can be ended while the instance is not registered.
 
 With --host, it covers all instances at an address, also those that register later, and lasts until 'off'. The command
 waits until their callers know, like 'muster deregister --drain'. A token needs the permission to write _hosts.`,

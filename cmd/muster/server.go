@@ -21,7 +21,6 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/tracing"
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/store/datadir"
 )
@@ -211,8 +210,6 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")
 	flags.DurationVar(&c.DeadAfter, "dead-after", time.Hour,
 		"a node that the leader can't reach for this long loses its vote until it returns")
-	flags.DurationVar(&c.MaintenanceRetention, "maintenance-retention", registry.DefaultMaintenanceRetention,
-		"the maintenance of a deregistered instance continues if it is registered again within this time")
 	flags.BoolVar(&c.AllowStaleStart, "allow-stale-start", false,
 		"serve local reads before the node has caught up with the leader")
 	flags.Var((*byteSize)(&c.DiskReserve), "disk-reserve",

@@ -225,7 +225,7 @@ const commonSettings = "addr ca-file format timeout tls-dir token-file"
 var settingsOfCommands = map[string]string{
 	"muster server": `advertise-gossip advertise-http advertise-peer allow-stale-start allowed-host bootstrap-expect check-allow
 		check-deny data-dir datacenter dead-after disk-reserve dns-addr dns-domain dns-ttl gossip-addr http-addr insecure join
-		log-format log-level maintenance-retention node-id node-meta nonvoter peer-addr pprof-addr public raft-multiplier
+		log-format log-level node-id node-meta nonvoter peer-addr pprof-addr public raft-multiplier
 		service-cert-ttl snapshot-threshold tls-dir trailing-logs trusted-proxy zone`,
 	"muster proxy": `allowed-host cache-file caller identity identity-dir identity-socket listen log-format log-level metrics-addr
 		pprof-addr stop-timeout strategy tcp try-timeout zone`,

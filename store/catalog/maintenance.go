@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sort"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/memlimit"
@@ -37,10 +36,6 @@ func (m *RetainedMaintenance) Compare(other *RetainedMaintenance) int {
 // Retained returns the retained maintenances, sorted by service and ID. Some may have ended: only operations remove them,
 // so that all nodes have the same state. Do not change the result.
 func (s *State) Retained() []*RetainedMaintenance { return s.retained }
-
-// SetMaintenanceRetention sets how long the following deregistrations retain a maintenance. 0 means
-// [registry.DefaultMaintenanceRetention].
-func (t *Txn) SetMaintenanceRetention(d time.Duration) { t.retention = d }
 
 // SetClient sets the client of the following operations, for [registry.Instance.MaintenanceBy].
 func (t *Txn) SetClient(client string) { t.client = client }
@@ -96,7 +91,7 @@ func (t *Txn) updateRetained(c operation.Change) {
 	case c.New == nil && c.Old.Maintenance.Enabled && c.Old.Maintenance.Host == "" && c.Old.Consul == nil:
 		m := &RetainedMaintenance{ // The strings may be parts of a whole registration.
 			Service: strings.Clone(c.Old.Service), ID: strings.Clone(c.Old.ID), Reason: strings.Clone(c.Old.Maintenance.Reason),
-			Until: t.now + registry.Time(cmp.Or(t.retention, registry.DefaultMaintenanceRetention).Milliseconds()),
+			Until: t.now + registry.Time(registry.MaintenanceRetention.Milliseconds()),
 			By:    strings.Clone(c.Old.MaintenanceBy),
 		}
 		n, _ := t.findRetained(c.Op)

@@ -25,7 +25,6 @@ type Txn struct {
 
 	changedPolicies []string // their services
 
-	retention    time.Duration
 	client       string
 	ownsRetained bool // next.retained is a copy
 	ownsLookups  bool // next.lookups is a copy
