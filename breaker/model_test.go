@@ -78,7 +78,7 @@ func (m *model) expireProbes(now time.Time) {
 func (m *model) evaluateProbes(now time.Time) {
 	switch {
 	case m.state != HalfOpen:
-	case m.n.Failed >= m.config.ProbesToOpen:
+	case m.n.Failed > 0:
 		m.setState(Open, now)
 	case m.n.Succeeded >= m.config.ProbesToClose:
 		m.setState(Closed, now)
@@ -171,7 +171,7 @@ func drawConfig(t *rapid.T) Config {
 		MinCalls: few.Draw(t, "MinCalls"),
 		OpenFor:  seconds("OpenFor"), MaxOpenFor: time.Minute,
 		Growth: rapid.SampledFrom([]float64{1, 1.5, 3}).Draw(t, "Growth"),
-		Probes: few.Draw(t, "Probes"), ProbesToClose: few.Draw(t, "ProbesToClose"), ProbesToOpen: few.Draw(t, "ProbesToOpen"),
+		Probes: few.Draw(t, "Probes"), ProbesToClose: few.Draw(t, "ProbesToClose"),
 		ProbeLease: seconds("ProbeLease"),
 	}
 	limits := rapid.IntRange(1, 7).Draw(t, "limits") // a bit for each limit

@@ -168,11 +168,11 @@ func (b *Breaker) advance(now time.Duration) *generation {
 	return b.current
 }
 
-// evaluateProbes ends the half-open generation g if enough probes have failed or succeeded. The caller
+// evaluateProbes ends the half-open generation g if a probe has failed, or enough have succeeded. The caller
 // must hold b.mu.
 func (b *Breaker) evaluateProbes(g *generation, now time.Duration, ifFailed Reason, cause error) {
 	switch counts := g.counts(now); {
-	case g.failed >= b.config.ProbesToOpen:
+	case g.failed > 0:
 		b.setState(Open, now, ifFailed, counts, cause)
 	case g.succeeded >= b.config.ProbesToClose:
 		b.setState(Closed, now, ReasonProbesSucceeded, counts, nil)
