@@ -38,7 +38,7 @@ type Balancer struct {
 
 // New returns a balancer that uses a strategy of [Strategies]. An unknown strategy or an invalid option returns an
 // error that matches [ErrInvalid]. The balancer starts to watch a service when the service is first used. Without a source, it gets the
-// instances from [Service.SetInstances].
+// instances from [Service.SetSnapshot].
 func New(strategy string, source Source, opts ...Option) (*Balancer, error) {
 	chosen, err := strategyByName(strategy)
 	if err != nil {
@@ -104,9 +104,8 @@ func (b *Balancer) Close() error {
 type Event struct {
 	Kind     EventKind
 	Service  string
-	Instance string // ID
-	Reason   string // suitable for logs and metric labels
-	At       time.Time
+	Instance string        // ID
+	Reason   string        // suitable for logs and metric labels
 	For      time.Duration // how long the change lasts; 0 if unknown
 	Cause    error         // the last failure of an instance that was ejected or whose breaker opened; nil if unknown
 }
@@ -122,7 +121,7 @@ const (
 )
 
 func (s *session) addEvent(e Event) {
-	e.Service, e.At = s.name, time.Now()
+	e.Service = s.name
 	s.events = append(s.events, e)
 }
 
@@ -171,12 +170,8 @@ type Service struct {
 	name     string
 }
 
-// SetInstances replaces the instances, for a balancer without a source. Calls use them when it returns. Do not change them afterwards.
-func (s *Service) SetInstances(instances []registry.Instance) {
-	s.SetSnapshot(registry.Snapshot{Instances: instances})
-}
-
-// SetSnapshot is like [Service.SetInstances], but also sets the policy.
+// SetSnapshot replaces the instances and the policy, for a balancer without a source. Calls use them when it returns.
+// Do not change them afterwards.
 func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 	if current, err := s.balancer.sessionOf(s.name); err == nil {
 		current.apply(snapshot, nil)

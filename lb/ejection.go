@@ -11,14 +11,17 @@ type Ejection struct {
 	// to the others have failed in the last 20 s, too. The default is 5; a negative value disables ejection.
 	ConsecutiveFailures int
 
-	// Time is the duration of the first ejection. Each further ejection lasts longer by Time, up to MaxTime. Each
-	// Interval without an ejection undoes one such step. The defaults are 30 s, 5 min and 10 s.
-	Time, MaxTime, Interval time.Duration
+	// Time is the duration of the first ejection. Each further ejection lasts longer by Time, up to 5 min. Each
+	// Interval without an ejection undoes one such step. The defaults are 30 s and 10 s.
+	Time, Interval time.Duration
 
 	// MaxShare is the share of the healthy instances that can be ejected at the same time. At least one instance can be
 	// ejected, but never the last one. The default is 0.1.
 	MaxShare float64
 }
+
+// maxEjectionTime limits how far repeated ejections grow.
+const maxEjectionTime = 5 * time.Minute
 
 // comparisonWindow is the time span in which the other instances must have worked.
 const comparisonWindow = 20 * time.Second
@@ -27,7 +30,6 @@ func (e Ejection) withDefaults() Ejection {
 	e.ConsecutiveFailures = cmp.Or(e.ConsecutiveFailures, 5)
 	e.Interval = cmp.Or(e.Interval, 10*time.Second)
 	e.Time = cmp.Or(e.Time, 30*time.Second)
-	e.MaxTime = max(cmp.Or(e.MaxTime, 5*time.Minute), e.Time)
 	e.MaxShare = cmp.Or(e.MaxShare, 0.1)
 	return e
 }
@@ -68,9 +70,10 @@ func (s *session) updateEjections(now time.Duration) (ejected int) {
 
 func (s *session) eject(e *endpoint, now time.Duration, cause error) {
 	c := &s.options.ejection
+	longest := max(maxEjectionTime, c.Time)
 	undone := int((now - e.ejectedUntil) / c.Interval)
-	e.ejections = min(max(0, e.ejections-undone), int(c.MaxTime/c.Time)) + 1
-	duration := min(c.MaxTime, c.Time*time.Duration(e.ejections))
+	e.ejections = min(max(0, e.ejections-undone), int(longest/c.Time)) + 1
+	duration := min(longest, c.Time*time.Duration(e.ejections))
 	e.ejected, e.ejectedUntil = true, now+duration
 	s.addEvent(Event{Kind: EventEjected, Instance: e.id, Reason: "consecutive failures", For: duration, Cause: cause})
 }

@@ -3,7 +3,6 @@ package lb
 import (
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/registry"
@@ -21,7 +20,6 @@ type options struct {
 	ejection       Ejection
 	breaker        *breaker.Config
 	classify       func(error) breaker.Outcome
-	idleTimeout    time.Duration
 	onChange       func(Event)
 	onInstances    func(string, []registry.Instance, bool)
 }
@@ -53,10 +51,6 @@ func WithEjection(e Ejection) Option { return func(o *options) { o.ejection = e 
 // half-open breaker is chosen first, for as many probes as the breaker admits.
 func WithBreaker(c breaker.Config) Option { return func(o *options) { o.breaker = &c } }
 
-// WithIdleTimeout sets how long a service must be unused until its watch ends and its measurements are dropped. The
-// default is 5 min.
-func WithIdleTimeout(d time.Duration) Option { return func(o *options) { o.idleTimeout = d } }
-
 // WithOnChange sets a function that receives the events of the balancer. The events of a service arrive one at a time
 // and in order. The function runs outside of calls and locks, but a slow function delays the maintenance of the
 // service.
@@ -70,7 +64,7 @@ func WithOnInstances(f func(service string, instances []registry.Instance, inUse
 }
 
 func newOptions(opts []Option) (options, error) {
-	o := options{ejection: Ejection{ConsecutiveFailures: -1}, idleTimeout: 5 * time.Minute, classify: breaker.Classify}
+	o := options{ejection: Ejection{ConsecutiveFailures: -1}, classify: breaker.Classify}
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -105,9 +99,8 @@ func (o *options) validate() error {
 	}
 	check(o.subsetSize >= 0, "WithSubset", "size %d is negative: use 0 for no subset", o.subsetSize)
 	check(o.subsetSize <= 0 || o.clientID != "", "WithSubset", "empty client ID: all clients would use the same subset")
-	check(o.idleTimeout > 0, "WithIdleTimeout", "%v is not positive", o.idleTimeout)
 	e := o.ejection
-	check(min(e.Interval, e.Time, e.MaxTime) >= 0, "WithEjection", "a duration is negative: use 0 for the default")
+	check(min(e.Interval, e.Time) >= 0, "WithEjection", "a duration is negative: use 0 for the default")
 	check(e.MaxShare >= 0 && e.MaxShare <= 1, "WithEjection", "MaxShare %v is not between 0 and 1", e.MaxShare)
 	if o.breaker != nil {
 		if err := o.breaker.Validate(); err != nil {

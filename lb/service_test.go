@@ -27,7 +27,7 @@ func TestInvalidOptions(t *testing.T) {
 	}
 	for n, o := range []lb.Option{
 		lb.WithSubset(-1, "me"), lb.WithSubset(1, ""),
-		lb.WithIdleTimeout(0), lb.WithBreaker(breaker.Config{}),
+		lb.WithBreaker(breaker.Config{}),
 		lb.WithEjection(lb.Ejection{MaxShare: 2}), lb.WithEjection(lb.Ejection{Time: -1}),
 	} {
 		if _, err := lb.New("random", fixedSource{}, o); !errors.Is(err, lb.ErrInvalid) {

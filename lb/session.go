@@ -15,6 +15,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// idleTimeout is how long a service must be unused until its watch ends and its measurements are dropped.
+const idleTimeout = 5 * time.Minute
+
 // session is the state of a service from its first use until it is idle.
 type session struct {
 	balancer *Balancer
@@ -252,7 +255,7 @@ func (s *session) noHealthyInstances(only selector) error {
 // session if the service is idle. It also delivers the events, so that calls do not wait for that.
 func (s *session) maintain() {
 	defer s.end()
-	idleCheck := time.Tick(s.options.idleTimeout)
+	idleCheck := time.Tick(idleTimeout)
 	var ejectionEnds <-chan time.Time
 	for {
 		select {

@@ -232,9 +232,9 @@ func TestExpiredInstanceIsDroppedOnlyAfterAFailedConnection(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, i := newBalancer(t, "adaptive", nil).Service("payments"), instance("p1")
 			i.Lease = &registry.Lease{}
-			s.SetInstances([]registry.Instance{i})
+			s.SetSnapshot(registry.Snapshot{Instances: []registry.Instance{i}})
 			i.Status, i.Expired = registry.Unhealthy, true
-			s.SetInstances([]registry.Instance{i})
+			s.SetSnapshot(registry.Snapshot{Instances: []registry.Instance{i}})
 			call := acquire(t, s)
 			time.Sleep(c.waited)
 			call.Done(c.outcome)
