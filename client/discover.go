@@ -160,19 +160,6 @@ func MaxStale(age time.Duration) ReadOption { return func(q *readOptions) { q.Ma
 // Tag selects instances with a tag. If used several times, all tags must match.
 func Tag(tag string) ReadOption { return func(q *readOptions) { q.Tags = append(q.Tags, tag) } }
 
-// Zone selects instances in a zone.
-func Zone(zone string) ReadOption { return func(q *readOptions) { q.Zone = zone } }
-
-// Metadata selects instances with a metadata pair. If used several times, all pairs must match.
-func Metadata(key, value string) ReadOption {
-	return func(q *readOptions) {
-		if q.Metadata == nil {
-			q.Metadata = map[string]string{}
-		}
-		q.Metadata[key] = value
-	}
-}
-
 // Filter selects instances that match an expression over their fields. [registry.Filter] describes the syntax.
 func Filter(expression string) ReadOption { return func(q *readOptions) { q.Filter = expression } }
 

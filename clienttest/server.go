@@ -104,15 +104,8 @@ func (s *Server) ReportHealth(service, id, check string, status registry.Status)
 }
 
 // SetPolicy sets or replaces the policy of p.Service.
-func (s *Server) SetPolicy(p registry.Policy) { s.changePolicy(fsm.PolicyChange{Policy: p}) }
-
-// DeletePolicy deletes the policy of a service, which must have one.
-func (s *Server) DeletePolicy(service string) {
-	s.changePolicy(fsm.PolicyChange{Policy: registry.Policy{Service: service}, Delete: true})
-}
-
-func (s *Server) changePolicy(change fsm.PolicyChange) {
-	_, _, err := s.node.ChangePolicy(context.Background(), node.Caller{}, change, maxWait)
+func (s *Server) SetPolicy(p registry.Policy) {
+	_, _, err := s.node.ChangePolicy(context.Background(), node.Caller{}, fsm.PolicyChange{Policy: p}, maxWait)
 	must(err)
 }
 

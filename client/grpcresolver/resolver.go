@@ -141,17 +141,6 @@ func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	return &builder{source: source, options: o, filter: b.Filter(), serviceConfig: string(text)}, nil
 }
 
-// Register registers the scheme for all gRPC clients of the process. Call it before the first client is created, or use
-// [New] instead.
-func Register(source lb.Source, opts ...Option) error {
-	b, err := New(source, opts...)
-	if err != nil {
-		return err
-	}
-	resolver.Register(b)
-	return nil
-}
-
 type builder struct {
 	source            lb.Source
 	options           *options

@@ -157,9 +157,6 @@ func TestInvalidOptions(t *testing.T) {
 		if _, err := grpcresolver.New(source, o); !errors.Is(err, lb.ErrInvalid) {
 			t.Errorf("New, %s: %v, want %v", name, err, lb.ErrInvalid)
 		}
-		if err := grpcresolver.Register(source, o); !errors.Is(err, lb.ErrInvalid) {
-			t.Errorf("Register, %s: %v, want %v", name, err, lb.ErrInvalid)
-		}
 	}
 }
 

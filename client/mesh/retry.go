@@ -238,11 +238,10 @@ func (c *call) pickUntried() (lb.Call, error) {
 }
 
 // Budget limits the retries and hedges of a service, so that they do not overload a service that has problems. In each
-// Window, it allows Share of the number of calls plus Floor for each second.
+// period of 10 s, it allows Share of the number of calls plus Floor for each second.
 type Budget struct {
-	Share  float64       // default: 0.2; a negative value means 0
-	Floor  float64       // default: 1; a negative value means 0
-	Window time.Duration // default: 10 s
+	Share float64 // default: 0.2; a negative value means 0
+	Floor float64 // default: 1; a negative value means 0
 }
 
 // retryBudget is the state of a [Budget]. It is safe for concurrent use.
@@ -255,7 +254,7 @@ type retryBudget struct {
 }
 
 func newRetryBudget(b Budget) *retryBudget {
-	span := cmp.Or(max(0, b.Window), 10*time.Second)
+	const span = 10 * time.Second
 	return &retryBudget{
 		share: max(0, cmp.Or(b.Share, 0.2)),
 		base:  max(0, cmp.Or(b.Floor, 1)) * span.Seconds(),
