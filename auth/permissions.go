@@ -87,8 +87,8 @@ func (p *Permissions) Allows(permission Permission, service string) bool {
 	}
 }
 
-// Validate returns nil or a [registry.InvalidError].
-func (p *Permissions) Validate() error {
+// validate returns nil or a [registry.InvalidError].
+func (p *Permissions) validate() error {
 	if len(p.Read)+len(p.Write)+len(p.Identity) == 0 && !p.Metrics && !p.Operator {
 		return &registry.InvalidError{Field: "permissions", Reason: "must include one of read, write, identity, metrics and operator"}
 	}

@@ -35,7 +35,7 @@ func (t *Token) Validate() error {
 	if !registry.ValidName(t.Name) {
 		return &registry.InvalidError{Field: "name", Reason: "must be valid as the name of a service, such as web-shop"}
 	}
-	return t.Permissions.Validate()
+	return t.Permissions.validate()
 }
 
 // secretPrefix lets people and secret scanners recognize a secret.

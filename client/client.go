@@ -70,8 +70,8 @@ var (
 
 // Defaults of a [Config].
 const (
-	DefaultTimeout = 10 * time.Second
-	DefaultLinger  = 2 * time.Minute
+	defaultTimeout = 10 * time.Second
+	defaultLinger  = 2 * time.Minute
 )
 
 // maxNameLength is the limit for [Config.Name] in bytes.
@@ -120,10 +120,10 @@ type Config struct {
 	// exist. Each client needs its own file. If empty, the cache is only in memory.
 	CacheFile string
 
-	// Timeout limits calls whose context has no deadline. 0 means [DefaultTimeout].
+	// Timeout limits calls whose context has no deadline. 0 means 10 s.
 	Timeout time.Duration
 
-	// Linger is how long a service is still watched after its last use. 0 means [DefaultLinger].
+	// Linger is how long a service is still watched after its last use. 0 means 2 minutes.
 	Linger time.Duration
 
 	// Logger receives warnings and state changes. If nil, nothing is logged.
@@ -143,8 +143,8 @@ type Config struct {
 	Transport http.RoundTripper
 }
 
-// Validate returns all errors in the configuration.
-func (c Config) Validate() error {
+// validate returns all errors in the configuration.
+func (c Config) validate() error {
 	var errs []error
 	fail := func(format string, args ...any) { errs = append(errs, fmt.Errorf("config: "+format, args...)) }
 	if len(c.Addrs) == 0 {
@@ -194,8 +194,8 @@ func (c Config) withDefaults() Config {
 	if c.CAFile == "" && c.TLSDir == "" && c.TLSConfig == nil && c.Transport == nil {
 		c.CAFile, c.TLSDir = os.Getenv(apiclient.EnvCAFile), os.Getenv(apiclient.EnvTLSDir)
 	}
-	c.Timeout = cmp.Or(c.Timeout, DefaultTimeout)
-	c.Linger = cmp.Or(c.Linger, DefaultLinger)
+	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
+	c.Linger = cmp.Or(c.Linger, defaultLinger)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.TracerProvider = cmp.Or(c.TracerProvider, otel.GetTracerProvider())
 	return c
@@ -227,7 +227,7 @@ type Client struct {
 
 // New returns a client. It reads the files of the configuration, but does not connect to the registry, which may be down.
 func New(config Config) (*Client, error) {
-	if err := config.Validate(); err != nil {
+	if err := config.validate(); err != nil {
 		return nil, err
 	}
 	config = config.withDefaults()

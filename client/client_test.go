@@ -54,7 +54,7 @@ func TestTLSConfig(t *testing.T) {
 		t.Errorf("the node received no request: %v", err)
 	}
 	config.Transport = http.DefaultTransport
-	if err := config.Validate(); err == nil || !strings.Contains(err.Error(), "TLSClientConfig") {
+	if err := config.validate(); err == nil || !strings.Contains(err.Error(), "TLSClientConfig") {
 		t.Errorf("with a transport: %v, want a hint at TLSClientConfig", err)
 	}
 }

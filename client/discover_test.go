@@ -138,7 +138,7 @@ func TestOutdatedDataIsNotUsedAfterAnOutage(t *testing.T) {
 		}
 		awaitCovered(t, c, "payments")
 		n.intercept(refuse)
-		time.Sleep(2 * DefaultLinger) // The service is unused and leaves the stream.
+		time.Sleep(2 * defaultLinger) // The service is unused and leaves the stream.
 		n.intercept(nil)
 		cluster.put("payments", "p2", registry.Healthy)
 		time.Sleep(10 * time.Minute)

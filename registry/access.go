@@ -10,7 +10,7 @@ import (
 
 // Limits of [Access.Allow].
 const (
-	MaxAllowed      = 256
+	maxAllowed      = 256
 	maxAllowedBytes = 4 << 10 // of all names together
 )
 
@@ -97,7 +97,7 @@ func (a *Access) validate() error {
 			return invalid(fmt.Sprintf("access.allow[%d]", n), "%.130q is neither an identity such as shop nor a prefix such as billing*", pattern)
 		}
 	}
-	return cmp.Or(validateCount("access.allow", len(a.Allow), MaxAllowed), validateLength("access.allow", strings.Join(a.Allow, ""), maxAllowedBytes))
+	return cmp.Or(validateCount("access.allow", len(a.Allow), maxAllowed), validateLength("access.allow", strings.Join(a.Allow, ""), maxAllowedBytes))
 }
 
 // ValidateIdentity returns an [InvalidError] for a field unless a service with this name, in lower case, can have a certificate. A SPIFFE ID

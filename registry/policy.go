@@ -14,7 +14,7 @@ import (
 // Limits of a policy.
 const (
 	MaxPolicyBytes   = 8 << 10 // as JSON, without the access rules
-	MaxSplitVersions = 8
+	maxSplitVersions = 8
 	MaxRoutes        = 32
 
 	maxVersionBytes  = 128
@@ -182,8 +182,8 @@ func (p *Policy) Validate() error {
 }
 
 func (s Split) validate() error {
-	if len(s) > MaxSplitVersions {
-		return invalid("split", "must have at most %d versions, not %d", MaxSplitVersions, len(s))
+	if len(s) > maxSplitVersions {
+		return invalid("split", "must have at most %d versions, not %d", maxSplitVersions, len(s))
 	}
 	for _, version := range slices.Sorted(maps.Keys(s)) {
 		field, share := fmt.Sprintf("split[%.128q]", version), s[version]

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Name is the name of the balancer in a gRPC service config. The resolver selects it.
-const Name = "muster"
+// balancerName is the name of the balancer in a gRPC service config. The resolver selects it.
+const balancerName = "muster"
 
 // gRPC allows registering a balancer only during initialization. Clients with other targets than muster:/// are not
 // affected.
@@ -25,7 +25,7 @@ var _ = func() bool { balancer.Register(balancerBuilder{}); return true }()
 
 type balancerBuilder struct{}
 
-func (balancerBuilder) Name() string { return Name }
+func (balancerBuilder) Name() string { return balancerName }
 
 // Build lets a pick_first balancer of gRPC manage the connection to each instance.
 func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer.Balancer {
@@ -82,7 +82,7 @@ type connState struct {
 func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
 	state, ok := s.ResolverState.Attributes.Value(stateKey{}).(*resolverState)
 	if !ok {
-		return fmt.Errorf("balancer %q needs the resolver of package grpcresolver: %w", Name, balancer.ErrBadResolverState)
+		return fmt.Errorf("balancer %q needs the resolver of package grpcresolver: %w", balancerName, balancer.ErrBadResolverState)
 	}
 	s.ResolverState.Endpoints = state.endpoints // With HTTPS_PROXY, gRPC has replaced them with the proxy.
 	if err := b.beginUpdate(state); err != nil {

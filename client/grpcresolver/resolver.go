@@ -35,7 +35,7 @@ import (
 const Scheme = "muster"
 
 // balancerConfig selects the balancer in a service config.
-const balancerConfig = `[{"` + Name + `":{}}]`
+const balancerConfig = `[{"` + balancerName + `":{}}]`
 
 // Option configures the resolver and its balancer.
 type Option func(*options)

@@ -156,5 +156,5 @@ func (d *Directory) Call(ctx context.Context, raftID, name string, request []byt
 
 // RaftLayer returns the part of the port that Raft uses. It connects to the current address of each member.
 func (d *Directory) RaftLayer() raft.StreamLayer {
-	return d.Port.RaftLayer(func(a raft.ServerAddress) Address { return d.Locate(ParseMember(a)).address() })
+	return d.Port.raftLayer(func(a raft.ServerAddress) Address { return d.Locate(ParseMember(a)).address() })
 }

@@ -20,8 +20,8 @@ func (v View) Filter(keep func(Entry) bool) View {
 	return slices.DeleteFunc(slices.Clone(v), func(e Entry) bool { return !keep(e) })
 }
 
-// Leader returns the leader with the highest term, or the zero value if none responds.
-func (v View) Leader() (leader Entry) {
+// leader returns the leader with the highest term, or the zero value if none responds.
+func (v View) leader() (leader Entry) {
 	for _, e := range v {
 		if e.Leads() && e.Status.Term > leader.Status.Term {
 			leader = e
@@ -53,7 +53,7 @@ type Health struct {
 // Health returns the health of each member by Raft id. A healthy member reports no problem, follows the leader and applies the log.
 // It can also connect to all healthy voters, and they to it. So any majority of healthy voters can elect a leader and commit writes.
 func (v View) Health() map[string]Health {
-	health, leader := map[string]Health{}, v.Leader()
+	health, leader := map[string]Health{}, v.leader()
 	for _, e := range v {
 		health[e.RaftID] = e.ownHealth(leader)
 	}
@@ -129,7 +129,7 @@ func (v View) linkFaults(e Entry) (faults []string) {
 // FailureTolerance returns how many voters may fail, whichever they are, while the cluster still takes writes. It is 0 unless the
 // leader is healthy and has the same voters as this node.
 func (v View) FailureTolerance() int {
-	leader, health := v.Leader(), v.Health()
+	leader, health := v.leader(), v.Health()
 	voters := v.Filter(func(e Entry) bool { return e.Voter })
 	sameVoters := slices.EqualFunc(voters, leader.Status.Voters, func(e Entry, raftID string) bool { return e.RaftID == raftID })
 	if health[leader.RaftID].State != api.NodeHealthy || leader.Status.WriteError != nil || !sameVoters {

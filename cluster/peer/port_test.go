@@ -76,7 +76,7 @@ func TestClosePeerPortCancelsDials(t *testing.T) {
 		p := openPortOn(t, unresponsiveNetwork{newPipeNetwork()}, "here:1", "A")
 		done := make(chan error, 1)
 		go func() {
-			_, err := p.RaftLayer(toHere).Dial("there:1", time.Hour)
+			_, err := p.raftLayer(toHere).Dial("there:1", time.Hour)
 			done <- err
 		}()
 		synctest.Wait()

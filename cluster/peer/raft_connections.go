@@ -151,8 +151,8 @@ type replayConn struct {
 
 func (c *replayConn) Read(b []byte) (int, error) { return c.all.Read(b) }
 
-// RaftLayer returns the part of the port that Raft uses. The function translates the addresses in Raft's configuration.
-func (p *Port) RaftLayer(parse func(raft.ServerAddress) Address) raft.StreamLayer {
+// raftLayer returns the part of the port that Raft uses. The function translates the addresses in Raft's configuration.
+func (p *Port) raftLayer(parse func(raft.ServerAddress) Address) raft.StreamLayer {
 	return raftStreamLayer{p.raft, p, parse}
 }
 

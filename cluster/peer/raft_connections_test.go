@@ -58,7 +58,7 @@ func TestRaftAndCallsShareThePeerPort(t *testing.T) {
 		go p.Serve() //nolint:errcheck // ends with the port
 		defer p.StopServing(t.Context())
 
-		conn, err := p.RaftLayer(toHere).Dial("here:1", time.Second)
+		conn, err := p.raftLayer(toHere).Dial("here:1", time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -60,7 +60,7 @@ func (a *assignment) others(service, id string) []string {
 func (c *Checker) watchPeers(ctx context.Context) {
 	for {
 		if c.assignment.setPeers(c.config.Peers()) {
-			c.Reassign()
+			c.reassign()
 		}
 		if !concurrent.Sleep(ctx, peersInterval) {
 			return

@@ -51,7 +51,7 @@ type SchedulerConfig struct {
 	// Report receives the result of each run. The next run of the same check starts after Report has returned.
 	Report func(ctx context.Context, r Run)
 
-	// Assigned reports whether this node checks an instance. It must not call the scheduler. Call [Scheduler.Reassign]
+	// Assigned reports whether this node checks an instance. It must not call the scheduler. Call [Scheduler.reassign]
 	// when its results change. Nil means that this node checks all instances.
 	Assigned func(service, id string) bool
 
@@ -224,8 +224,8 @@ func (s *Scheduler) SetInstances(all iter.Seq[*registry.Instance]) {
 	}
 }
 
-// Reassign asks [SchedulerConfig.Assigned] again for every instance.
-func (s *Scheduler) Reassign() {
+// reassign asks [SchedulerConfig.Assigned] again for every instance.
+func (s *Scheduler) reassign() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, i := range s.instances {

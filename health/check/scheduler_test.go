@@ -227,7 +227,7 @@ func TestReassignedChecksRunWithinTheirInterval(t *testing.T) {
 			t.Fatalf("checks of another node ran: %v", probes)
 		}
 		assigned = true
-		s.scheduler.Reassign()
+		s.scheduler.reassign()
 		if probes, _ := s.after(20 * time.Millisecond); len(probes) > 5 {
 			t.Errorf("%d checks run in a burst; want at most 5", len(probes))
 		}
@@ -236,7 +236,7 @@ func TestReassignedChecksRunWithinTheirInterval(t *testing.T) {
 			t.Errorf("%d checks ran; want 90 to 99, without web-7", n)
 		}
 		assigned = false
-		s.scheduler.Reassign()
+		s.scheduler.reassign()
 		if probes, _ := s.after(time.Minute); len(probes) > 0 || s.scheduler.Stats().Assigned != 0 {
 			t.Errorf("checks of another node ran: %v", probes)
 		}

@@ -18,9 +18,9 @@ const (
 	pingRetryInterval = 50 * time.Millisecond
 )
 
-// NodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat it forwarded get a full TTL
+// nodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat it forwarded get a full TTL
 // from now before they expire (rule 4), even if the node responds again.
-func (l *Lessor) NodeUnreachable(node string) {
+func (l *Lessor) nodeUnreachable(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.leading {
@@ -81,7 +81,7 @@ func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	m.mu.Lock()
 	delete(m.forwarders, node)
 	m.mu.Unlock()
-	m.lessor.NodeUnreachable(node)
+	m.lessor.nodeUnreachable(node)
 	if responded { // A node that never responds may still send heartbeats through another node. Do not log each time.
 		m.logger.Info("a node that forwards heartbeats is unreachable; its leases get a grace period", "raft_id", node)
 	}

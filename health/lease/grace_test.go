@@ -9,12 +9,12 @@ import (
 
 func TestOneGracePeriodPerHeartbeat(t *testing.T) {
 	f := newFixture(t)
-	f.renew(Renewed)
+	f.renew(outcomeRenewed)
 	f.sleep(time.Second)
-	f.lessor.NodeUnreachable("n3") // has not forwarded the heartbeat
-	f.lessor.NodeUnreachable("n2")
+	f.lessor.nodeUnreachable("n3") // has not forwarded the heartbeat
+	f.lessor.nodeUnreachable("n2")
 	f.sleep(2500 * time.Millisecond)
-	f.lessor.NodeUnreachable("n2")
+	f.lessor.nodeUnreachable("n2")
 	f.wantEvidence(f.wantDue(500*time.Millisecond),
 		"no heartbeat for 3s since the node that forwarded the last one became unreachable")
 }
@@ -22,11 +22,11 @@ func TestOneGracePeriodPerHeartbeat(t *testing.T) {
 func TestNewTermForgetsUnreachableNodes(t *testing.T) {
 	f := newFixture(t)
 	f.sleep(2 * time.Second)
-	f.lessor.NodeUnreachable("n2")
-	f.lessor.Demote()
-	f.lessor.Promote(3)
+	f.lessor.nodeUnreachable("n2")
+	f.lessor.demote()
+	f.lessor.promote(3)
 	lease := operation.LeaseName{Service: "web", ID: "web-1", Index: f.index}
-	f.lessor.TakeOver(3, []Age{{Lease: lease, Age: 2500 * time.Millisecond, Via: "n2"}})
+	f.lessor.takeOver(3, []leaseAge{{Lease: lease, Age: 2500 * time.Millisecond, Via: "n2"}})
 	f.wantDue(500 * time.Millisecond)
 }
 

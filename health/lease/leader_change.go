@@ -19,12 +19,12 @@ const (
 	agesPerCall = 16 * agesPerLock
 )
 
-// Promote starts to renew and expire leases as the leader of a term. Every lease gets a full TTL from now (rule 2). The
+// promote starts to renew and expire leases as the leader of a term. Every lease gets a full TTL from now (rule 2). The
 // state must already include everything that earlier terms committed.
 //
-// Promote ignores a term that is over or whose lease ages were transferred. But it resumes the current term after [Lessor.Demote]: Raft may
+// It ignores a term that is over or whose lease ages were transferred. But it resumes the current term after [Lessor.demote]: Raft may
 // report the loss of an earlier term only after this node has won the next one.
-func (l *Lessor) Promote(term uint64) {
+func (l *Lessor) promote(term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if term < l.term || term == l.term && (l.leading || l.transferred) {
@@ -39,14 +39,14 @@ func (l *Lessor) Promote(term uint64) {
 	l.promotedAt = l.clock.last
 }
 
-// Demote stops renewing and expiring leases, because this node is no longer the leader.
-func (l *Lessor) Demote() {
+// demote stops renewing and expiring leases, because this node is no longer the leader.
+func (l *Lessor) demote() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.demote()
+	l.demoteLocked()
 }
 
-func (l *Lessor) demote() {
+func (l *Lessor) demoteLocked() {
 	if l.leading {
 		l.clock.advance()
 		l.leading = false
@@ -59,7 +59,7 @@ func (l *Lessor) periodStart(lease *record) time.Duration {
 	case lease.term == l.term:
 		return lease.start
 	case !lease.instance.expired:
-		return l.firstTTLStart // Rule 2, without visiting every lease in Promote.
+		return l.firstTTLStart // Rule 2, without visiting every lease in promote.
 	default:
 		// The wait for deregistration can take days, so it continues when the leader changes. But at least one TTL must be
 		// left: there may have been no leader to receive a heartbeat.
@@ -68,35 +68,35 @@ func (l *Lessor) periodStart(lease *record) time.Duration {
 	}
 }
 
-// Age tells the next leader for how long a lease has run since its last renewal.
-type Age struct {
+// leaseAge tells the next leader for how long a lease has run since its last renewal.
+type leaseAge struct {
 	Lease operation.LeaseName
 	Age   time.Duration
 	Via   string // the node that forwarded the last heartbeat; empty if unknown or if its grace period was used
 }
 
-// Transfer returns the ages of all running leases, for the new leader of a term. It returns nil if this node did not lead in
+// transfer returns the ages of all running leases, for the new leader of a term. It returns nil if this node did not lead in
 // the term directly before (rule 5). Only the leader of the new term may request a transfer.
 //
-// Transfer also demotes this node, which may not have noticed the election yet. Otherwise it could renew leases after it has
+// It also demotes this node, which may not have noticed the election yet. Otherwise it could renew leases after it has
 // returned their ages.
-func (l *Lessor) Transfer(term uint64) []Age {
+func (l *Lessor) transfer(term uint64) []leaseAge {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.term == 0 || term != l.term+1 { // rule 5
 		return nil
 	}
-	l.demote()
+	l.demoteLocked()
 	l.transferred = true
 	if l.suspended {
 		return nil // The leases have not begun to age, and the next leader may find the restore settled already.
 	}
-	ages := make([]Age, 0, len(l.leases))
+	ages := make([]leaseAge, 0, len(l.leases))
 	for _, lease := range l.leases {
 		if lease.instance.expired {
 			continue
 		}
-		age := Age{Lease: lease.name(), Age: l.clock.elapsed - l.periodStart(lease)}
+		age := leaseAge{Lease: lease.name(), Age: l.clock.elapsed - l.periodStart(lease)}
 		if lease.term == l.term {
 			age.Via = lease.via
 		}
@@ -105,12 +105,12 @@ func (l *Lessor) Transfer(term uint64) []Age {
 	return ages
 }
 
-// TakeOver continues leases at the ages that the previous leader returned from [Lessor.Transfer], so that a stopped instance
+// takeOver continues leases at the ages that the previous leader returned from [Lessor.transfer], so that a stopped instance
 // does not get another full TTL. It skips leases that this leader has already renewed, and ignores terms other than its own.
 //
 // The ages count from this call, so make it soon. They can't count from the promotion, because the previous leader may have
 // measured them later than that.
-func (l *Lessor) TakeOver(term uint64, ages []Age) {
+func (l *Lessor) takeOver(term uint64, ages []leaseAge) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.leading || term != l.term {
@@ -128,7 +128,7 @@ func (l *Lessor) TakeOver(term uint64, ages []Age) {
 }
 
 // takeOver asks all voters for the ages of their leases. Only the leader of the previous term has any; see
-// [Lessor.Transfer].
+// [Lessor.transfer].
 func (m *Manager) takeOver(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
@@ -155,7 +155,7 @@ func (m *Manager) takeOverFrom(ctx context.Context, voter string, term uint64) (
 			}
 		}
 		for some := range slices.Chunk(ages, agesPerLock) {
-			m.lessor.TakeOver(term, some)
+			m.lessor.takeOver(term, some)
 		}
 		if count += len(ages); len(ages) < agesPerCall {
 			return count, nil
@@ -171,14 +171,14 @@ type transferRequest struct {
 
 type transferredAges struct {
 	term uint64
-	ages []Age
+	ages []leaseAge
 }
 
 // handleTransfer responds with the ages of this node's leases, if it led in the term before the requested one. It measures them at
 // the first request. An age that is too low only lets a lease run longer.
-func (m *Manager) handleTransfer(_ context.Context, r transferRequest) ([]Age, error) {
+func (m *Manager) handleTransfer(_ context.Context, r transferRequest) ([]leaseAge, error) {
 	if r.Offset == 0 {
-		measured := &transferredAges{r.Term, m.lessor.Transfer(r.Term)}
+		measured := &transferredAges{r.Term, m.lessor.transfer(r.Term)}
 		m.transfer.Store(measured)
 		time.AfterFunc(transferTimeout, func() { m.transfer.CompareAndSwap(measured, nil) })
 	}

@@ -8,73 +8,73 @@ import (
 
 func TestTransfer(t *testing.T) {
 	f := newFixture(t)
-	f.renew(Renewed)
+	f.renew(outcomeRenewed)
 	f.sleep(2 * time.Second)
 	next := f.newLessor()
-	next.Promote(2)
-	ages := f.lessor.Transfer(2)
+	next.promote(2)
+	ages := f.lessor.transfer(2)
 	if len(ages) != 1 {
 		t.Fatalf("the ages are %v, want one", ages)
 	}
-	f.lessor.Promote(1) // This term has ended.
-	if term := f.lessor.Renew("n2", []Heartbeat{{Service: "web", ID: "web-1"}}); term != 0 {
+	f.lessor.promote(1) // This term has ended.
+	if term := f.lessor.renew("n2", []Heartbeat{{Service: "web", ID: "web-1"}}); term != 0 {
 		t.Error("the previous leader still renews leases")
 	}
-	if f.lessor.Transfer(3) != nil {
+	if f.lessor.transfer(3) != nil {
 		t.Error("a leader transfers lease ages to another term than the next")
 	}
-	next.TakeOver(2, ages)
+	next.takeOver(2, ages)
 	f.lessor = next
 	f.wantDue(time.Second)
 }
 
 func TestLateTransferDoesNotShortenLeases(t *testing.T) {
 	f := newFixture(t)
-	f.renew(Renewed)
+	f.renew(outcomeRenewed)
 	next := f.newLessor()
 	f.sleep(time.Second)
-	next.Promote(2)
+	next.promote(2)
 	for range 30 {
 		f.sleep(Tick)
-		next.Due(8)
+		next.due(8)
 	}
-	next.TakeOver(2, f.lessor.Transfer(2))
+	next.takeOver(2, f.lessor.transfer(2))
 	f.lessor = next
 	f.wantDue(time.Second / 2)
 }
 
 func TestTakeOverDoesNotExtendLeases(t *testing.T) {
 	f := newFixture(t)
-	f.renew(Renewed)
-	ages := f.lessor.Transfer(2)
+	f.renew(outcomeRenewed)
+	ages := f.lessor.transfer(2)
 	f.lessor = f.newLessor()
-	f.lessor.Promote(2)
+	f.lessor.promote(2)
 	f.sleep(time.Second)
-	f.lessor.TakeOver(2, ages)
+	f.lessor.takeOver(2, ages)
 	f.wantDue(2 * time.Second)
 }
 
 func TestTransferIncludesForwardingNode(t *testing.T) {
 	f := newFixture(t)
-	f.renew(Renewed)
+	f.renew(outcomeRenewed)
 	f.sleep(2 * time.Second)
-	ages := f.lessor.Transfer(2)
+	ages := f.lessor.transfer(2)
 	f.lessor = f.newLessor()
-	f.lessor.Promote(2)
-	f.lessor.TakeOver(2, ages)
+	f.lessor.promote(2)
+	f.lessor.takeOver(2, ages)
 	f.sleep(time.Second / 2)
-	f.lessor.NodeUnreachable("n2")
+	f.lessor.nodeUnreachable("n2")
 	f.wantDue(3 * time.Second)
 }
 
 func TestTakeOverIgnoresReplacedLease(t *testing.T) {
 	f := newFixture(t)
 	f.sleep(2 * time.Second)
-	ages := f.lessor.Transfer(2)
+	ages := f.lessor.transfer(2)
 	f.lessor = f.newLessor()
 	f.register(3 * time.Second) // The previous leader has not applied this.
-	f.lessor.Promote(2)
-	f.lessor.TakeOver(2, ages)
+	f.lessor.promote(2)
+	f.lessor.takeOver(2, ages)
 	f.wantDue(3 * time.Second)
 }
 

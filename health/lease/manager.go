@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	callRenew    rpc.Method[renewRequest, []result] = "lease-renew"
-	callPing     rpc.Method[rpc.None, rpc.None]     = "lease-ping"
-	callTransfer rpc.Method[transferRequest, []Age] = "lease-transfer"
+	callRenew    rpc.Method[renewRequest, []result]      = "lease-renew"
+	callPing     rpc.Method[rpc.None, rpc.None]          = "lease-ping"
+	callTransfer rpc.Method[transferRequest, []leaseAge] = "lease-transfer"
 )
 
 const (
@@ -112,19 +112,19 @@ func (m *Manager) lead(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
-	defer m.lessor.Demote()
+	defer m.lessor.demote()
 	defer cancel()
 
 	m.mu.Lock()
 	clear(m.forwarders)
 	m.mu.Unlock()
-	m.lessor.Promote(term)
+	m.lessor.promote(term)
 	running.Go(func() { m.takeOver(ctx, term) })
 	ticker := time.NewTicker(Tick)
 	defer ticker.Stop()
 	for m.cluster.ReadyTerm() == term {
 		for range maxDueBatches {
-			dueTerm, ops := m.lessor.Due(maxOperations)
+			dueTerm, ops := m.lessor.due(maxOperations)
 			if len(ops) > 0 {
 				running.Go(func() { m.commit(ctx, dueTerm, ops) })
 			}
@@ -148,7 +148,7 @@ func (m *Manager) lead(ctx context.Context, term uint64) {
 // commit proposes operations of the lessor and reports the result to it.
 func (m *Manager) commit(ctx context.Context, term uint64, ops []operation.Operation) {
 	results, err := m.commitWithin(ctx, term, ops)
-	m.lessor.ProposalDone(term, ops, err != nil && !fault.IsUnknown(err))
+	m.lessor.proposalDone(term, ops, err != nil && !fault.IsUnknown(err))
 	for n, result := range results {
 		if !result.Changed {
 			continue

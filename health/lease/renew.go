@@ -13,50 +13,50 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// Outcome is the result of a heartbeat.
-type Outcome uint8
+// heartbeatOutcome is the result of a heartbeat.
+type heartbeatOutcome uint8
 
 const (
-	// Renewed means that the lease has its full TTL again. See [Lessor.Renew] for when to acknowledge the heartbeat.
-	Renewed Outcome = iota + 1
+	// outcomeRenewed means that the lease has its full TTL again. See [Lessor.renew] for when to acknowledge the heartbeat.
+	outcomeRenewed heartbeatOutcome = iota + 1
 
-	// NotFound means that the instance has no lease or does not exist.
-	NotFound
+	// outcomeNotFound means that the instance has no lease or does not exist.
+	outcomeNotFound
 
-	// Expired means that the lease has expired. Propose [Heartbeat.Revival] and report the result to
-	// [Lessor.ProposalDone]. Then renew again.
-	Expired
+	// outcomeExpired means that the lease has expired. Propose [Heartbeat.revival] and report the result to
+	// [Lessor.proposalDone]. Then renew again.
+	outcomeExpired
 
-	// Pending means that an operation on the lease was proposed and may still take effect. Renew again later.
-	Pending
+	// outcomePending means that an operation on the lease was proposed and may still take effect. Renew again later.
+	outcomePending
 
-	// Superseded means that the lease belongs to another process. It was not renewed.
-	Superseded
+	// outcomeSuperseded means that the lease belongs to another process. It was not renewed.
+	outcomeSuperseded
 )
 
-// Heartbeat is a heartbeat of one instance. [Lessor.Renew] sets its result.
+// Heartbeat is a heartbeat of one instance. [Lessor.renew] sets its result.
 type Heartbeat struct {
 	Service, ID    string
 	RegistrationID string // of the sending process; may be empty
 	Digest         string // of the document that the process has registered; may be empty
 	Check          string // the name of a TTL check, or empty; with a check, Digest is that of its result
 
-	Outcome Outcome
+	Outcome heartbeatOutcome
 	Lease   operation.LeaseName // set if the lease has expired
 }
 
-// Revival returns the operation that revives an expired lease. The node is the one that received the heartbeat.
-func (h Heartbeat) Revival(node string) operation.ReviveLease {
+// revival returns the operation that revives an expired lease. The node is the one that received the heartbeat.
+func (h Heartbeat) revival(node string) operation.ReviveLease {
 	cause := operation.Cause{Evidence: "heartbeat received", SeenBy: []string{node}}
 	return operation.ReviveLease{LeaseName: h.Lease, Cause: cause}
 }
 
-// Renew renews leases with heartbeats that a node forwarded, and sets their outcomes. It returns the current term, or 0 if
+// renew renews leases with heartbeats that a node forwarded, and sets their outcomes. It returns the current term, or 0 if
 // this node is not the leader.
 //
 // Do not acknowledge a renewal yet: another leader may already have expired the lease. First let a quorum confirm that this
-// node is still the leader, in a round that starts after Renew has returned. Then check that the term is still the same.
-func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
+// node is still the leader, in a round that starts after renew has returned. Then check that the term is still the same.
+func (l *Lessor) renew(via string, heartbeats []Heartbeat) (term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.leading {
@@ -68,16 +68,16 @@ func (l *Lessor) Renew(via string, heartbeats []Heartbeat) (term uint64) {
 		lease := l.leases[keyOf(h.Service, h.ID, h.Check)]
 		switch {
 		case lease == nil, h.Check != "" && lease.instance.expired: // Only a report in the log revives a check.
-			h.Outcome = NotFound
+			h.Outcome = outcomeNotFound
 		case (&registry.Instance{RegistrationID: lease.instance.registrationID}).Supersedes(h.RegistrationID):
-			h.Outcome = Superseded
+			h.Outcome = outcomeSuperseded
 		case l.pending(lease): // rule 1
-			h.Outcome = Pending
+			h.Outcome = outcomePending
 		case lease.instance.expired:
-			h.Outcome, h.Lease = Expired, lease.name()
+			h.Outcome, h.Lease = outcomeExpired, lease.name()
 			l.setProposed(lease)
 		default:
-			h.Outcome = Renewed
+			h.Outcome = outcomeRenewed
 			lease.restart(l.term, now, via)
 		}
 	}
@@ -120,7 +120,7 @@ func (m *Manager) handleRenew(ctx context.Context, r renewRequest) ([]result, er
 	for n, h := range r.Heartbeats {
 		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID, RegistrationID: h.RegistrationID, Digest: h.Digest, Check: h.Check}
 	}
-	term := m.lessor.Renew(r.Via, heartbeats)
+	term := m.lessor.renew(r.Via, heartbeats)
 	if term == 0 {
 		return nil, fault.ErrNotLeader
 	}
@@ -142,38 +142,38 @@ func (m *Manager) handleRenew(ctx context.Context, r renewRequest) ([]result, er
 func (m *Manager) revive(term uint64, node string, heartbeats []Heartbeat) {
 	var ops []operation.Operation
 	for _, h := range heartbeats {
-		if h.Outcome == Expired {
-			ops = append(ops, h.Revival(node))
+		if h.Outcome == outcomeExpired {
+			ops = append(ops, h.revival(node))
 		}
 	}
 	for some := range slices.Chunk(ops, maxOperations) {
 		select {
 		case m.revivals <- revivals{term, some}:
 		default: // Too many wait already. The next heartbeats try again.
-			m.lessor.ProposalDone(term, some, true)
+			m.lessor.proposalDone(term, some, true)
 		}
 	}
 }
 
 func resultOf(state *catalog.State, h Heartbeat) result {
 	outcome := h.Outcome
-	if outcome == Expired || outcome == Pending {
+	if outcome == outcomeExpired || outcome == outcomePending {
 		return undecided
 	}
-	if outcome == Renewed && h.Digest == "" {
+	if outcome == outcomeRenewed && h.Digest == "" {
 		return renewed
 	}
 	i, err := state.Instance(h.Service, h.ID)
 	switch {
-	case err != nil && outcome == Renewed:
+	case err != nil && outcome == outcomeRenewed:
 		return undecided // The instance is being deregistered.
 	case err != nil:
 		return missing
 	case i.Supersedes(h.RegistrationID):
 		return conflict
-	case h.Check != "" && outcome != Superseded:
+	case h.Check != "" && outcome != outcomeSuperseded:
 		return resultOfCheck(i.Check(h.Check), h)
-	case outcome == NotFound && i.Lease != nil, outcome == Superseded:
+	case outcome == outcomeNotFound && i.Lease != nil, outcome == outcomeSuperseded:
 		return undecided // The instance is being registered.
 	case h.Digest != "" && h.Digest != codec.Digest(i):
 		return differs
@@ -189,7 +189,7 @@ func resultOfCheck(c *registry.Check, h Heartbeat) result {
 		return missing
 	case h.Digest != codec.ReportDigest(c.Status, c.Output):
 		return differs
-	case h.Outcome != Renewed && c.AwaitsReport():
+	case h.Outcome != outcomeRenewed && c.AwaitsReport():
 		return undecided // The check is being changed.
 	default:
 		return renewed

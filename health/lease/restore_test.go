@@ -13,8 +13,8 @@ func TestLeaderChangeAtTheEndOfARestore(t *testing.T) {
 	f.sleep(time.Minute)
 	recent = false
 	transfer := func(to *Lessor, term uint64) {
-		to.Promote(term)
-		to.TakeOver(term, f.lessor.Transfer(term))
+		to.promote(term)
+		to.takeOver(term, f.lessor.transfer(term))
 		f.lessor = to
 	}
 	transfer(f.newLessor(), 2)

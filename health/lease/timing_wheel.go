@@ -3,7 +3,7 @@ package lease
 import "time"
 
 const (
-	// Tick is the resolution of lease timers, and how often the leader must call [Lessor.Due].
+	// Tick is the resolution of lease timers, and how often the leader must call [Lessor.due].
 	Tick = 50 * time.Millisecond
 
 	// maxStep is the longest time that the clock counts between two readings.

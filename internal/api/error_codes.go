@@ -56,11 +56,11 @@ var (
 	ErrPathNotFound         = errors.New("path not found")
 	ErrWatchNotFound        = errors.New("watch not found")
 	ErrTokenNotFound        = errors.New("token not found")
-	ErrMethodNotAllowed     = errors.New("method not allowed")
-	ErrTooLarge             = errors.New("too large")
-	ErrUnsupportedMediaType = errors.New("unsupported media type")
+	errMethodNotAllowed     = errors.New("method not allowed")
+	errTooLarge             = errors.New("too large")
+	errUnsupportedMediaType = errors.New("unsupported media type")
 	ErrRateLimited          = errors.New("rate limited")
-	ErrInternal             = errors.New("internal error")
+	errInternal             = errors.New("internal error")
 )
 
 // RetryAfter is the value of the header Retry-After: the shortest that it can express, and longer than most elections.
@@ -87,12 +87,12 @@ var codes = []codeInfo{
 	{CodeNodeNotFound, http.StatusNotFound, "Node not found", fault.ErrNodeNotFound, false},
 	{CodeWatchNotFound, http.StatusNotFound, "Watch not found", ErrWatchNotFound, false},
 	{CodeTokenNotFound, http.StatusNotFound, "Token not found", ErrTokenNotFound, false},
-	{CodeMethodNotAllowed, http.StatusMethodNotAllowed, "Method not allowed", ErrMethodNotAllowed, false},
+	{CodeMethodNotAllowed, http.StatusMethodNotAllowed, "Method not allowed", errMethodNotAllowed, false},
 	{CodeConflict, http.StatusConflict, "Conflict", fault.ErrConflict, false},
 	{CodeSuperseded, http.StatusConflict, "Superseded", registry.ErrSuperseded, false},
 	{CodePreconditionFailed, http.StatusPreconditionFailed, "Precondition failed", registry.ErrPreconditionFailed, false},
-	{CodeTooLarge, http.StatusRequestEntityTooLarge, "Too large", ErrTooLarge, false},
-	{CodeUnsupportedMediaType, http.StatusUnsupportedMediaType, "Unsupported media type", ErrUnsupportedMediaType, false},
+	{CodeTooLarge, http.StatusRequestEntityTooLarge, "Too large", errTooLarge, false},
+	{CodeUnsupportedMediaType, http.StatusUnsupportedMediaType, "Unsupported media type", errUnsupportedMediaType, false},
 	{CodeRateLimited, http.StatusTooManyRequests, "Rate limited", ErrRateLimited, true},
 	{CodeNotReady, http.StatusServiceUnavailable, "Not ready", fault.ErrNotReady, true},
 	{CodeNoLeader, http.StatusServiceUnavailable, "No leader", fault.ErrNoLeader, true},
@@ -102,7 +102,7 @@ var codes = []codeInfo{
 	{CodeIndexNotReached, http.StatusGatewayTimeout, "Index not reached", fault.ErrIndexNotReached, true},
 	{CodeTimeout, http.StatusGatewayTimeout, "Timed out", fault.ErrTimeout, true},
 	{CodeDiskFull, http.StatusInsufficientStorage, "Disk full", fault.ErrDiskFull, false},
-	{CodeInternal, http.StatusInternalServerError, "Internal error", ErrInternal, false},
+	{CodeInternal, http.StatusInternalServerError, "Internal error", errInternal, false},
 }
 
 // ErrorCode returns the code of an error: [CodeTimeout] if a context ended, and [CodeInternal] for unknown errors.
@@ -180,7 +180,7 @@ func ProblemFromError(err error) *Problem {
 	} else {
 		code := ErrorCode(err)
 		p = *NewProblem(code, err.Error())
-		if code == CodeInternal && !errors.Is(err, ErrInternal) {
+		if code == CodeInternal && !errors.Is(err, errInternal) {
 			p.Detail = "an internal error occurred; see the log of this node"
 		}
 	}

@@ -230,9 +230,9 @@ type refresher struct {
 	failed chan struct{} // has an element if a node failed and another one responded
 }
 
-// RefreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the client. It
+// refreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the client. It
 // removes former members, but never a configured address.
-func RefreshEndpoints(ctx context.Context, c *Client) error {
+func refreshEndpoints(ctx context.Context, c *Client) error {
 	call := getAddresses().request
 	result, _, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(preferWatched, call.timeout))
 	if err != nil {
@@ -249,12 +249,12 @@ func RefreshEndpoints(ctx context.Context, c *Client) error {
 	return nil
 }
 
-// KeepEndpointsFresh calls [RefreshEndpoints] at the first use of the client, regularly and after the failure of a node, until
+// KeepEndpointsFresh calls [refreshEndpoints] at the first use of the client, regularly and after the failure of a node, until
 // ctx ends. It makes no calls while the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	delay, afterFailure := rand.N(minRefreshDelay), backoff.New(minRefreshDelay, maxRefreshDelay)
 	for refreshed := false; concurrent.Sleep(ctx, delay) && c.awaitQuickResponse(ctx); {
-		switch err := RefreshEndpoints(ctx, c); {
+		switch err := refreshEndpoints(ctx, c); {
 		case err == nil:
 			refreshed = true
 		case errors.Is(err, api.ErrUnauthorized) && c.credentials.source.isAnonymous():

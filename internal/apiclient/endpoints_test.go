@@ -107,7 +107,7 @@ func TestRefreshReplacesDiscoveredEndpoints(t *testing.T) {
 	c := client(t, node.url)
 	for _, now := range [][]string{{"http://n2:1", "http://n3:1", "https://n4:1"}, {"http://n3:1"}, {}} {
 		listed = now
-		if err := RefreshEndpoints(t.Context(), c); err != nil {
+		if err := refreshEndpoints(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
 		want := 1
@@ -125,11 +125,11 @@ func TestRefreshReplacesDiscoveredEndpoints(t *testing.T) {
 func TestRefreshFromNodeWithoutClusterChangesNothing(t *testing.T) {
 	responses := `{"id": "C1", "nodes": [{"http": "http://n2:1"}]}`
 	c := client(t, serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, responses) }).url)
-	if err := RefreshEndpoints(t.Context(), c); err != nil {
+	if err := refreshEndpoints(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
 	for _, responses = range []string{`{"id": "", "nodes": []}`, `{}`, ""} {
-		if err := RefreshEndpoints(t.Context(), c); err == nil || c.endpoints.count() != 2 {
+		if err := refreshEndpoints(t.Context(), c); err == nil || c.endpoints.count() != 2 {
 			t.Errorf("after %q %d nodes are known, %v, want an error and 2", responses, c.endpoints.count(), err)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// DigestSize is the number of hexadecimal digits in a [Digest].
-const DigestSize = 32
+// digestSize is the number of hexadecimal digits in a [Digest].
+const digestSize = 32
 
 // Digest identifies the document that a client registered. It does not depend on what the
 // registry adds, such as the status, the indexes and the results of the checks, on the registration ID, the display name, or the
@@ -21,13 +21,13 @@ func Digest(i *registry.Instance) string {
 	document.Tags = sorted(i.Tags, strings.Compare)
 	document.Checks = sorted(i.Checks, func(a, b registry.Check) int { return strings.Compare(a.Name, b.Name) })
 	sum := sha256.Sum256(Append(make([]byte, 0, 512), func(c *Coder) { documentFields(c, &document, false) }))
-	return hex.EncodeToString(sum[:DigestSize/2])
+	return hex.EncodeToString(sum[:digestSize/2])
 }
 
 // ReportDigest identifies the status and the output of a check. It has the size of a [Digest].
 func ReportDigest(status registry.Status, output string) string {
 	sum := sha256.Sum256([]byte(string(status) + "\x00" + output))
-	return hex.EncodeToString(sum[:DigestSize/2])
+	return hex.EncodeToString(sum[:digestSize/2])
 }
 
 func sorted[T any](list []T, compare func(a, b T) int) []T {

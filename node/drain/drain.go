@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/rpc"
 )
 
-const callProgress rpc.Method[progressRequest, Progress] = "drain-progress"
+const callProgress rpc.Method[progressRequest, watchProgress] = "drain-progress"
 
 const (
 	// maxWait limits how long a node waits for its watches before it responds. So an unreachable node is noticed.
@@ -73,7 +73,7 @@ type progressRequest struct {
 type nodeStatus struct {
 	name      string
 	responded bool // the last request
-	progress  Progress
+	progress  watchProgress
 }
 
 func (s *nodeStatus) complete() bool { return s.responded && s.progress.complete() }
@@ -132,7 +132,7 @@ func (d *Drainer) askAll(ctx context.Context, nodes map[string]*nodeStatus, r pr
 	calls.Wait()
 }
 
-func (d *Drainer) ask(ctx context.Context, id string, r progressRequest) (Progress, error) {
+func (d *Drainer) ask(ctx context.Context, id string, r progressRequest) (watchProgress, error) {
 	if id == d.cluster.RaftID() {
 		return d.progress(ctx, r)
 	}
@@ -141,13 +141,13 @@ func (d *Drainer) ask(ctx context.Context, id string, r progressRequest) (Progre
 	return callProgress.Call(ctx, d.cluster, id, r)
 }
 
-func (d *Drainer) progress(ctx context.Context, r progressRequest) (Progress, error) {
+func (d *Drainer) progress(ctx context.Context, r progressRequest) (watchProgress, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.Wait)
 	defer cancel()
 	if err := d.waitForIndex(ctx, r.Index); err != nil {
-		return Progress{}, fmt.Errorf("index %d is not applied yet: %w", r.Index, err)
+		return watchProgress{}, fmt.Errorf("index %d is not applied yet: %w", r.Index, err)
 	}
-	p := d.watchers.Progress(ctx, r.Services, r.Index, r.Names)
+	p := d.watchers.progress(ctx, r.Services, r.Index, r.Names)
 	if d.cluster.FormedCluster() {
 		p.JustStarted = false // There were no watches before this process started.
 	}

@@ -250,8 +250,8 @@ func (w *Watch) signal() {
 	}
 }
 
-// Progress tells which watches of some services have acknowledged an index, on one node. Names are sorted and unique.
-type Progress struct {
+// watchProgress tells which watches of some services have acknowledged an index, on one node. Names are sorted and unique.
+type watchProgress struct {
 	Acknowledged int      `json:"acknowledged"`      // number of watches that have acknowledged the index
 	Pending      []string `json:"pending,omitempty"` // names of the other open watches
 	Lost         []string `json:"lost,omitempty"`    // names of lost watches, unless a watch of that name has acknowledged
@@ -261,11 +261,11 @@ type Progress struct {
 	JustStarted bool `json:"just_started,omitempty"`
 }
 
-func (p Progress) complete() bool { return len(p.Pending)+len(p.Lost) == 0 && !p.JustStarted }
+func (p watchProgress) complete() bool { return len(p.Pending)+len(p.Lost) == 0 && !p.JustStarted }
 
-// Progress waits until all open watches of some services have acknowledged an index or have ended, or until ctx ends. Then it
+// progress waits until all open watches of some services have acknowledged an index or have ended, or until ctx ends. Then it
 // returns the progress. The node must have applied the index. The names are those of watches that were lost on other nodes.
-func (ws *Watchers) Progress(ctx context.Context, services []string, index uint64, names []string) Progress {
+func (ws *Watchers) progress(ctx context.Context, services []string, index uint64, names []string) watchProgress {
 	ws.waiting.Add(1)
 	defer ws.waiting.Add(-1)
 	for _, w := range ws.request(services, index) {
@@ -273,7 +273,7 @@ func (ws *Watchers) Progress(ctx context.Context, services []string, index uint6
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	p := Progress{JustStarted: time.Since(ws.started) < Retention}
+	p := watchProgress{JustStarted: time.Since(ws.started) < Retention}
 	acknowledged, pending, lost := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	open := map[*Watch]struct{}{} // A watch of several services counts once.
 	for _, of := range ws.watching(services) {

@@ -37,27 +37,27 @@ func acknowledge(t *testing.T, w *Watch, index uint64) {
 }
 
 // wantProgress checks the progress of the service payments without waiting.
-func wantProgress(t *testing.T, ws *Watchers, index uint64, want Progress, names ...string) {
+func wantProgress(t *testing.T, ws *Watchers, index uint64, want watchProgress, names ...string) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if diff := cmp.Diff(want, ws.Progress(ctx, []string{"payments"}, index, names)); diff != "" {
+	if diff := cmp.Diff(want, ws.progress(ctx, []string{"payments"}, index, names)); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
 }
 
 // startProgress waits for the progress of payments in the background. The returned function waits for the result.
-func startProgress(ctx context.Context, ws *Watchers, index uint64) func() (Progress, time.Duration) {
+func startProgress(ctx context.Context, ws *Watchers, index uint64) func() (watchProgress, time.Duration) {
 	start := time.Now()
-	var p Progress
+	var p watchProgress
 	var took time.Duration
 	var running sync.WaitGroup
 	running.Go(func() {
-		p = ws.Progress(ctx, []string{"payments"}, index, nil)
+		p = ws.progress(ctx, []string{"payments"}, index, nil)
 		took = time.Since(start)
 	})
 	synctest.Wait()
-	return func() (Progress, time.Duration) {
+	return func() (watchProgress, time.Duration) {
 		running.Wait()
 		return p, took
 	}
@@ -78,15 +78,15 @@ func TestProgress(t *testing.T) {
 	all := add(t, ws, "all")
 	add(t, ws, "c", "orders")
 	acknowledge(t, all, 7)
-	wantProgress(t, ws, 7, Progress{Acknowledged: 1, Pending: []string{"a", "b"}})
+	wantProgress(t, ws, 7, watchProgress{Acknowledged: 1, Pending: []string{"a", "b"}})
 	acknowledge(t, a, 6)
 	acknowledge(t, b, 9)
-	wantProgress(t, ws, 7, Progress{Acknowledged: 2, Pending: []string{"a"}})
+	wantProgress(t, ws, 7, watchProgress{Acknowledged: 2, Pending: []string{"a"}})
 	acknowledge(t, a, 7)
 	acknowledge(t, a, 3) // late
-	wantProgress(t, ws, 7, Progress{Acknowledged: 3})
+	wantProgress(t, ws, 7, watchProgress{Acknowledged: 3})
 	all.Close()
-	wantProgress(t, ws, 8, Progress{Acknowledged: 1, Pending: []string{"a"}, Lost: []string{"all"}})
+	wantProgress(t, ws, 8, watchProgress{Acknowledged: 1, Pending: []string{"a"}, Lost: []string{"all"}})
 }
 
 func TestLostWatchIsForgottenAfterRetention(t *testing.T) {
@@ -97,10 +97,10 @@ func TestLostWatchIsForgottenAfterRetention(t *testing.T) {
 		w.Close()
 		w.Close()
 		time.Sleep(Retention - time.Millisecond)
-		wantProgress(t, ws, 7, Progress{Lost: []string{"a"}})
-		wantProgress(t, ws, 6, Progress{Acknowledged: 1})
+		wantProgress(t, ws, 7, watchProgress{Lost: []string{"a"}})
+		wantProgress(t, ws, 6, watchProgress{Acknowledged: 1})
 		time.Sleep(time.Millisecond)
-		wantProgress(t, ws, 7, Progress{})
+		wantProgress(t, ws, 7, watchProgress{})
 		add(t, ws, "b", "orders")
 		if len(ws.services) != 1 || len(ws.watches) != 1 {
 			t.Errorf("%d services and %d watches, want one of each", len(ws.services), len(ws.watches))
@@ -113,21 +113,21 @@ func TestLostWatchWithTheNameOfAnother(t *testing.T) {
 		ws := oldWatchers()
 		add(t, ws, "a", "payments").Close()
 		resumed := add(t, ws, "a", "payments")
-		wantProgress(t, ws, 7, Progress{Pending: []string{"a"}, Lost: []string{"a"}})
+		wantProgress(t, ws, 7, watchProgress{Pending: []string{"a"}, Lost: []string{"a"}})
 		acknowledge(t, resumed, 7)
-		wantProgress(t, ws, 7, Progress{Acknowledged: 1})
+		wantProgress(t, ws, 7, watchProgress{Acknowledged: 1})
 		second := add(t, ws, "a", "payments")
 		acknowledge(t, second, 7)
-		wantProgress(t, ws, 7, Progress{Acknowledged: 2})
+		wantProgress(t, ws, 7, watchProgress{Acknowledged: 2})
 		second.Close()
 		resumed.Close()
 		time.Sleep(Retention / 2)
 		add(t, ws, "a", "payments").Close() // has acknowledged nothing
-		wantProgress(t, ws, 7, Progress{Acknowledged: 1})
+		wantProgress(t, ws, 7, watchProgress{Acknowledged: 1})
 		time.Sleep(Retention / 2)
-		wantProgress(t, ws, 8, Progress{Lost: []string{"a"}})
+		wantProgress(t, ws, 8, watchProgress{Lost: []string{"a"}})
 		time.Sleep(Retention / 2)
-		wantProgress(t, ws, 8, Progress{})
+		wantProgress(t, ws, 8, watchProgress{})
 	})
 }
 
@@ -139,7 +139,7 @@ func TestFoundNames(t *testing.T) {
 	lost.Close()
 	acknowledge(t, add(t, ws, "other service", "orders"), 7)
 	add(t, ws, "pending", "payments")
-	wantProgress(t, ws, 7, Progress{Acknowledged: 2, Pending: []string{"pending"}, Found: []string{"open", "lost"}},
+	wantProgress(t, ws, 7, watchProgress{Acknowledged: 2, Pending: []string{"pending"}, Found: []string{"open", "lost"}},
 		"open", "lost", "other service", "pending", "unknown")
 }
 
@@ -147,9 +147,9 @@ func TestNodeThatJustStarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ws := NewWatchers(time.Now())
 		time.Sleep(Retention - time.Millisecond)
-		wantProgress(t, ws, 7, Progress{JustStarted: true})
+		wantProgress(t, ws, 7, watchProgress{JustStarted: true})
 		time.Sleep(time.Millisecond)
-		wantProgress(t, ws, 7, Progress{})
+		wantProgress(t, ws, 7, watchProgress{})
 	})
 }
 
@@ -173,7 +173,7 @@ func TestInvalidAcknowledgements(t *testing.T) {
 	if err := ws.Remove("", w.ID()); !errors.Is(err, api.ErrWatchNotFound) {
 		t.Errorf("removal of a watch that has ended: %v; want that the watch is not found", err)
 	}
-	wantProgress(t, ws, 7, Progress{Lost: []string{"a"}})
+	wantProgress(t, ws, 7, watchProgress{Lost: []string{"a"}})
 }
 
 func TestWatchNames(t *testing.T) {
@@ -202,7 +202,7 @@ func TestRemovedWatchIsNotWaitedFor(t *testing.T) {
 			t.Errorf("%+v; want a complete progress with 1 acknowledgement", p)
 		}
 		a.Close() // The connection ends later.
-		wantProgress(t, ws, 9, Progress{Pending: []string{"b"}})
+		wantProgress(t, ws, 9, watchProgress{Pending: []string{"b"}})
 		if len(ws.services) != 1 {
 			t.Errorf("%d services, want one", len(ws.services))
 		}
@@ -257,7 +257,7 @@ func TestProgressWaits(t *testing.T) {
 		lost.Close()
 		time.Sleep(time.Second)
 		acknowledge(t, b, 8)
-		want := Progress{Acknowledged: 2, Pending: []string{"late"}, Lost: []string{"lost"}}
+		want := watchProgress{Acknowledged: 2, Pending: []string{"late"}, Lost: []string{"lost"}}
 		if p, took := first(); took != 2*time.Second || !cmp.Equal(p, want) {
 			t.Errorf("after %s: %+v; want %+v after 2s", took, p, want)
 		}
@@ -280,7 +280,7 @@ func TestConcurrentAcknowledgements(t *testing.T) {
 	var drains, clients sync.WaitGroup
 	for index := range uint64(20) {
 		drains.Go(func() {
-			if p := ws.Progress(t.Context(), []string{"payments"}, index+1, nil); !p.complete() || p.Acknowledged != len(watches) {
+			if p := ws.progress(t.Context(), []string{"payments"}, index+1, nil); !p.complete() || p.Acknowledged != len(watches) {
 				t.Errorf("index %d: %+v; want a complete progress with %d acknowledgements", index+1, p, len(watches))
 			}
 		})

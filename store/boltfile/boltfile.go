@@ -61,7 +61,7 @@ func (f *File) Open(path string, flag int, mode os.FileMode) (*os.File, error) {
 	if f.created = info.Size() == 0; f.created {
 		return file, nil
 	}
-	return file, Check(file, info.Size())
+	return file, checkFile(file, info.Size())
 }
 
 // Created reports whether the file was missing or empty when it was opened.

@@ -154,19 +154,19 @@ func TestCheckDetectsCorruptedStructure(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			corrupted := bytes.Clone(content)
 			test.corrupt(pageAt(corrupted, test.page))
-			requireCorrupt(t, Check(bytes.NewReader(corrupted), int64(len(corrupted))), test.want)
+			requireCorrupt(t, checkFile(bytes.NewReader(corrupted), int64(len(corrupted))), test.want)
 		})
 	}
 	for n, name := range []string{"first meta page", "second meta page"} {
 		t.Run(name, func(t *testing.T) {
 			corrupted := bytes.Clone(content)
 			corrupted[n*meta.pageSize+headerSize+50] ^= 1
-			requireCorrupt(t, Check(bytes.NewReader(corrupted), int64(len(corrupted))), "the meta page at byte")
+			requireCorrupt(t, checkFile(bytes.NewReader(corrupted), int64(len(corrupted))), "the meta page at byte")
 		})
 	}
 	t.Run("truncated file", func(t *testing.T) {
 		size := int(meta.pages-1) * meta.pageSize
-		requireCorrupt(t, Check(bytes.NewReader(content[:size]), int64(size)), "the file is truncated")
+		requireCorrupt(t, checkFile(bytes.NewReader(content[:size]), int64(size)), "the file is truncated")
 	})
 }
 
@@ -188,7 +188,7 @@ func TestCheckAcceptsEveryFileOfBbolt(t *testing.T) {
 		}
 		content, err := os.ReadFile(path)
 		if err == nil {
-			err = Check(bytes.NewReader(content), int64(len(content)))
+			err = checkFile(bytes.NewReader(content), int64(len(content)))
 		}
 		if err != nil {
 			r.Fatal(err)

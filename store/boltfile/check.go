@@ -34,10 +34,10 @@ const (
 	noFreeList = 1<<64 - 1 // in place of its page, if the file has no free list
 )
 
-// Check checks the structure of a bbolt file of the given size: every page has the right ID and is used once, keys are in
+// checkFile checks the structure of a bbolt file of the given size: every page has the right ID and is used once, keys are in
 // order, and the content of a page has no gaps, so a corrupted length can't hide a record. It returns a [CorruptError] or an
 // error of the file system.
-func Check(file io.ReaderAt, size int64) error {
+func checkFile(file io.ReaderAt, size int64) error {
 	err := check(file, size)
 	if _, ok := errors.AsType[*fs.PathError](err); ok || err == nil {
 		return err

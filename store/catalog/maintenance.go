@@ -28,8 +28,8 @@ func (m *RetainedMaintenance) size() int {
 	return 96 + len(m.Service) + len(m.ID) + len(m.Reason) + len(m.By)
 }
 
-// Compare orders retained maintenances by service and ID.
-func (m *RetainedMaintenance) Compare(other *RetainedMaintenance) int {
+// compare orders retained maintenances by service and ID.
+func (m *RetainedMaintenance) compare(other *RetainedMaintenance) int {
 	return cmp.Or(strings.Compare(m.Service, other.Service), strings.Compare(m.ID, other.ID))
 }
 
@@ -52,7 +52,7 @@ func (t *Txn) RestoreRetained(all []*RetainedMaintenance) {
 func (t *Txn) findRetained(op operation.Operation) (position int, found bool) {
 	service, id := op.Target()
 	return sort.Find(len(t.next.retained), func(n int) int {
-		return (&RetainedMaintenance{Service: service, ID: id}).Compare(t.next.retained[n])
+		return (&RetainedMaintenance{Service: service, ID: id}).compare(t.next.retained[n])
 	})
 }
 

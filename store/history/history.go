@@ -87,8 +87,8 @@ type Transition struct {
 	Cause *Cause // transitions may share it
 }
 
-// IsUpdate reports whether an instance has changed in something else than its condition, such as its port.
-func (t *Transition) IsUpdate() bool { return t.From == t.To && t.ID != policyID }
+// isUpdate reports whether an instance has changed in something else than its condition, such as its port.
+func (t *Transition) isUpdate() bool { return t.From == t.To && t.ID != policyID }
 
 // Condition summarizes an instance in its history. The numbers are part of the replicated state.
 type Condition uint8

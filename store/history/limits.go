@@ -10,7 +10,7 @@ const (
 	// MaxTransitionsPerInstance keeps an instance that changes all the time from displacing the history of the others.
 	MaxTransitionsPerInstance = 100
 
-	// MaxUpdatesPerInstance is how many updates of one instance are kept; see [Transition.IsUpdate]. Updates have limits of
+	// MaxUpdatesPerInstance is how many updates of one instance are kept; see [Transition.isUpdate]. Updates have limits of
 	// their own, because some clients register again with new metadata every few seconds.
 	MaxUpdatesPerInstance = 10
 
@@ -23,12 +23,12 @@ type kind int
 
 const (
 	kindCondition kind = iota // the condition has changed
-	kindUpdate                // see [Transition.IsUpdate]
+	kindUpdate                // see [Transition.isUpdate]
 	numKinds
 )
 
 func kindOf(t *Transition) kind {
-	if t.IsUpdate() {
+	if t.isUpdate() {
 		return kindUpdate
 	}
 	return kindCondition

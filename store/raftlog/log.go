@@ -69,7 +69,7 @@ func (s *logStore) GetLog(index uint64, entry *raft.Log) error {
 	}
 	err := s.read(index, entry)
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
-		return s.fatal.set(refuse(ErrCorrupt, "entry %d of the Raft log %s: %s", index, s.path, err))
+		return s.fatal.set(refuse(errCorrupt, "entry %d of the Raft log %s: %s", index, s.path, err))
 	}
 	return err
 }
@@ -132,7 +132,7 @@ func (s *logStore) index(get func() (uint64, error)) (index uint64, err error) {
 		return err
 	})
 	if err != nil {
-		return 0, s.fatal.set(refuse(ErrCorrupt, "the Raft log %s: %s", s.path, err))
+		return 0, s.fatal.set(refuse(errCorrupt, "the Raft log %s: %s", s.path, err))
 	}
 	return index, nil
 }

@@ -78,8 +78,8 @@ func TestCorruptedEntryIsFatal(t *testing.T) {
 			s := n.open()
 			defer n.close(s)
 			var got raft.Log
-			requireError(t, s.Log().GetLog(5, &got), ErrCorrupt, "entry 5", n.path("raft.db"), joinAgain)
-			requireError(t, n.failure(), ErrCorrupt)
+			requireError(t, s.Log().GetLog(5, &got), errCorrupt, "entry 5", n.path("raft.db"), joinAgain)
+			requireError(t, n.failure(), errCorrupt)
 			if s.Log().GetLog(4, &got) == nil || s.Log().StoreLogs(commands(2, 10, 10)) == nil {
 				t.Error("the log can still be used")
 			}
@@ -226,7 +226,7 @@ func TestStorageFailureDoesNotPanic(t *testing.T) {
 		entry.Data[0] ^= 1
 		n.must(s.bolt.StoreLog(entry))
 		_ = f.append(1, 2000, 1, 2000)
-		requireError(t, n.waitForFailure(), ErrCorrupt, "entry 3", joinAgain)
+		requireError(t, n.waitForFailure(), errCorrupt, "entry 3", joinAgain)
 		f.stop()
 		if slices.Contains(fsm.applied, string(entry.Data)) {
 			t.Error("the corrupted entry was applied")

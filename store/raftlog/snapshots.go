@@ -141,7 +141,7 @@ func (s *snapshotStore) verifyMeta(id string) error {
 	case c.Format > fileFormat:
 		return refuseNewerFormat(path, c.Format)
 	case c.RaftID != s.config.RaftID:
-		return refuse(ErrWrongNode, "the snapshot %s belongs to node %s, and this is node %s", id, c.RaftID, s.config.RaftID)
+		return refuse(errWrongNode, "the snapshot %s belongs to node %s, and this is node %s", id, c.RaftID, s.config.RaftID)
 	}
 	meta, err := os.ReadFile(filepath.Join(s.path, id, metaName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -113,7 +113,7 @@ func TestLogWithoutIntactSnapshotIsRefused(t *testing.T) {
 	s := n.open()
 	defer n.close(s)
 	_, err := s.Recover(9)
-	requireError(t, err, ErrSnapshotMissing, "entries 5 to 9", joinAgain)
+	requireError(t, err, errSnapshotMissing, "entries 5 to 9", joinAgain)
 }
 
 func TestSnapshotOfAnotherNodeIsRefused(t *testing.T) {
@@ -123,7 +123,7 @@ func TestSnapshotOfAnotherNodeIsRefused(t *testing.T) {
 	other.use(func(s *Store) { id = other.createSnapshot(s, 8, 1) })
 	n.use(func(*Store) {})
 	n.must(os.Rename(other.path("snapshots", id), n.path("snapshots", id)))
-	n.requireRefusal(ErrWrongNode, "node-9", id)
+	n.requireRefusal(errWrongNode, "node-9", id)
 }
 
 func TestSnapshotWithNewerFormatIsRefused(t *testing.T) {

@@ -53,14 +53,14 @@ func (s *Store) checkLog() error {
 	path, record := s.stable.path, s.stable.record
 	switch {
 	case !found:
-		return refuse(ErrCorrupt, "the record of the term and vote in %s is missing", path)
+		return refuse(errCorrupt, "the record of the term and vote in %s is missing", path)
 	case record.RaftID != s.config.RaftID:
-		return refuse(ErrWrongNode, "the Raft log %s belongs to node %s, and this is node %s",
+		return refuse(errWrongNode, "the Raft log %s belongs to node %s, and this is node %s",
 			path, record.RaftID, s.config.RaftID)
 	case record.Closed == nil:
 		return nil // The process was killed, so the end of the log is unknown.
 	case *record.Closed != log:
-		return refuse(ErrCorrupt, "the Raft log %s had %s when it was closed, and now has %s", path, record.Closed, log)
+		return refuse(errCorrupt, "the Raft log %s had %s when it was closed, and now has %s", path, record.Closed, log)
 	}
 	return s.stable.update(func(r *stableRecord) { r.Closed = nil })
 }
@@ -84,10 +84,10 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 	case err != nil:
 		return false, err
 	case applied > max(log.Last, snapshot.Index):
-		return false, refuse(ErrLogLost, "the checkpoint includes entry %d, but the log has %s and the newest snapshot ends at %d",
+		return false, refuse(errLogLost, "the checkpoint includes entry %d, but the log has %s and the newest snapshot ends at %d",
 			applied, log, snapshot.Index)
 	case log.First > snapshot.Index+1:
-		return false, refuse(ErrSnapshotMissing, "the log has %s, and the newest intact snapshot ends at %d",
+		return false, refuse(errSnapshotMissing, "the log has %s, and the newest intact snapshot ends at %d",
 			log, snapshot.Index)
 	}
 	// To form a cluster, Raft writes the term 1 and then the first entry. If the second write has failed, the term would keep it from
@@ -110,7 +110,7 @@ func (s *Store) checkEntries(log extent, snapshot uint64) error {
 		case err == nil:
 			s.log.sizes.add(&entry)
 		case index > snapshot:
-			return s.fatal.set(refuse(ErrCorrupt, "entry %d of the Raft log %s: %s", index, s.log.path, err))
+			return s.fatal.set(refuse(errCorrupt, "entry %d of the Raft log %s: %s", index, s.log.path, err))
 		case !errors.Is(err, raft.ErrLogNotFound): // The log may have a gap that the snapshot covers.
 			s.config.Logger.Warn("deleting the Raft log up to a corrupted entry, which the snapshot includes",
 				"index", index, "reason", err)

@@ -63,22 +63,22 @@ func TestRecover(t *testing.T) {
 		"log ends before the snapshot": {applied: 8, log: commands(1, 2, 7), snapshots: []snapshot{{8, 2}}, wantLogGone: true},
 
 		"checkpoint after the log": {
-			applied: 10, log: commands(1, 1, 9), wantErr: ErrLogLost, wantText: "includes entry 10",
+			applied: 10, log: commands(1, 1, 9), wantErr: errLogLost, wantText: "includes entry 10",
 		},
 		"checkpoint after log and snapshot": {
-			applied: 10, log: commands(1, 5, 9), snapshots: []snapshot{{8, 1}}, wantErr: ErrLogLost, wantText: "entries 5 to 9",
+			applied: 10, log: commands(1, 5, 9), snapshots: []snapshot{{8, 1}}, wantErr: errLogLost, wantText: "entries 5 to 9",
 		},
-		"checkpoint only": {applied: 1, wantErr: ErrLogLost, wantText: "no entries"},
+		"checkpoint only": {applied: 1, wantErr: errLogLost, wantText: "no entries"},
 		"checkpoint after a divergent log": {
-			applied: 9, log: commands(1, 1, 9), snapshots: []snapshot{{8, 2}}, wantErr: ErrLogLost, wantText: "no entries",
+			applied: 9, log: commands(1, 1, 9), snapshots: []snapshot{{8, 2}}, wantErr: errLogLost, wantText: "no entries",
 		},
 		"gap between snapshot and log": {
-			applied: 9, log: commands(1, 8, 9), snapshots: []snapshot{{6, 1}}, wantErr: ErrSnapshotMissing, wantText: "ends at 6",
+			applied: 9, log: commands(1, 8, 9), snapshots: []snapshot{{6, 1}}, wantErr: errSnapshotMissing, wantText: "ends at 6",
 		},
 		"log without its first entry": {
-			applied: 9, log: commands(1, 2, 9), wantErr: ErrSnapshotMissing, wantText: "entries 2 to 9",
+			applied: 9, log: commands(1, 2, 9), wantErr: errSnapshotMissing, wantText: "entries 2 to 9",
 		},
-		"log without its first entry, no checkpoint": {log: commands(1, 2, 9), wantErr: ErrSnapshotMissing},
+		"log without its first entry, no checkpoint": {log: commands(1, 2, 9), wantErr: errSnapshotMissing},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
@@ -131,7 +131,7 @@ func TestRecoverWithCorruptedEntry(t *testing.T) {
 				_, err = prepareStart(s, 6)
 			}
 			if test.refused != "" {
-				requireError(t, err, ErrCorrupt, test.refused, "checksum", joinAgain)
+				requireError(t, err, errCorrupt, test.refused, "checksum", joinAgain)
 				return
 			}
 			n.must(err)
@@ -157,7 +157,7 @@ func TestRecoverWithMissingEntry(t *testing.T) {
 	s := n.open()
 	defer n.close(s)
 	_, err := s.Recover(0)
-	requireError(t, err, ErrCorrupt, "entry 4", joinAgain)
+	requireError(t, err, errCorrupt, "entry 4", joinAgain)
 }
 
 func TestRaftContinuesAfterRecover(t *testing.T) {
@@ -188,7 +188,7 @@ func TestOpenRefusesLogThatLostEntriesWhileClosed(t *testing.T) {
 	n := newTestNode(t)
 	n.use(func(s *Store) { n.must(s.Log().StoreLogs(commands(1, 1, 9))) })
 	n.editLog(func(logs *bbolt.Bucket) error { return logs.Delete(binary.BigEndian.AppendUint64(nil, 9)) })
-	n.requireRefusal(ErrCorrupt, "had entries 1 to 9 (term 1) when it was closed, and now has entries 1 to 8", joinAgain)
+	n.requireRefusal(errCorrupt, "had entries 1 to 9 (term 1) when it was closed, and now has entries 1 to 8", joinAgain)
 }
 
 func TestOpenAfterCrash(t *testing.T) {
@@ -212,8 +212,8 @@ func TestOpenRefusesMissingLog(t *testing.T) {
 			n := newTestNode(t)
 			n.use(func(*Store) {})
 			n.must(lose(n.path("raft.db")))
-			n.requireRefusal(ErrLogLost, n.path("raft.db"), "missing or empty", joinAgain)
-			n.requireRefusal(ErrLogLost) // The first try must not have created it.
+			n.requireRefusal(errLogLost, n.path("raft.db"), "missing or empty", joinAgain)
+			n.requireRefusal(errLogLost) // The first try must not have created it.
 		})
 	}
 }
@@ -226,7 +226,7 @@ func TestOpenRefusesTruncatedLog(t *testing.T) {
 	page := os.Getpagesize()
 	for _, size := range []int{1, 100, page, 2 * page, 3 * page, 4*page + 1} {
 		n.must(os.WriteFile(n.path("raft.db"), good[:size], 0o600))
-		n.requireRefusal(ErrCorrupt, n.path("raft.db"), joinAgain)
+		n.requireRefusal(errCorrupt, n.path("raft.db"), joinAgain)
 	}
 }
 
@@ -234,15 +234,15 @@ func TestOpenRefusesFilesOfAnotherNode(t *testing.T) {
 	n := newTestNode(t)
 	n.use(func(s *Store) { n.must(s.Stable().SetUint64([]byte("CurrentTerm"), 7)) })
 	n.raftID = "node-9"
-	n.requireRefusal(ErrWrongNode, "node-1", "node-9", joinAgain)
+	n.requireRefusal(errWrongNode, "node-1", "node-9", joinAgain)
 	n.isNew = true // as if node.json were lost
-	n.requireRefusal(ErrWrongNode, "no node.json")
+	n.requireRefusal(errWrongNode, "no node.json")
 
 	n = newTestNode(t)
 	n.use(func(s *Store) { n.createSnapshot(s, 8, 1) })
 	n.must(os.Remove(n.path("raft.db")))
 	n.isNew = true
-	n.requireRefusal(ErrWrongNode, "no node.json")
+	n.requireRefusal(errWrongNode, "no node.json")
 }
 
 func TestOpenAfterCrashDuringFirstStart(t *testing.T) {

@@ -90,7 +90,7 @@ func Open(c Config) (_ *Store, err error) {
 func (s *Store) openBolt(path string) error {
 	info, err := os.Stat(path)
 	if !s.config.New && (errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0) {
-		return refuse(ErrLogLost, "%s is missing or empty", path)
+		return refuse(errLogLost, "%s is missing or empty", path)
 	}
 	err = boltfile.WithRecover(func() (err error) {
 		s.bolt, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
@@ -99,7 +99,7 @@ func (s *Store) openBolt(path string) error {
 		return err
 	})
 	if corruption, ok := errors.AsType[*boltfile.CorruptError](err); ok {
-		return refuse(ErrCorrupt, "the Raft log %s: %s", path, corruption)
+		return refuse(errCorrupt, "the Raft log %s: %s", path, corruption)
 	}
 	if err != nil {
 		return fmt.Errorf("open the Raft log %s: %w", path, err)
@@ -201,17 +201,17 @@ func (s *Store) release() error {
 
 // The reasons why a node can't use the files in its data directory. They are wrapped with details and with what to do.
 var (
-	// ErrLogLost means that the log is missing, or older than the state machine's checkpoint.
-	ErrLogLost = errors.New("the Raft log was lost or replaced by an older copy")
+	// errLogLost means that the log is missing, or older than the state machine's checkpoint.
+	errLogLost = errors.New("the Raft log was lost or replaced by an older copy")
 
-	// ErrCorrupt means that a file differs from what was written.
-	ErrCorrupt = errors.New("corrupted")
+	// errCorrupt means that a file differs from what was written.
+	errCorrupt = errors.New("corrupted")
 
-	// ErrSnapshotMissing means that the log begins after the end of the newest snapshot.
-	ErrSnapshotMissing = errors.New("the snapshot before the first entry of the Raft log is missing")
+	// errSnapshotMissing means that the log begins after the end of the newest snapshot.
+	errSnapshotMissing = errors.New("the snapshot before the first entry of the Raft log is missing")
 
-	// ErrWrongNode means that a file belongs to another node.
-	ErrWrongNode = errors.New("files of another node")
+	// errWrongNode means that a file belongs to another node.
+	errWrongNode = errors.New("files of another node")
 
 	// ErrNewerFormat means that a newer version of muster wrote a file.
 	ErrNewerFormat = errors.New("newer file format")
@@ -229,7 +229,7 @@ func refuseNewerFormat(path string, format int) error {
 }
 
 func refuseWithoutIdentity(dataDir string) error {
-	return refuse(ErrWrongNode, "%s has Raft files, but no node.json: restore node.json if you have a copy", dataDir)
+	return refuse(errWrongNode, "%s has Raft files, but no node.json: restore node.json if you have a copy", dataDir)
 }
 
 // fatalError keeps the first error after which the storage must not be used. It is safe for concurrent use.

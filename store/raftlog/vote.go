@@ -66,7 +66,7 @@ func (s *stableStore) load() (found bool, err error) {
 	}
 	switch {
 	case err != nil:
-		return false, refuse(ErrCorrupt, "the record of the term and vote in %s: %s", s.path, err)
+		return false, refuse(errCorrupt, "the record of the term and vote in %s: %s", s.path, err)
 	case s.record.Format > fileFormat:
 		return false, refuseNewerFormat(s.path, s.record.Format)
 	}

@@ -70,7 +70,7 @@ func TestEveryFlippedBitOfTheVoteIsDetected(t *testing.T) {
 		corrupted := bytes.Clone(good)
 		corrupted[at] ^= 1 << (at % 8)
 		n.must(os.WriteFile(n.path("raft.db"), corrupted, 0o600))
-		n.requireRefusal(ErrCorrupt, n.path("raft.db"), joinAgain)
+		n.requireRefusal(errCorrupt, n.path("raft.db"), joinAgain)
 	}
 	n.must(os.WriteFile(n.path("raft.db"), good, 0o600))
 	n.use(func(s *Store) { requireVote(t, s) })

@@ -221,7 +221,7 @@ func (r Ring[T]) Pages(encode func([]byte, *T) []byte) iter.Seq[Segment] {
 // The records do not contain the next number. So a table must not remove its newest item: a node that has loaded the records
 // would use that number again.
 func (r Ring[T]) SkipTo(key []byte, maxItems int) (Ring[T], error) {
-	if len(key) != NumberSize || r.count >= maxItems {
+	if len(key) != numberSize || r.count >= maxItems {
 		return r, errors.New("a record has no number, or there are too many")
 	}
 	r.next = max(r.next, binary.BigEndian.Uint64(key))

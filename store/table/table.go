@@ -46,8 +46,8 @@ func OneRecord(key string, value []byte) Records {
 	return func(yield func(key, value []byte) bool) { yield([]byte(key), value) }
 }
 
-// NumberSize is the number of bytes that [AppendNumber] appends.
-const NumberSize = 8
+// numberSize is the number of bytes that [AppendNumber] appends.
+const numberSize = 8
 
 // AppendNumber appends a number to a key, so that the keys have the order of their numbers.
 func AppendNumber(key []byte, number uint64) []byte {

@@ -13,14 +13,14 @@ import (
 // catchUpInterval is the pause between two checks whether the next leader has the whole log.
 const catchUpInterval = 2 * time.Millisecond
 
-// ErrTransferTimeout means that the next leader has not confirmed in time that it has the log and starts an election.
-var ErrTransferTimeout = errors.New("the node does not respond, or has not caught up with the log")
+// errTransferTimeout means that the next leader has not confirmed in time that it has the log and starts an election.
+var errTransferTimeout = errors.New("the node does not respond, or has not caught up with the log")
 
 // TransferLeadership waits until a voter has the whole log, and then tells it to start an election. It does not wait for the
 // result. The header is that of this node. The caller should hold back writes: the voter may lose the election if it lacks
 // a new entry.
 //
-// The error is [raft.ErrNotLeader], that of the connection, or [ErrTransferTimeout] after an election timeout or when ctx ends.
+// The error is [raft.ErrNotLeader], that of the connection, or [errTransferTimeout] after an election timeout or when ctx ends.
 // The voter may still start the election after an error.
 //
 // It replaces LeadershipTransferToServer of Raft. After two failed calls of that method, a goroutine never ends, and a later
@@ -34,7 +34,7 @@ func (t *Transport) TransferLeadership(ctx context.Context, header raft.RPCHeade
 	case err := <-result:
 		return err
 	case <-ctx.Done():
-		return ErrTransferTimeout
+		return errTransferTimeout
 	}
 }
 
@@ -51,7 +51,7 @@ func (t *Transport) transfer(ctx context.Context, header raft.RPCHeader, to raft
 			return t.TimeoutNow(to.ID, to.Address, &raft.TimeoutNowRequest{RPCHeader: header}, new(raft.TimeoutNowResponse))
 		}
 		if !concurrent.Sleep(ctx, catchUpInterval) {
-			return ErrTransferTimeout
+			return errTransferTimeout
 		}
 	}
 	return raft.ErrNotLeader
