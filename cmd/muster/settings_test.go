@@ -290,7 +290,7 @@ func TestServerFlags(t *testing.T) {
 			t.Errorf("--%s is missing", name)
 		}
 	}
-	for _, name := range strings.Fields(commonSettings) {
+	for name := range strings.FieldsSeq(commonSettings) {
 		if name != "tls-dir" && strings.Contains(help, "--"+name+" ") {
 			t.Errorf("--%s has no effect on a server, but is in the help", name)
 		}
