@@ -123,7 +123,7 @@ func (s *services) keepCached(ctx context.Context, service string) {
 	s.mu.Lock()
 	s.admitted[service] = &usage{always: true}
 	s.mu.Unlock()
-	for range s.client.Watch(ctx, service) { //nolint:errcheck // The watch only fills the cache, and continues after errors.
+	for range s.client.Watch(ctx, service) { // The watch only fills the cache, and continues after errors.
 	}
 }
 

@@ -275,7 +275,7 @@ func TestDeprecatedDialFunctions(t *testing.T) {
 		dials.Add(1)
 		return net.Dial(network, address)
 	}
-	base := WithBase(&http.Transport{Dial: dial, DialTLS: dial}) //nolint:staticcheck // applications still use them
+	base := WithBase(&http.Transport{Dial: dial, DialTLS: dial}) // deprecated, but applications still use them
 	for _, scheme := range []string{"http", "https"} {
 		r, err := s.client(base).Get(scheme + "://payments/")
 		checkResponse(t, r, err, 200, "200 ")

@@ -13,8 +13,6 @@ import (
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 )
 
-const traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
-
 // slowMachine takes a millisecond to apply entries.
 type slowMachine struct{ StateMachine }
 
