@@ -14,7 +14,33 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  ci:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    container:
+      image: golang:1.26-bookworm
+      options: --init
+    outputs:
+      stages: ${{ steps.stages.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run
+      - name: List the stages of .ci/full as JSON
+        id: stages
+        run: echo "names=[$(.ci/full --list | sed 's/.*/"&"/' | paste -s -d , -)]" >>"$GITHUB_OUTPUT"
+
+  full:
+    needs: gate
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.gate.outputs.stages) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     # The job runs as root in Debian, because some tests need namespaces and mounts, and Ubuntu's Chromium is a snap.
@@ -25,12 +51,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Install what .ci/run expects
-        run: |
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          apt-get update -qq
-          apt-get install -qq -y --no-install-recommends e2fsprogs iproute2 jq nftables strace
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run
+      - run: .ci/full "$STAGE"
+        env:
+          STAGE: ${{ matrix.stage }}

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs the missing tools of test/interop and test/deploy, and downloads the Go modules of test/interop.
+# Installs the tools that tests need, if they are missing, and downloads the Go modules of test/interop.
 #
-#   install-interop.sh DIR TOOL...
+#   install-tools.sh DIR TOOL...
 #
 # micromamba installs those in the table conda from conda-forge below DIR, and DIR/bin must be on PATH. apt installs the rest.
 # promtool is unpacked from Debian's package into DIR/bin: conda-forge does not have it, and the package would start a Prometheus.
@@ -14,7 +14,10 @@ declare -A conda=(
 	[docker-compose]=docker-compose=5.5 [helm]=kubernetes-helm=4.2 [kubectl]=kubernetes-client=1.34 [etcd]=etcd=3.4
 	[kube-apiserver]=kubernetes-server=1.34 [kube-controller-manager]=kubernetes-server=1.34 [kube-scheduler]=kubernetes-server=1.34
 )
-declare -A debian=([busybox]=busybox-static [dig]=bind9-dnsutils [dnsmasq]=dnsmasq-base [ip]=iproute2 [nft]=nftables [node]=nodejs)
+declare -A debian=(
+	[busybox]=busybox-static [chromium]='chromium fonts-dejavu-core' [dig]=bind9-dnsutils [dnsmasq]=dnsmasq-base [ip]=iproute2
+	[mkfs.ext4]=e2fsprogs [nft]=nftables [node]=nodejs
+)
 
 present() {
 	local path
@@ -33,7 +36,8 @@ for tool in ip "${@:2}"; do
 	elif [[ $tool == promtool ]]; then
 		unpack_promtool=true
 	elif [[ -z ${conda[$tool]:-} ]]; then
-		packages+=("${debian[$tool]:-$tool}")
+		read -ra names <<<"${debian[$tool]:-$tool}"
+		packages+=("${names[@]}")
 	elif command -v micromamba >/dev/null; then
 		conda_tools+=("$tool")
 		conda_packages+=("${conda[$tool]}")
