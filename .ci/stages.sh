@@ -11,7 +11,7 @@ export CGO_ENABLED=0
 
 # go_test MODULE ARGUMENT... runs tests. `make check` has run go vet.
 go_test() {
-	go -C "$1" test -vet=off -count=1 -timeout 30m "${@:2}"
+	go -C "$1" test -vet=off -count=1 -timeout 14m "${@:2}"
 }
 
 # race_test MODULE ARGUMENT... runs tests with the race detector. `make test` has run all 100 cases of each property test.

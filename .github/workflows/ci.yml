@@ -16,7 +16,7 @@ concurrency:
 jobs:
   gate:
     runs-on: ubuntu-24.04
-    timeout-minutes: 20
+    timeout-minutes: 30
     container:
       image: golang:1.26-bookworm
       options: --init
@@ -33,7 +33,9 @@ jobs:
       - run: .ci/run
       - name: List the stages of .ci/full as JSON
         id: stages
-        run: echo "names=[$(.ci/full --list | sed 's/.*/"&"/' | paste -s -d , -)]" >>"$GITHUB_OUTPUT"
+        run: |
+          stages=$(.ci/full --list)
+          echo "names=[$(echo "$stages" | sed 's/.*/"&"/' | paste -s -d , -)]" >>"$GITHUB_OUTPUT"
 
   full:
     needs: gate

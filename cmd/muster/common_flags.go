@@ -14,7 +14,7 @@ const commonFlagsAnnotation = "common-flags"
 // addCommonFlags adds the flags that all commands inherit from the root.
 func (p *process) addCommonFlags(root *cobra.Command) {
 	addSettings(root.PersistentFlags(), p.connection.addTo)
-	root.PersistentFlags().String(configFlag, "", "YAML file with settings; its keys are the names of the flags")
+	root.PersistentFlags().String(configFlag, "", "YAML file with settings; its keys are their names, such as addr")
 }
 
 // limitCommonFlags lets a command take only the named common flags, because the others would have no effect. It returns the command.

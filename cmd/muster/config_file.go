@@ -145,7 +145,7 @@ func (c *configFile) selectKeys(cmd *cobra.Command) error {
 		if isKnown(similar) {
 			return usagef("%s: unknown key, did you mean %s?", c.position(key), similar)
 		}
-		return usagef("%s: unknown key; the keys are the long names of the flags of '%s'", c.position(key), cmd.CommandPath())
+		return usagef("%s: unknown key; the keys are the long names of settings; 'muster --help' says which flags those are", c.position(key))
 	}
 	return nil
 }

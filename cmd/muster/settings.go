@@ -103,6 +103,8 @@ func (p *process) getenv(name string) (value string) {
 }
 
 // setFlag sets a flag to a string, []string or keyValues. A list means the same as a flag that is repeated.
+//
+// Afterwards the flag counts as changed, but [pflag.FlagSet.Visit] still visits only the flags of the command line.
 func setFlag(f *pflag.Flag, value any) error {
 	f.Changed = true
 	strict, _ := f.Value.(strictValue) // The flags that Cobra adds are not strict.

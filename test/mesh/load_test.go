@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	mathrand "math/rand/v2"
 	"net/http"
 	"strings"
 	"sync"
@@ -55,10 +54,11 @@ func startLoad(t testing.TB, nodes []string, callsPerSecond int) *load {
 		}
 	})
 	t.Cleanup(l.stop)
+	random := testutil.NewRand(t)
 	l.running.Go(func() {
 		next := time.Now()
 		for n := 0; ctx.Err() == nil; n++ {
-			next = next.Add(time.Duration(mathrand.ExpFloat64() * float64(time.Second) / float64(callsPerSecond)))
+			next = next.Add(time.Duration(random.ExpFloat64() * float64(time.Second) / float64(callsPerSecond)))
 			time.Sleep(time.Until(next))
 			if n%2 == 0 {
 				l.running.Go(func() { l.call(http.MethodGet, "/balance") })
