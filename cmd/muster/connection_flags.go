@@ -139,16 +139,13 @@ type showFunc[T any] func(response apiclient.Response[T]) string
 
 // send sends a request and prints the response.
 func send[T any](ctx context.Context, p *process, call apiclient.Call[T], show showFunc[T]) error {
-	client, err := p.connection.client()
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
-	defer cancel()
-	response, err := apiclient.Do(ctx, client, call)
-	if err != nil {
-		return err
-	}
-	return p.print(response.Body, show(response))
+	return p.withClient(func(client *apiclient.Client) error {
+		ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
+		defer cancel()
+		response, err := apiclient.Do(ctx, client, call)
+		if err != nil {
+			return err
+		}
+		return p.print(response.Body, show(response))
+	})
 }

@@ -74,7 +74,8 @@ func (l *Lessor) renew(via string, heartbeats []Heartbeat) (term uint64) {
 		case l.pending(lease): // rule 1
 			h.Outcome = outcomePending
 		case lease.instance.expired:
-			h.Outcome, h.Lease = outcomeExpired, lease.name()
+			h.Outcome = outcomeExpired
+			h.Lease = lease.name()
 			l.setProposed(lease)
 		default:
 			h.Outcome = outcomeRenewed
