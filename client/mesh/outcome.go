@@ -39,7 +39,7 @@ func (t *try) resultOf(err error) lb.Result {
 	case errors.Is(err, errLost) || errors.Is(err, errClosedAgain) || errors.Is(ended, context.Canceled) || t.isInvalid(err) || isLocal(err):
 		return lb.Neutral
 	case errors.Is(err, net.ErrClosed):
-		return lb.Neutral // net/http has closed the connection after an error of a write, which can be that of an invalid request.
+		return lb.Neutral // The caller's side has closed the connection, which says nothing about the instance.
 	case ended == nil && t.sending.http2 && t.sending.connected && !isNetworkError(err):
 		return lb.ServerError // The connection works, but the stream of this request was reset.
 	case ended == nil:

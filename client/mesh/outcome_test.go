@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -265,8 +267,8 @@ func TestMistakesOfTheCallerDoNotCount(t *testing.T) {
 			wrong := newRequest(t, "PUT", p.url(), strings.NewReader("ten"))
 			change(wrong)
 			_, err = c.Do(wrong)
-			if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 1 && !strings.HasSuffix(name, "body") {
-				t.Errorf("%s: got %v, want an error after one try", name, err) // net/http can hide the error of a body behind another one.
+			if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 1 {
+				t.Errorf("%s: got %v, want an error after one try", name, err)
 			}
 			c.Transport.(*Transport).endpoints(func(_ string, e *lb.Endpoint) {
 				if e.ConsecutiveFailures > 0 {
@@ -275,6 +277,51 @@ func TestMistakesOfTheCallerDoNotCount(t *testing.T) {
 			})
 		}
 	})
+}
+
+// TestFailedReadDoesNotHideAnInvalidRequest forces a rare order of events: net/http notices that the connection is closed
+// before it notices the failed write for which it closes the connection.
+func TestFailedReadDoesNotHideAnInvalidRequest(t *testing.T) {
+	s := newTestService(t)
+	s.serve(new(counter).respond(200))
+
+	conns := make(chan *closeNotifyingConn, 1)
+	base := &http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		notifying := &closeNotifyingConn{Conn: conn, closed: make(chan struct{})}
+		conns <- notifying
+		return notifying, nil
+	}}
+	hooks := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) {
+		conn := <-conns
+		_ = conn.Conn.Close()
+		<-conn.closed // net/http calls Close after it has reported the failed read.
+	}}
+
+	request := newRequest(t, "GET", "http://payments/", nil)
+	request.URL.RawQuery = "\n"
+	_, err := s.client(WithBase(base)).Do(request.WithContext(httptrace.WithClientTrace(t.Context(), hooks)))
+	if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 1 {
+		t.Fatalf("got %v, want an error after one try", err)
+	}
+	if !strings.Contains(err.Error(), "control character") {
+		t.Errorf("got %v, want the error of the write", err)
+	}
+}
+
+// closeNotifyingConn closes a channel when Close is first called.
+type closeNotifyingConn struct {
+	net.Conn
+	once   sync.Once
+	closed chan struct{}
+}
+
+func (c *closeNotifyingConn) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return c.Conn.Close()
 }
 
 func TestInstanceThatFailsEveryCallOpensItsBreaker(t *testing.T) {

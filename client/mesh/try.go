@@ -150,7 +150,20 @@ func (t *try) roundTrip() (*http.Response, error) {
 	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(e.RecordHeader[:]) == "HTTP/" {
 		err = http.ErrSchemeMismatch // as http.Client does, but it does not look into a TryError
 	}
+	if t.hidesWriteError(err) {
+		err = *t.sending.writeError.Load()
+	}
 	return response, err
+}
+
+// hidesWriteError reports whether an error of net/http is only the consequence of a failed write. Over HTTP/1, net/http closes
+// the connection after such a write, which makes its pending read fail too. It returns whichever error it notices first.
+// Only the error of the write tells whether the request is invalid.
+func (t *try) hidesWriteError(err error) bool {
+	if t.sending.http2 || t.body.failed() { // net/http always prefers the error of a body.
+		return false
+	}
+	return errors.Is(err, net.ErrClosed) && t.sending.writeFailed()
 }
 
 // end ends the try. Only the first call has an effect.
@@ -190,7 +203,8 @@ type sending struct {
 	conn   *pooledConn // the last connection, unless it has TLS
 	offset int64       // how many bytes it had written before this request
 
-	wrote, writeError atomic.Bool
+	wrote      atomic.Bool
+	writeError atomic.Pointer[error] // on the last connection; nil unless net/http has failed to write the request
 }
 
 // withHooks returns a context with the hooks of the try, which call those of the caller. Package httptrace would join the two by
@@ -232,7 +246,7 @@ func (t *try) gotConn(info httptrace.GotConnInfo) {
 	s, c := &t.sending, t.call
 	refused := s.http2 // A request leaves a connection of HTTP/2 only if the instance has refused it.
 	s.asked, s.connected, s.http2, s.reused = true, true, t.pool.isHTTP2(info.Conn), info.Reused
-	s.writeError.Store(false)
+	s.writeError.Store(nil)
 	if s.conn, _ = info.Conn.(*pooledConn); s.conn != nil {
 		s.offset = s.conn.written.Load()
 	}
@@ -269,7 +283,9 @@ func (t *try) abort(conn net.Conn, cause error) {
 func (t *try) wroteRequest(info httptrace.WroteRequestInfo) {
 	s := &t.sending
 	s.wrote.Store(true)
-	s.writeError.Store(info.Err != nil)
+	if info.Err != nil {
+		s.writeError.Store(new(info.Err))
+	}
 	if s.outer != nil && s.outer.WroteRequest != nil {
 		s.outer.WroteRequest(info)
 	}
@@ -281,7 +297,7 @@ func (s *sending) writeFailed() bool {
 	if s.http2 {
 		return s.connected && s.reused && !s.wrote.Load()
 	}
-	return s.connected && s.writeError.Load()
+	return s.connected && s.writeError.Load() != nil
 }
 
 // isHTTP2 reports whether net/http uses HTTP/2 on a connection of the pool.
