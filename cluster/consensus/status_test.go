@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/internal/fault"
@@ -56,6 +57,7 @@ func TestWriteErrorReportsThatNoWriteIsStored(t *testing.T) {
 			t.Errorf("a write is not stored for more than %s: %v", maxEntryWait, err)
 		}
 		<-done
+		synctest.Wait() // A batch ends just after its callers have got their results.
 		if err := m.leaderWriteError(); err != nil {
 			t.Errorf("after the write: %v", err)
 		}
