@@ -39,7 +39,7 @@ func (t *try) resultOf(err error) lb.Result {
 	case errors.Is(err, errLost) || errors.Is(err, errClosedAgain) || errors.Is(ended, context.Canceled) || t.isInvalid(err) || isLocal(err):
 		return lb.Neutral
 	case errors.Is(err, net.ErrClosed):
-		return lb.Neutral // The caller's side has closed the connection, which says nothing about the instance.
+		return lb.Neutral // net/http or the pool has closed the connection. The error does not tell why.
 	case ended == nil && t.sending.http2 && t.sending.connected && !isNetworkError(err):
 		return lb.ServerError // The connection works, but the stream of this request was reset.
 	case ended == nil:
@@ -63,6 +63,13 @@ func (t *try) isInvalid(err error) bool {
 func isNetworkError(err error) bool {
 	_, ok := errors.AsType[*net.OpError](err)
 	return ok || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
+}
+
+func isReadError(err error) bool {
+	if e, ok := errors.AsType[*net.OpError](err); ok {
+		return e.Op == "read"
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // isLocal reports whether a dial has failed because of this machine or the caller, for example for lack of file descriptors.

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -279,36 +280,43 @@ func TestMistakesOfTheCallerDoNotCount(t *testing.T) {
 	})
 }
 
-// TestFailedReadDoesNotHideAnInvalidRequest forces a rare order of events: net/http notices that the connection is closed
-// before it notices the failed write for which it closes the connection.
+// TestFailedReadDoesNotHideAnInvalidRequest forces a rare order of events: net/http sees its read fail on the closed
+// connection before it sees the error of the write.
 func TestFailedReadDoesNotHideAnInvalidRequest(t *testing.T) {
-	s := newTestService(t)
-	s.serve(new(counter).respond(200))
+	for name, failRead := range map[string]func(*net.TCPConn) error{
+		"closed":      (*net.TCPConn).Close,
+		"end of file": (*net.TCPConn).CloseRead,
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTestService(t)
+			s.serve(new(counter).respond(200))
 
-	conns := make(chan *closeNotifyingConn, 1)
-	base := &http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		notifying := &closeNotifyingConn{Conn: conn, closed: make(chan struct{})}
-		conns <- notifying
-		return notifying, nil
-	}}
-	hooks := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) {
-		conn := <-conns
-		_ = conn.Conn.Close()
-		<-conn.closed // net/http calls Close after it has reported the failed read.
-	}}
+			conns := make(chan *closeNotifyingConn, 1)
+			base := &http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+				conn, err := new(net.Dialer).DialContext(ctx, network, address)
+				if err != nil {
+					return nil, err
+				}
+				notifying := &closeNotifyingConn{Conn: conn, closed: make(chan struct{})}
+				conns <- notifying
+				return notifying, nil
+			}}
+			hooks := &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) {
+				conn := <-conns
+				_ = failRead(conn.Conn.(*net.TCPConn))
+				<-conn.closed // net/http calls Close after it has reported the failed read.
+			}}
 
-	request := newRequest(t, "GET", "http://payments/", nil)
-	request.URL.RawQuery = "\n"
-	_, err := s.client(WithBase(base)).Do(request.WithContext(httptrace.WithClientTrace(t.Context(), hooks)))
-	if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 1 {
-		t.Fatalf("got %v, want an error after one try", err)
-	}
-	if !strings.Contains(err.Error(), "control character") {
-		t.Errorf("got %v, want the error of the write", err)
+			request := newRequest(t, "GET", "http://payments/", nil)
+			request.URL.RawQuery = "\n"
+			_, err := s.client(WithBase(base)).Do(request.WithContext(httptrace.WithClientTrace(t.Context(), hooks)))
+			if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 1 {
+				t.Fatalf("got %v, want an error after one try", err)
+			}
+			if !strings.Contains(err.Error(), "control character") {
+				t.Errorf("got %v, want the error of the write", err)
+			}
+		})
 	}
 }
 
@@ -322,6 +330,26 @@ type closeNotifyingConn struct {
 func (c *closeNotifyingConn) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
+}
+
+// TestUploadThatTheInstanceBreaksOffIsRetried: the write fails too, but the request is valid.
+func TestUploadThatTheInstanceBreaksOffIsRetried(t *testing.T) {
+	s := newTestService(t)
+	s.serveConns(func(conn net.Conn) {
+		_, _ = conn.Read(make([]byte, 1))
+		_ = conn.(*net.TCPConn).CloseWrite()
+		<-t.Context().Done()
+	})
+
+	const moreThanSocketsBuffer = 64 << 20
+	body := bytes.NewReader(make([]byte, moreThanSocketsBuffer))
+	_, err := s.client().Do(newRequest(t, "PUT", "http://payments/", body))
+	if e, ok := errors.AsType[*TryError](err); !ok || e.Tries != 2 {
+		t.Errorf("got %v, want an error after two tries", err)
+	}
+	if !isNetworkError(err) {
+		t.Errorf("got %v, want an error of the network", err)
+	}
 }
 
 func TestInstanceThatFailsEveryCallOpensItsBreaker(t *testing.T) {

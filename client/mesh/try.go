@@ -150,20 +150,30 @@ func (t *try) roundTrip() (*http.Response, error) {
 	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(e.RecordHeader[:]) == "HTTP/" {
 		err = http.ErrSchemeMismatch // as http.Client does, but it does not look into a TryError
 	}
-	if t.hidesWriteError(err) {
-		err = *t.sending.writeError.Load()
+	if hidden := t.hiddenWriteError(err); hidden != nil {
+		err = hidden
 	}
 	return response, err
 }
 
-// hidesWriteError reports whether an error of net/http is only the consequence of a failed write. Over HTTP/1, net/http closes
-// the connection after such a write, which makes its pending read fail too. It returns whichever error it notices first.
-// Only the error of the write tells whether the request is invalid.
-func (t *try) hidesWriteError(err error) bool {
-	if t.sending.http2 || t.body.failed() { // net/http always prefers the error of a body.
-		return false
+// hiddenWriteError returns why net/http has refused to write the request, if net/http has returned another error instead.
+// Otherwise it returns nil.
+//
+// Over HTTP/1, net/http closes the connection after a failed write, which makes its pending read fail too. RoundTrip returns
+// whichever of the two errors it notices first. Only the error of the write tells that the request is invalid.
+func (t *try) hiddenWriteError(err error) error {
+	hasHTTP1Connection := t.sending.connected && !t.sending.http2
+	if !hasHTTP1Connection || !isReadError(err) {
+		return nil
 	}
-	return errors.Is(err, net.ErrClosed) && t.sending.writeFailed()
+	if t.body.failed() {
+		return nil // The error comes from the request body, not from the connection.
+	}
+	writeError := t.sending.writeError.Load()
+	if writeError == nil || isNetworkError(*writeError) {
+		return nil
+	}
+	return *writeError
 }
 
 // end ends the try. Only the first call has an effect.
