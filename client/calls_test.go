@@ -18,13 +18,13 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/grpcresolver"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // These tests call services with a client as the source. Those with the dialer need real sockets, and so real time.

@@ -19,13 +19,13 @@ import (
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/mtls"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/registry"
 )

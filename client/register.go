@@ -12,11 +12,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/mtls"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -19,10 +19,10 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/http"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // maxWait limits how long a change waits for clients, because the caller may be the one that has to receive it.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/oklog/ulid/v2"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cluster/membership"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 )

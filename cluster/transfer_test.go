@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 )
 
 func TestStepDown(t *testing.T) {

@@ -7,11 +7,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/memlimit"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/history"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // BenchmarkExpireManyLeases expires 100,000 leases at the same time, with 512 operations per entry. The history is full at the start.

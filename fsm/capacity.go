@@ -5,9 +5,9 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 

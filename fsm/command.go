@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // CommandVersion is the newest version of commands that this binary can apply. A change that older binaries must not ignore

@@ -15,14 +15,14 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/consulhost"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/checkpoint"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
 )
 

@@ -1,8 +1,8 @@
 package fsm
 
 import (
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
 )
 

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/codec"
 )
 
 func recordsByKey(records store.IdempotencyRecords) map[string]*store.IdempotencyRecord {

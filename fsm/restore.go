@@ -13,12 +13,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // An operator's restore goes through the log, so that indexes never go back. First, the chunks of the snapshot are staged

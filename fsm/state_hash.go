@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // HashAt returns the hash of the state after an entry, if the machine is healthy and still has the hash.

@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 )

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/checkpoint"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/table"
 )
 

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/codec"
 )
 
 func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {

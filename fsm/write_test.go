@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 func TestWriteIsAtomic(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 )
 
 // readPaths are the paths of all reads. They are found if payments-1 is registered.

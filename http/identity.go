@@ -4,7 +4,7 @@ import (
 	"context"
 	nethttp "net/http"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 )
 
 func (h *handler) issueCertificate(w *response, r *nethttp.Request) error {

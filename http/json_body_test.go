@@ -10,7 +10,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
 )
 

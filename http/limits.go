@@ -8,8 +8,8 @@ import (
 	nethttp "net/http"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/http/consul"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/node/quota"
 )
 

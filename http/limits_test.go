@@ -19,14 +19,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/memlimit"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 func withMemory(bytes memlimit.Node) func(*node.Config) {

@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/history"
 )
@@ -69,7 +69,7 @@ func wantDocumented(t *testing.T, what string, documented, actual []string) {
 
 // findInAPI returns the first group of each match in a file of package api. Go can't list constants otherwise.
 func findInAPI(t *testing.T, file, pattern string) (found []string) {
-	source, err := os.ReadFile("../internal/api/" + file)
+	source, err := os.ReadFile("../api/" + file)
 	for _, match := range regexp.MustCompile(pattern).FindAllSubmatch(source, -1) {
 		found = append(found, string(match[1]))
 	}

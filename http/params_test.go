@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 )
 
 func TestInvalidParameters(t *testing.T) {

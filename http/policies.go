@@ -5,9 +5,9 @@ import (
 	"context"
 	nethttp "net/http"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
 )
 
 func (h *handler) listPolicies(w *response, r *nethttp.Request) error {

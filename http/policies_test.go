@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/registry"
 )
 

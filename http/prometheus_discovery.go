@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/history"

@@ -5,8 +5,8 @@ import (
 	nethttp "net/http"
 	"strings"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/allowedhost"
-	"github.com/musterhq/muster/internal/api"
 )
 
 // headerDashboard marks the writes of the dashboard. A browser lets a page of another site send such a header only if the server

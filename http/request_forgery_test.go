@@ -3,7 +3,7 @@ package http
 import (
 	"testing"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 )
 
 func TestRequestsOfHealthChecksAreRefused(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/node"
 )
 

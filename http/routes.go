@@ -1,16 +1,15 @@
 package http
 
 import (
-	_ "embed"
 	"fmt"
 	nethttp "net/http"
 	"strings"
 
 	"github.com/gorilla/mux"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/http/ui"
-	"github.com/musterhq/muster/internal/api"
 )
 
 const (
@@ -177,14 +176,8 @@ func (h *handler) allowedMethods(r *nethttp.Request) (methods []string) {
 	return methods
 }
 
-// openAPI describes the routes. It is written by hand. openapi_test.go compares it with the router and the types of package api,
-// and test/openapi with the responses of real nodes.
-//
-//go:embed openapi.yaml
-var openAPI []byte
-
 // showOpenAPI needs no token, because the document is the same in every cluster.
 func showOpenAPI(w *response, _ *nethttp.Request) error {
-	w.writeBody(nethttp.StatusOK, "application/yaml", openAPI)
+	w.writeBody(nethttp.StatusOK, "application/yaml", api.OpenAPI)
 	return nil
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/gorilla/mux"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/http/ui"
-	"github.com/musterhq/muster/internal/api"
 )
 
 // forEachRoute runs a test for each route and method of the API, with a path that matches.

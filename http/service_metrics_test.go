@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 )
 
 // reportCallsTo reports 600 calls in the last minute to each service. A quarter of them have failed.

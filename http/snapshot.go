@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/node"
 )
 

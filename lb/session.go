@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/expired"
+	"github.com/musterhq/muster/lb/expired"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -8,10 +8,10 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
 )
 
 // Backup returns a state that satisfies c as a snapshot, and its age. The errors are those of [Node.Read].

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"

@@ -12,12 +12,12 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/node/quota"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // Caller is the sender of a request. It is anonymous until [Node.Authenticate] has found its token or certificate.

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // Services of different tenants can share a host of Consul's API. These rules keep a tenant from changing or learning anything about

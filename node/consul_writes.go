@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/consulhost"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // maxEditTries limits how often an edit begins again. A try fails only if another write to one of its instances succeeds.

@@ -12,16 +12,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/health/probe"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // FuzzPeerCall sends a message to the leader as the request of a call between nodes, and as the response to its own calls with this

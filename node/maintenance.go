@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/consulhost"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // SetHostMaintenance starts or ends the maintenance of a host, which is an address, a name, or "" for the caller's host. It covers all

@@ -13,15 +13,15 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/sync/singleflight"
 
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/lease"
-	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/ratelog"
-	"github.com/musterhq/muster/internal/rpc"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // Config has the parts of a [Node].

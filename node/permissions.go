@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/audit"
+	"github.com/musterhq/muster/auth/audit"
 	"github.com/musterhq/muster/registry"
 )
 

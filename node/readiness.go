@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 )
 
 // Ready returns nil if an orchestrator may stop the next node: this one has a valid certificate, knows a leader, has received

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/cluster/rpc"
 )
 
 // Calls that only one node can handle. A load balancer may send the request to any node, so it names its node, and the others relay it.

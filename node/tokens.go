@@ -9,13 +9,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // maxTokenLifetime keeps the time of expiry within the range of its type.

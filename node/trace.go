@@ -6,8 +6,8 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/span"
 )
 

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // writeTimeout is how long a write may take. It includes an election, for which a write waits up to 7 s.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/mtls"
 	"github.com/musterhq/muster/internal/ratelog"
+	"github.com/musterhq/muster/mtls"
 )
 
 // closedPortInterval is how often a [Forwarder] tries the port of its application while that is closed.

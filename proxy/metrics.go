@@ -13,7 +13,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/metric"
-	"github.com/musterhq/muster/internal/mtls"
+	"github.com/musterhq/muster/mtls"
 )
 
 // durationBuckets are in seconds.

@@ -44,10 +44,10 @@ long_test() {
 	go -C "$1" test -count=1 -v -timeout "$2" "${@:3}"
 }
 
-# compare_clusters FLAGS... builds and runs bench/registries. BENCHFLAGS adds flags.
+# compare_clusters FLAGS... builds and runs test/bench/registries. BENCHFLAGS adds flags.
 compare_clusters() {
 	make build
-	go -C bench build -o "$PWD/bin/" ./registries
+	go -C test/bench build -o "$PWD/bin/" ./registries
 	# shellcheck disable=SC2086 # BENCHFLAGS is a list.
 	bin/registries "$@" ${BENCHFLAGS:-}
 }
@@ -68,7 +68,7 @@ releases)
 	MUSTER_ROLLOUTS=1 long_test test 1h -parallel 3 -run TestRollouts ./mesh
 	;;
 rollouts)
-	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 1h -run TestSimulation ./cmd/muster/rollout
+	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 1h -run TestSimulation ./node/rollout
 	;;
 upgrade)
 	release=$(git describe --tags --abbrev=0 --match 'v[0-9]*' 2>/dev/null || echo HEAD)

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/api"
 )
 
 // admin implements [node.Admin]. The member changes the cluster; the server adds what it knows to the descriptions.

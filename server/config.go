@@ -12,8 +12,8 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/span"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // Config is the configuration of a [Server].

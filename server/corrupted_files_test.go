@@ -15,8 +15,8 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/store/codec"
 )
 
 func (n *testNode) path(names ...string) string {

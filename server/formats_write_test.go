@@ -17,9 +17,9 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // TestWriteFormats replaces the files of the unreleased version, or writes those of a release such as 0.1:

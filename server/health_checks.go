@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/gossip"
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
-	"github.com/musterhq/muster/internal/fault"
 )
 
 // createChecker creates the part that runs health checks.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/health/probe"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/metric"
 	"github.com/musterhq/muster/store/history"
 )

@@ -7,11 +7,11 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // The response to a batch has all instances that were changed, so it can be much larger than the request.

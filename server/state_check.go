@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/store/codec"
 )
 
 const (

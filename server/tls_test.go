@@ -19,8 +19,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 )

@@ -12,9 +12,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node"

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"weak"
 
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/table"
 )
 

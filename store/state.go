@@ -7,8 +7,8 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
 	"github.com/musterhq/muster/store/table"
 )

@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/codec"
 )
 
 func TestTablesAreDistinctAndBeginEmpty(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/table"
 )
 

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/resolver"
 
-	"github.com/musterhq/muster/internal/mtls"
+	"github.com/musterhq/muster/mtls"
 )
 
 // CallerOf returns the service that has made a call, in the handler of a server that uses client.Client.Listener. It returns "" for a caller

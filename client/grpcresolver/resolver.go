@@ -25,9 +25,9 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/expired"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/lb/expired"
 	"github.com/musterhq/muster/registry"
 )
 

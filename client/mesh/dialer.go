@@ -12,11 +12,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/mtls"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"net"
 
-	"github.com/musterhq/muster/internal/mtls"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/mtls"
 )
 
 // ErrRefused means that the access rules of the service do not allow this caller. Nothing was sent, and no circuit breaker counts it.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/escape"
-	"github.com/musterhq/muster/internal/mtls"
 	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 )
 
 // errStopping is the error of requests to a closed coalescer.

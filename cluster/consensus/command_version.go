@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 )
 
 // checkVersion refuses a command that is too new for a node of the cluster. All nodes support version 1.

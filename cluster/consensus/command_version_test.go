@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 )
 
 // supporting sets the command version of a node.

@@ -11,9 +11,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/musterhq/muster/cluster/consensus/workaround"
-	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/store/diskspace"
 	"github.com/musterhq/muster/store/diskstall"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // Config is the configuration of a [Node]. Machine, Multiplier and Stalls are required.

@@ -10,11 +10,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/rpc"
 )
 
 // callLeaderGone asks a voter to confirm that a leader is gone. The voter responds as soon as it agrees or is in a later term, and

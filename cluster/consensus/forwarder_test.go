@@ -12,11 +12,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // isApplied reports whether the state machine of a node has a command.

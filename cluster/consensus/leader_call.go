@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/store/codec"
 )
 
 const (

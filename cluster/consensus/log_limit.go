@@ -6,8 +6,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
 )
 
 const (

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/memlimit"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 	"github.com/musterhq/muster/store/diskspace"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // smallDisk gives a node the lowest limit for its log.

@@ -16,9 +16,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 

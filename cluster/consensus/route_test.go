@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil"
 )
 

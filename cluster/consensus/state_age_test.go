@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/testutil"
 )
 

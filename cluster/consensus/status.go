@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
 )
 
 // maxEntryWait is how long a log entry takes at most while writes are considered possible, before the multiplier.

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 )
 
 // fakeVoters is a cluster of the voters n1, n2 and n3, as n1 sees it. A transfer of the leadership takes no time.

@@ -13,11 +13,11 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/cluster/rpc"
 )
 
 const callTransfer rpc.Method[string, string] = "transfer-leadership" // see [Node.RequestTransfer]

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/consensus/workaround"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )

@@ -15,9 +15,9 @@ import (
 
 	"github.com/oklog/ulid/v2"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskstall"
 )

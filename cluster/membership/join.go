@@ -9,10 +9,10 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/auth/audit"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/audit"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/registry"
 )
 

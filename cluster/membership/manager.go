@@ -13,11 +13,11 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/consensus"
 	"github.com/musterhq/muster/cluster/gossip"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
 )
 
 // Config is the configuration of a [Manager].

@@ -10,11 +10,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/auth/audit"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/audit"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/rpc"
 )
 
 // callRemove asks the leader to remove a node.

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/rpc"
 )
 
 // callRole asks the leader for the [role] of the node with a Raft id.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/api"
 )
 
 // healthyView returns the members r0, r1, ... with the names n0, n1, ... The voters come first, and r0 is the leader.

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/rpc"
 )
 
 // Admission decides which process is a member. A Raft id is not enough, because a copy of a data directory has it too.

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sync/singleflight"
 
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/cluster/rpc"
 )
 
 // Raft is the part of [raft.Raft] that knows the members and the leader.

@@ -3,7 +3,7 @@ package peer
 import (
 	"testing"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 )
 
 func TestOnlyTheLatestEventsAreKept(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 	"net/url"
 	"slices"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
 )
 
 // View has the entries of all members at one moment, in the order in which they have joined.

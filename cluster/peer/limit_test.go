@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 )
 
 func TestLimitEndsTheOldestUseOfTheHostThatUsesMost(t *testing.T) {

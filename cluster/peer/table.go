@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/rpc"
 )
 
 const (

@@ -10,15 +10,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/cmd/muster/rollout"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
 )
 
-func (p *process) allow() *cobra.Command {
+func (p *program) allow() *cobra.Command {
 	var remove bool
 	cmd := &cobra.Command{
 		Use:   "allow SERVICE CALLER...",
@@ -52,7 +52,7 @@ Nobody is refused before 'muster enforce SERVICE on'. After that, a caller that 
 }
 
 // removeCallers warns if the result may not be what the user expects.
-func (p *process) removeCallers(rules *registry.Access, callers []string) {
+func (p *program) removeCallers(rules *registry.Access, callers []string) {
 	for _, caller := range callers {
 		if n := slices.Index(rules.Allow, registry.FoldName(caller)); n >= 0 {
 			rules.Allow = slices.Delete(rules.Allow, n, n+1)
@@ -67,7 +67,7 @@ func (p *process) removeCallers(rules *registry.Access, callers []string) {
 	}
 }
 
-func (p *process) enforce() *cobra.Command {
+func (p *program) enforce() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "enforce SERVICE on|off",
@@ -99,7 +99,7 @@ would be refused. 'muster access' shows all that.`,
 	return cmd
 }
 
-func (p *process) checkEnforceable(ctx context.Context, service string) error {
+func (p *program) checkEnforceable(ctx context.Context, service string) error {
 	access, err := fetch(ctx, &p.connection, apiclient.GetAccess(service, apiclient.Query{Linearizable: true}))
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (p *process) checkEnforceable(ctx context.Context, service string) error {
 }
 
 // warnIfNotFollowed names the instances of a service that may accept callers which its enforced rules refuse.
-func (p *process) warnIfNotFollowed(ctx context.Context, service string) {
+func (p *program) warnIfNotFollowed(ctx context.Context, service string) {
 	access, err := fetch(ctx, &p.connection, apiclient.GetAccess(service, apiclient.Query{}))
 	if err != nil {
 		p.hintf("warning: can't tell whether all instances follow the rules: %s", errorMessage(err))
@@ -162,7 +162,7 @@ func firstFew(names []string) string {
 }
 
 // changeAccess changes the access rules of a service, and keeps the rest of its policy.
-func (p *process) changeAccess(ctx context.Context, service string, change func(*registry.Access) error) error {
+func (p *program) changeAccess(ctx context.Context, service string, change func(*registry.Access) error) error {
 	me, err := fetch(ctx, &p.connection, apiclient.GetMe())
 	if err != nil {
 		return err
@@ -199,7 +199,7 @@ func showRules(service string, rules *registry.Access) string {
 	return fmt.Sprintf("%s allows %s. This is not enforced, so everybody can call it.\n", service, allowed)
 }
 
-func (p *process) access() *cobra.Command {
+func (p *program) access() *cobra.Command {
 	return &cobra.Command{
 		Use:   "access SERVICE",
 		Short: "Show who has connected to a service, and who would be refused",

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/cmd/muster/reconcile"
-	"github.com/musterhq/muster/cmd/muster/reconcile/files"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/files"
 )
 
-func (p *process) apply() *cobra.Command {
+func (p *program) apply() *cobra.Command {
 	var arguments []string
 	var options files.Options
 	var remove bool
@@ -116,7 +116,7 @@ type changeRow struct {
 	Detail  string `json:"detail,omitempty"`
 }
 
-func (p *process) printDifference(result files.Result, o files.Options) error {
+func (p *program) printDifference(result files.Result, o files.Options) error {
 	output := struct {
 		Changes   []changeRow `json:"changes"`
 		Changed   int         `json:"changed"`
@@ -132,12 +132,12 @@ func (p *process) printDifference(result files.Result, o files.Options) error {
 			row.Address = addressOf(&c.Instance)
 		}
 		switch {
-		case c.Action == reconcile.Unchanged:
+		case c.Action == registrar.Unchanged:
 			output.Unchanged++
 			continue
-		case c.Action == reconcile.Deregister && !o.Prune:
+		case c.Action == registrar.Deregister && !o.Prune:
 			row.Action, row.Detail = "keep", "--prune would deregister it"
-		case c.Action != reconcile.Wait && c.Err == nil:
+		case c.Action != registrar.Wait && c.Err == nil:
 			output.Changed++
 		}
 		output.Changes = append(output.Changes, row)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/traffic"
@@ -23,7 +23,7 @@ import (
 // callsInterval is the time between two updates of 'muster calls --watch'.
 const callsInterval = 2 * time.Second
 
-func (p *process) calls() *cobra.Command {
+func (p *program) calls() *cobra.Command {
 	var watch bool
 	var window time.Duration
 	cmd := &cobra.Command{
@@ -57,7 +57,7 @@ large registry.`,
 }
 
 // watchCalls prints the calls until ctx ends. After the first response, it continues if a request fails.
-func (p *process) watchCalls(ctx context.Context, call apiclient.Call[api.CallList], service string) error {
+func (p *program) watchCalls(ctx context.Context, call apiclient.Call[api.CallList], service string) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func (p *process) watchCalls(ctx context.Context, call apiclient.Call[api.CallLi
 	return nil
 }
 
-func (p *process) updateCalls(list api.CallList, service string) error {
+func (p *program) updateCalls(list api.CallList, service string) error {
 	if p.connection.format.value != formatTable {
 		return p.encodeItem(list)
 	}
@@ -96,7 +96,7 @@ func (p *process) updateCalls(list api.CallList, service string) error {
 	return p.print(list, separator+localTime(time.Now())+"\n"+p.showCalls(list, service))
 }
 
-func (p *process) showCalls(list api.CallList, service string) string {
+func (p *program) showCalls(list api.CallList, service string) string {
 	p.hintMissingReports(list)
 	window, _ := time.ParseDuration(list.Window)
 	if len(list.Calls) == 0 && len(list.Services) == 0 {
@@ -115,7 +115,7 @@ func (p *process) showCalls(list api.CallList, service string) string {
 
 // recentCalls returns the calls to one service or to all, for the table of another command. It adds a hint about failures.
 // An error is only a hint too, because the table is useful without the calls.
-func (p *process) recentCalls(ctx context.Context, service string) []api.ServiceCalls {
+func (p *program) recentCalls(ctx context.Context, service string) []api.ServiceCalls {
 	if p.connection.format.value != formatTable {
 		return nil
 	}
@@ -133,7 +133,7 @@ func (p *process) recentCalls(ctx context.Context, service string) []api.Service
 	return list.Services
 }
 
-func (p *process) hintMissingReports(list api.CallList) {
+func (p *program) hintMissingReports(list api.CallList) {
 	if len(list.MissingNodes) > 0 {
 		p.hintf("calls may be missing: no response from %s", strings.Join(list.MissingNodes, ", "))
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 )
 
 func reportCalls(t *testing.T, addr, reports string) {

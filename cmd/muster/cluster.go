@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 )
 
-func (p *process) cluster() *cobra.Command {
+func (p *program) cluster() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
 		Short: "Show the nodes of the cluster and the state of Raft",
@@ -56,7 +56,7 @@ func showCluster(response apiclient.Response[api.Cluster]) string {
 	return summary + table(header, rows)
 }
 
-func (p *process) clusterInit() *cobra.Command {
+func (p *program) clusterInit() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "init",
@@ -94,7 +94,7 @@ func ambiguousNames(nodes []api.Node) map[string]bool {
 	return ambiguous
 }
 
-func (p *process) clusterTransfer() *cobra.Command {
+func (p *program) clusterTransfer() *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NODE]",
 		Short: "Transfer leadership to a node, or to any node",
@@ -113,7 +113,7 @@ func showTransfer(response apiclient.Response[api.TransferResponse]) string {
 	return fmt.Sprintf("%s is now the leader\n", response.Body.Leader)
 }
 
-func (p *process) clusterRemove() *cobra.Command {
+func (p *program) clusterRemove() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "remove NODE",
@@ -196,7 +196,7 @@ func nodeProblem(n api.Node, writes bool) string {
 	}
 }
 
-func (p *process) clusterEvents() *cobra.Command {
+func (p *program) clusterEvents() *cobra.Command {
 	var since, until string
 	var limit uint
 	cmd := &cobra.Command{

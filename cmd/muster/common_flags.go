@@ -12,7 +12,7 @@ import (
 const commonFlagsAnnotation = "common-flags"
 
 // addCommonFlags adds the flags that all commands inherit from the root.
-func (p *process) addCommonFlags(root *cobra.Command) {
+func (p *program) addCommonFlags(root *cobra.Command) {
 	addSettings(root.PersistentFlags(), p.connection.addTo)
 	root.PersistentFlags().String(configFlag, "", "YAML file with settings; its keys are their names, such as addr")
 }

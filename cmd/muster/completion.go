@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -16,7 +16,7 @@ const completionTimeout = 300 * time.Millisecond
 const noFileCompletion = cobra.ShellCompDirectiveNoFileComp
 
 // completeService completes the argument SERVICE.
-func (p *process) completeService(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+func (p *program) completeService(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, noFileCompletion
 	}
@@ -24,7 +24,7 @@ func (p *process) completeService(cmd *cobra.Command, args []string, _ string) (
 }
 
 // completeInstance completes the arguments SERVICE and ID, and a third argument with the given words.
-func (p *process) completeInstance(words ...string) cobra.CompletionFunc {
+func (p *program) completeInstance(words ...string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		switch len(args) {
 		case 0:
@@ -46,7 +46,7 @@ func (p *process) completeInstance(words ...string) cobra.CompletionFunc {
 }
 
 // completeNode completes the argument NODE, with the Raft ids of nodes that have the same name.
-func (p *process) completeNode(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+func (p *program) completeNode(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, noFileCompletion
 	}
@@ -65,7 +65,7 @@ func (p *process) completeNode(cmd *cobra.Command, args []string, _ string) ([]s
 }
 
 // complete requests names from the cluster. It returns none after an error, because shells can't show errors.
-func (p *process) complete(cmd *cobra.Command, find func(context.Context, *apiclient.Client) []string) []string {
+func (p *program) complete(cmd *cobra.Command, find func(context.Context, *apiclient.Client) []string) []string {
 	if p.loadSettings(cmd) != nil { // Completion does not run PersistentPreRunE.
 		return nil
 	}

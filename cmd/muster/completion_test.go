@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/client/apiclient"
 )
 
 func TestCompletion(t *testing.T) {
@@ -36,7 +36,7 @@ func TestCompletion(t *testing.T) {
 		})
 	}
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		if script := runCLI(t, process{}, "completion "+shell).wantSuccess().stdout; !strings.Contains(script, "__complete") {
+		if script := runCLI(t, program{}, "completion "+shell).wantSuccess().stdout; !strings.Contains(script, "__complete") {
 			t.Errorf("the script for %s is %s, want a call of __complete", shell, script)
 		}
 	}
@@ -45,7 +45,7 @@ func TestCompletion(t *testing.T) {
 func TestCompletionTimesOut(t *testing.T) {
 	run(t, "http://"+listen(t).Addr().String(), "__complete discover", "").want(exitOK, ":4\n")
 	synctest.Test(t, func(t *testing.T) {
-		p := process{environ: environment("127.0.0.1:1")}
+		p := program{environ: environment("127.0.0.1:1")}
 		cmd := p.root(new(bool))
 		cmd.SetContext(t.Context())
 		if err := cmd.ParseFlags(nil); err != nil {

@@ -23,7 +23,7 @@ type configFile struct {
 }
 
 // readConfigFile reads the file from --config or MUSTER_CONFIG. It is empty if neither is set.
-func (p *process) readConfigFile(cmd *cobra.Command) (*configFile, error) {
+func (p *program) readConfigFile(cmd *cobra.Command) (*configFile, error) {
 	path := cmd.Flag(configFlag).Value.String()
 	shared := path == ""
 	if shared {

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/client/apiclient"
 )
 
 // connectionFlags are the flags of all commands that use a cluster.
@@ -96,7 +96,7 @@ func (c *connectionFlags) explain(err error) error {
 // directory stays for its CA.
 //
 // The token itself has no flag, which the process list would show.
-func (p *process) chooseCredential(fromFlags apiclient.Credentials) {
+func (p *program) chooseCredential(fromFlags apiclient.Credentials) {
 	fromEnvironment := apiclient.Credentials{
 		Token: auth.Secret(p.getenv(apiclient.EnvToken)), TokenFile: p.getenv(apiclient.EnvTokenFile), TLSDir: p.getenv(apiclient.EnvTLSDir),
 	}
@@ -112,7 +112,7 @@ func (p *process) chooseCredential(fromFlags apiclient.Credentials) {
 }
 
 // withClient calls use with a client.
-func (p *process) withClient(use func(*apiclient.Client) error) error {
+func (p *program) withClient(use func(*apiclient.Client) error) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func fetch[T any](ctx context.Context, c *connectionFlags, call apiclient.Call[T
 type showFunc[T any] func(response apiclient.Response[T]) string
 
 // send sends a request and prints the response.
-func send[T any](ctx context.Context, p *process, call apiclient.Call[T], show showFunc[T]) error {
+func send[T any](ctx context.Context, p *program, call apiclient.Call[T], show showFunc[T]) error {
 	return p.withClient(func(client *apiclient.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, p.connection.timeout)
 		defer cancel()

@@ -50,7 +50,7 @@ func requestsOf(t *testing.T, environ []string, line string) string {
 		fmt.Fprint(w, `{"status":403,"code":"forbidden"}`)
 	})
 	environ = append(slices.Clone(environ), "MUSTER_ADDR="+addr)
-	runCLI(t, process{environ: func() []string { return environ }}, line)
+	runCLI(t, program{environ: func() []string { return environ }}, line)
 	return requests.String()
 }
 
@@ -88,7 +88,7 @@ func TestCredentialIsOneSetting(t *testing.T) {
 			}
 			want = cmp.Or(want, setting[len(setting)-1:])
 		}
-		p := process{stdout: io.Discard, stderr: t.Output(), environ: func() []string { return environ }}
+		p := program{stdout: io.Discard, stderr: t.Output(), environ: func() []string { return environ }}
 		p.run(t.Context(), append(flags, "version", "--config", writeConfig(t, file...)))
 		c := p.connection.credentials
 		if got := cmp.Or(c.TokenFile+string(c.Token), c.TLSDir); got != want {

@@ -20,7 +20,7 @@ const (
 	demoStartTimeout = time.Minute
 )
 
-func (p *process) demo() *cobra.Command {
+func (p *program) demo() *cobra.Command {
 	var port int
 	var allowedHosts domainNames
 	cmd := &cobra.Command{
@@ -63,7 +63,7 @@ With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export 
 }
 
 // chooseDemoPorts returns nodes with the ports of muster dev. If port is 0, it looks for free ports.
-func (p *process) chooseDemoPorts(ctx context.Context, port int, allowedHosts []string) (nodes []*demo.Node, err error) {
+func (p *program) chooseDemoPorts(ctx context.Context, port int, allowedHosts []string) (nodes []*demo.Node, err error) {
 	const first, last, step = 7300, 9900, 100
 	d := devCommand{nodes: demoNodes, httpPort: port}
 	if port == 0 {
@@ -87,7 +87,7 @@ func (p *process) chooseDemoPorts(ctx context.Context, port int, allowedHosts []
 }
 
 // runDemo runs the nodes and the sample services until the user quits or ctx ends.
-func (p *process) runDemo(ctx context.Context, nodes []*demo.Node, exporter *tracing.Exporter) (err error) {
+func (p *program) runDemo(ctx context.Context, nodes []*demo.Node, exporter *tracing.Exporter) (err error) {
 	startCtx, cancel := context.WithTimeout(ctx, demoStartTimeout)
 	defer cancel()
 	cluster, err := demo.StartCluster(startCtx, nodes)

@@ -20,16 +20,16 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cluster/membership"
 	"github.com/musterhq/muster/cmd/muster/demo"
-	"github.com/musterhq/muster/cmd/muster/memmonitor"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/memmonitor"
 	"github.com/musterhq/muster/store/datadir"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 const (
@@ -55,7 +55,7 @@ type devCommand struct {
 	exporter *tracing.Exporter // nil if traces are off
 }
 
-func (p *process) dev() *cobra.Command {
+func (p *program) dev() *cobra.Command {
 	var d devCommand
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -97,7 +97,7 @@ func (d *devCommand) validate() error {
 }
 
 // runDev runs the cluster until ctx ends or a node fails.
-func (p *process) runDev(ctx context.Context, d *devCommand) (err error) {
+func (p *program) runDev(ctx context.Context, d *devCommand) (err error) {
 	if err := checkPorts(ctx, d.listenAddresses()...); err != nil {
 		return err
 	}
@@ -182,7 +182,7 @@ type devNode struct {
 }
 
 // startDevNodes starts the nodes one by one. After an error, it returns those that were started.
-func (p *process) startDevNodes(ctx context.Context, d *devCommand, dir string, log *slog.Logger) (nodes []*devNode, err error) {
+func (p *program) startDevNodes(ctx context.Context, d *devCommand, dir string, log *slog.Logger) (nodes []*devNode, err error) {
 	var join []string
 	for i := range d.nodes {
 		c := server.Config{
@@ -232,7 +232,7 @@ func waitUntilReady(ctx context.Context, nodes []*devNode) error {
 }
 
 // restart starts a failed node again at the same addresses.
-func (p *process) restart(ctx context.Context, n *devNode) error {
+func (p *program) restart(ctx context.Context, n *devNode) error {
 	c := n.config
 	c.HTTPAddr, c.GossipAddr, c.DNSAddr = n.HTTPAddr(), n.GossipAddr(), n.DNSAddr()
 	if err := closeNode(ctx, n.runningServer); err != nil {
@@ -246,7 +246,7 @@ func (p *process) restart(ctx context.Context, n *devNode) error {
 }
 
 // waitForFailure waits until a node fails, or returns nil when ctx ends. It restarts a node whose state is corrupted.
-func (p *process) waitForFailure(ctx context.Context, nodes []*devNode) error {
+func (p *program) waitForFailure(ctx context.Context, nodes []*devNode) error {
 	waiting, ctx := errgroup.WithContext(ctx)
 	for i, n := range nodes {
 		waiting.Go(func() error {

@@ -18,7 +18,7 @@ import (
 
 func TestDevRunsCluster(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	c := startCLI(t, process{environ: os.Environ, startNode: startNode}, "dev --http-port 0")
+	c := startCLI(t, program{environ: os.Environ, startNode: startNode}, "dev --http-port 0")
 	c.stdout.waitFor(t, "Ctrl-C")
 	var addresses, examples []string
 	for line := range strings.Lines(strings.ReplaceAll(c.stdout.String(), "\\\n", "")) {
@@ -40,7 +40,7 @@ func TestDevRunsCluster(t *testing.T) {
 	for _, example := range examples {
 		run(t, addresses[2], "services --consistent").wantSuccess() // The examples read there, and a follower may be behind.
 		if line, ok := strings.CutPrefix(example, "muster "); ok {
-			runCLI(t, process{}, line).wantSuccess()
+			runCLI(t, program{}, line).wantSuccess()
 			continue
 		}
 		script := strings.Replace(example, "curl", "curl -sf", 1)
@@ -74,7 +74,7 @@ func TestDevConfiguresNodes(t *testing.T) {
 	first, second := newStubServer(), newStubServer()
 	startNode, configs := startStubs(first, second)
 	port, dir := testutil.FreePorts(t, 0, 1, 2, 3, 10, 11, 12, 13), t.TempDir()
-	command := startCLI(t, process{environ: os.Environ, startNode: startNode},
+	command := startCLI(t, program{environ: os.Environ, startNode: startNode},
 		fmt.Sprintf("dev --nodes 2 --http-port %d --data-dir %s", port, dir))
 	for i := range 2 {
 		c := <-configs
@@ -98,7 +98,7 @@ func TestDevClosesNodesAfterStartError(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	first := newStubServer()
 	startNode, _ := startStubs(first)
-	runCLI(t, process{startNode: startNode}, "dev --http-port 0").wantError(exitFailed, "node n2: too many nodes")
+	runCLI(t, program{startNode: startNode}, "dev --http-port 0").wantError(exitFailed, "node n2: too many nodes")
 	first.wantCloseCalls(t, 1)
 	wantNoTemporaryFiles(t)
 }
@@ -107,7 +107,7 @@ func TestDevExitsWhenNodeFails(t *testing.T) {
 	failed := newStubServer()
 	failed.failed <- errors.New("input/output error")
 	startNode, _ := startStubs(newStubServer(), failed, newStubServer())
-	r := runCLI(t, process{startNode: startNode}, "dev --http-port 0")
+	r := runCLI(t, program{startNode: startNode}, "dev --http-port 0")
 	if r.status != exitFailed || !strings.Contains(r.stderr, "node n2 can't continue: input/output error") {
 		t.Errorf("exit status %d, want 1 and the error of n2: %s", r.status, r.stderr)
 	}
@@ -116,7 +116,7 @@ func TestDevExitsWhenNodeFails(t *testing.T) {
 func TestDevRestartsNodeWithCorruptedState(t *testing.T) {
 	nodes := []*stubServer{newStubServer(), newStubServer(), newStubServer()}
 	startNode, configs := startStubs(nodes...)
-	command := startCLI(t, process{environ: os.Environ, startNode: startNode},
+	command := startCLI(t, program{environ: os.Environ, startNode: startNode},
 		"dev --nodes 2 --http-port 0 --data-dir "+t.TempDir())
 	<-configs
 	second := <-configs

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -47,7 +47,7 @@ func (q *queryFlags) query() apiclient.Query {
 	}
 }
 
-func (p *process) services() *cobra.Command {
+func (p *program) services() *cobra.Command {
 	q := newQueryFlags()
 	cmd := &cobra.Command{
 		Use:   "services",
@@ -68,7 +68,7 @@ If calls were reported in the last minute, the table also has their rate and the
 	return cmd
 }
 
-func (p *process) showServices(services []api.ServiceSummary, calls []api.ServiceCalls) string {
+func (p *program) showServices(services []api.ServiceSummary, calls []api.ServiceCalls) string {
 	header := []string{"SERVICE", "INSTANCES", "HEALTHY"}
 	if len(calls) > 0 {
 		header = append(header, "CALLS/S", "FAILED")
@@ -90,7 +90,7 @@ func (p *process) showServices(services []api.ServiceSummary, calls []api.Servic
 	return narrowTable(append(header, "TAGS"), rows, "TAGS")
 }
 
-func (p *process) discover() *cobra.Command {
+func (p *program) discover() *cobra.Command {
 	q := newQueryFlags()
 	cmd := &cobra.Command{
 		Use:   "discover SERVICE",
@@ -114,7 +114,7 @@ To fit into 120 columns, the table shortens tags and reasons, but never an ID or
 	return cmd
 }
 
-func (p *process) showInstances(response apiclient.Response[api.DiscoverResponse]) string {
+func (p *program) showInstances(response apiclient.Response[api.DiscoverResponse]) string {
 	header := []string{"ID", "ADDRESS", "ZONE", "WEIGHT", "STATUS", "TAGS"}
 	if slices.ContainsFunc(response.Body.Instances, func(i *registry.Instance) bool { return !i.Discoverable() }) {
 		header = append(header, "REASON")

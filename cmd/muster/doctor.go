@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/doctor"
 )
 
-func (p *process) doctor() *cobra.Command {
+func (p *program) doctor() *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor",
 		Short: "Check all nodes, and say what to do about each problem",
@@ -27,7 +27,7 @@ The exit status is 1 if a check fails, and 4 if no node responds. Warnings do no
 	}
 }
 
-func (p *process) runDoctor(ctx context.Context) error {
+func (p *program) runDoctor(ctx context.Context) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/musterhq/muster/cmd/muster/supervisor"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/registrar/process"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -42,7 +42,7 @@ func exitStatus(err error) int {
 	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok {
 		return exitUnreachable
 	}
-	if start, ok := errors.AsType[*supervisor.StartError](err); ok {
+	if start, ok := errors.AsType[*process.StartError](err); ok {
 		return start.Status()
 	}
 	for _, row := range []struct {

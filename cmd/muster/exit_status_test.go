@@ -4,7 +4,7 @@ import (
 	nethttp "net/http"
 	"testing"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 )
 
 func TestExitStatusOfProblems(t *testing.T) {

@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/http"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
@@ -36,10 +36,10 @@ type result struct {
 // contain spaces, follow.
 func run(t *testing.T, addr, line string, more ...string) result {
 	t.Helper()
-	return runCLI(t, process{environ: environment(addr)}, line, more...)
+	return runCLI(t, program{environ: environment(addr)}, line, more...)
 }
 
-func runCLI(t *testing.T, p process, line string, more ...string) result {
+func runCLI(t *testing.T, p program, line string, more ...string) result {
 	t.Helper()
 	var stdout, stderr buffer
 	p.stdout, p.stderr = &stdout, &stderr
@@ -94,10 +94,10 @@ type command struct {
 
 func start(t *testing.T, addr, line string, more ...string) *command {
 	t.Helper()
-	return startCLI(t, process{environ: environment(addr)}, line, more...)
+	return startCLI(t, program{environ: environment(addr)}, line, more...)
 }
 
-func startCLI(t *testing.T, p process, line string, more ...string) *command {
+func startCLI(t *testing.T, p program, line string, more ...string) *command {
 	t.Helper()
 	ctx, interrupt := context.WithCancel(t.Context())
 	t.Cleanup(interrupt)

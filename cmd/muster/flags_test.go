@@ -12,7 +12,7 @@ import (
 // forEachZeroFlag calls check for each flag of each command that can be parsed from 0. The flag has this value,
 // and is the only one in its set.
 func forEachZeroFlag(check func(name string, f *pflag.Flag, set *pflag.FlagSet)) {
-	root := new(process).root(new(bool))
+	root := new(program).root(new(bool))
 	for _, cmd := range append(commandsBelow(root), root) {
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			set := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -45,7 +45,7 @@ func TestZerosWorkAsHelpSays(t *testing.T) {
 }
 
 func TestAllFlagsAreStrict(t *testing.T) {
-	root := new(process).root(new(bool))
+	root := new(program).root(new(bool))
 	for _, cmd := range append(commandsBelow(root), root) {
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			refused := []string{"", " "}

@@ -14,7 +14,7 @@ func FuzzSettings(f *testing.F) {
 		if file.parse(text) != nil {
 			return
 		}
-		p := &process{stdout: io.Discard, stderr: io.Discard, environ: func() []string { return nil }}
+		p := &program{stdout: io.Discard, stderr: io.Discard, environ: func() []string { return nil }}
 		server := serverCommand(p.root(new(bool)))
 		_ = file.selectKeys(server)
 		for name, value := range file.values {

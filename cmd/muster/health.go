@@ -7,15 +7,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
 // reportableStatuses are the statuses that clients can report.
 var reportableStatuses = []string{string(registry.Healthy), string(registry.Unhealthy), string(registry.Unknown)}
 
-func (p *process) health() *cobra.Command {
+func (p *program) health() *cobra.Command {
 	var report api.HealthReport
 	cmd := &cobra.Command{
 		Use:   "health SERVICE ID healthy|unhealthy|unknown",

@@ -12,16 +12,16 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/cmd/muster/supervisor"
-	"github.com/musterhq/muster/cmd/muster/workloadapi"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
-	"github.com/musterhq/muster/internal/mtls"
+	"github.com/musterhq/muster/mtls"
+	"github.com/musterhq/muster/mtls/workloadapi"
 	"github.com/musterhq/muster/proxy"
+	"github.com/musterhq/muster/registrar/process"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 )
@@ -110,7 +110,7 @@ func (f *identityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity)
 // startForwarder serves the port of an instance for an application at another address. The caller must call stop.
 func startForwarder(ctx context.Context, sdk *client.Client, i *registry.Instance, application string) (stop func(), _ error) {
 	host, port := "", strconv.Itoa(i.Port)
-	if net.ParseIP(i.Address) != nil && supervisor.IsLocal(ctx, i.Address) {
+	if net.ParseIP(i.Address) != nil && process.IsLocal(ctx, i.Address) {
 		host = i.Address
 	}
 	target, err := net.ResolveTCPAddr("tcp", application)
@@ -126,7 +126,7 @@ func startForwarder(ctx context.Context, sdk *client.Client, i *registry.Instanc
 }
 
 // warnIfExposed warns if callers can reach the application at the address of its instance, which bypasses the access rules.
-func (p *process) warnIfExposed(ctx context.Context, i *registry.Instance, application string) {
+func (p *program) warnIfExposed(ctx context.Context, i *registry.Instance, application string) {
 	target, err := net.ResolveTCPAddr("tcp", application)
 	if application == "" || err != nil || target.Port == i.Port {
 		return

@@ -21,12 +21,12 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/grpcresolver"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/mtls"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 )

@@ -15,16 +15,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/cmd/muster/supervisor"
+	"github.com/musterhq/muster/registrar/process"
 	"github.com/musterhq/muster/registry"
 )
 
 func main() {
 	runtime.MemProfileRate = 0 // Its table takes almost 1 MiB. --pprof-addr turns it on.
-	p := process{stdout: os.Stdout, stderr: os.Stderr, environ: os.Environ, startNode: startNode}
+	p := program{stdout: os.Stdout, stderr: os.Stderr, environ: os.Environ, startNode: startNode}
 	status := p.run(untilSignal(context.Background()), os.Args[1:])
 	if p.childSignal != 0 {
-		supervisor.Raise(p.childSignal) // For systemd, SIGTERM is a clean stop, but the status 143 is a failure.
+		process.Raise(p.childSignal) // For systemd, SIGTERM is a clean stop, but the status 143 is a failure.
 	}
 	os.Exit(status)
 }
@@ -40,14 +40,14 @@ func untilSignal(ctx context.Context) context.Context {
 	return ctx
 }
 
-// process is one run of the command line. Tests replace its fields.
-type process struct {
+// program is one run of the command line. Tests replace its fields.
+type program struct {
 	stdout, stderr io.Writer
 	environ        func() []string
 	startNode      startFunc
 
 	connection  connectionFlags
-	hints       []string       // see [process.hintf]
+	hints       []string       // see [program.hintf]
 	childSignal syscall.Signal // has terminated the child of muster run
 }
 
@@ -71,7 +71,7 @@ Exit status:
 )
 
 // run executes a command line and returns the exit status.
-func (p *process) run(ctx context.Context, args []string) int {
+func (p *program) run(ctx context.Context, args []string) int {
 	started := false
 	root := p.root(&started)
 	root.SetArgs(args)
@@ -82,7 +82,7 @@ func (p *process) run(ctx context.Context, args []string) int {
 	if err == nil {
 		return exitOK
 	}
-	if child, ok := errors.AsType[*supervisor.ExitError](err); ok {
+	if child, ok := errors.AsType[*process.ExitError](err); ok {
 		p.childSignal = child.Signal
 		return child.Status
 	}
@@ -102,7 +102,7 @@ func (p *process) run(ctx context.Context, args []string) int {
 }
 
 // root returns the tree of commands. It sets started when the arguments are valid and the command starts.
-func (p *process) root(started *bool) *cobra.Command {
+func (p *program) root(started *bool) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "muster",
 		Short:         "Muster lets services find and call each other",
@@ -141,7 +141,7 @@ func (p *process) root(started *bool) *cobra.Command {
 }
 
 // addCommands adds all commands, in the groups of the help.
-func (p *process) addCommands(root *cobra.Command) {
+func (p *program) addCommands(root *cobra.Command) {
 	group := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 		for _, cmd := range commands {
@@ -249,7 +249,7 @@ func (b build) String() string {
 	return fmt.Sprintf("muster %s (%s, %s, %s)", b.Version, b.Revision, b.Go, b.Platform)
 }
 
-func (p *process) version() *cobra.Command {
+func (p *program) version() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
 		Short: "Show the version of this binary",

@@ -30,19 +30,19 @@ func TestClosedTerminalStopsCommand(t *testing.T) {
 
 func TestVersion(t *testing.T) {
 	for _, line := range []string{"version", "--version", "version -o json", "version -o yaml"} {
-		if got := runCLI(t, process{}, line).wantSuccess().stdout; !strings.Contains(got, "go1.") {
+		if got := runCLI(t, program{}, line).wantSuccess().stdout; !strings.Contains(got, "go1.") {
 			t.Errorf("%s: got %s, want the version of Go", line, got)
 		}
 	}
 	var b build
-	text := runCLI(t, process{}, "version -o json").stdout
+	text := runCLI(t, program{}, "version -o json").stdout
 	if err := json.Unmarshal([]byte(text), &b); err != nil || b != currentBuild() {
 		t.Errorf("got %+v, %v, want %+v", b, err, currentBuild())
 	}
 }
 
 func TestHelpHasPurposeThenCommandsThenRules(t *testing.T) {
-	help := runCLI(t, process{}, "--help").wantSuccess().stdout
+	help := runCLI(t, program{}, "--help").wantSuccess().stdout
 	rest := help
 	for _, part := range []string{"find and call each other", "'muster demo'", "Release a version:\n  rollout", "Flags:", "Exit status:"} {
 		var found bool
@@ -50,7 +50,7 @@ func TestHelpHasPurposeThenCommandsThenRules(t *testing.T) {
 			t.Fatalf("want %q after the earlier parts:\n%s", part, help)
 		}
 	}
-	if got := runCLI(t, process{}, "discover --help").wantSuccess().stdout; strings.Contains(got, commonRules) {
+	if got := runCLI(t, program{}, "discover --help").wantSuccess().stdout; strings.Contains(got, commonRules) {
 		t.Errorf("want the common rules only in the help of muster itself:\n%s", got)
 	}
 }

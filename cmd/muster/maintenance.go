@@ -7,12 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
-func (p *process) maintenance() *cobra.Command {
+func (p *program) maintenance() *cobra.Command {
 	var reason, host string
 	var drain time.Duration
 	cmd := &cobra.Command{

@@ -59,7 +59,7 @@ func TestVariableDoesNotTurnMaintenanceOfInstanceIntoThatOfHost(t *testing.T) {
 	run(t, addr, "register payments --id p1 --address 10.0.0.7 --port 80").wantSuccess()
 	run(t, addr, "register payments --id p2 --address 10.0.0.8 --port 80").wantSuccess()
 	environ := func() []string { return []string{"MUSTER_ADDR=" + addr, "MUSTER_HOST=10.0.0.8"} }
-	runCLI(t, process{environ: environ}, "maintenance payments p1 on").wantSuccess()
+	runCLI(t, program{environ: environ}, "maintenance payments p1 on").wantSuccess()
 	for id, want := range map[string]bool{"p1": true, "p2": false} {
 		if got := findInstance(t, addr, "payments", id).Maintenance.Enabled; got != want {
 			t.Errorf("%s is in maintenance: %t, want %t", id, got, want)

@@ -15,7 +15,7 @@ func TestServerLimitsItsMemory(t *testing.T) {
 			t.Setenv("GOMEMLIMIT", variable)
 			debug.SetMemoryLimit(math.MaxInt64)
 			startNode, configs := startStubs(newStubServer())
-			command := startCLI(t, process{environ: os.Environ, startNode: startNode}, line)
+			command := startCLI(t, program{environ: os.Environ, startNode: startNode}, line)
 			<-configs
 			// The runtime reads the variable when the process starts, so its value has no effect here.
 			if limit := debug.SetMemoryLimit(-1); (limit == math.MaxInt64) != (variable != "") {

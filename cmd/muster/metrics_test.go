@@ -12,8 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
 )
@@ -67,7 +67,7 @@ func startSecureNode(t *testing.T) prometheus.Gatherer {
 	t.Helper()
 	var config server.Config
 	urls := make(chan string, 1)
-	p := process{environ: os.Environ, startNode: func(ctx context.Context, c server.Config) (runningServer, error) {
+	p := program{environ: os.Environ, startNode: func(ctx context.Context, c server.Config) (runningServer, error) {
 		defer close(urls)
 		config, config.BootstrapDelay = c, 0
 		n, err := startNode(ctx, config)

@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/auth/audit"
 	"github.com/musterhq/muster/cmd/muster/nonblocking"
-	"github.com/musterhq/muster/internal/audit"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/server"
 )
 
@@ -108,7 +108,7 @@ func TestCommandsStopWithStalledOutput(t *testing.T) {
 		}
 		output := newStalledWriter()
 		ctx, interrupt := context.WithCancel(t.Context())
-		p := process{
+		p := program{
 			stdout: output, stderr: output, environ: environment(addr),
 			startNode: func(_ context.Context, c server.Config) (runningServer, error) {
 				c.Logger.Error("something to log")

@@ -32,7 +32,7 @@ const (
 )
 
 // print prints text for people. If the format is JSON or YAML, it prints the value instead.
-func (p *process) print(value any, text string) error {
+func (p *program) print(value any, text string) error {
 	if format := p.connection.format.value; format != formatTable {
 		return encode(p.stdout, format, value)
 	}
@@ -43,8 +43,8 @@ func (p *process) print(value any, text string) error {
 	return err
 }
 
-// hintf adds a line that [process.print] writes to the standard error, below text for people.
-func (p *process) hintf(format string, args ...any) {
+// hintf adds a line that [program.print] writes to the standard error, below text for people.
+func (p *program) hintf(format string, args ...any) {
 	p.hints = append(p.hints, fmt.Sprintf(format, args...))
 }
 
@@ -66,7 +66,7 @@ func encode(w io.Writer, format string, v any) error {
 }
 
 // encodeItem prints one element of a stream: as a line of JSON, or as a YAML document.
-func (p *process) encodeItem(v any) error {
+func (p *program) encodeItem(v any) error {
 	if p.connection.format.value == formatYAML {
 		if _, err := io.WriteString(p.stdout, "---\n"); err != nil {
 			return err
@@ -225,7 +225,7 @@ func joinOr(words []string) string {
 
 // detachOutput lets a command continue when the reader of its output is slow or gone, for example while journald restarts. It is
 // for commands whose purpose is not their output. The others exit quietly with their reader, as usual.
-func (p *process) detachOutput(reportLost nonblocking.LossReport) {
+func (p *program) detachOutput(reportLost nonblocking.LossReport) {
 	// By default, a write to a closed pipe terminates the process. If the signal were ignored, child processes would ignore it, too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	p.stdout = nonblocking.NewWriter(p.stdout, reportLost)
@@ -233,7 +233,7 @@ func (p *process) detachOutput(reportLost nonblocking.LossReport) {
 }
 
 // flushOutput waits until detached output is written, but not for a reader that does not keep up.
-func (p *process) flushOutput() {
+func (p *program) flushOutput() {
 	for _, w := range []io.Writer{p.stdout, p.stderr} {
 		if d, ok := w.(*nonblocking.Writer); ok {
 			d.Flush()

@@ -14,14 +14,14 @@ import (
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/musterhq/muster/cmd/muster/rollout"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/strictjson"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/strictjson"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
 )
 
-func (p *process) policy() *cobra.Command {
+func (p *program) policy() *cobra.Command {
 	var file string
 	var remove bool
 	cmd := &cobra.Command{
@@ -91,7 +91,7 @@ func showPolicies(r apiclient.Response[api.PolicyList]) string {
 	return table([]string{"SERVICE", "TIMEOUT", "TRY TIMEOUT", "RETRIES", "ROUTES", "SPLIT"}, rows)
 }
 
-func (p *process) replacePolicy(ctx context.Context, service, file string) error {
+func (p *program) replacePolicy(ctx context.Context, service, file string) error {
 	body, err := interruptible(ctx, func() (json.RawMessage, error) { return readPolicyFile(file) })
 	if err != nil {
 		return usagef("--file %s: %w", file, err)
@@ -106,7 +106,7 @@ func (p *process) replacePolicy(ctx context.Context, service, file string) error
 	})
 }
 
-func (p *process) deletePolicy(ctx context.Context, service string) error {
+func (p *program) deletePolicy(ctx context.Context, service string) error {
 	return p.withService(ctx, service, func(s rollout.Service) error {
 		return send(ctx, p, apiclient.DeletePolicy(s.Policy, rollout.Drain), func(r apiclient.Response[api.DeregisterResponse]) string {
 			p.hintReplacedSplit(s, nil)
@@ -118,7 +118,7 @@ func (p *process) deletePolicy(ctx context.Context, service string) error {
 	})
 }
 
-func (p *process) hintReplacedSplit(before rollout.Service, now registry.Split) {
+func (p *program) hintReplacedSplit(before rollout.Service, now registry.Split) {
 	switch old := before.Policy.Split; {
 	case len(old) > 0 && len(now) == 0:
 		p.hintf("warning: the split %s is removed, so all versions get calls", old)
@@ -128,7 +128,7 @@ func (p *process) hintReplacedSplit(before rollout.Service, now registry.Split) 
 }
 
 // hintAccess warns if a file has changed the access rules, or could not.
-func (p *process) hintAccess(old *registry.Access, file json.RawMessage, now *registry.Access) {
+func (p *program) hintAccess(old *registry.Access, file json.RawMessage, now *registry.Access) {
 	var sent registry.Policy
 	_ = json.Unmarshal(file, &sent) // The node has accepted it.
 	switch {
@@ -139,7 +139,7 @@ func (p *process) hintAccess(old *registry.Access, file json.RawMessage, now *re
 	}
 }
 
-func (p *process) hintDeletedAccess(ctx context.Context, old *registry.Access) {
+func (p *program) hintDeletedAccess(ctx context.Context, old *registry.Access) {
 	if me, err := fetch(ctx, &p.connection, apiclient.GetMe()); err == nil && !me.Permissions.Operator {
 		p.hintf("the access rules stay, because only an operator can delete them")
 	} else {
@@ -148,7 +148,7 @@ func (p *process) hintDeletedAccess(ctx context.Context, old *registry.Access) {
 }
 
 // withService reads a service and calls use. It begins again if use fails because somebody else has changed the policy since.
-func (p *process) withService(ctx context.Context, name string, use func(rollout.Service) error) error {
+func (p *program) withService(ctx context.Context, name string, use func(rollout.Service) error) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err

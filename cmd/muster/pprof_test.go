@@ -10,7 +10,7 @@ import (
 func TestPprofIsServedWhileTheCommandRuns(t *testing.T) {
 	url := unusedAddress(t)
 	startNode, configs := startStubs(newStubServer())
-	command := startCLI(t, process{environ: os.Environ, startNode: startNode}, serverLine(t),
+	command := startCLI(t, program{environ: os.Environ, startNode: startNode}, serverLine(t),
 		"--pprof-addr", strings.TrimPrefix(url, "http://"), "--allowed-host", "Own.Example.")
 	<-configs
 	for host, want := range map[string]int{"own.example": http.StatusOK, "page.example": http.StatusForbidden} {
@@ -49,7 +49,7 @@ func TestPprofListensOnlyOnLoopback(t *testing.T) {
 func TestPprofPortInUsePreventsStart(t *testing.T) {
 	address := listen(t).Addr().String()
 	for _, line := range []string{serverLine(t), "proxy --listen 127.0.0.1:0"} {
-		runCLI(t, process{}, line, "--pprof-addr", address).wantError(exitFailed, "already listens on "+address, "--pprof-addr")
+		runCLI(t, program{}, line, "--pprof-addr", address).wantError(exitFailed, "already listens on "+address, "--pprof-addr")
 	}
 }
 

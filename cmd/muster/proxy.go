@@ -15,12 +15,12 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/cmd/muster/proxyenv"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/proxy"
+	"github.com/musterhq/muster/proxy/proxyenv"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -55,7 +55,7 @@ func (f *proxyFlags) addTo(flags *pflag.FlagSet, prefix, listen string) {
 	flags.StringVar(&f.cacheFile, prefix+"cache-file", "", "file for known instances and policies, for a start while the registry is down")
 }
 
-func (p *process) proxy() *cobra.Command {
+func (p *program) proxy() *cobra.Command {
 	var flags proxyFlags
 	var identity identityFlags
 	var log logFlags
@@ -207,7 +207,7 @@ func (f *proxyFlags) openPorts(ctx context.Context, c *proxy.Config) (err error)
 }
 
 // announceProxy logs where a proxy listens. With a wrong token or CA it is not ready, but keeps running.
-func (p *process) announceProxy(ctx context.Context, c proxy.Config) {
+func (p *program) announceProxy(ctx context.Context, c proxy.Config) {
 	err := p.connection.checkAccess(ctx)
 	if err == nil {
 		c.Logger.LogAttrs(ctx, slog.LevelInfo, "the proxy is ready", proxyAddresses(c)...)

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/clienttest"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/store/datadir"
 )
 
-func (p *process) recover() *cobra.Command {
+func (p *program) recover() *cobra.Command {
 	var dir string
 	var yes bool
 	cmd := &cobra.Command{

@@ -39,7 +39,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 
 // reference returns the page about all commands.
 func reference() string {
-	root := new(process).root(new(bool))
+	root := new(program).root(new(bool))
 	root.InitDefaultCompletionCmd()
 	var page strings.Builder
 	fmt.Fprintf(&page, "# The command line\n\n<!-- Generated from the help texts in cmd/muster by: %s -->\n\n", referenceCommand)

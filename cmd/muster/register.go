@@ -13,11 +13,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/cmd/muster/reconcile"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -57,7 +57,7 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	_ = flags.SetAnnotation("weight", zeroHint, []string{"to take an instance out of the traffic, use 'muster maintenance'"})
 }
 
-// build returns the instance that the flags describe. It has no address if the flag is missing; see [process.setAddress].
+// build returns the instance that the flags describe. It has no address if the flag is missing; see [program.setAddress].
 func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	i := r.instance
 	i.Service = service
@@ -99,7 +99,7 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 }
 
 // setAddress sets an empty address to the default of --address. That may need a response from a node.
-func (p *process) setAddress(ctx context.Context, address *string) error {
+func (p *program) setAddress(ctx context.Context, address *string) error {
 	if *address != "" {
 		return nil
 	}
@@ -116,7 +116,7 @@ func (p *process) setAddress(ctx context.Context, address *string) error {
 	return nil
 }
 
-func (p *process) registerOnce(ctx context.Context, instance registry.Instance) error {
+func (p *program) registerOnce(ctx context.Context, instance registry.Instance) error {
 	if err := p.setAddress(ctx, &instance.Address); err != nil {
 		return err
 	}
@@ -126,9 +126,9 @@ func (p *process) registerOnce(ctx context.Context, instance registry.Instance) 
 	if err != nil {
 		return err
 	}
-	if owner := old.Metadata[reconcile.OwnerKey]; owner != "" && old.Lease != nil {
+	if owner := old.Metadata[registrar.OwnerKey]; owner != "" && old.Lease != nil {
 		// The instance must stay with its sync. Otherwise it would still be healthy after its container has stopped.
-		instance.Metadata[reconcile.OwnerKey], instance.Lease = owner, old.Lease
+		instance.Metadata[registrar.OwnerKey], instance.Lease = owner, old.Lease
 	}
 	return send(ctx, p, apiclient.Register(instance), func(response apiclient.Response[registry.Instance]) string {
 		p.hintKeptInstance(&old, &response.Body)
@@ -137,7 +137,7 @@ func (p *process) registerOnce(ctx context.Context, instance registry.Instance) 
 }
 
 // replacedInstance returns the instance that a registration will replace, or the zero instance.
-func (p *process) replacedInstance(ctx context.Context, instance registry.Instance) (registry.Instance, error) {
+func (p *program) replacedInstance(ctx context.Context, instance registry.Instance) (registry.Instance, error) {
 	old, err := fetch(ctx, &p.connection, apiclient.GetInstance(instance.Service, instance.Normalize().ID))
 	// A token that may not read may not write either. The error of the write names the missing permission.
 	if status := exitStatus(err); status == exitNotFound || status == exitDenied {
@@ -147,10 +147,10 @@ func (p *process) replacedInstance(ctx context.Context, instance registry.Instan
 }
 
 // hintKeptInstance warns if a registration has changed an instance that something else keeps up to date.
-func (p *process) hintKeptInstance(old, now *registry.Instance) {
-	switch owner := old.Metadata[reconcile.OwnerKey]; {
+func (p *program) hintKeptInstance(old, now *registry.Instance) {
+	switch owner := old.Metadata[registrar.OwnerKey]; {
 	case old.Incarnation == now.Incarnation:
-	case owner != "" && owner != now.Metadata[reconcile.OwnerKey]:
+	case owner != "" && owner != now.Metadata[registrar.OwnerKey]:
 		p.hintf("warning: the instance has belonged to %s, which no longer updates or deregisters it; to give it back, deregister it", owner)
 	case old.RegistrationID != "" && old.Lease != nil && !old.Expired:
 		p.hintf("warning: a running process keeps this instance registered, so this change will be undone soon; " +
@@ -158,7 +158,7 @@ func (p *process) hintKeptInstance(old, now *registry.Instance) {
 	}
 }
 
-func (p *process) register() *cobra.Command {
+func (p *program) register() *cobra.Command {
 	r := registrationFlags{metadata: keyValues{}}
 	var keep bool
 	cmd := &cobra.Command{
@@ -203,7 +203,7 @@ func showRegistration(response apiclient.Response[registry.Instance]) string {
 		action, i.Spelling(), i.ID, addressOf(&i), statusOf(&i), response.Index)
 }
 
-func (p *process) deregister() *cobra.Command {
+func (p *program) deregister() *cobra.Command {
 	var drain time.Duration
 	cmd := &cobra.Command{
 		Use:   "deregister SERVICE ID",
@@ -247,7 +247,7 @@ func showDrain(result *api.DrainResult) string {
 }
 
 // keepUntilSignal keeps an instance registered until ctx ends.
-func (p *process) keepUntilSignal(ctx context.Context, instance registry.Instance) error {
+func (p *program) keepUntilSignal(ctx context.Context, instance registry.Instance) error {
 	if err := p.setAddress(ctx, &instance.Address); err != nil {
 		return err
 	}

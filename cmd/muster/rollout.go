@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/cmd/muster/rollout"
 	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/node/rollout"
 )
 
-func (p *process) rollout() *cobra.Command {
+func (p *program) rollout() *cobra.Command {
 	config := rollout.DefaultConfig()
 	var steps []string
 	cmd := &cobra.Command{

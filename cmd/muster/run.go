@@ -14,13 +14,13 @@ import (
 	"github.com/spf13/pflag"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/cmd/muster/proxyenv"
-	"github.com/musterhq/muster/cmd/muster/supervisor"
-	"github.com/musterhq/muster/cmd/muster/systemd"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/proxy"
+	"github.com/musterhq/muster/proxy/proxyenv"
+	"github.com/musterhq/muster/registrar/process"
+	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 )
@@ -45,7 +45,7 @@ type runFlags struct {
 	forward      string
 }
 
-func (p *process) runCommand() *cobra.Command {
+func (p *program) runCommand() *cobra.Command {
 	r := runFlags{registrationFlags: registrationFlags{metadata: keyValues{}}}
 	cmd := &cobra.Command{
 		Use:   "run SERVICE --port PORT [flags] -- COMMAND [ARGUMENT...]",
@@ -144,7 +144,7 @@ func (r *runFlags) build(service string) (registry.Instance, error) {
 }
 
 // runRegistered runs an application and keeps it registered until it exits or is told to stop.
-func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) (err error) {
+func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance registry.Instance, command []string) (err error) {
 	child := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
 	child.Stdin, child.Stdout, child.Stderr = os.Stdin, p.stdout, p.stderr
 	p.detachOutput(reportLostLines) // The child process writes directly to the terminal or pipe.
@@ -201,7 +201,7 @@ func (p *process) runRegistered(ctx context.Context, flags *runFlags, instance r
 	}
 	// Rolling restarts wait for this. A registry that is down also counts, or else systemd would end the application after its timeout.
 	ready := sync.OnceFunc(p.notifyReady)
-	return supervisor.Run(ctx, child, supervisor.Config{
+	return process.Run(ctx, child, process.Config{
 		Client: sdk, Instance: instance, WatchPort: flags.watchPort, Drain: flags.drain,
 		CheckAccess: func() error { return p.connection.checkAccess(ctx, instance.Service) },
 		SetAddress: func(ctx context.Context, i *registry.Instance) error {
@@ -252,7 +252,7 @@ func (h withoutRegistrationState) Handle(ctx context.Context, r slog.Record) err
 }
 
 // notifyReady tells systemd that the start is complete, if the unit waits for that.
-func (p *process) notifyReady() {
+func (p *program) notifyReady() {
 	if socket := p.getenv("NOTIFY_SOCKET"); socket != "" {
 		if err := systemd.Notify(socket, "READY=1"); err != nil {
 			fmt.Fprintf(p.stderr, "muster: can't report the start to systemd: %s\n", err)

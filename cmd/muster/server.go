@@ -15,14 +15,14 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/cmd/muster/memmonitor"
-	"github.com/musterhq/muster/cmd/muster/supervisor"
-	"github.com/musterhq/muster/cmd/muster/systemd"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/internal/tracing"
+	"github.com/musterhq/muster/registrar/process"
+	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/server/memmonitor"
 	"github.com/musterhq/muster/store/datadir"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // closeTimeout limits how long a node may take to transfer leadership and to finish requests.
@@ -72,7 +72,7 @@ func (e *nodeError) Error() string {
 
 func (e *nodeError) Unwrap() error { return e.err }
 
-func (p *process) server() *cobra.Command {
+func (p *program) server() *cobra.Command {
 	c := server.Config{Meta: keyValues{}}
 	var log logFlags
 	var check bool
@@ -140,7 +140,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 			); err != nil {
 				return err
 			}
-			defer concurrent.Start(cmd.Context(), supervisor.ReapOrphans)()
+			defer concurrent.Start(cmd.Context(), process.ReapOrphans)()
 			tracing.LogErrors(c.Logger)
 			provider, stopTracing, err := tracing.Start(cmd.Context(), "muster",
 				semconv.ServiceInstanceID(c.ID), semconv.ServiceVersion(c.Version))
@@ -166,7 +166,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 }
 
 // checkServer is the last step of --check. The process is the owner of the data directory by now, so it can read only what the node can.
-func (p *process) checkServer(ctx context.Context, c server.Config) error {
+func (p *program) checkServer(ctx context.Context, c server.Config) error {
 	if err := checkAddresses(ctx, listenAddresses(c)); err != nil {
 		return err
 	}
@@ -240,7 +240,7 @@ func listenAddresses(c server.Config) []listenAddress {
 }
 
 // runServer runs a node until ctx ends or the node fails.
-func (p *process) runServer(ctx context.Context, c server.Config) error {
+func (p *program) runServer(ctx context.Context, c server.Config) error {
 	if err := checkPorts(ctx, listenAddresses(c)...); err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ func serverLine(t *testing.T) string {
 func TestServerClosesNodeAfterSignal(t *testing.T) {
 	n := newStubServer()
 	startNode, configs := startStubs(n)
-	command := startCLI(t, process{environ: os.Environ, startNode: startNode}, serverLine(t))
+	command := startCLI(t, program{environ: os.Environ, startNode: startNode}, serverLine(t))
 	c := <-configs
 	n.wantCloseCalls(t, 0)
 	command.stop(exitOK)
@@ -36,7 +36,7 @@ func TestServerExitsWhenNodeFails(t *testing.T) {
 	n := newStubServer()
 	n.failed <- errors.New("input/output error")
 	startNode, _ := startStubs(n)
-	runCLI(t, process{startNode: startNode}, serverLine(t)).
+	runCLI(t, program{startNode: startNode}, serverLine(t)).
 		wantError(exitFailed, "muster: the node can't continue: input/output error\n")
 	n.wantCloseCalls(t, 0) // Closing the node could spread wrong data.
 }
@@ -44,7 +44,7 @@ func TestServerExitsWhenNodeFails(t *testing.T) {
 func TestServerStartError(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	var stderr buffer
-	p := process{environ: os.Environ, stdout: &stderr, stderr: &stderr}
+	p := program{environ: os.Environ, stdout: &stderr, stderr: &stderr}
 	p.startNode = func(context.Context, server.Config) (runningServer, error) {
 		return nil, errors.New("state.db is in use")
 	}
@@ -85,7 +85,7 @@ func TestPortInUsePreventsStart(t *testing.T) {
 		"--peer-addr": fmt.Sprintf("server --data-dir %s --peer-addr 127.0.0.1:%d --http-addr 127.0.0.1:0", dir, port),
 		"--http-port": fmt.Sprintf("dev --data-dir %s --nodes 1 --http-port %d", dir, port),
 	} {
-		runCLI(t, process{}, line).wantError(exitFailed, fmt.Sprintf("already listens on 127.0.0.1:%d", port), flag)
+		runCLI(t, program{}, line).wantError(exitFailed, fmt.Sprintf("already listens on 127.0.0.1:%d", port), flag)
 	}
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Errorf("the data directory was created: %v, want none", err)

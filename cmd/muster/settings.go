@@ -44,7 +44,7 @@ func isMarkedAsSetting(f *pflag.Flag) bool {
 
 // loadSettings reads the settings that are not on the command line from the environment and the configuration file. All values
 // go through the parsers of the flags, so they mean the same everywhere.
-func (p *process) loadSettings(cmd *cobra.Command) error {
+func (p *program) loadSettings(cmd *cobra.Command) error {
 	if !takesFlag(cmd, cmd.Flag(configFlag)) {
 		return nil // The command has no settings.
 	}
@@ -64,7 +64,7 @@ func (p *process) loadSettings(cmd *cobra.Command) error {
 }
 
 // loadSetting sets a flag to the value of its variable, or else to its value in the file.
-func (p *process) loadSetting(f *pflag.Flag, file *configFile) error {
+func (p *program) loadSetting(f *pflag.Flag, file *configFile) error {
 	source := file.position(f.Name)
 	value := file.values[f.Name]
 	variable := variableName(f.Name)
@@ -93,7 +93,7 @@ func variableName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-func (p *process) getenv(name string) (value string) {
+func (p *program) getenv(name string) (value string) {
 	for _, variable := range p.environ() {
 		if v, ok := strings.CutPrefix(variable, name+"="); ok {
 			value = v // The last one counts, as in a shell.

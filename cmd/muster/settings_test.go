@@ -25,7 +25,7 @@ func serverConfig(t *testing.T, environ []string, flags string) (server.Config, 
 	defer cancel()
 	var config server.Config
 	var stdout, stderr buffer
-	p := process{
+	p := program{
 		stdout: &stdout, stderr: &stderr,
 		environ: func() []string { return environ },
 		startNode: func(_ context.Context, c server.Config) (runningServer, error) {
@@ -147,7 +147,7 @@ func TestEmptyConfigFile(t *testing.T) {
 
 func TestClientSettingsFromFile(t *testing.T) {
 	file := writeConfig(t, "addr:", "  - "+unusedAddress(t), "  - "+serveCluster(t), "format: json", "timeout: 5s")
-	runCLI(t, process{}, "services --config "+file).want(exitOK, "{\n  \"index\": 0,\n  \"services\": []\n}\n")
+	runCLI(t, program{}, "services --config "+file).want(exitOK, "{\n  \"index\": 0,\n  \"services\": []\n}\n")
 }
 
 func TestSharedConfigFile(t *testing.T) {
@@ -156,7 +156,7 @@ func TestSharedConfigFile(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "missing")
 	file := writeConfig(t, "data-dir: "+dir, "join: [127.0.0.2:7302]", "node-meta: {rack: a1}", "zone: eu-1a", "addr: "+addr)
 	environ := []string{"MUSTER_CONFIG=" + file}
-	p := process{environ: func() []string { return environ }}
+	p := program{environ: func() []string { return environ }}
 	if got := runCLI(t, p, "discover payments").wantSuccess().stdout; !strings.Contains(got, "10.0.0.7:80") {
 		t.Errorf("the zone of the server is a filter, want the instance: %s", got)
 	}
@@ -188,7 +188,7 @@ func TestVariablesOfServiceLinksAreIgnored(t *testing.T) {
 	if i := instanceOfRun(t, environ, "--config "+writeConfig(t, "port: 8080")); i.Port != 8080 {
 		t.Errorf("got the port %d, want that of the file", i.Port)
 	}
-	p := process{environ: func() []string { return []string{"MUSTER_PORT=http"} }}
+	p := program{environ: func() []string { return []string{"MUSTER_PORT=http"} }}
 	runCLI(t, p, "run web -- true").wantError(exitUsage, "MUSTER_PORT")
 }
 
@@ -197,7 +197,7 @@ func instanceOfRun(t *testing.T, environ []string, flags string) *registry.Insta
 	t.Helper()
 	addr := serveCluster(t)
 	wait, exit := exitOnRequest(t)
-	p := process{environ: func() []string { return environ }}
+	p := program{environ: func() []string { return environ }}
 	c := startCLI(t, p, "run web --id w1 --address 127.0.0.1 --watch-port=false --addr "+addr+" "+flags+" -- sh -c", wait)
 	waitForInstance(t, addr, "web", "w1", true)
 	instance := findInstance(t, addr, "web", "w1")
@@ -236,7 +236,7 @@ var settingsOfCommands = map[string]string{
 }
 
 func TestOnlyListedFlagsComeFromTheEnvironmentOrAFile(t *testing.T) {
-	root := new(process).root(new(bool))
+	root := new(program).root(new(bool))
 	forEachCommand(root, func(cmd *cobra.Command) {
 		check := func(f *pflag.Flag, want bool) {
 			if got := isLoaded(t, cmd, f.Name, variableName(f.Name)+"=1"); got != want {
@@ -271,7 +271,7 @@ func forEachCommand(cmd *cobra.Command, visit func(*cobra.Command)) {
 // isLoaded reports whether a new process with one variable tries to set a flag of a command. The value need not be valid.
 func isLoaded(t *testing.T, like *cobra.Command, flag, variable string) bool {
 	t.Helper()
-	p := &process{environ: func() []string { return []string{variable} }}
+	p := &program{environ: func() []string { return []string{variable} }}
 	cmd, _, err := p.root(new(bool)).Find(strings.Fields(like.CommandPath())[1:])
 	must(t, err)
 	must(t, cmd.ParseFlags(nil))
@@ -280,7 +280,7 @@ func isLoaded(t *testing.T, like *cobra.Command, flag, variable string) bool {
 }
 
 func TestServerFlags(t *testing.T) {
-	help := runCLI(t, process{}, "server --help").wantSuccess().stdout
+	help := runCLI(t, program{}, "server --help").wantSuccess().stdout
 	for _, name := range []string{
 		"node-id", "data-dir", "http-addr", "peer-addr", "gossip-addr", "advertise-http", "advertise-peer",
 		"advertise-gossip", "join", "bootstrap-expect", "nonvoter", "allow-stale-start", "raft-multiplier", "zone",

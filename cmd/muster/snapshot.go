@@ -15,18 +15,18 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/store/datadir"
 )
 
-func (p *process) snapshot() *cobra.Command {
+func (p *program) snapshot() *cobra.Command {
 	return commandGroup("snapshot", "Save, restore and inspect snapshots of the registry",
 		p.snapshotSave(), p.snapshotRestore(), p.snapshotInspect(), p.snapshotVerify())
 }
 
-func (p *process) snapshotSave() *cobra.Command {
+func (p *program) snapshotSave() *cobra.Command {
 	var stale bool
 	cmd := &cobra.Command{
 		Use:   "save FILE",
@@ -54,7 +54,7 @@ long the node may send nothing.`,
 // downloadFunc writes a snapshot and verifies it.
 type downloadFunc func(to io.Writer) (fsm.Summary, error)
 
-func (p *process) downloadSnapshot(ctx context.Context, client *apiclient.Client, stale bool, path string) downloadFunc {
+func (p *program) downloadSnapshot(ctx context.Context, client *apiclient.Client, stale bool, path string) downloadFunc {
 	return func(to io.Writer) (summary fsm.Summary, err error) {
 		err = apiclient.SaveSnapshot(ctx, client, stale, p.connection.timeout, func(snapshot io.Reader) (err error) {
 			if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
@@ -67,7 +67,7 @@ func (p *process) downloadSnapshot(ctx context.Context, client *apiclient.Client
 }
 
 // saveSnapshot replaces a regular file, and writes into everything else.
-func (p *process) saveSnapshot(ctx context.Context, path string, download downloadFunc) error {
+func (p *program) saveSnapshot(ctx context.Context, path string, download downloadFunc) error {
 	if path == "-" {
 		return p.streamSnapshot(ctx, "standard output", p.stdout, download)
 	}
@@ -92,7 +92,7 @@ func (p *process) saveSnapshot(ctx context.Context, path string, download downlo
 	return errors.Join(p.streamSnapshot(ctx, path, stream, download), stream.Close())
 }
 
-func (p *process) streamSnapshot(ctx context.Context, name string, stream io.Writer, download downloadFunc) error {
+func (p *program) streamSnapshot(ctx context.Context, name string, stream io.Writer, download downloadFunc) error {
 	if isTerminal(stream) {
 		return usagef("%s is a terminal, which would corrupt the snapshot; use a file or a pipe, and no -t with docker or kubectl", name)
 	}
@@ -109,7 +109,7 @@ func (p *process) streamSnapshot(ctx context.Context, name string, stream io.Wri
 	return nil
 }
 
-func (p *process) printSaved(summary fsm.Summary, name string) error {
+func (p *program) printSaved(summary fsm.Summary, name string) error {
 	return p.print(summary, fmt.Sprintf("saved %s to %s\n", describeSnapshot(summary), name))
 }
 
@@ -140,7 +140,7 @@ func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error
 	return summary, datadir.Sync(dir + ".")
 }
 
-func (p *process) snapshotRestore() *cobra.Command {
+func (p *program) snapshotRestore() *cobra.Command {
 	tokens := choice{allowed: []string{api.KeepTokens, api.RestoreTokens}}
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
@@ -167,7 +167,7 @@ revoked since.`,
 	return cmd
 }
 
-func (p *process) restoreSnapshot(cmd *cobra.Command, client *apiclient.Client, tokens, path string) error {
+func (p *program) restoreSnapshot(cmd *cobra.Command, client *apiclient.Client, tokens, path string) error {
 	file, err := openSnapshot(cmd.Context(), path)
 	if err != nil {
 		return err
@@ -202,7 +202,7 @@ func (p *process) restoreSnapshot(cmd *cobra.Command, client *apiclient.Client, 
 		countOf(r.Instances, "instance"), countOf(r.Services, "service"), inputName(path), r.Index))
 }
 
-func (p *process) snapshotInspect() *cobra.Command {
+func (p *program) snapshotInspect() *cobra.Command {
 	return &cobra.Command{
 		Use:     "inspect FILE",
 		Short:   "Show the content of a snapshot file",
@@ -215,7 +215,7 @@ func (p *process) snapshotInspect() *cobra.Command {
 	}
 }
 
-func (p *process) snapshotVerify() *cobra.Command {
+func (p *program) snapshotVerify() *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Verify the checksums of a snapshot file",
@@ -232,7 +232,7 @@ exit status is 1.`,
 }
 
 // inspectSnapshot verifies a snapshot file and prints its summary.
-func (p *process) inspectSnapshot(cmd *cobra.Command, path string, show func(fsm.Summary) string) error {
+func (p *program) inspectSnapshot(cmd *cobra.Command, path string, show func(fsm.Summary) string) error {
 	file, err := openSnapshot(cmd.Context(), path)
 	if err != nil {
 		return err

@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
 )
 
 // describePayments returns the description of a snapshot of [servePayments]. The size depends on the times in it.
@@ -246,7 +246,7 @@ func TestSnapshotSaveToDescriptorAppendsOnlyTheSnapshot(t *testing.T) {
 	must(t, err)
 	defer func() { _ = file.Close() }()
 	must(t, os.Symlink(inherit(t, file), dir+"/stdout"))
-	p := process{stdout: file, stderr: file, environ: environment(addr)}
+	p := program{stdout: file, stderr: file, environ: environment(addr)}
 	if status := p.run(t.Context(), []string{"snapshot", "save", dir + "/stdout"}); status != exitOK {
 		t.Errorf("exit status %d, want 0", status)
 	}

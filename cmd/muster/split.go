@@ -12,14 +12,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/cmd/muster/rollout"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
 )
 
-func (p *process) split() *cobra.Command {
+func (p *program) split() *cobra.Command {
 	var remove bool
 	cmd := &cobra.Command{
 		Use:   "split SERVICE [VERSION=PERCENT... | --clear]",
@@ -83,7 +83,7 @@ func parsePercent(text string) (percent float64, ok bool) {
 	return percent, validPercent.MatchString(text) && percent <= 100
 }
 
-func (p *process) addShares(ctx context.Context, s rollout.Service, shares registry.Split) error {
+func (p *program) addShares(ctx context.Context, s rollout.Service, shares registry.Split) error {
 	next := s.Policy
 	next.Split = registry.Split{}
 	maps.Copy(next.Split, s.Policy.Split)
@@ -104,7 +104,7 @@ func (p *process) addShares(ctx context.Context, s rollout.Service, shares regis
 }
 
 // hintIneffectiveShares warns if the calls do not go where a split says.
-func (p *process) hintIneffectiveShares(s rollout.Service, split registry.Split) {
+func (p *program) hintIneffectiveShares(s rollout.Service, split registry.Split) {
 	for _, version := range slices.Sorted(maps.Keys(split)) {
 		if split[version] > 0 && s.Healthy[version] == 0 {
 			p.hintf("warning: version %q has no healthy instance, so the others get its share", version)
@@ -129,7 +129,7 @@ func (p *process) hintIneffectiveShares(s rollout.Service, split registry.Split)
 }
 
 // showSplit lists the versions that have a share or instances.
-func (p *process) showSplit(ctx context.Context, s rollout.Service) error {
+func (p *program) showSplit(ctx context.Context, s rollout.Service) error {
 	split := s.Policy.Split
 	if len(s.Healthy) == 0 && s.Policy.ModifyIndex == 0 {
 		return fmt.Errorf("%w: %q has neither instances nor a policy", registry.ErrServiceNotFound, s.Policy.Service)

@@ -12,16 +12,16 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/cmd/muster/reconcile"
-	"github.com/musterhq/muster/cmd/muster/reconcile/docker"
-	"github.com/musterhq/muster/cmd/muster/reconcile/files"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/allowedhost"
-	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/docker"
+	"github.com/musterhq/muster/registrar/files"
 	"github.com/musterhq/muster/registry"
 )
 
-func (p *process) sync() *cobra.Command {
+func (p *program) sync() *cobra.Command {
 	return commandGroup("sync", "Keep the containers of a host registered", p.syncDocker())
 }
 
@@ -33,7 +33,7 @@ type syncFlags struct {
 	log               logFlags
 }
 
-func (p *process) syncDocker() *cobra.Command {
+func (p *program) syncDocker() *cobra.Command {
 	var f syncFlags
 	cmd := &cobra.Command{
 		Use:   "docker",
@@ -91,7 +91,7 @@ func (f *syncFlags) addSettingsTo(settings *pflag.FlagSet) {
 }
 
 // identify sets the name and the address of an engine, unless flags have. Together they are the owner.
-func (p *process) identify(ctx context.Context, engine *docker.Engine) error {
+func (p *program) identify(ctx context.Context, engine *docker.Engine) error {
 	if err := engine.ReadName(ctx); err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (p *process) identify(ctx context.Context, engine *docker.Engine) error {
 }
 
 // syncOnce does the work of --dry-run and --remove.
-func (p *process) syncOnce(ctx context.Context, engine *docker.Engine, f *syncFlags) error {
+func (p *program) syncOnce(ctx context.Context, engine *docker.Engine, f *syncFlags) error {
 	client, err := p.connection.client()
 	if err != nil {
 		return err
@@ -110,16 +110,16 @@ func (p *process) syncOnce(ctx context.Context, engine *docker.Engine, f *syncFl
 	if err := p.identify(ctx, engine); err != nil {
 		return err
 	}
-	var entries []reconcile.Entry
+	var entries []registrar.Entry
 	if !f.remove {
 		if entries, err = engine.List(ctx); err != nil {
 			return err
 		}
 	}
-	owner := reconcile.Owner{Name: engine.Owner(), Client: client, DryRun: f.dryRun}
+	owner := registrar.Owner{Name: engine.Owner(), Client: client, DryRun: f.dryRun}
 	plan, err := owner.Compare(ctx, entries)
 	if err == nil && !f.dryRun {
-		err = reconcile.Write(ctx, client, plan)
+		err = registrar.Write(ctx, client, plan)
 	}
 	if err != nil {
 		return err
@@ -128,7 +128,7 @@ func (p *process) syncOnce(ctx context.Context, engine *docker.Engine, f *syncFl
 	return p.printDifference(files.Result{Instances: plan}, files.Options{Prune: true, DryRun: f.dryRun})
 }
 
-func (p *process) syncUntilSignal(ctx context.Context, engine *docker.Engine, f *syncFlags) error {
+func (p *program) syncUntilSignal(ctx context.Context, engine *docker.Engine, f *syncFlags) error {
 	p.detachOutput(f.log.reportLost)
 	log := f.log.newLogger(p.stderr)
 	client, err := apiclient.NewWith(apiclient.Options{
@@ -143,7 +143,7 @@ func (p *process) syncUntilSignal(ctx context.Context, engine *docker.Engine, f 
 	}
 	defer concurrent.Start(ctx, func(ctx context.Context) { apiclient.KeepEndpointsFresh(ctx, client) })()
 
-	loop := reconcile.NewLoop(log)
+	loop := registrar.NewLoop(log)
 	if f.metricsAddr != "" {
 		stop, err := f.serveMetrics(ctx, loop)
 		if err != nil {
@@ -167,12 +167,12 @@ func (p *process) syncUntilSignal(ctx context.Context, engine *docker.Engine, f 
 			"engine", engine.Name, "address", engine.Address)
 	}
 	log.Info("the sync has started", "owner", engine.Owner())
-	loop.Run(ctx, &reconcile.Owner{Name: engine.Owner(), Client: client}, engine.Follow)
+	loop.Run(ctx, &registrar.Owner{Name: engine.Owner(), Client: client}, engine.Follow)
 	log.Info("the sync stops; its instances stay in discovery until their leases expire")
 	return nil
 }
 
-func (f *syncFlags) serveMetrics(ctx context.Context, loop *reconcile.Loop) (stop func(), err error) {
+func (f *syncFlags) serveMetrics(ctx context.Context, loop *registrar.Loop) (stop func(), err error) {
 	listener, err := listenTCP(ctx, f.metricsAddr, "--metrics-addr")
 	if err != nil {
 		return nil, err

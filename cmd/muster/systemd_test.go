@@ -14,8 +14,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/musterhq/muster/cmd/muster/systemd"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registrar/process/systemd"
 )
 
 func TestServerAndRunNotifySystemd(t *testing.T) {
@@ -41,7 +41,7 @@ func TestServerAndRunNotifySystemd(t *testing.T) {
 
 	startNode, _ := startStubs(newStubServer())
 	environ := func() []string { return []string{"NOTIFY_SOCKET=" + path} }
-	command := startCLI(t, process{environ: environ, startNode: startNode}, serverLine(t))
+	command := startCLI(t, program{environ: environ, startNode: startNode}, serverLine(t))
 	wantMessage("READY=1\nSTATUS=ready")
 	command.stop(exitOK)
 	wantMessage("STOPPING=1\nSTATUS=stopping")
@@ -49,7 +49,7 @@ func TestServerAndRunNotifySystemd(t *testing.T) {
 	up, down := serveCluster(t), unusedAddress(t)
 	for n, addr := range []string{up + " --address 127.0.0.1", down, down + " --address 127.0.0.1"} {
 		script, exit := exitOnRequest(t)
-		command = startCLI(t, process{environ: environ}, "run web --id w --port 1 --watch-port=false --addr "+addr+" -- sh -c", script)
+		command = startCLI(t, program{environ: environ}, "run web --id w --port 1 --watch-port=false --addr "+addr+" -- sh -c", script)
 		wantMessage("READY=1")
 		if n == 0 && findInstance(t, up, "web", "w") == nil {
 			t.Error("the start is complete before the registration")

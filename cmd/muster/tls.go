@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-func (p *process) tls() *cobra.Command {
+func (p *program) tls() *cobra.Command {
 	cmd := commandGroup("tls", "Make the certificates and keys of a secure cluster", p.tlsInit(), p.tlsIssue())
 	for _, sub := range cmd.Commands() {
 		limitCommonFlags(sub)
@@ -69,7 +69,7 @@ func (f *tlsFlags) subjects() (subjects []auth.Subject, _ error) {
 	return subjects, nil
 }
 
-func (p *process) tlsInit() *cobra.Command {
+func (p *program) tlsInit() *cobra.Command {
 	f := tlsFlags{operators: []string{"operator"}}
 	cmd := &cobra.Command{
 		Use:   "init --node NAME=HOST,... [--node ...]",
@@ -103,7 +103,7 @@ nodes, because it can issue an operator's certificate. A node without hosts gets
 }
 
 // describeDirectories says what 'muster tls init' has written, and what to do with it.
-func (p *process) describeDirectories(dir string, subjects []auth.Subject) error {
+func (p *program) describeDirectories(dir string, subjects []auth.Subject) error {
 	rows := [][]string{
 		{filepath.Join(dir, auth.CAFile), "for all clients: --ca-file", ""},
 		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it away from the nodes", ""},
@@ -132,7 +132,7 @@ func namesIn(c *x509.Certificate) string {
 	return strings.Join(append(names, c.URIs[0].String()), ", ")
 }
 
-func (p *process) tlsIssue() *cobra.Command {
+func (p *program) tlsIssue() *cobra.Command {
 	var f tlsFlags
 	var services bool
 	cmd := &cobra.Command{

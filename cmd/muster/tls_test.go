@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
 )
@@ -49,7 +49,7 @@ func TestTLSMistakes(t *testing.T) {
 
 func TestTLSInitIgnoresTheFormatOfOtherCommands(t *testing.T) {
 	t.Chdir(t.TempDir())
-	p := process{environ: func() []string { return []string{"MUSTER_FORMAT=json"} }}
+	p := program{environ: func() []string { return []string{"MUSTER_FORMAT=json"} }}
 	if got := runCLI(t, p, "tls init --node n1").wantSuccess().stdout; !strings.Contains(got, "pki/ca.key") {
 		t.Errorf("got %q, want the list of the files", got)
 	}
@@ -92,7 +92,7 @@ func TestSecureCluster(t *testing.T) {
 
 	var created api.CreatedToken
 	testutil.WriteFile(t, "config.yaml", "tls-dir: pki/operator")
-	withStrayVariable := process{environ: func() []string {
+	withStrayVariable := program{environ: func() []string {
 		return []string{"MUSTER_ADDR=" + addr, "MUSTER_CONFIG=config.yaml", "MUSTER_OPERATOR=true"}
 	}}
 	output := runCLI(t, withStrayVariable, "token create shop --write shop --read pay* --expires 1h -o json").wantSuccess().stdout
@@ -101,7 +101,7 @@ func TestSecureCluster(t *testing.T) {
 	}
 	testutil.WriteFile(t, "shop.token", created.Secret+"\n")
 	run(t, addr, "register shop --address 127.0.0.1 --port 80"+shop).wantSuccess()
-	fromEnvironment := process{environ: func() []string {
+	fromEnvironment := program{environ: func() []string {
 		return []string{"MUSTER_ADDR=" + addr, "MUSTER_CA_FILE=pki/ca.crt", "MUSTER_TOKEN=" + created.Secret}
 	}}
 	for want, r := range map[string]result{
@@ -156,7 +156,7 @@ func TestSecureCluster(t *testing.T) {
 
 func TestDevSecure(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	c := startCLI(t, process{environ: os.Environ, startNode: startNode}, "dev --http-port 0 --secure")
+	c := startCLI(t, program{environ: os.Environ, startNode: startNode}, "dev --http-port 0 --secure")
 	c.stdout.waitFor(t, "Ctrl-C")
 	var environment []string
 	examples := regexp.MustCompile(`(?m)^  (export|muster) (.*)$`).FindAllStringSubmatch(c.stdout.String(), -1)
@@ -166,7 +166,7 @@ func TestDevSecure(t *testing.T) {
 			environment = strings.Fields(example[2])
 		default:
 			eventually(t, func() error { // A follower may be behind.
-				if r := runCLI(t, process{environ: func() []string { return environment }}, example[2]); r.status != exitOK {
+				if r := runCLI(t, program{environ: func() []string { return environment }}, example[2]); r.status != exitOK {
 					return errors.New(r.stderr)
 				}
 				return nil

@@ -7,16 +7,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/client/apiclient"
 )
 
-func (p *process) token() *cobra.Command {
+func (p *program) token() *cobra.Command {
 	return commandGroup("token", "Create, list and revoke the tokens of a secure cluster", p.tokenCreate(), p.tokenList(), p.tokenRevoke())
 }
 
-func (p *process) tokenCreate() *cobra.Command {
+func (p *program) tokenCreate() *cobra.Command {
 	var r api.CreateTokenRequest
 	cmd := &cobra.Command{
 		Use:   "create NAME",
@@ -51,7 +51,7 @@ file of the client, and revoke the old one.`,
 	return cmd
 }
 
-func (p *process) tokenList() *cobra.Command {
+func (p *program) tokenList() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
 		Short: "List the tokens with their permissions",
@@ -69,7 +69,7 @@ func (p *process) tokenList() *cobra.Command {
 	}
 }
 
-func (p *process) tokenRevoke() *cobra.Command {
+func (p *program) tokenRevoke() *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke ID",
 		Short: "Revoke a token, and end its watches",

@@ -14,14 +14,14 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/registry"
 )
 
-func (p *process) watch() *cobra.Command {
+func (p *program) watch() *cobra.Command {
 	q := newQueryFlags()
 	var all bool
 	cmd := &cobra.Command{
@@ -64,7 +64,7 @@ without missing a change.
 }
 
 // printChanges prints the events of a watch until ctx ends.
-func (p *process) printChanges(ctx context.Context, client *apiclient.Client, request apiclient.WatchRequest) error {
+func (p *program) printChanges(ctx context.Context, client *apiclient.Client, request apiclient.WatchRequest) error {
 	ctx, stop := untilClosed(ctx, p.stdout)
 	defer stop()
 	watching, cancel := context.WithCancelCause(ctx)

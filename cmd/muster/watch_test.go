@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -72,7 +72,7 @@ func TestWatchEndsWithItsReader(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = stdout.Close() }()
-	p := process{stdout: stdout, stderr: new(buffer), environ: environment(addr)}
+	p := program{stdout: stdout, stderr: new(buffer), environ: environment(addr)}
 	status := make(chan int, 1)
 	go func() { status <- p.run(t.Context(), []string{"watch", "payments", "-o", "json"}) }()
 	if _, err := reader.Read(make([]byte, 1)); err != nil {

@@ -6,13 +6,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/apiclient"
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
 )
 
-func (p *process) why() *cobra.Command {
+func (p *program) why() *cobra.Command {
 	var query apiclient.TransitionQuery
 	cmd := &cobra.Command{
 		Use:   "why [SERVICE [ID]]",
@@ -77,7 +77,7 @@ func timeRange(since, until string, now time.Time) (from, to string) {
 	return from, convert(until)
 }
 
-func (p *process) showTransitionList(response apiclient.Response[api.TransitionList]) string {
+func (p *program) showTransitionList(response apiclient.Response[api.TransitionList]) string {
 	list := response.Body
 	if len(list.Transitions) == 0 {
 		p.hintf("no changes were found")

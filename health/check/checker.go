@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/rpc"
 )
 
 // The calls between nodes, and the methods that handle them.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/rpc"
 )
 
 const (

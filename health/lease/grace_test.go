@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/operation"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 func TestOneGracePeriodPerHeartbeat(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/mtls"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 

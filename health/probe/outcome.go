@@ -10,7 +10,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/musterhq/muster/internal/mtls"
+	"github.com/musterhq/muster/mtls"
 )
 
 // Outcome classifies the result of a probe.

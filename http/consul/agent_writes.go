@@ -10,7 +10,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/node"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/consulhost"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // Consul's names for the statuses of a check. Only an aggregate can have the last one.

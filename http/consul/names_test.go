@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/consulhost"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry/consulhost"
 )
 
 func TestServiceNameMatchesInAnyCase(t *testing.T) {

@@ -155,7 +155,7 @@ func mentions(text, word string) bool { return strings.Contains(strings.ToLower(
 
 func TestTenantsUseEveryWriteRoute(t *testing.T) {
 	consul, err1 := os.ReadFile("routes.go")
-	native, err2 := os.ReadFile("../openapi.yaml")
+	native, err2 := os.ReadFile("../../api/openapi.yaml")
 	if err1 != nil || err2 != nil {
 		t.Fatal(err1, err2)
 	}

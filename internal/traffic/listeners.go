@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/memlimit"
-	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // A listener sends all that it remembers with each report. So a node keeps only the last one, and loses nothing by a restart.

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/rpc"
 )
 
 // A request that is a string is the name of a service, or several names for a series.

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 )
 
 // Outcome says how a try has ended. The zero value means that the try says nothing about the service, for example because it was canceled.

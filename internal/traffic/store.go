@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/memlimit"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 )
 
 // reportsPerWindow is how often a client reports within a window, at least. On average, the calls of half an interval are not yet

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/rpc"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cluster/rpc"
 )
 
 // A rollout needs each try exactly once, for longer than a [Window]. So the records of tries also have running totals, which it subtracts.

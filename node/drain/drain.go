@@ -17,10 +17,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/rpc"
 )
 
 const callProgress rpc.Method[progressRequest, watchProgress] = "drain-progress"

@@ -19,10 +19,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/api"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/fault"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/store"
 )

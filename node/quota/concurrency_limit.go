@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 )
 
 // ConcurrencyLimit limits the work in progress, for each client and for all. Work first waits behind that of its own client, and then in

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/memlimit"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // The limits of the change log. A watcher that missed more than the change log holds gets a snapshot instead of a delta.

@@ -8,11 +8,11 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/internal/memlimit"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // describe formats diffs: each ID with the indexes of the previous versions, the newest first, and of the new one.

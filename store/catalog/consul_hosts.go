@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/consulhost"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // The instances of Consul's API depend on the record of their host; see package consulhost. A change of the record that

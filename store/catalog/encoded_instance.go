@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"weak"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // record is an instance in the encoding of the table of instances. It needs a quarter of the memory of a decoded instance, and

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"weak"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // withPorts returns the next state, in which numbered instances have a port. Port 0 deregisters an instance.

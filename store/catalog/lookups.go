@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // lookups finds instances by the names that Consul's API uses. It follows from the services, so it is not stored.

@@ -8,10 +8,10 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/memlimit"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/codec"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // RetainedMaintenance is the maintenance of a deregistered instance. It continues if the instance is registered again in

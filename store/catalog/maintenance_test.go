@@ -5,11 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/memlimit"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 func TestRetainedMaintenanceEnds(t *testing.T) {

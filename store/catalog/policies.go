@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/musterhq/muster/internal/api"
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/table"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // State is an immutable version of everything that is registered, with its recent changes. Readers share it without

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 

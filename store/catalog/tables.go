@@ -11,11 +11,11 @@ import (
 	"strings"
 	"weak"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/consulhost"
-	"github.com/musterhq/muster/internal/memlimit"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
+	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/codec"
+	"github.com/musterhq/muster/store/memlimit"
 	"github.com/musterhq/muster/store/table"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // Txn creates the next version of a [State]. It applies any number of operations at any number of indexes, and its cost

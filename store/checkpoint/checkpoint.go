@@ -20,9 +20,9 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/boltfile"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskstall"
 	"github.com/musterhq/muster/store/table"

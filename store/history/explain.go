@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // Rule is the reason for a change, in the history of an instance. The numbers are part of the replicated state.

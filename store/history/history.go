@@ -10,9 +10,9 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/table"
 )
 

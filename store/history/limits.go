@@ -3,7 +3,7 @@ package history
 import (
 	"slices"
 
-	"github.com/musterhq/muster/internal/memlimit"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 const (

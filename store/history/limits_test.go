@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/memlimit"
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/memlimit"
 )
 
 // recorder records changes of numbered instances. Change n has the index n, and is proposed in second n.

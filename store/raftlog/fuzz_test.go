@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // FuzzRecords reads bytes as the record of the vote, the checksum file of a snapshot, and the checksum of a log entry.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store/boltfile"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // logStore adds a checksum to every entry of the Raft log.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/codec"
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/diskstall"
 )
 

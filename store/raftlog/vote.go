@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store/boltfile"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // The keys under which hashicorp/raft stores its term and vote.

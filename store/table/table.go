@@ -9,7 +9,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/musterhq/muster/internal/codec"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // Content is an immutable version of a table.

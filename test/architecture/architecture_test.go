@@ -79,7 +79,7 @@ func TestCheckImports(t *testing.T) {
 		{"client/mesh", "server", false},
 		{"unknown", "store", false},
 		{"fsm", "cluster", false},
-		{"registry", "internal/api", false},
+		{"registry", "api", false},
 	} {
 		if err := checkImports(test.pkg, []string{"fmt", module + "/" + test.imports}); (err == nil) != test.allowed {
 			t.Errorf("%s imports %s: got error %v, want allowed = %v", test.pkg, test.imports, err, test.allowed)

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/musterhq/muster/internal/api"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/raftlog"
 )

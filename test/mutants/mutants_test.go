@@ -186,9 +186,9 @@ func TestOutcomes(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			overlay := patch.WriteOverlay(t, root, []patch.SourceChange{
-				{File: "internal/codec/checksums.go", Old: "crc32.Castagnoli)", New: test.replacement},
+				{File: "store/codec/checksums.go", Old: "crc32.Castagnoli)", New: test.replacement},
 			})
-			p := productTest{dir: "internal/codec", name: test.test}
+			p := productTest{dir: "store/codec", name: test.test}
 			if r := p.run(t.Context(), overlay, 2*time.Second); r.outcome != test.want {
 				t.Errorf("the test %s, want that it %s:\n%s", r.outcome, test.want, r.output)
 			}

@@ -24,7 +24,7 @@ const (
 )
 
 func TestReferenceIsUpToDate(t *testing.T) {
-	source, err := os.ReadFile("../../http/openapi.yaml")
+	source, err := os.ReadFile("../../api/openapi.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +86,7 @@ func reference(root yamlNode) string {
 	problem := components.get("responses", "Problem")
 	return strings.TrimSuffix(paragraphs(
 		"# The HTTP API",
-		"This page is generated from [`http/openapi.yaml`](../../http/openapi.yaml). Do not edit it.",
+		"This page is generated from [`api/openapi.yaml`](../../api/openapi.yaml). Do not edit it.",
 		"<!-- Write it again with: "+referenceCommand+" -->",
 		index, "## Conventions", root.text("info", "description"), "### Credentials", credentials,
 		"### Shared parameters", "Each route names those that it takes. For an array, repeat the parameter.", parameterTable(parameters),

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/codec"
 	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/codec"
 )
 
 // invariants checks the rules of Raft at the moment when a node could break them. It is safe for concurrent use.

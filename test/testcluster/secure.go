@@ -12,8 +12,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/api"
 )
 
 // Secure is a flag for the processes of a secure cluster. Each gets a directory in [Process.PKI] as its --tls-dir. The requests of

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/cmd/muster/rollout"
-	"github.com/musterhq/muster/internal/apiclient"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
 )
 

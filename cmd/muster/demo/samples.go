@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/internal/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/internal/tracing"

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/internal/audit"
+	"github.com/musterhq/muster/auth/audit"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/musterhq/muster/internal/fault"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -1,12 +1,12 @@
-// Package sample has instances and operations for the tests of registry, internal/operation and store/catalog.
+// Package sample has instances and operations for the tests of registry, registry/operation and store/catalog.
 package sample
 
 import (
 	"errors"
 	"testing"
 
-	"github.com/musterhq/muster/internal/operation"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // Instance returns a valid, normalized instance after the edits.

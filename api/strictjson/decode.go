@@ -1,0 +1,196 @@
+// Package strictjson decodes the documents of the API. The nodes and muster apply share it, so that a file has the rules of a request.
+package strictjson
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"strconv"
+	"strings"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
+)
+
+// Decode decodes one JSON object into v. It refuses unknown and duplicate fields, and a zero that would stand for a missing field. The
+// error is or wraps a [registry.InvalidError]. The caller must have checked that the body is valid UTF-8.
+func Decode(body []byte, v any) error {
+	decoder := jsontext.NewDecoder(bytes.NewBuffer(body), options)
+	if decoder.PeekKind() != '{' {
+		return invalid("body", "must be a JSON object")
+	}
+	if err := json.UnmarshalDecode(decoder, v); err != nil {
+		return explainJSON(err)
+	}
+	if _, err := decoder.ReadToken(); !errors.Is(err, io.EOF) {
+		return invalid("body", "has more data after the JSON object")
+	}
+	return nil
+}
+
+// options add to the defaults of the library, which matches names exactly and refuses duplicates.
+var options = json.JoinOptions(
+	json.RejectUnknownMembers(true),
+	allowLoneSurrogates,
+	json.WithUnmarshalers(json.JoinUnmarshalers(
+		json.UnmarshalFromFunc(refuseZero[string]),
+		json.UnmarshalFromFunc(refuseZero[int]),
+		json.UnmarshalFromFunc(refuseZero[float64]),
+		json.UnmarshalFromFunc(refuseZero[registry.Duration]),
+		limitElements[api.BatchOperation](api.MaxOperations),
+		limitElements[api.Heartbeat](api.MaxHeartbeats),
+		limitElements[api.CallReport](traffic.MaxReports),
+		limitElements[api.TryReport](traffic.MaxTryReports),
+		limitElements[api.InstanceFailures](traffic.MaxInstances),
+		limitElements[registry.Check](registry.MaxChecks),
+		limitElements[registry.Route](registry.MaxRoutes),
+	)),
+)
+
+// limitElements stops the decoding at the first element of an array that exceeds the limit. The validation would be too late:
+// the three bytes "{}," become a whole struct, so one body could take hundreds of megabytes.
+func limitElements[T any](limit int64) *json.Unmarshalers {
+	return json.UnmarshalFromFunc(func(decoder *jsontext.Decoder, _ *T) error {
+		if kind, decoded := decoder.StackIndex(decoder.StackDepth()); kind == '[' && decoded >= limit {
+			return invalidAt(decoder.StackPointer().Parent(), "must have at most %d elements, not %d or more", limit, limit+1)
+		}
+		return errors.ErrUnsupported // The library decodes the element.
+	})
+}
+
+// allowLoneSurrogates decodes an escape such as \ud83d as U+FFFD. Clients send it if they have shortened an output in UTF-16.
+var allowLoneSurrogates = jsontext.AllowInvalidUTF8(true)
+
+// refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a map. A field
+// that is null is the same as a missing one.
+func refuseZero[T comparable](decoder *jsontext.Decoder, v *T) error {
+	value, err := decoder.ReadValue()
+	if err != nil {
+		return err
+	}
+	var zero T
+	if err := json.Unmarshal(value, v, allowLoneSurrogates); err != nil || *v != zero {
+		return err
+	}
+	at := decoder.StackPointer()
+	hint := zeroHints[at.LastToken()]
+	null, inMap := value.Kind() == 'n', isMap(at.Parent().LastToken())
+	switch {
+	case null && inMap:
+		return fmt.Errorf("must be %s, not null", describeType(reflect.TypeFor[T]()))
+	case null, inMap, hint == "", jsontext.Pointer("/calls").Contains(at): // Call reports have no defaults.
+		return nil
+	case value.Kind() == '0':
+		return fmt.Errorf("must not be 0; %s", hint)
+	default:
+		return fmt.Errorf("must not be %s; %s", cmp.Or(strings.Trim(string(value), `"`), "empty"), hint)
+	}
+}
+
+// isMap reports whether clients choose the keys within a field.
+func isMap(field string) bool { return field == "metadata" || field == "headers" || field == "split" }
+
+const omitForDefault = "omit it to get the default"
+
+// zeroHints has the fields whose zero value stands for a missing field, and tells what to send instead.
+var zeroHints = map[string]string{
+	"id":               "only registrations can omit it, to get the default",
+	"port":             "use 1 to 65535",
+	"weight":           "to take the instance out of the traffic, start a maintenance",
+	"deregister_after": "omit it to keep the instance after its lease has expired",
+
+	// Of health checks.
+	"name":          omitForDefault,
+	"interval":      omitForDefault,
+	"timeout":       omitForDefault,
+	"rise":          omitForDefault,
+	"fall":          omitForDefault,
+	"path":          omitForDefault,
+	"method":        omitForDefault,
+	"expect_status": "omit it to accept 200 to 299",
+
+	"try_timeout": omitForDefault,
+
+	"check": "omit it to report the health of the instance itself",
+	"to":    "omit it to let the leader choose a node",
+}
+
+// explainJSON turns an error of the library into one that names the field and what is expected.
+func explainJSON(err error) error {
+	if e, ok := errors.AsType[*json.SemanticError](err); ok {
+		switch {
+		case errors.Is(e.Err, registry.ErrInvalid): // from limitElements
+			return e.Err
+		case errors.Is(e.Err, json.ErrUnknownName):
+			return invalidAt(e.JSONPointer, "is not a known field")
+		case e.Err == nil, errors.Is(e.Err, strconv.ErrSyntax), errors.Is(e.Err, strconv.ErrRange):
+			return invalidAt(e.JSONPointer, "must be %s, not %s", describeType(e.GoType), cmp.Or(string(e.JSONValue), kindNames[e.JSONKind]))
+		default:
+			return invalidAt(e.JSONPointer, "%v", e.Err)
+		}
+	}
+	e, ok := errors.AsType[*jsontext.SyntacticError](err)
+	switch {
+	case !ok, errors.Is(err, io.ErrUnexpectedEOF):
+		return invalid("body", "is incomplete JSON")
+	case errors.Is(err, jsontext.ErrDuplicateName):
+		return invalidAt(e.JSONPointer.Parent(), "has the key %q twice", e.JSONPointer.LastToken())
+	default:
+		return invalid("body", "is not valid JSON: %v at byte %d", e.Err, e.ByteOffset)
+	}
+}
+
+// invalidAt returns an error for a field such as "checks[0].port". An error in a batch has the position of the operation.
+func invalidAt(at jsontext.Pointer, format string, args ...any) error {
+	field, previous, position := "", "", -1
+	for token := range at.Tokens() {
+		switch n, err := strconv.Atoi(token); {
+		case field == "":
+			field = token
+		case err != nil || isMap(previous):
+			field += "." + token
+		case field == "operations":
+			field, position = "", n
+		default:
+			field += "[" + token + "]"
+		}
+		previous = token
+	}
+	if position >= 0 {
+		return &operation.Error{Position: position, Err: invalid(cmp.Or(field, "operations"), format, args...)}
+	}
+	return invalid(cmp.Or(field, "body"), format, args...)
+}
+
+func describeType(t reflect.Type) string {
+	switch t.Kind() {
+	case reflect.String:
+		return "a string"
+	case reflect.Bool:
+		return "true or false"
+	case reflect.Int, reflect.Int64, reflect.Uint64:
+		return "a whole number in range"
+	case reflect.Float64:
+		return "a number"
+	case reflect.Slice:
+		return "an array"
+	default:
+		return "an object"
+	}
+}
+
+var kindNames = map[jsontext.Kind]string{
+	'"': "a string", '0': "a number", 't': "true or false", 'f': "true or false", '[': "an array", '{': "an object",
+}
+
+func invalid(field, format string, args ...any) error {
+	return &registry.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
+}

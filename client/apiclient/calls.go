@@ -1,0 +1,336 @@
+package apiclient
+
+import (
+	"encoding/json"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/registry"
+)
+
+// Query selects instances and the consistency of a read. The zero Query selects the healthy instances that are not in
+// maintenance.
+type Query struct {
+	Status       registry.Status   // empty for healthy instances that are not in maintenance
+	Tags         []string          // all must match
+	Zone         string            // empty for any
+	Metadata     map[string]string // all must match
+	Filter       string            // expression over the fields of an instance
+	Linearizable bool              // the response includes all writes that were acknowledged before
+	MaxStale     time.Duration     // maximum age of the state; 0 for any
+}
+
+func (q Query) values() url.Values {
+	v := queryOf(map[string]string{api.ParamStatus: string(q.Status), api.ParamZone: q.Zone, api.ParamFilter: q.Filter})
+	for _, tag := range q.Tags {
+		v.Add(api.ParamTag, tag)
+	}
+	for key, value := range q.Metadata {
+		v.Set(api.ParamMeta+key, value)
+	}
+	if q.Linearizable {
+		v.Set(api.ParamConsistency, api.Linearizable)
+	}
+	if q.MaxStale > 0 {
+		v.Set(api.ParamMaxStale, q.MaxStale.String())
+	}
+	return v
+}
+
+func (q Query) read(path string) request {
+	r := request{
+		method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, hedgeDelay: localHedgeDelay, sessionRead: true,
+	}
+	if q.Linearizable {
+		return r.throughLeader()
+	}
+	return r
+}
+
+// ListServices returns a summary of all services. It ignores the status in the query.
+func ListServices(q Query) Call[api.ServiceList] {
+	q.Status = ""
+	return Call[api.ServiceList]{q.read(api.PathServices)}
+}
+
+// Discover returns the instances of a service.
+func Discover(service string, q Query) Call[api.DiscoverResponse] {
+	return validated(q.read(api.PathService(service)), func(d api.DiscoverResponse) bool { return isService(service, d) })
+}
+
+// Discovered is an [api.DiscoverResponse] whose policy is still encoded, so that the SDK notices unknown fields.
+type Discovered struct {
+	api.DiscoverResponse
+	Policy json.RawMessage `json:"policy,omitempty"`
+}
+
+// DiscoverEncoded is like [Discover], but does not decode the policy.
+func DiscoverEncoded(service string, q Query) Call[Discovered] {
+	return validated(q.read(api.PathService(service)), func(d Discovered) bool { return isService(service, d.DiscoverResponse) })
+}
+
+func isService(service string, d api.DiscoverResponse) bool {
+	return d.Service == registry.FoldName(service) && !slices.Contains(d.Instances, nil)
+}
+
+// GetInstance returns an instance of any status, with a linearizable read.
+func GetInstance(service, id string) Call[registry.Instance] {
+	return validated(Query{Linearizable: true}.read(api.PathInstance(service, id)), isInstance(service, id))
+}
+
+// GetHistory returns the status history of an instance. Only Linearizable in the query applies.
+func GetHistory(service, id string, q Query) Call[api.History] {
+	return Call[api.History]{Query{Linearizable: q.Linearizable}.read(api.PathHistory(service, id))}
+}
+
+// TransitionQuery selects transitions. Zero fields select all.
+type TransitionQuery struct {
+	Service, ID  string
+	Since, Until string // see [api.ParamSince]
+	Limit        int    // 0 for the default of the server
+	Linearizable bool
+}
+
+// GetTransitions returns the transitions of many instances.
+func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
+	r := Query{Linearizable: q.Linearizable}.read(api.PathTransitions)
+	selection := map[string]string{api.ParamService: q.Service, api.ParamID: q.ID, api.ParamSince: q.Since, api.ParamUntil: q.Until}
+	maps.Copy(r.query, queryOf(selection))
+	if q.Limit > 0 {
+		r.query.Set(api.ParamLimit, strconv.Itoa(q.Limit))
+	}
+	return Call[api.TransitionList]{r}
+}
+
+// ListCalls returns the reported calls from and to a service within a window, or all calls if the name is empty.
+func ListCalls(service string, window time.Duration) Call[api.CallList] {
+	query := queryOf(map[string]string{api.ParamService: service, api.ParamWindow: window.String()})
+	return Call[api.CallList]{request{method: http.MethodGet, path: api.PathCalls, query: query, timeout: localTimeout}}
+}
+
+// ReportCalls sends call reports without heartbeats. It is not idempotent: a retried report would count twice.
+func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
+	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Calls: reports})
+	r.timeout, r.kind = localTimeout, heartbeat
+	return Call[api.HeartbeatResponse]{r}
+}
+
+// Register registers or replaces an instance. If the instance has no id, the server chooses it. Fields that the
+// server owns, such as the status, are not sent.
+func Register(i registry.Instance) Call[registry.Instance] {
+	if i.ID == "" {
+		return validated(write(http.MethodPost, api.PathInstances(i.Spelling()), registrationOf(i)), isInstance(i.Service, ""))
+	}
+	return validated(write(http.MethodPut, api.PathInstance(i.Spelling(), i.ID), registrationOf(i)), isInstance(i.Service, i.ID))
+}
+
+// RegisterAll registers or replaces up to [api.MaxOperations] instances. Either all are registered or none.
+func RegisterAll(instances ...registry.Instance) Call[api.BatchResponse] {
+	type namedRegistration struct {
+		Service string `json:"service"`
+		ID      string `json:"id,omitempty"`
+		registration
+	}
+	type operation struct {
+		Register namedRegistration `json:"register"`
+	}
+	var body struct {
+		Operations []operation `json:"operations"`
+	}
+	for _, i := range instances {
+		body.Operations = append(body.Operations, operation{namedRegistration{i.Spelling(), i.ID, registrationOf(i)}})
+	}
+	return validated(write(http.MethodPost, api.PathBatch, body), func(r api.BatchResponse) bool {
+		return len(r.Results) == len(instances)
+	})
+}
+
+// BatchOwn applies up to [api.MaxOperations] operations, either all or none. It fails with [api.CodeSuperseded] if an instance has another
+// registration ID than its operation.
+func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
+	r := write(http.MethodPost, api.PathBatch, api.BatchRequest{Operations: operations})
+	return validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }).Again(true, false)
+}
+
+// Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging watches have applied
+// the change, or after this time.
+func Deregister(service, id string, drain time.Duration) Call[api.DeregisterResponse] {
+	return DeregisterOwn(service, id, "", drain)
+}
+
+// DeregisterOwn is like [Deregister], but fails with [api.CodeSuperseded] if the instance has another registration ID.
+func DeregisterOwn(service, id, registrationID string, drain time.Duration) Call[api.DeregisterResponse] {
+	call := write(http.MethodDelete, api.PathInstance(service, id), nil).withDrain(drain)
+	maps.Copy(call.query, queryOf(map[string]string{api.ParamRegistrationID: registrationID}))
+	return validated(call, func(d api.DeregisterResponse) bool { return d.Index > 0 })
+}
+
+// withDrain makes the node wait up to a time until the watches have acknowledged a write. It replaces the query.
+func (r request) withDrain(drain time.Duration) request {
+	r.query = url.Values{}
+	if drain != 0 {
+		r.query.Set(api.ParamDrain, drain.String())
+		r.timeout += drain
+		r.hedgeDelay += drain
+	}
+	return r
+}
+
+// DeregisterUnchanged deregisters an instance of any process, unless it has changed since it was read.
+func DeregisterUnchanged(i registry.Instance) Call[api.DeregisterResponse] {
+	call := Deregister(i.Service, i.ID, 0)
+	call.ifMatch = i.ModifyIndex
+	return call
+}
+
+// ReportHealth reports the health of an instance or of one of its checks.
+func ReportHealth(service, id string, report api.HealthReport) Call[registry.Instance] {
+	return validated(write(http.MethodPut, api.PathHealth(service, id), report), isInstance(service, id))
+}
+
+// SetMaintenance switches the maintenance mode of an instance on or off.
+func SetMaintenance(service, id string, m registry.Maintenance) Call[registry.Instance] {
+	body := api.MaintenanceRequest{Enabled: &m.Enabled, Reason: m.Reason}
+	return validated(write(http.MethodPut, api.PathMaintenance(service, id), body), isInstance(service, id))
+}
+
+// SetHostMaintenance starts or ends the maintenance of a host. After a start, the node waits for a drain as for [Deregister].
+func SetHostMaintenance(host string, m registry.Maintenance, drain time.Duration) Call[api.HostMaintenanceResponse] {
+	path := api.PathHosts + "/" + url.PathEscape(host) + "/maintenance"
+	r := writeWithoutKey(http.MethodPut, path, api.MaintenanceRequest{Enabled: &m.Enabled, Reason: m.Reason})
+	r.query = queryOf(map[string]string{api.ParamDrain: drain.String()})
+	r.idempotent, r.timeout, r.hedgeDelay = true, r.timeout+drain, r.timeout+drain
+	return validated(r, func(h api.HostMaintenanceResponse) bool { return h.Host != "" })
+}
+
+// ListMaintenance returns all instances in maintenance, including deregistered ones.
+func ListMaintenance() Call[api.MaintenanceList] {
+	return Call[api.MaintenanceList]{Query{}.read(api.PathMaintenances)}
+}
+
+// isInstance returns a function that checks the service and id of an instance. An empty id accepts any.
+func isInstance(service, id string) func(registry.Instance) bool {
+	return func(i registry.Instance) bool {
+		return i.Service == registry.FoldName(service) && i.ID != "" && (id == "" || i.ID == id)
+	}
+}
+
+// registration is the body of a registration. Unlike [registry.Instance], it omits default values and the fields that
+// the server owns. Service and id are in the path.
+type registration struct {
+	Address  string              `json:"address"`
+	Port     int                 `json:"port"`
+	Zone     string              `json:"zone,omitempty"`
+	Weight   int                 `json:"weight,omitempty"`
+	Tags     []string            `json:"tags,omitempty"`
+	Metadata map[string]string   `json:"metadata,omitempty"`
+	Lease    *registry.Lease     `json:"lease,omitempty"`
+	Checks   []checkRegistration `json:"checks,omitempty"`
+	Identity bool                `json:"identity,omitempty"`
+
+	RegistrationID string `json:"registration_id,omitempty"`
+}
+
+type checkRegistration struct {
+	registry.Check
+	Status registry.Status `json:"status,omitempty"` // always empty; hides the status of Check
+}
+
+func registrationOf(i registry.Instance) registration {
+	r := registration{
+		Address: i.Address, Port: i.Port, RegistrationID: i.RegistrationID, Identity: i.Identity,
+		Zone: i.Zone, Weight: i.Weight, Tags: i.Tags, Metadata: i.Metadata, Lease: i.Lease,
+	}
+	for _, c := range i.Checks {
+		c.Output, c.Preserved, c.ChangedAt = "", false, 0
+		r.Checks = append(r.Checks, checkRegistration{Check: c})
+	}
+	return r
+}
+
+// SendHeartbeats renews the leases of up to [api.MaxHeartbeats] instances. The timeout should be shorter than the
+// shortest lease.
+func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.HeartbeatResponse] {
+	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
+	r.idempotent, r.kind, r.prefer = true, heartbeat, preferWatched
+	r.timeout, r.hedgeDelay = timeout, timeout // All clients send heartbeats, so they hedge as late as possible.
+	return validated(r, func(h api.HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
+}
+
+// GetCluster returns the members of the cluster and the state of Raft.
+func GetCluster() Call[api.Cluster] {
+	return Call[api.Cluster]{request{method: http.MethodGet, path: api.PathCluster}.throughLeader()}
+}
+
+// getAddresses returns the addresses of the nodes. The node serves them from memory. It is a background call, so it is not hedged.
+func getAddresses() Call[api.ClusterAddresses] {
+	query := url.Values{api.ParamAddresses: {"true"}}
+	return Call[api.ClusterAddresses]{request{method: http.MethodGet, path: api.PathCluster, query: query, timeout: localTimeout}}
+}
+
+// GetSelf describes the node with a name or Raft id. If node is empty, it describes the node that responds.
+func GetSelf(node string) Call[api.Self] {
+	query := queryOf(map[string]string{api.ParamNode: node})
+	return Call[api.Self]{request{method: http.MethodGet, path: api.PathSelf, query: query, timeout: localTimeout}}
+}
+
+// GetDiagnosis makes a node measure its disk and contact the other nodes. The node is given as for [GetSelf].
+func GetDiagnosis(node string) Call[api.Diagnosis] {
+	query := queryOf(map[string]string{api.ParamNode: node})
+	return Call[api.Diagnosis]{request{method: http.MethodGet, path: api.PathDiagnosis, query: query, timeout: 2 * localTimeout}}
+}
+
+// GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in RFC 3339
+// or durations before now. Zero values set no limit.
+func GetClusterEvents(since, until string, limit uint) Call[api.ClusterEventList] {
+	query := queryOf(map[string]string{api.ParamSince: since, api.ParamUntil: until})
+	if limit > 0 {
+		query.Set(api.ParamLimit, strconv.FormatUint(uint64(limit), 10))
+	}
+	return Call[api.ClusterEventList]{request{method: http.MethodGet, path: api.PathEvents, query: query, timeout: localTimeout}}
+}
+
+// InitCluster forms a new cluster of the nodes that wait for one. With force, it does so even if they have seen another cluster.
+func InitCluster(force bool) Call[api.InitClusterResponse] {
+	return Call[api.InitClusterResponse]{writeWithoutKey(http.MethodPost, api.PathCluster, api.InitClusterRequest{Force: force})}
+}
+
+// TransferLeadership makes a node the leader, given by its name or Raft id. If to is empty, the cluster chooses one.
+func TransferLeadership(to string) Call[api.TransferResponse] {
+	return Call[api.TransferResponse]{writeWithoutKey(http.MethodPost, api.PathLeadership, api.TransferRequest{To: to})}
+}
+
+// RemoveNode removes a node from the cluster, given by its name or Raft id. With force, it does so even if the
+// cluster loses its majority.
+func RemoveNode(node string, force bool) Call[api.RemoveNodeResponse] {
+	call := writeWithoutKey(http.MethodDelete, api.PathNode(node), nil)
+	if force {
+		call.query = url.Values{api.ParamForce: {"true"}}
+	}
+	return Call[api.RemoveNodeResponse]{call}
+}
+
+// GetMe returns the name and the permissions of the caller.
+func GetMe() Call[api.Me] {
+	return Call[api.Me]{request{method: http.MethodGet, path: api.PathMe, timeout: localTimeout, hedgeDelay: localHedgeDelay}}
+}
+
+// CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is lost.
+func CreateToken(r api.CreateTokenRequest) Call[api.CreatedToken] {
+	return validated(writeWithoutKey(http.MethodPost, api.PathTokens, r), func(t api.CreatedToken) bool { return t.Secret != "" })
+}
+
+// ListTokens returns all tokens.
+func ListTokens() Call[api.TokenList] {
+	return Call[api.TokenList]{request{method: http.MethodGet, path: api.PathTokens, timeout: localTimeout}}
+}
+
+// RevokeToken removes the token with an id.
+func RevokeToken(id string) Call[api.Token] {
+	return validated(writeWithoutKey(http.MethodDelete, api.PathTokens+"/"+url.PathEscape(id), nil), func(t api.Token) bool { return t.ID == id })
+}

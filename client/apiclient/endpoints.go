@@ -1,0 +1,297 @@
+package apiclient
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/backoff"
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// A node that failed is asked after the others for a random time, which doubles with each failure. Without the
+// randomness, all clients would return to it at the same moment.
+const (
+	minPenalty = time.Second
+	maxPenalty = time.Minute
+)
+
+// endpoint is a node that the client can ask.
+type endpoint struct {
+	url          *url.URL
+	failing      bool // since its last response
+	penalties    backoff.Backoff
+	penaltyUntil time.Time
+	unproven     bool // the address was discovered, and has never responded
+
+	// lastFailure is nil if the node has not failed since any node has named a leader.
+	lastFailure error
+}
+
+// is reports whether u is the URL of the endpoint. Schemes and host names are not case-sensitive.
+func (e *endpoint) is(u *url.URL) bool { return strings.EqualFold(e.url.String(), u.String()) }
+
+// endpoints holds the nodes that a client knows. It is safe for concurrent use.
+type endpoints struct {
+	pinned bool                 // no endpoints are discovered
+	check  func(*url.URL) error // returns why a discovered address must not be used
+
+	mu         sync.Mutex
+	configured []*endpoint // never removed
+	discovered []*endpoint // from responses of the cluster
+	leader     string      // base URL; empty if unknown
+	stay       *endpoint   // see [endpoints.stayAt]; can be nil
+	watched    *endpoint   // the node that has last opened a watch; can be nil
+}
+
+// preference is the node that a call tries first, unless it is failing.
+type preference int
+
+const (
+	preferNone preference = iota
+	preferLeader
+
+	// preferWatched is for calls that a client repeats all the time. They share a connection with the acknowledgements of its watch.
+	// So the connections of all clients spread over the nodes, and a new leader does not get a handshake from each client.
+	preferWatched
+)
+
+// all returns all endpoints in the order in which they are asked by default. The caller must hold e.mu.
+func (e *endpoints) all() []*endpoint { return slices.Concat(e.configured, e.discovered) }
+
+// order returns all endpoints in the order in which to ask them. Failed nodes come last until their penalty ends.
+// After that, only one caller tries such a node first; the others wait for its result, which can take up to timeout.
+// A discovered address that has only failed stays behind those that work: a client behind a load balancer may never reach it.
+func (e *endpoints) order(prefer preference, timeout time.Duration) []*endpoint {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	now := time.Now()
+	nodes := e.all()
+	penalty := func(n *endpoint) time.Time {
+		if n.failing && (n.unproven || now.Before(n.penaltyUntil)) {
+			return n.penaltyUntil
+		}
+		return time.Time{}
+	}
+	slices.SortStableFunc(nodes, func(a, b *endpoint) int {
+		if c := penalty(a).Compare(penalty(b)); c != 0 {
+			return c
+		}
+		return cmp.Compare(e.rank(a, prefer), e.rank(b, prefer))
+	})
+	if first := nodes[0]; first.failing && !now.Before(first.penaltyUntil) {
+		first.penaltyUntil = now.Add(timeout)
+	}
+	return nodes
+}
+
+func (e *endpoints) rank(n *endpoint, prefer preference) int {
+	switch {
+	case n == e.stay:
+		return 0
+	case prefer == preferLeader && n.url.String() == e.leader, prefer == preferWatched && n == e.watched:
+		return 1
+	default:
+		return 2
+	}
+}
+
+func (e *endpoints) setWatched(n *endpoint) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.watched = n
+}
+
+// stayAt sends all calls to the node of the last response, if that was slow. The client has a connection to it, and an overloaded
+// cluster can't afford more handshakes.
+func (e *endpoints) stayAt(n *endpoint, slow bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.stay = nil
+	if slow {
+		e.stay = n
+	}
+}
+
+// failed records a failure of a node. If all nodes have failed since one has named a leader, it returns the other clusters that
+// have responded at configured addresses. Any cluster may have got a discovered address.
+func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !n.failing {
+		n.failing, n.penalties = true, backoff.New(minPenalty, maxPenalty)
+	}
+	n.lastFailure = err
+	n.penaltyUntil = time.Now().Add(n.penalties.Next())
+	if n.url.String() == e.leader {
+		e.leader = "" // The next response of another node names the new leader.
+	}
+	if slices.ContainsFunc(e.all(), func(n *endpoint) bool { return n.lastFailure == nil }) {
+		return nil
+	}
+	for _, n := range e.configured {
+		if mismatch, ok := errors.AsType[*clusterMismatchError](n.lastFailure); ok {
+			others = append(others, otherCluster{mismatch.actual, n})
+		}
+	}
+	return others
+}
+
+// responded records a response of a node and the leader that the response names.
+func (e *endpoints) responded(node *url.URL, leader string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, n := range e.all() {
+		if n.url == node {
+			n.failing, n.unproven = false, false
+		}
+		if leader != "" {
+			n.lastFailure = nil
+		}
+	}
+	if leader == "" || leader == e.leader {
+		return
+	}
+	// If the named leader has just failed, the node that responded may not have noticed yet.
+	if n := e.add(leader); n != nil && (!n.failing || time.Now().After(n.penaltyUntil)) {
+		e.leader = n.url.String()
+	}
+}
+
+// add returns the endpoint at an address and adds it if it is new. It returns nil if the address is invalid, or if
+// its scheme differs from all configured addresses: a client that was configured with HTTPS must not send its token
+// over HTTP. The caller must hold e.mu.
+func (e *endpoints) add(address string) *endpoint {
+	u, err := ParseAddress(address)
+	if err != nil || u.Path != "" || !slices.ContainsFunc(e.configured, func(n *endpoint) bool { return n.url.Scheme == u.Scheme }) {
+		return nil
+	}
+	for _, n := range e.all() {
+		if n.is(u) {
+			return n
+		}
+	}
+	if e.pinned || e.check(u) != nil {
+		return nil
+	}
+	n := &endpoint{url: u, unproven: true}
+	e.discovered = append(e.discovered, n)
+	return n
+}
+
+// setDiscovered replaces the discovered endpoints. It ignores addresses that are empty or invalid.
+func (e *endpoints) setDiscovered(addresses []string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	var current []*endpoint
+	for _, address := range addresses {
+		if n := e.add(address); n != nil {
+			current = append(current, n)
+		}
+	}
+	e.discovered = slices.DeleteFunc(e.discovered, func(n *endpoint) bool { return !slices.Contains(current, n) })
+}
+
+// mayBeBalancer reports whether the client may reach all nodes through one address, so that only a new connection leads to another node.
+func (e *endpoints) mayBeBalancer() bool { return len(e.configured) == 1 }
+
+func (e *endpoints) configuredURLs() (urls []*url.URL) {
+	for _, n := range e.configured {
+		urls = append(urls, n.url)
+	}
+	return urls
+}
+
+func (e *endpoints) count() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return len(e.configured) + len(e.discovered)
+}
+
+// A client that is in use updates its endpoints every refreshInterval on average, and sooner after a failure. The
+// delay after a failure starts at minRefreshDelay and doubles while nodes keep failing, so that clients do not
+// overload busy nodes.
+const (
+	refreshInterval = 90 * time.Second
+	minRefreshDelay = 500 * time.Millisecond
+	maxRefreshDelay = 30 * time.Second
+)
+
+// refresher tells [KeepEndpointsFresh] when to update the endpoints.
+type refresher struct {
+	used   chan struct{} // has an element if a node has responded to a call since the last refresh
+	failed chan struct{} // has an element if a node failed and another one responded
+}
+
+// refreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the client. It
+// removes former members, but never a configured address.
+func refreshEndpoints(ctx context.Context, c *Client) error {
+	call := getAddresses().request
+	result, _, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(preferWatched, call.timeout))
+	if err != nil {
+		return err
+	}
+	if result.Body.ID == "" {
+		return errors.New("the node has not joined a cluster")
+	}
+	var addresses []string
+	for _, node := range result.Body.Nodes {
+		addresses = append(addresses, node.HTTP)
+	}
+	c.endpoints.setDiscovered(addresses)
+	return nil
+}
+
+// KeepEndpointsFresh calls [refreshEndpoints] at the first use of the client, regularly and after the failure of a node, until
+// ctx ends. It makes no calls while the client is not used.
+func KeepEndpointsFresh(ctx context.Context, c *Client) {
+	delay, afterFailure := rand.N(minRefreshDelay), backoff.New(minRefreshDelay, maxRefreshDelay)
+	for refreshed := false; concurrent.Sleep(ctx, delay) && c.awaitQuickResponse(ctx); {
+		switch err := refreshEndpoints(ctx, c); {
+		case err == nil:
+			refreshed = true
+		case errors.Is(err, api.ErrUnauthorized) && c.credentials.source.isAnonymous():
+			return // The client reads public services of a secure cluster, which would refuse and log each further try.
+		}
+		if !refreshed { // Try again soon, because the client may know only one node.
+			concurrent.Notify(c.refresher.used)
+			concurrent.Notify(c.refresher.failed)
+		}
+		select {
+		case <-time.After(refreshInterval/2 + rand.N(refreshInterval)):
+			delay = 0
+			afterFailure.Reset()
+			if refreshed && len(c.refresher.used) > 0 {
+				<-c.refresher.used // Right after the next response, its connection is idle.
+			}
+		case <-c.refresher.failed:
+			delay = afterFailure.Next()
+		case <-ctx.Done():
+		}
+	}
+}
+
+// awaitQuickResponse waits until the client is used, and for longer if the cluster is slow. It returns false if ctx ends first.
+func (c *Client) awaitQuickResponse(ctx context.Context) bool {
+	for start := time.Now(); concurrent.Receive(ctx, c.refresher.used); {
+		if c.latencies.expected(heartbeat) < localHedgeDelay || time.Since(start) > latencyLifetime {
+			c.endpoints.stayAt(nil, false) // The refresh finds out whether the preferred node has recovered.
+			return true
+		}
+	}
+	return false
+}
+
+// Leader returns the base URL of the leader according to the latest responses, or "" if it is unknown.
+func (c *Client) Leader() string {
+	c.endpoints.mu.Lock()
+	defer c.endpoints.mu.Unlock()
+	return c.endpoints.leader
+}

@@ -1,0 +1,251 @@
+package apiclient
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/backoff"
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// slowAfter is the minimum time that a try must have run for an expired deadline to count as a node failure.
+const slowAfter = 500 * time.Millisecond
+
+// Do tries the nodes in order until one responds. All reads, and writes that have an idempotency key, fail over after any node failure.
+// Other calls fail over only if the failed node definitely did not apply them. With [Options.Hedge], Do tries the next node without waiting
+// for an unresponsive node to time out.
+//
+// The error is a [*api.Problem] if a node returned one, or an [*UnreachableError] if no node was reached. It is marked
+// with [fault.Unknown] if a write may have been applied. Index, Cluster and Age of the response are also set after a
+// [*api.Problem].
+func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
+	response, _, err := sendToNodes[T](ctx, c, call.request, c.nodesFor(call.request))
+	if err == nil || is[*api.Problem](err) {
+		concurrent.Notify(c.refresher.used) // only now, so that the refresh finds an idle connection
+	}
+	return response, err
+}
+
+// nodesFor returns all nodes in the order in which a call tries them. A write without a preference goes to the leader.
+func (c *Client) nodesFor(call request) []*endpoint {
+	if call.prefer == preferNone && !call.isRead() {
+		call.prefer = preferLeader
+	}
+	return c.endpoints.order(call.prefer, call.timeout)
+}
+
+// sendToNodes is like [Do] for the given nodes. It also returns the node of the last try.
+func sendToNodes[T any](ctx context.Context, c *Client, call request, nodes []*endpoint) (Response[T], *endpoint, error) {
+	return tryNodes(ctx, c, call, nodes, func(ctx context.Context, node *endpoint) (Response[T], error) {
+		return send[T](ctx, c, node.url, call)
+	})
+}
+
+// failover is one call with its tries. This file decides which node is tried next, and what a try says about its node. hedge.go decides when
+// to hedge, and errors.go which errors allow another try.
+type failover[T any] struct {
+	client *Client
+	call   request
+	try    tryFunc[T]
+
+	untried []*endpoint
+	first   *nodeTry[T]
+	running []*nodeTry[T]
+	ended   chan *nodeTry[T] // has room for all tries that run at the same time
+	failed  []FailedTry
+}
+
+// nodeTry is a request to one node. Its response and its error are set when it has ended.
+type nodeTry[T any] struct {
+	node     *endpoint
+	start    time.Time
+	response T
+	err      error
+}
+
+// errOvertaken ends the other tries of a call that has succeeded.
+var errOvertaken = fmt.Errorf("another node was faster: %w", context.Canceled)
+
+type tryFunc[T any] func(context.Context, *endpoint) (T, error)
+
+// tryNodes calls try for one node after the other, until one responds or the error rules out a failover.
+func tryNodes[T any](ctx context.Context, c *Client, call request, nodes []*endpoint, try tryFunc[T]) (T, *endpoint, error) {
+	f := &failover[T]{client: c, call: call, try: try, untried: nodes, ended: make(chan *nodeTry[T], 2*len(nodes)+1)}
+	last := f.run(ctx)
+	f.recordUnresponsive(ctx, last)
+	f.recordLatency(last)
+	for n := len(f.running); n > 0 && last.err != nil; n-- { // They were canceled. Their errors tell whether a write was sent.
+		if t := <-f.ended; t.err == nil {
+			last = t
+		} else {
+			f.failed = slices.Insert(f.failed, 0, FailedTry{Node: t.node.url.String(), Err: t.err})
+		}
+	}
+	if last.err != nil {
+		return last.response, last.node, errorOfCall(f.failed)
+	}
+	return last.response, last.node, nil
+}
+
+// run starts tries until one decides the call, and returns that one. Earlier tries keep running until then, because the whole cluster may be
+// slow. If ctx ends first, run waits for one try, so that it has an error to report.
+func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
+	tries, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	plan, usualEnd := f.client.planHedges(ctx, f.call, f.untried), time.Now().Add(f.call.timeout)
+	repeat := time.Tick(plan.repeatAfter) // A ticker of 0 never fires.
+	var giveUp <-chan time.Time
+	for {
+		var hedge <-chan time.Time
+		if len(f.untried) > 0 {
+			f.startNext(tries)
+			hedge = time.Tick(plan.delay)
+		}
+		select {
+		case <-hedge:
+			plan.delay = plan.laterDelay
+		case <-repeat:
+			f.untried, repeat = append(f.untried, plan.repeated...), nil
+		case <-giveUp:
+			cancel(fault.ErrTimeout)
+		case t := <-f.ended:
+			f.recordEnd(ctx, t)
+			if t.err == nil {
+				cancel(errOvertaken)
+			}
+			if tries.Err() != nil || !canTryNext(f.call, t.err) || len(f.running)+len(f.untried) == 0 {
+				return t
+			}
+			if is[*api.Problem](t.err) && plan.delay > 0 && time.Now().Before(usualEnd) {
+				plan.repeated = []*endpoint{t.node}       // It may have a leader by then.
+				giveUp = time.After(time.Until(usualEnd)) // The cluster responds, so an unresponsive node gets no extra time.
+			}
+		}
+	}
+}
+
+func (f *failover[T]) startNext(ctx context.Context) {
+	t := &nodeTry[T]{node: f.untried[0], start: time.Now()}
+	f.untried, f.first = f.untried[1:], cmp.Or(f.first, t)
+	f.running = append(f.running, t)
+	go func() {
+		t.response, t.err = f.try(ctx, t.node)
+		f.ended <- t
+	}()
+}
+
+// recordEnd records a try that has ended before the call was decided.
+func (f *failover[T]) recordEnd(ctx context.Context, t *nodeTry[T]) {
+	f.running = slices.DeleteFunc(f.running, func(other *nodeTry[T]) bool { return other == t })
+	if t.err == nil {
+		return
+	}
+	f.failed = append(f.failed, FailedTry{Node: t.node.url.String(), Err: t.err})
+	if wasSlow(ctx, t.start) || ctx.Err() == nil && isNodeFailure(f.call, t.err) {
+		if switched := f.client.nodeFailed(t.node, t.err); switched != nil {
+			f.untried = slices.Insert(f.untried, 0, switched)
+		}
+	}
+}
+
+// recordUnresponsive records the nodes that had not responded when the last try decided the call.
+func (f *failover[T]) recordUnresponsive(ctx context.Context, last *nodeTry[T]) {
+	for _, t := range f.running {
+		overtaken := ctx.Err() == nil && t.node != last.node && t.start.Before(last.start)
+		if overtaken || wasSlow(ctx, t.start) {
+			f.client.nodeFailed(t.node, fault.ErrTimeout)
+		}
+	}
+}
+
+// recordLatency records what the call says about the speed of the cluster.
+func (f *failover[T]) recordLatency(last *nodeTry[T]) {
+	switch c, took := f.client, time.Since(last.start); {
+	case f.call.query.Has(api.ParamDrain): // The node waits on purpose.
+	case last.err == nil || !isNodeFailure(f.call, last.err):
+		c.latencies.responded(f.call.kind, took, last == f.first && len(f.running) > 0)
+		c.endpoints.stayAt(last.node, c.hedge && took > overloadLatency)
+		c.dialer.responded(took)
+		if last.err == nil && len(f.failed) > 0 && took <= overloadLatency { // Refreshes from every client would add to an overload.
+			concurrent.Notify(c.refresher.failed)
+		}
+	case len(f.running)+len(f.failed) > 1 && errors.Is(mostSpecific(f.failed), fault.ErrTimeout):
+		c.latencies.timedOut(f.call.kind, time.Since(f.first.start))
+	}
+}
+
+// wasSlow reports whether a try ran for at least slowAfter and then hit the deadline of ctx.
+func wasSlow(ctx context.Context, start time.Time) bool {
+	return errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= slowAfter
+}
+
+// nodeFailed records that a node failed or belongs to another cluster. If the client switches to another cluster, nodeFailed
+// returns a node of the new cluster.
+func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
+	return c.session.chooseCluster(c.endpoints.failed(node, err))
+}
+
+// defaultTimeout is the default of [Options.Timeout].
+const defaultTimeout = 10 * time.Second
+
+// Delays between the tries of [Repeat], on average.
+const (
+	minRetryDelay = 50 * time.Millisecond
+	maxRetryDelay = time.Second
+)
+
+// Retry calls [Do] until it succeeds, another try is useless or unsafe, or the context reaches its deadline. If
+// the context has no deadline, the timeout of the client applies.
+//
+// If no node has reached the index that the session has seen, Retry switches to a linearizable read. If that read is also behind, the
+// cluster was restored from older data, and the session resets to the lower index.
+func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.timeout)
+		defer cancel()
+	}
+	deadline, _ := ctx.Deadline()
+	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2) // A caller with a long timeout can wait for slow nodes.
+
+	var response Response[T]
+	err := Repeat(ctx, func() (retry bool, err error) {
+		response, err = Do(ctx, c, call)
+		if call.sessionRead && errors.Is(err, fault.ErrIndexNotReached) {
+			call.query = maps.Clone(call.query)
+			call.query.Set(api.ParamConsistency, api.Linearizable)
+			call.request = call.throughLeader()
+		}
+		return canTryNext(call.request, err), err
+	})
+	return response, err
+}
+
+// Repeat calls try with growing delays until it succeeds or wants no retry, the credentials are refused, or ctx ends. The outcome of the
+// error is unknown if that of any try was.
+func Repeat(ctx context.Context, try func() (retry bool, err error)) error {
+	delays := backoff.New(minRetryDelay, maxRetryDelay)
+	var last error
+	for unknown := false; ; {
+		retry, err := try()
+		if err == nil || isFinal(err) {
+			return err
+		}
+		if last == nil || !retry || ctx.Err() == nil { // An interrupted try does not tell what is wrong with the cluster.
+			last = err
+		}
+		if unknown = unknown || fault.IsUnknown(err); unknown && !fault.IsUnknown(last) {
+			last = fault.Unknown(last)
+		}
+		if !retry || errors.Is(err, api.ErrUnauthorized) || !delays.Wait(ctx) {
+			return last
+		}
+	}
+}

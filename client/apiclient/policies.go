@@ -1,0 +1,48 @@
+package apiclient
+
+import (
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/registry"
+)
+
+// ListPolicies returns the policies of all services that the caller may read.
+func ListPolicies() Call[api.PolicyList] {
+	return Call[api.PolicyList]{Query{}.read(api.PathPolicies)}
+}
+
+// GetPolicy returns the policy of a service. Only Linearizable in the query applies.
+func GetPolicy(service string, q Query) Call[registry.Policy] {
+	r := Query{Linearizable: q.Linearizable}.read(api.PathPolicy(service))
+	return validated(r, func(p registry.Policy) bool { return p.ModifyIndex > 0 })
+}
+
+// SetPolicy replaces the policy that has p.ModifyIndex. If that is 0, the service must have no policy. The node waits for a drain as
+// for [Deregister].
+func SetPolicy(p registry.Policy, drain time.Duration) Call[api.PolicyResponse] {
+	return ReplacePolicy(p, p.Normalize(), drain)
+}
+
+// ReplacePolicy is like [SetPolicy], but sends any body in place of the old policy.
+func ReplacePolicy(old registry.Policy, body any, drain time.Duration) Call[api.PolicyResponse] {
+	r := write(http.MethodPut, api.PathPolicy(old.Service), body).withDrain(drain)
+	r.ifMatch, r.ifAbsent = old.ModifyIndex, old.ModifyIndex == 0
+	return validated(r, func(p api.PolicyResponse) bool { return p.ModifyIndex > 0 })
+}
+
+// DeletePolicy deletes a policy, unless it has changed since it was read. The node waits for a drain as for [Deregister].
+func DeletePolicy(p registry.Policy, drain time.Duration) Call[api.DeregisterResponse] {
+	r := write(http.MethodDelete, api.PathPolicy(p.Service), nil).withDrain(drain)
+	r.ifMatch = p.ModifyIndex
+	return validated(r, func(d api.DeregisterResponse) bool { return d.Index > 0 })
+}
+
+// GetTryCounters returns the tries that callers have reported under a policy.
+func GetTryCounters(p registry.Policy) Call[api.TryCounters] {
+	query := url.Values{api.ParamPolicy: {strconv.FormatUint(p.ModifyIndex, 10)}}
+	return Call[api.TryCounters]{request{method: http.MethodGet, path: api.PathPolicy(p.Service) + "/tries", query: query, timeout: localTimeout}}
+}

@@ -1,0 +1,343 @@
+package apiclient
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/span"
+)
+
+// Time limits for a single node. Those for the leader and for writes are longer than the node's own, so that the node
+// can report the reason of a timeout. See also [Client.tryTimeout].
+const (
+	localTimeout   = 3 * time.Second  // reads that a node serves from memory
+	leaderTimeout  = 12 * time.Second // reads for which a node asks the leader
+	writeTimeout   = 20 * time.Second
+	restoreTimeout = 15 * time.Minute
+)
+
+// Call is a call of the HTTP API that can be sent to any node. T is the type of the response body.
+type Call[T any] struct{ request }
+
+// WithTimeout returns the call with another time limit for each node.
+func (c Call[T]) WithTimeout(timeout time.Duration) Call[T] {
+	c.timeout = timeout
+	return c
+}
+
+// Key returns the idempotency key of a write, or an empty string if the call has none.
+func (c Call[T]) Key() string { return c.key }
+
+// WithKey returns the write with the idempotency key of an earlier one, which it retries. The write is applied once.
+// Only the drain time may differ.
+func (c Call[T]) WithKey(key string) Call[T] {
+	c.key = key
+	return c
+}
+
+// Again returns a registration with [api.ParamAgain], if again is true. If a node has just said that the instance is missing, the call is not
+// hedged: that node responds, and all other clients may be registering again, too.
+func (c Call[T]) Again(again, missing bool) Call[T] {
+	if again {
+		c.query = url.Values{api.ParamAgain: {"true"}}
+	}
+	if missing {
+		c.hedgeDelay = 0
+	}
+	return c
+}
+
+// request is the part of a [Call] that does not depend on the type of the response.
+type request struct {
+	method  string
+	path    string // escaped
+	query   url.Values
+	body    any    // encoded as JSON; nil for none
+	accept  string // media type of the response; empty for JSON
+	key     string // idempotency key; empty if the server does not remember the call
+	timeout time.Duration
+
+	ifMatch  uint64 // the modify index that the instance or policy must have; 0 for any
+	ifAbsent bool   // whether it must not exist
+
+	kind       callKind
+	prefer     preference    // see [Client.nodesFor]
+	hedgeDelay time.Duration // see [localHedgeDelay]; 0 if the call is not hedged
+
+	snapshot     io.Reader // uploaded in place of body; can be nil
+	snapshotSize int64     // bytes
+
+	sessionRead bool // the response must not be older than what the session has seen
+	idempotent  bool // it is safe to retry the call without a key, although it is not a read
+
+	validate func(body any) bool // reports whether the body of a successful response matches this call; nil accepts any
+}
+
+func (r request) isRead() bool { return r.method == http.MethodGet }
+
+func (r request) isLinearizable() bool { return r.query.Get(api.ParamConsistency) == api.Linearizable }
+
+func (r request) isSafeToRetry() bool { return r.isRead() || r.idempotent || r.key != "" }
+
+// throughLeader returns a read with the times of one for which the node asks the leader.
+func (r request) throughLeader() request {
+	r.kind, r.timeout, r.hedgeDelay = leaderCall, leaderTimeout, leaderHedgeDelay
+	return r
+}
+
+func (r request) url(node *url.URL) string {
+	u := node.String() + r.path
+	if len(r.query) > 0 {
+		u += "?" + r.query.Encode()
+	}
+	return u
+}
+
+func (r request) encodeBody() ([]byte, error) {
+	if r.body == nil {
+		return nil, nil
+	}
+	b, err := api.Encode(r.body)
+	if err != nil {
+		return nil, fmt.Errorf("encode the request: %w", err)
+	}
+	return b, nil
+}
+
+func (r request) httpRequest(ctx context.Context, node *url.URL) (*http.Request, error) {
+	payload, err := r.encodeBody()
+	if err != nil {
+		return nil, err
+	}
+	request, err := http.NewRequestWithContext(ctx, r.method, r.url(node), bytes.NewReader(payload))
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Accept", cmp.Or(r.accept, api.TypeJSON))
+	if payload != nil {
+		request.Header.Set("Content-Type", api.TypeJSON)
+	}
+	if r.snapshot != nil {
+		request.Header.Set("Content-Type", api.TypeSnapshot)
+		request.Header.Set("Expect", "100-continue") // A node can refuse before the upload.
+		request.Body, request.GetBody, request.ContentLength = io.NopCloser(r.snapshot), nil, r.snapshotSize
+	}
+	if r.ifMatch != 0 {
+		request.Header.Set("If-Match", fmt.Sprintf(`"%d"`, r.ifMatch))
+	}
+	if r.ifAbsent {
+		request.Header.Set("If-None-Match", "*")
+	}
+	if r.key != "" {
+		request.Header.Set(api.HeaderIdempotencyKey, r.key)
+	}
+	return request, nil
+}
+
+// queryOf returns the parameters that are not empty.
+func queryOf(parameters map[string]string) url.Values {
+	query := url.Values{}
+	for name, value := range parameters {
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
+	return query
+}
+
+// write returns a write to the replicated state. Its idempotency key ensures that it is applied once, even if several
+// nodes receive it.
+func write(method, path string, body any) request {
+	w := writeWithoutKey(method, path, body)
+	w.key, w.hedgeDelay = rand.Text(), leaderHedgeDelay
+	return w
+}
+
+// writeWithoutKey returns a write that the server does not remember by a key.
+func writeWithoutKey(method, path string, body any) request {
+	return request{method: method, path: path, body: body, timeout: writeTimeout, kind: leaderCall}
+}
+
+// validated returns a call that checks the body of successful responses. A proxy may send an error with status 200.
+// Without the check, the client would take it for an empty service or for renewed leases.
+func validated[T any](r request, valid func(T) bool) Call[T] {
+	r.validate = func(body any) bool { return valid(body.(T)) }
+	return Call[T]{r}
+}
+
+// maxResponseSize is the limit for a response in bytes. The state of a large cluster is much smaller.
+const maxResponseSize = 256 << 20
+
+// Response is the response of a node to a [Call].
+type Response[T any] struct {
+	Body    T
+	Created bool          // the write created an instance
+	Index   uint64        // of the state that a read shows, or at which a write was committed
+	Cluster string        // id of the node's cluster
+	Age     time.Duration // of the state that a read shows; see [api.HeaderAge]
+	Digest  string        // of a registration; see [api.HeaderDigest]
+}
+
+func (r *Response[T]) setHeader(h http.Header) {
+	r.Index, r.Cluster, r.Digest = indexOf(h), h.Get(api.HeaderCluster), h.Get(api.HeaderDigest)
+	if ms, err := strconv.ParseInt(h.Get(api.HeaderAge), 10, 64); err == nil {
+		r.Age = time.Duration(ms) * time.Millisecond
+	}
+}
+
+// indexOf returns 0 if the node has not joined a cluster.
+func indexOf(h http.Header) uint64 {
+	index, _ := strconv.ParseUint(h.Get(api.HeaderIndex), 10, 64)
+	return index
+}
+
+// send sends a call to one node.
+func send[T any](ctx context.Context, c *Client, node *url.URL, call request) (Response[T], error) {
+	ctx, cancel := context.WithTimeout(ctx, c.tryTimeout(call))
+	defer cancel()
+	return exchange[T](ctx, c, node, call)
+}
+
+// exchange is like send, but only ctx limits its time.
+func exchange[T any](ctx context.Context, c *Client, node *url.URL, call request) (Response[T], error) {
+	var response Response[T]
+	header, err := c.roundTrip(ctx, node, call, func(result *http.Response) error {
+		data, err := readBody(ctx, node, call, result)
+		if err != nil {
+			return err
+		}
+		var body T
+		if len(data) > 0 {
+			err = json.Unmarshal(data, &body)
+		}
+		if err == nil && call.validate != nil && !call.validate(body) {
+			err = fmt.Errorf("unexpected content: %.80q", data)
+		}
+		if err != nil {
+			return withUnknownOutcome(call, fmt.Errorf("%s sent an invalid response; is it a Muster node? %w", node, err))
+		}
+		response.Body, response.Created = body, result.StatusCode == http.StatusCreated
+		return nil
+	})
+	response.setHeader(header)
+	return response, err
+}
+
+func readError(ctx context.Context, node *url.URL, call request, response *http.Response) error {
+	body, err := readBody(ctx, node, call, response)
+	if err != nil {
+		return err
+	}
+	problem := api.ParseProblem(response.StatusCode, body)
+	if problem.Code != "" {
+		return problem
+	}
+	if call.isRead() {
+		problem.Outcome = ""
+	}
+	if strings.Contains(problem.Detail, "HTTP request to an HTTPS server") { // from net/http, before it has read the request
+		return &notSentError{errPlainHTTP}
+	}
+	switch response.StatusCode {
+	case http.StatusRequestEntityTooLarge:
+		const advice = "raise its limit (client_max_body_size in nginx), or use the address of a node"
+		problem = api.NewProblem(api.CodeTooLarge, fmt.Sprintf("a proxy at %s refused the body with HTTP 413; %s", node, advice))
+		problem.Outcome = api.NotApplied
+		return problem
+	case http.StatusBadGateway, http.StatusGatewayTimeout:
+		return fmt.Errorf("a proxy at %s got no response from a node (HTTP %d); check the nodes, and the time limit of the proxy: %w",
+			node, response.StatusCode, problem)
+	}
+	return fmt.Errorf("%s responded with HTTP %d, but not like a Muster node; is it one? %w", node, response.StatusCode, problem)
+}
+
+func readBody(ctx context.Context, node *url.URL, call request, response *http.Response) ([]byte, error) {
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize+1))
+	if err != nil {
+		return nil, noResponse(ctx, node, call, err)
+	}
+	if len(body) > maxResponseSize {
+		return nil, withUnknownOutcome(call, newTooLargeError(body, maxResponseSize))
+	}
+	return body, nil
+}
+
+// noResponse returns the error of a call that was sent, but got no complete response.
+func noResponse(ctx context.Context, node *url.URL, call request, err error) error {
+	return withUnknownOutcome(call, fmt.Errorf("no response from %s: %w", node, rootCause(ctx, err)))
+}
+
+// withUnknownOutcome marks the error of a write that may have been applied.
+func withUnknownOutcome(call request, err error) error {
+	if call.isRead() {
+		return err
+	}
+	return fault.Unknown(err)
+}
+
+// rootCause removes the parts of a transport error that only repeat the request.
+func rootCause(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); errors.Is(cause, context.DeadlineExceeded) || errors.Is(cause, fault.ErrTimeout) {
+		return fault.ErrTimeout
+	}
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return errors.New("the connection was closed")
+	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		return errno
+	}
+	if dns, ok := errors.AsType[*net.DNSError](err); ok {
+		return errors.New(dns.Err)
+	}
+	if transport, ok := errors.AsType[*url.Error](err); ok {
+		return explainTLS(transport.Err)
+	}
+	return err
+}
+
+// Failure is like [api.Failure], but returns "unreachable" if the request was not sent.
+func Failure(err error) string {
+	if is[*notSentError](err) && !errors.Is(err, context.Canceled) {
+		return "unreachable"
+	}
+	return api.Failure(err)
+}
+
+// startTry starts the span of a request to one node, if ctx belongs to a trace. So heartbeats and watches have none.
+func startTry(ctx context.Context, node *url.URL, call request) (context.Context, trace.Span) {
+	parent := trace.SpanFromContext(ctx)
+	if !parent.SpanContext().IsValid() {
+		return ctx, span.None()
+	}
+	attributes := trace.WithAttributes(semconv.HTTPRequestMethodKey.String(call.method), semconv.ServerAddress(node.Hostname()))
+	ctx, try := parent.TracerProvider().Tracer(span.Scope).Start(ctx, call.method, trace.WithSpanKind(trace.SpanKindClient), attributes)
+	if port, err := strconv.Atoi(node.Port()); err == nil {
+		try.SetAttributes(semconv.ServerPort(port))
+	}
+	return ctx, try
+}
+
+// setTraceparent also names a span that is not sampled. Otherwise the node would start a trace of its own for a write.
+func setTraceparent(ctx context.Context, header http.Header) {
+	if try := trace.SpanFromContext(ctx); try.SpanContext().IsValid() {
+		header.Set(span.Header, span.Traceparent(try))
+	}
+}

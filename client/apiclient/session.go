@@ -1,0 +1,201 @@
+package apiclient
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/api"
+)
+
+// sessionWait is how long a node may wait until it has reached the index that the session has seen. It is shorter than
+// localTimeout, so that a node that is behind can say so.
+const sessionWait = time.Second
+
+// session keeps all calls of a client in one cluster: the first that responds, until [session.chooseCluster] changes it. If ordered is
+// set, it also ensures that reads never show older data than the client has already seen.
+type session struct {
+	ordered bool
+
+	mu      sync.Mutex
+	cluster string // empty before the first response
+	assumed bool   // cluster is from a file, and has not responded yet
+	index   uint64 // highest index seen; 0 unless ordered
+	written uint64 // highest index of the client's own writes; 0 unless ordered
+	other   string // the cluster that responds in place of the client's, since otherSince
+
+	otherSince time.Time
+	replacedAt time.Time // see [Client.ReplacedAt]
+}
+
+// requirement is what a call requires of the node that handles it.
+type requirement struct {
+	cluster string
+	index   uint64
+}
+
+// LastWrite returns the id of the client's cluster, and the highest index of the client's own writes to it.
+func (c *Client) LastWrite() (cluster string, index uint64) {
+	c.session.mu.Lock()
+	defer c.session.mu.Unlock()
+	return c.session.cluster, c.session.written
+}
+
+// LastSeen returns the id of the client's cluster, and the highest index that the client has seen of it.
+func (c *Client) LastSeen() (cluster string, index uint64) {
+	c.session.mu.Lock()
+	defer c.session.mu.Unlock()
+	return c.session.cluster, c.session.index
+}
+
+// Observe tells the session about an index that was seen in a watch or in a file.
+func (c *Client) Observe(cluster string, index uint64) {
+	s := &c.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if cluster == "" || index == 0 {
+		return
+	}
+	if s.cluster == "" {
+		s.cluster, s.assumed = cluster, true
+	}
+	if s.cluster == cluster {
+		s.index, s.other = max(s.index, index), ""
+	}
+}
+
+// Reset sets the session back to an index, because the cluster was restored from older data.
+func (c *Client) Reset(index uint64) {
+	c.session.mu.Lock()
+	defer c.session.mu.Unlock()
+	c.session.index, c.session.written = index, 0
+}
+
+// prepare adds the requirements of the session to a request: a minimum index to reads, the cluster to writes.
+// Linearizable reads need no minimum index, and discover if the cluster was restored from older data.
+func (s *session) prepare(r *http.Request, call request) requirement {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	required := requirement{cluster: s.cluster}
+	switch {
+	case call.sessionRead:
+		required.index = s.index
+		if required.index == 0 || call.isLinearizable() {
+			break
+		}
+		q := r.URL.Query()
+		q.Set(api.ParamMinIndex, strconv.FormatUint(required.index, 10))
+		q.Set(api.ParamCluster, required.cluster)
+		q.Set(api.ParamWait, sessionWait.String())
+		r.URL.RawQuery = q.Encode()
+	case !call.isRead() && required.cluster != "":
+		r.Header.Set(api.HeaderCluster, required.cluster)
+	}
+	return required
+}
+
+// check returns an error if another cluster sent the response. A write has only failed if that cluster has refused it.
+func (s *session) check(node *url.URL, call request, required requirement, response *http.Response) error {
+	actual := response.Header.Get(api.HeaderCluster)
+	if actual == "" {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cluster = cmp.Or(s.cluster, actual)
+	if actual == s.cluster {
+		s.assumed, s.other = false, "" // An error such as "no leader" is a response, too.
+	}
+	// The session may have changed its cluster since the request was sent.
+	refused := response.StatusCode == http.StatusConflict && required.cluster != "" && required.cluster != actual
+	if refused || call.isRead() && actual != s.cluster {
+		return &clusterMismatchError{node: node.String(), actual: actual, expected: cmp.Or(required.cluster, s.cluster)}
+	}
+	return nil
+}
+
+// responded records a response of a node that works.
+func (s *session) responded(call request, required requirement, response *http.Response) {
+	cluster, index := response.Header.Get(api.HeaderCluster), indexOf(response.Header)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	committed := call.key != "" && response.StatusCode < 300
+	if !call.sessionRead && !committed || !s.ordered || cluster == "" || cluster != s.cluster || index == 0 {
+		return
+	}
+	if call.isLinearizable() && index < required.index {
+		s.index, s.written = index, 0 // The cluster was restored from older data.
+		return
+	}
+	s.index = max(s.index, index)
+	if committed {
+		s.written = max(s.written, index)
+	}
+}
+
+// replacedAfter is how long another cluster must respond at a configured address before the client takes it for the replacement
+// of its own. A name may still have the address of a node that is gone, and another cluster may have got that address.
+const replacedAfter = 30 * time.Second
+
+// otherCluster is a cluster that has responded to a client at a configured address.
+type otherCluster struct {
+	id       string
+	endpoint *endpoint
+}
+
+// chooseCluster decides whether the client switches to one of the other clusters, which have responded while all nodes have
+// failed. It returns the endpoint of that cluster, or nil. The client does not wait for a cluster that was recovered from its own,
+// because its leases run there.
+func (s *session) chooseCluster(others []otherCluster) *endpoint {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, other := range others {
+		if api.IsRecoveredFrom(other.id, s.cluster) {
+			return s.switchTo(other)
+		}
+	}
+	i := slices.IndexFunc(others, func(o otherCluster) bool { return o.id != s.cluster })
+	switch {
+	case i < 0:
+	case s.assumed:
+		return s.switchTo(others[i])
+	case s.other != others[i].id:
+		s.other, s.otherSince = others[i].id, time.Now()
+	case time.Since(s.otherSince) >= replacedAfter:
+		s.replacedAt = time.Now()
+		return s.switchTo(others[i])
+	}
+	return nil
+}
+
+// switchTo makes another cluster that of the session. The caller must hold s.mu.
+func (s *session) switchTo(other otherCluster) *endpoint {
+	s.cluster, s.assumed, s.index, s.written, s.other = other.id, false, 0, 0, ""
+	return other.endpoint
+}
+
+// ReplacedAt returns when the client has last switched to a cluster that does not have the data of the one before. It is the zero
+// time if that has not happened.
+func (c *Client) ReplacedAt() time.Time {
+	c.session.mu.Lock()
+	defer c.session.mu.Unlock()
+	return c.session.replacedAt
+}
+
+// ErrClusterMismatch is returned if a node belongs to another cluster than the one that the client uses.
+var ErrClusterMismatch = errors.New("cluster mismatch")
+
+type clusterMismatchError struct{ node, actual, expected string }
+
+func (e *clusterMismatchError) Error() string {
+	return fmt.Sprintf("%v: %s belongs to cluster %s, and this client uses cluster %s",
+		ErrClusterMismatch, e.node, e.actual, e.expected)
+}
+
+func (e *clusterMismatchError) Is(target error) bool { return target == ErrClusterMismatch }

@@ -1,0 +1,165 @@
+package mtls
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/ratelog"
+	"github.com/musterhq/muster/registry"
+)
+
+// Server decides who may call a service, and remembers who has. All listeners of a process share it. It also controls the connections of
+// listeners that are closed. Its methods are safe for concurrent use.
+type Server struct {
+	id        *Identity
+	log       *slog.Logger
+	newCaller chan<- struct{}
+	hasRules  chan struct{} // closed by the first SetRules
+	once      sync.Once
+
+	mu      sync.Mutex
+	rules   *registry.Access
+	open    map[*Incoming]struct{}
+	callers map[api.SeenCaller]time.Time // when each was last connected; the keys have no age
+	since   time.Time                    // No caller after this time was forgotten.
+}
+
+// NewServer returns a server that accepts nothing until it has its rules. It notifies newCaller, which may be nil, of callers that are not in
+// its last report.
+func NewServer(id *Identity, newCaller chan<- struct{}, log *slog.Logger) *Server {
+	return &Server{
+		id: id, log: ratelog.New(log), newCaller: newCaller, hasRules: make(chan struct{}),
+		open: map[*Incoming]struct{}{}, callers: map[api.SeenCaller]time.Time{}, since: time.Now(),
+	}
+}
+
+// SetRules replaces the rules, which may be nil. When it returns, the connections that they refuse are closed.
+func (s *Server) SetRules(rules *registry.Access) {
+	s.mu.Lock()
+	changed := s.rules != rules
+	s.rules = rules
+	s.mu.Unlock()
+	s.once.Do(func() { close(s.hasRules) })
+	if changed {
+		s.closeRefused()
+	}
+}
+
+// FollowCAs closes connections when their CA is removed, until ctx ends. The expiry of a certificate closes none.
+func (s *Server) FollowCAs(ctx context.Context) {
+	for range s.id.Certificates(ctx) {
+		s.closeRefused()
+	}
+}
+
+// HasCertificate reports whether the server has a valid certificate now.
+func (s *Server) HasCertificate() bool { return s.id.State().isValid() }
+
+// Await waits until the server has its certificate and its rules; see [Identity.Await].
+func (s *Server) Await(ctx context.Context) error {
+	if err := s.id.Await(ctx); err != nil {
+		return err
+	}
+	if !concurrent.Receive(ctx, s.hasRules) {
+		return fmt.Errorf("the access rules of %s are not known yet: %w", s.id.name, context.Cause(ctx))
+	}
+	return nil
+}
+
+func (s *Server) closeRefused() {
+	refused := map[*Incoming]error{}
+	s.mu.Lock()
+	for c := range s.open {
+		if err := s.check(c.peer); err != nil {
+			refused[c] = err
+		}
+	}
+	s.mu.Unlock()
+	for c, err := range refused {
+		c.reset()
+		s.remove(c)
+		s.log.Warn("a connection was closed", "from", c.raw.RemoteAddr(), "reason", err)
+	}
+}
+
+// check returns why a peer may not be connected. That of a plain connection is zero. The caller must hold s.mu.
+func (s *Server) check(peer auth.Peer) error {
+	switch {
+	case peer.Name != "" && !s.id.State().Certificate.Trusts(peer):
+		return errors.New("the CA of the caller is no longer trusted")
+	case peer.Name != auth.NodeName && s.rules.Refuses(peer.Name):
+		return Refusal(peer.Name, s.id.name)
+	}
+	return nil
+}
+
+func (s *Server) refuses(peer auth.Peer) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.check(peer) != nil
+}
+
+// admit returns an error if a connection is refused. Otherwise later changes of the rules apply to it.
+func (s *Server) admit(c *Incoming) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if caller, ok := c.caller(); ok && s.callers[caller].IsZero() {
+		concurrent.Notify(s.newCaller)
+	}
+	if err := s.check(c.peer); err != nil {
+		s.remember(c)
+		return err
+	}
+	s.open[c] = struct{}{}
+	return nil
+}
+
+func (s *Server) remove(c *Incoming) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, open := s.open[c]; open {
+		delete(s.open, c)
+		s.remember(c)
+	}
+}
+
+// remember records that the caller of a connection is there now. If there are too many, it forgets the oldest. The caller must hold s.mu.
+func (s *Server) remember(c *Incoming) {
+	if caller, ok := c.caller(); ok {
+		s.callers[caller] = time.Now()
+	}
+	if len(s.callers) > api.MaxCallers {
+		oldest := slices.MinFunc(slices.Collect(maps.Keys(s.callers)), func(a, b api.SeenCaller) int { return s.callers[a].Compare(s.callers[b]) })
+		s.since = s.callers[oldest]
+		delete(s.callers, oldest)
+	}
+}
+
+// Report returns who is connected, or has been within [api.CallerRetention]. It names no instance.
+func (s *Server) Report() api.ListenerReport {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.open {
+		s.remember(c)
+	}
+	period := min(max(time.Since(s.since), time.Second), api.CallerRetention)
+	report := api.ListenerReport{Service: s.id.name, Period: registry.Duration(period.Round(time.Second))}
+	for caller, seen := range s.callers {
+		if age := time.Since(seen).Round(time.Second); age <= api.CallerRetention {
+			caller.Age = registry.Duration(age)
+			report.Callers = append(report.Callers, caller)
+		} else {
+			delete(s.callers, caller)
+		}
+	}
+	return report
+}

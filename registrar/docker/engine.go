@@ -1,0 +1,262 @@
+// Package docker lists the containers of Docker or podman that have the label muster.service, as a source for package registrar.
+//
+// The list of the engine says which containers run. Their ports and their health need an inspection of each, which costs more. Events only
+// make a list or an inspection happen sooner, because engines lose events, and podman has none for the beginning of a stop.
+package docker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/client"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	// The time between two lists is listPause times the duration of a list, within these limits. So lists take about 5% of a slow
+	// engine's time. A container without events is inspected every maxInterval.
+	minInterval = time.Second
+	maxInterval = 30 * time.Second
+	listPause   = 20
+
+	// eventDelay is how long events are collected. A start causes several, and some arrive before their change is visible.
+	eventDelay = 100 * time.Millisecond
+
+	// inspectTimeout is short, because a container that hangs delays the others. It is also the delay before the next try.
+	inspectTimeout      = 3 * time.Second
+	parallelInspections = 8
+
+	// stopMargin is how long after its stop timeout a container counts as stopping. If it still runs then, it has ignored the signal.
+	stopMargin = time.Minute
+)
+
+// Engine reads the containers of one engine. It is not safe for concurrent use.
+type Engine struct {
+	Name    string // of the engine's host; see [Engine.ReadName]
+	Address string // at which callers reach the host
+
+	api        engineAPI
+	containers map[string]*container // by ID
+	listAt     time.Time             // when the next list is due
+	listTook   time.Duration         // the duration of the last list
+}
+
+// container runs or is paused, and has the label of a service.
+type container struct {
+	summary       summary
+	details       details   // from the last inspection that has succeeded
+	err           error     // of the last inspection
+	inspectAt     time.Time // when the next inspection is due
+	stoppingUntil time.Time // zero unless the container has got its stop signal
+}
+
+// FromEnvironment returns the engine that DOCKER_HOST names. It does not connect yet. The caller must close it.
+func FromEnvironment() (*Engine, error) {
+	library, err := client.New(client.FromEnv)
+	if err == nil && strings.HasPrefix(library.DaemonHost(), "ssh:") {
+		err = errors.New("ssh is not supported: run the sync on the host of the engine")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("DOCKER_HOST or DOCKER_CERT_PATH: %w", err)
+	}
+	return &Engine{api: newEngineAPI(library)}, nil
+}
+
+// Close closes the connections to the engine.
+func (e *Engine) Close() {
+	e.api.http.CloseIdleConnections()
+	_ = e.api.library.Close() // The error is always nil.
+}
+
+// ReadName asks the engine for the name of its host, unless Name is set.
+func (e *Engine) ReadName(ctx context.Context) (err error) {
+	if e.Name == "" {
+		e.Name, err = e.api.hostName(ctx)
+	}
+	return err
+}
+
+// Owner returns the owner of the instances. It has the address, because cloned machines often have the same name.
+func (e *Engine) Owner() string { return "docker:" + e.Name + "@" + e.Address }
+
+// Follow is a [registrar.Source].
+func (e *Engine) Follow(ctx context.Context, update func([]registrar.Entry, error)) {
+	received := make(chan events.Message)
+	var stream sync.WaitGroup
+	defer stream.Wait()
+	openStream := sync.OnceFunc(func() { stream.Go(func() { e.api.followEvents(ctx, received) }) })
+	for {
+		entries, err := e.List(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		if err == nil {
+			openStream() // The version of the API is settled now, so two goroutines may use the library.
+		}
+		update(entries, err)
+		e.collectEvents(ctx, received)
+	}
+}
+
+// collectEvents returns after minInterval, or shortly after the first event.
+func (e *Engine) collectEvents(ctx context.Context, received <-chan events.Message) {
+	due := time.After(minInterval)
+	for first := true; ; first = false {
+		select {
+		case event := <-received:
+			e.note(event)
+			if first {
+				due = time.After(eventDelay)
+			}
+		case <-due:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// note makes due what an event may have changed.
+func (e *Engine) note(event events.Message) {
+	id := event.Actor.ID
+	if event.Type == events.NetworkEventType {
+		id = cmp.Or(event.Actor.Attributes["container"], id)
+	}
+	switch c := e.containers[id]; {
+	case event.Action == streamOpened:
+		e.listAt = time.Time{}
+		for _, c := range e.containers {
+			c.inspectAt = time.Time{}
+		}
+	case strings.HasPrefix(string(event.Action), "exec"): // Each run of a health check causes three of these.
+	case event.Action == events.ActionRename: // The names come from the list.
+		e.listAt = time.Time{}
+	case c != nil:
+		c.inspectAt = time.Time{}
+		c.noteStop(event)
+	case event.Actor.Attributes[serviceLabel] != "":
+		e.listAt = time.Time{}
+	}
+}
+
+// List returns an entry for each container that runs or is paused. After the first call, it reads only what is due.
+func (e *Engine) List(ctx context.Context) ([]registrar.Entry, error) {
+	if began := time.Now(); !began.Before(e.listAt) {
+		list, err := e.api.list(ctx, serviceLabel)
+		if err != nil {
+			return nil, err
+		}
+		took := time.Since(began)
+		pause := listPause * min(took, e.listTook) // A single slow list does not count: it may have waited for a container that starts.
+		e.listAt, e.listTook = began.Add(min(max(pause, minInterval), maxInterval)), took
+		e.setContainers(list)
+	}
+	var inspections errgroup.Group
+	inspections.SetLimit(parallelInspections)
+	for _, c := range e.containers {
+		if !time.Now().Before(c.inspectAt) {
+			inspections.Go(func() error { return c.inspect(ctx, e.api) })
+		}
+	}
+	if inspections.Wait() != nil {
+		e.listAt = time.Time{} // The list tells whether the whole engine fails.
+	}
+	return e.entries(), nil
+}
+
+func (e *Engine) setContainers(list []summary) {
+	containers := map[string]*container{}
+	for _, s := range list {
+		if s.State != "running" && s.State != "paused" || s.Labels[serviceLabel] == "" || strings.EqualFold(s.Labels[oneOffLabel], "true") {
+			continue
+		}
+		c := cmp.Or(e.containers[s.ID], new(container))
+		if s.State != c.summary.State {
+			c.inspectAt = time.Time{}
+		}
+		c.summary, containers[s.ID] = s, c
+	}
+	e.containers = containers
+}
+
+func (e *Engine) entries() (entries []registrar.Entry) {
+	for _, id := range slices.Sorted(maps.Keys(e.containers)) {
+		c := e.containers[id]
+		entry := registrar.Entry{Origin: "container " + c.name()}
+		switch state := c.details.State; {
+		case errors.Is(c.err, errNotFound), time.Now().Before(c.stoppingUntil):
+			continue
+		case c.err != nil:
+			entry.Instance = registry.Instance{Service: registry.FoldName(c.summary.Labels[serviceLabel]), ID: e.instanceID(c.name())}
+			entry.Err = fmt.Errorf("%w: %w", registrar.ErrUnreadable, c.err)
+		case !state.Running && !state.Paused, state.Restarting:
+			continue
+		default:
+			entry.Health = healthOf(state)
+			entry.Instance, entry.Err = e.instanceOf(c.name(), c.details)
+		}
+		entries = append(entries, entry)
+	}
+	return entries
+}
+
+// name returns the name of a container. Its links have names too, such as /shop/db.
+func (c *container) name() string {
+	for _, name := range c.summary.Names {
+		if name = strings.TrimPrefix(name, "/"); !strings.Contains(name, "/") {
+			return name
+		}
+	}
+	return c.summary.ID
+}
+
+func (c *container) inspect(ctx context.Context, api engineAPI) error {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	d, err := api.inspect(ctx, c.summary.ID)
+	if c.err = err; err != nil {
+		c.inspectAt = time.Now().Add(inspectTimeout)
+		return err
+	}
+	if old := c.details.State; d.State.StartedAt != old.StartedAt {
+		c.stoppingUntil = time.Time{}
+	} else if d.State.Health.Status == "starting" && old.Health.Status == "healthy" {
+		d.State.Health = old.Health // Only Docker has restarted, and runs the checks from the beginning (moby 47051).
+	}
+	c.details, c.inspectAt = d, time.Now().Add(maxInterval)
+	return nil
+}
+
+// noteStop records that a container has got its stop signal, because Docker lists it as running until it exits. Other signals, such as SIGHUP
+// for a reload, do not count.
+func (c *container) noteStop(event events.Message) {
+	config := c.details.Config
+	switch {
+	case event.Action == events.ActionStart:
+		c.stoppingUntil = time.Time{}
+	case event.Action == events.ActionKill && signalName(event.Actor.Attributes["signal"]) == signalName(cmp.Or(config.StopSignal, "SIGTERM")):
+		c.stoppingUntil = time.Now().Add(time.Duration(config.StopTimeout)*time.Second + stopMargin)
+	}
+}
+
+// signalName returns TERM for 15, SIGTERM and term.
+func signalName(signal string) string {
+	const firstRealTime = 34 // SIGRTMIN of glibc. Images with systemd stop at SIGRTMIN+3.
+	if number, err := strconv.Atoi(signal); err == nil {
+		signal = cmp.Or(unix.SignalName(unix.Signal(number)), fmt.Sprint("RTMIN+", number-firstRealTime))
+	}
+	return strings.TrimPrefix(strings.ToUpper(signal), "SIG")
+}

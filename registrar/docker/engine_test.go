@@ -1,0 +1,202 @@
+package docker
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/client"
+
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/testutil/memnet"
+	"github.com/musterhq/muster/registrar"
+)
+
+// fakeEngine has the faults that a real engine does not show on request. test/interop has the tests with real engines.
+type fakeEngine struct {
+	*testing.T
+	events      chan events.Message // an empty one ends the stream
+	states      sync.Map            // by name: a status of the health check, or "hangs"
+	down        atomic.Bool
+	inspections atomic.Int64
+	slowLists   atomic.Int64 // how many of the next lists take a second
+	last        atomic.Value // the last list or error, as a string
+}
+
+func withEngine(t *testing.T, test func(f *fakeEngine)) {
+	synctest.Test(t, func(t *testing.T) {
+		f, network := &fakeEngine{T: t, events: make(chan events.Message)}, new(memnet.Network)
+		server := network.NewServer(f)
+		defer server.Close()
+		c, err := client.New(client.WithHost(server.URL), client.WithDialContext(network.DialContext))
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.states.Store("a", "healthy")
+		engine := &Engine{api: newEngineAPI(c), Name: "h", Address: "127.0.0.7"}
+		defer engine.Close()
+		defer concurrent.Start(t.Context(), func(ctx context.Context) { engine.Follow(ctx, f.record) })()
+		f.want(time.Second, "a=healthy")
+		test(f)
+	})
+}
+
+func (f *fakeEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	labels := map[string]string{serviceLabel: "web", portLabel: "80"}
+	state, exists := f.states.Load(path.Base(path.Dir(r.URL.Path)))
+	switch encoder := json.NewEncoder(w); {
+	case f.down.Load():
+		w.WriteHeader(http.StatusInternalServerError)
+	case r.URL.Path == "/_ping":
+		w.Header().Set("Api-Version", "1.44")
+	case !strings.HasPrefix(r.URL.Path, "/v1.44/"):
+		w.WriteHeader(http.StatusBadRequest)
+	case strings.HasSuffix(r.URL.Path, "/events"):
+		f.stream(w, r)
+	case strings.HasSuffix(r.URL.Path, "/containers/json"):
+		if f.slowLists.Add(-1) >= 0 {
+			time.Sleep(time.Second)
+		}
+		var list []summary
+		for name := range f.states.Range {
+			list = append(list, summary{ID: name.(string), Labels: labels, State: "running"})
+		}
+		_ = encoder.Encode(list)
+	case !exists:
+		w.WriteHeader(http.StatusNotFound)
+	case state == "hangs":
+		<-r.Context().Done()
+	default:
+		f.inspections.Add(1)
+		var d details
+		d.State.Running, d.State.Health.Status, d.HostConfig.NetworkMode = true, state.(string), "host"
+		d.Config.Labels, d.Config.StopSignal = labels, "SIGQUIT"
+		_ = encoder.Encode(d)
+	}
+}
+
+func (f *fakeEngine) stream(w http.ResponseWriter, r *http.Request) {
+	for {
+		w.(http.Flusher).Flush()
+		var event events.Message
+		select {
+		case event = <-f.events:
+		case <-r.Context().Done():
+		}
+		if event.Action == "" {
+			return
+		}
+		_ = json.NewEncoder(w).Encode(event)
+	}
+}
+
+func (f *fakeEngine) record(entries []registrar.Entry, err error) {
+	var words []string
+	for _, e := range entries {
+		words = append(words, fmt.Sprint(strings.TrimPrefix(e.Origin, "container "), "=", cmp.Or(e.Health.Status, "unreadable")))
+	}
+	if err != nil {
+		words = append(words, "error")
+	}
+	f.last.Store(strings.Join(words, " "))
+}
+
+func (f *fakeEngine) send(action events.Action, id, signal string) {
+	f.events <- events.Message{Action: action, Actor: events.Actor{ID: id, Attributes: map[string]string{"signal": signal}}}
+}
+
+func (f *fakeEngine) want(after time.Duration, want string) {
+	f.Helper()
+	time.Sleep(after)
+	synctest.Wait()
+	if got := f.last.Load(); got != want {
+		f.Fatalf("got %q, want %q", got, want)
+	}
+}
+
+func TestLostEventsAndBrokenStreams(t *testing.T) {
+	withEngine(t, func(f *fakeEngine) {
+		f.states.Store("b", "starting")
+		f.want(time.Second, "a=healthy b=unhealthy")
+		f.states.Store("b", "healthy")
+		f.want(30*time.Second, "a=healthy b=healthy")
+		f.down.Store(true)
+		f.send("", "", "")
+		f.want(time.Minute, "error")
+		f.states.Store("a", "starting") // as after a restart with live-restore
+		f.states.Store("b", "unhealthy")
+		f.down.Store(false)
+		f.want(2*time.Second, "a=healthy b=unhealthy")
+		f.states.Delete("b")
+		f.send("die", "b", "")
+		f.want(eventDelay, "a=healthy")
+	})
+}
+
+func TestOnlyTheStopSignalRemovesAContainer(t *testing.T) {
+	withEngine(t, func(f *fakeEngine) {
+		for _, signal := range []string{"1", "15", ""} {
+			f.send("kill", "a", signal)
+			f.want(time.Second, "a=healthy")
+		}
+		f.send("kill", "a", "3")
+		f.want(time.Second, "")
+		f.send("start", "a", "")
+		f.want(time.Second, "a=healthy")
+		f.send("kill", "a", "3")
+		f.want(50*time.Second, "")
+		f.want(time.Minute, "a=healthy")
+	})
+}
+
+func TestContainerThatHangsDoesNotStopTheOthers(t *testing.T) {
+	withEngine(t, func(f *fakeEngine) {
+		f.states.Store("a", "hangs")
+		f.states.Store("b", "")
+		f.send("pause", "a", "")
+		f.want(5*time.Second, "a=unreadable b=healthy")
+		f.states.Store("a", "unhealthy")
+		f.want(4*time.Second, "a=unhealthy b=healthy")
+	})
+}
+
+func TestOnlyTheContainerOfAnEventIsInspected(t *testing.T) {
+	withEngine(t, func(f *fakeEngine) {
+		before := f.inspections.Load()
+		f.states.Store("a", "unhealthy")
+		f.send("exec_die", "a", "")
+		f.send("start", "unlabelled", "")
+		f.want(5*time.Second, "a=healthy")
+		f.send("health_status: unhealthy", "a", "")
+		f.want(time.Second, "a=unhealthy")
+		if got := f.inspections.Load() - before; got != 1 {
+			f.Errorf("got %d inspections, want 1", got)
+		}
+	})
+}
+
+func TestOnlyRepeatedSlowListsPostponeTheNext(t *testing.T) {
+	withEngine(t, func(f *fakeEngine) {
+		f.slowLists.Store(1)
+		f.want(5*time.Second, "a=healthy")
+		f.states.Store("b", "healthy")
+		f.want(time.Second, "a=healthy b=healthy")
+
+		f.slowLists.Store(2)
+		f.want(5*time.Second, "a=healthy b=healthy")
+		f.states.Delete("b")
+		f.want(5*time.Second, "a=healthy b=healthy")
+		f.send("rename", "a", "")
+		f.want(eventDelay, "a=healthy")
+	})
+}

@@ -1,0 +1,198 @@
+// Package files reads instances and policies from YAML files, and applies them to the registry.
+package files
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/musterhq/muster/api/strictjson"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registry"
+)
+
+// instanceFields are the fields of an instance that a file may set. The API accepts some more and ignores them, such as maintenance.
+var instanceFields = []string{"service", "id", "address", "port", "zone", "weight", "tags", "metadata", "checks", "identity"}
+
+// Set is the content of several files. The zero Set is empty.
+type Set struct {
+	owners   map[string][]registrar.Entry
+	policies []policy
+	origins  map[string]string // of each instance and policy, to find duplicates
+}
+
+type policy struct {
+	origin string
+	registry.Policy
+}
+
+// Add checks a file and adds its content. The error names the line of each wrong instance and policy. Do not use the set after an error.
+func (s *Set) Add(name string, text []byte) error {
+	if s.owners == nil {
+		s.owners, s.origins = map[string][]registrar.Entry{}, map[string]string{}
+	}
+	p := parser{set: s, file: name}
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	for empty := true; ; {
+		var document yaml.Node
+		switch err := decoder.Decode(&document); {
+		case errors.Is(err, io.EOF) && empty: // The command that should have written the file may have failed.
+			return fmt.Errorf("%s is empty: it needs an owner, and instances or policies", name)
+		case errors.Is(err, io.EOF):
+			return errors.Join(p.errs...)
+		case err != nil:
+			return fmt.Errorf("%s: %w", name, err)
+		case document.Content[0].Tag != "!!null":
+			empty = false
+			p.document(document.Content[0])
+		}
+	}
+}
+
+// parser adds one file to a set, and collects its errors.
+type parser struct {
+	set  *Set
+	file string
+	errs []error
+}
+
+func (p *parser) document(n *yaml.Node) {
+	fields, ok := p.fields(n, "owner", "instances", "policies")
+	if !ok {
+		return
+	}
+	name, instances, policies := fields["owner"], fields["instances"], fields["policies"]
+	if name.Kind != yaml.ScalarNode || name.Tag == "!!null" || !registry.ValidName(name.Value) {
+		p.check(n, invalid("owner", "must be a name for the instances of this file, such as databases"))
+		return
+	}
+	owner := "file:" + name.Value
+	entries := p.set.owners[owner]
+	for _, item := range p.content(&instances, yaml.SequenceNode, "instances must be a list, or [] for none") {
+		entries = append(entries, p.instance(owner, item))
+	}
+	if !instances.IsZero() { // Only a list can prune. Without one, the file has only policies, or it was cut off.
+		p.set.owners[owner] = entries
+	} else if policies.IsZero() {
+		p.check(n, errors.New("instances or policies are missing; for no instances, write 'instances: []'"))
+	}
+	for pair := range slices.Chunk(p.content(&policies, yaml.MappingNode, "policies must have the names of services as keys"), 2) {
+		p.policy(pair[0], pair[1])
+	}
+}
+
+func (p *parser) instance(owner string, n *yaml.Node) registrar.Entry {
+	var i registry.Instance
+	if _, ok := p.fields(n, instanceFields...); !ok || !p.check(n, decode(n, &i)) {
+		return registrar.Entry{}
+	}
+	if _, ok := i.Metadata[registrar.OwnerKey]; ok {
+		p.check(n, invalid("metadata."+registrar.OwnerKey, "is set by the field owner of the file"))
+	}
+	i, err := registrar.Prepare(owner, i)
+	if p.check(n, err) {
+		p.checkUnique(n, fmt.Sprintf("the instance %s of %s", i.ID, i.Service))
+	}
+	return registrar.Entry{Origin: p.origin(n.Line), Instance: i}
+}
+
+func (p *parser) policy(service, n *yaml.Node) {
+	var decoded registry.Policy
+	if !p.check(n, decode(n, &decoded)) {
+		return
+	}
+	if decoded.Service != "" {
+		p.check(n, invalid("service", "is the key of the policy, so leave it out here"))
+	}
+	decoded.Service = service.Value
+	decoded = decoded.Normalize()
+	p.check(n, decoded.Validate())
+	p.checkUnique(service, "the policy of "+decoded.Service)
+	p.set.policies = append(p.set.policies, policy{p.origin(service.Line), decoded})
+}
+
+// fields returns the fields of a node, and reports whether all are known.
+func (p *parser) fields(n *yaml.Node, known ...string) (fields map[string]yaml.Node, ok bool) {
+	if cmp.Or(n.Alias, n).Kind != yaml.MappingNode {
+		return nil, p.check(n, fmt.Errorf("expected fields such as %s and %s", known[0], known[1]))
+	}
+	ok = p.check(n, n.Decode(&fields))
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		if !slices.Contains(known, name) {
+			ok = p.check(n, invalid(name, "is not a known field; the fields are "+strings.Join(known, ", ")))
+		}
+	}
+	return fields, ok
+}
+
+// content returns the children of a node, which must have a kind or be missing.
+func (p *parser) content(n *yaml.Node, kind yaml.Kind, problem string) []*yaml.Node {
+	if n.Kind != kind && !n.IsZero() {
+		p.check(n, errors.New(problem))
+		return nil
+	}
+	return n.Content
+}
+
+func (p *parser) checkUnique(n *yaml.Node, what string) {
+	if first, ok := p.set.origins[what]; ok {
+		p.check(n, fmt.Errorf("%s is already in %s", what, first))
+	}
+	p.set.origins[what] = p.origin(n.Line)
+}
+
+// check records an error in a node, and reports whether it is nil.
+func (p *parser) check(n *yaml.Node, err error) bool {
+	if err == nil {
+		return true
+	}
+	line := n.Line
+	if wrong, ok := errors.AsType[*registry.InvalidError](err); ok {
+		line = lineOf(n, n.Line, "."+wrong.Field)
+	}
+	p.errs = append(p.errs, fmt.Errorf("%s: %w", p.origin(line), err))
+	return false
+}
+
+func (p *parser) origin(line int) string { return fmt.Sprintf("%s, line %d", p.file, line) }
+
+// lineOf returns the line of a path such as .checks[0].port within a node. If the path leads nowhere, it returns the given line.
+func lineOf(n *yaml.Node, line int, path string) int {
+	for position, child := range n.Content {
+		key, steps := child, []string{fmt.Sprintf("[%d]", position)}
+		if n.Kind == yaml.MappingNode {
+			if position%2 == 0 {
+				continue
+			}
+			key = n.Content[position-1]
+			steps = []string{"." + key.Value, fmt.Sprintf("[%q]", key.Value)}
+		}
+		for _, step := range steps {
+			if rest, ok := strings.CutPrefix(path, step); ok && (rest == "" || rest[0] == '.' || rest[0] == '[') {
+				return lineOf(child, key.Line, rest)
+			}
+		}
+	}
+	return line
+}
+
+// decode decodes a node by the rules of the API.
+func decode(n *yaml.Node, v any) error {
+	if cmp.Or(n.Alias, n).Kind != yaml.MappingNode {
+		return errors.New("expected fields, or {} for none")
+	}
+	body, err := strictjson.FromYAML(n)
+	if err != nil {
+		return err
+	}
+	return strictjson.Decode(body, v)
+}
+
+func invalid(field, reason string) error { return &registry.InvalidError{Field: field, Reason: reason} }

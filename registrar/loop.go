@@ -1,0 +1,277 @@
+package registrar
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/backoff"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/metric"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/codec"
+)
+
+// Lease returns the lease that the entries of a [Loop] must have. With it, the instances of a dead host leave the registry.
+func Lease() *registry.Lease {
+	return &registry.Lease{TTL: registry.Duration(leaseTTL), DeregisterAfter: registry.Duration(10 * time.Minute)}
+}
+
+const (
+	leaseTTL = 30 * time.Second
+
+	// heartbeatInterval leaves at least 20 s of the lease for a restart of the sync.
+	heartbeatInterval = leaseTTL / 3
+
+	// compareInterval is how often an unchanged list is compared with the registry, to find what others have changed.
+	compareInterval = 30 * time.Second
+
+	// stepTimeout limits a comparison, a write or the heartbeats. A comparison and two writes must leave time for a heartbeat.
+	stepTimeout = 6 * time.Second
+
+	// The delays after a failed request.
+	minRetryDelay = 200 * time.Millisecond
+	maxRetryDelay = time.Second
+)
+
+// Source calls update with a complete list or with an error, whenever it has read its entries. It returns when ctx ends.
+type Source func(ctx context.Context, update func([]Entry, error))
+
+// Loop keeps the instances of an owner equal to the newest list of a source, and sends their heartbeats.
+type Loop struct {
+	log  *slog.Logger
+	wake chan struct{} // has a value if the list has changed
+
+	mu         sync.Mutex
+	list       list
+	listedAt   time.Time // of the last complete list, or the start
+	comparedAt time.Time // when the registry last matched the list, or the start
+
+	instances, refused atomic.Int64
+
+	// Only Run uses these.
+	confirmed   map[entryState]bool // the entries that the registry has
+	problems    map[string]bool     // that were logged and still exist
+	registryErr error
+}
+
+// list is the last complete list of a source.
+type list struct {
+	entries []Entry
+	states  map[api.InstanceName]entryState // nil before the first complete list
+	err     error                           // not nil while the source fails
+}
+
+func newList(entries []Entry) list {
+	l := list{entries: entries, states: map[api.InstanceName]entryState{}}
+	for _, e := range entries {
+		l.states[nameOf(&e.Instance)] = stateOf(e)
+	}
+	return l
+}
+
+// writable returns the changes of a plan that are still right with this list. The plan is from the compared list, which may be older.
+func (l list) writable(plan Plan, compared list) Plan {
+	return slices.DeleteFunc(plan, func(c Change) bool {
+		name := nameOf(&c.Instance)
+		return c.Err != nil || compared.states[name] != l.states[name] || c.Action == Deregister && l.err != nil
+	})
+}
+
+// entryState is the part of an entry that decides about writes.
+type entryState struct {
+	digest, err string
+	status      registry.Status
+}
+
+func stateOf(e Entry) entryState {
+	return entryState{digest: codec.Digest(&e.Instance), err: fmt.Sprint(e.Err), status: e.Health.Status}
+}
+
+// NewLoop returns a loop that logs its changes, and each problem once.
+func NewLoop(log *slog.Logger) *Loop {
+	return &Loop{log: log, wake: make(chan struct{}, 1), listedAt: time.Now(), comparedAt: time.Now()}
+}
+
+// Run runs the loop until ctx ends. Call it once.
+func (l *Loop) Run(ctx context.Context, owner *Owner, source Source) {
+	defer concurrent.Start(ctx, func(ctx context.Context) { source(ctx, l.update) })()
+	if !concurrent.Receive(ctx, l.wake) {
+		return
+	}
+	retryDelays := backoff.New(minRetryDelay, maxRetryDelay)
+	for compareAt := time.Now(); ; {
+		var err error
+		if !time.Now().Before(compareAt) {
+			err = l.reconcile(ctx, owner)
+			compareAt = time.Now().Add(compareInterval - rand.N(compareInterval/10))
+		}
+		outdated, heartbeatErr := l.sendHeartbeats(ctx, owner)
+		if ctx.Err() != nil {
+			return
+		}
+		if outdated && err == nil {
+			l.log.Warn("somebody else has deregistered or replaced an instance; two syncs on one host need different values of --host-name")
+		}
+		err = cmp.Or(err, heartbeatErr)
+		l.logTransition(l.registryErr, err, "can't update the registry; trying again", "the registry is up to date again")
+		l.registryErr = err
+
+		delay := min(time.Until(compareAt), heartbeatInterval)
+		if err != nil || outdated {
+			compareAt, delay = time.Time{}, retryDelays.Next()
+		} else {
+			retryDelays.Reset()
+		}
+		select {
+		case <-l.wake:
+			compareAt = time.Time{}
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// update takes a list or an error from the source.
+func (l *Loop) update(entries []Entry, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	old := l.list
+	l.logTransition(old.err, err, "can't read the source, so its instances stay as they are", "can read the source again")
+	if err != nil {
+		l.list.err = err
+		return
+	}
+	l.list, l.listedAt = newList(entries), time.Now()
+	if !maps.Equal(old.states, l.list.states) || old.states == nil || old.err != nil {
+		concurrent.Notify(l.wake)
+	}
+}
+
+func (l *Loop) newest() list {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.list
+}
+
+// reconcile writes the difference between the newest list and the registry.
+func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
+	comparing, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	compared := l.newest()
+	plan, err := owner.Compare(comparing, compared.entries)
+	if err != nil {
+		return err
+	}
+	l.logProblems(plan)
+	l.confirmed = map[entryState]bool{}
+	l.confirm(plan.Only(Unchanged))
+	plan = l.newest().writable(plan, compared) // The comparison may have waited for an election.
+
+	// The second write does not depend on the first: a registry that is full must still learn of instances that have stopped.
+	err = cmp.Or(l.write(ctx, owner, plan.Only(Register, Update)), l.write(ctx, owner, plan.Only(Report, Deregister)))
+	l.instances.Store(int64(len(l.confirmed)))
+	if err == nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.comparedAt = time.Now()
+	}
+	return err
+}
+
+func (l *Loop) write(ctx context.Context, owner *Owner, changes Plan) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	if err := Write(ctx, owner.Client, changes); err != nil {
+		return err
+	}
+	l.confirm(changes.Only(Register, Update, Report))
+	for _, c := range changes {
+		i := c.Instance
+		attributes := []any{"action", c.Action, "service", i.Service, "id", i.ID, "address", i.Address, "port", i.Port}
+		if c.Detail != "" {
+			attributes = append(attributes, "detail", c.Detail)
+		}
+		l.log.Info("changed an instance", attributes...)
+	}
+	return nil
+}
+
+func (l *Loop) confirm(changes Plan) {
+	for _, c := range changes {
+		l.confirmed[stateOf(c.Entry)] = true
+	}
+}
+
+// sendHeartbeats renews the instances that the registry has as they are in the newest list. So after an outage of the registry, no heartbeat
+// brings back an instance that has stopped meanwhile. It reports whether somebody else has deregistered or taken an instance.
+func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool, err error) {
+	var heartbeats []api.Heartbeat
+	for name, state := range l.newest().states {
+		if l.confirmed[state] {
+			heartbeats = append(heartbeats, api.Heartbeat{Service: name.Service, ID: name.ID, RegistrationID: Hash(owner.Name)})
+		}
+	}
+	if len(heartbeats) == 0 {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	response, err := apiclient.Do(ctx, owner.Client, apiclient.SendHeartbeats(stepTimeout/2, heartbeats...))
+	return len(response.Body.Missing)+len(response.Body.Conflict) > 0, err
+}
+
+func (l *Loop) logProblems(plan Plan) {
+	problems := map[string]bool{}
+	for _, c := range plan {
+		if c.Err == nil {
+			continue
+		}
+		problem := c.Origin + c.Err.Error()
+		if problems[problem] = true; !l.problems[problem] {
+			l.log.Warn("an entry is not synced", "action", c.Action, "entry", c.Origin, "reason", c.Err)
+		}
+	}
+	l.problems = problems
+	l.refused.Store(int64(len(plan.Only(Refuse))))
+}
+
+// logTransition logs the start and the end of a failure, and a change of its kind.
+func (l *Loop) logTransition(before, now error, failed, recovered string) {
+	switch {
+	case now != nil && (before == nil || api.ErrorCode(before) != api.ErrorCode(now)):
+		l.log.Error(failed, "error", now)
+	case now == nil && before != nil:
+		l.log.Info(recovered)
+	}
+}
+
+// Metrics returns the metrics of the loop. They can be collected at any time.
+func (l *Loop) Metrics() []prometheus.Collector {
+	count := func(n *atomic.Int64) func() float64 { return func() float64 { return float64(n.Load()) } }
+	age := func(t *time.Time) func() float64 {
+		return func() float64 {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			return time.Since(*t).Seconds()
+		}
+	}
+	return []prometheus.Collector{
+		metric.Gauge("muster_sync_instances", "Instances that the sync keeps registered.", nil, count(&l.instances)),
+		metric.Gauge("muster_sync_refused_entries", "Entries that are invalid, or that the token may not register.", nil, count(&l.refused)),
+		metric.Gauge("muster_sync_list_age_seconds", "Time since the last complete list of the source.", nil, age(&l.listedAt)),
+		metric.Gauge("muster_sync_registry_age_seconds", "Time since the registry was last made equal to the list.", nil, age(&l.comparedAt)),
+	}
+}

@@ -1,0 +1,333 @@
+package registrar
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	musterhttp "github.com/musterhq/muster/http"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/memnet"
+	"github.com/musterhq/muster/node/memlog"
+	"github.com/musterhq/muster/registry"
+)
+
+// moment is enough for a change without a retry.
+const moment = 50 * time.Millisecond
+
+// fixture is a real node in virtual time.
+type fixture struct {
+	*testing.T
+	client *apiclient.Client // of the test
+	syncs  *apiclient.Client // of the loops; their requests are counted, and can fail
+	log    testutil.LogBuffer
+
+	requests, writes atomic.Int64
+	fails            atomic.Value // the prefix of the paths that fail
+	beforeRead       atomic.Pointer[func()]
+}
+
+func withFixture(t *testing.T, test func(f *fixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		f, log, network := &fixture{T: t}, memlog.New("C1"), new(memnet.Network)
+		t.Cleanup(log.Close)
+		node, err := musterhttp.New(musterhttp.Config{Node: log.Join("n1", "").Node})
+		f.must(nil, err)
+		clientOf := func(handler http.HandlerFunc) *apiclient.Client {
+			server := network.NewServer(handler)
+			c, err := apiclient.NewWith(apiclient.Options{Addresses: []string{server.URL}, Transport: &http.Transport{DialContext: network.DialContext}})
+			f.must(nil, err)
+			t.Cleanup(server.Close)
+			t.Cleanup(c.Close)
+			return c
+		}
+		f.client = clientOf(node.Handler().ServeHTTP)
+		f.syncs = clientOf(func(w http.ResponseWriter, r *http.Request) {
+			f.requests.Add(1)
+			if prefix, _ := f.fails.Load().(string); prefix != "" && strings.HasPrefix(r.URL.Path, prefix) {
+				panic(http.ErrAbortHandler)
+			}
+			if r.URL.Path == api.PathBatch {
+				f.writes.Add(1)
+			} else if hook := f.beforeRead.Swap(nil); hook != nil {
+				(*hook)()
+			}
+			node.Handler().ServeHTTP(w, r)
+		})
+		test(f)
+	})
+}
+
+func (f *fixture) must(_ any, err error) {
+	f.Helper()
+	if err != nil {
+		f.Fatal(err)
+	}
+}
+
+// host is a running loop, whose lists the test sets.
+type host struct {
+	*Loop
+	name string
+	stop func()
+}
+
+func (f *fixture) start(name string) host {
+	h := host{Loop: NewLoop(slog.New(slog.NewTextHandler(&f.log, nil))), name: name}
+	h.stop = concurrent.Start(f.Context(), func(ctx context.Context) {
+		h.Run(ctx, &Owner{Name: name, Client: f.syncs}, func(context.Context, func([]Entry, error)) {})
+	})
+	f.Cleanup(h.stop)
+	return h
+}
+
+func (h host) set(list string) { h.update(entriesOf(h.name, list), nil) }
+
+// entriesOf parses instances of the service web, such as "a:1 b:2! c:3?". They have an ID and a port. ! is unhealthy, and ? is unreadable.
+func entriesOf(owner, list string) (entries []Entry) {
+	for word := range strings.FieldsSeq(list) {
+		id, port, _ := strings.Cut(strings.TrimRight(word, "!?"), ":")
+		i := registry.Instance{Service: "web", ID: id, Address: "127.0.0.1", Lease: Lease()}
+		i.Port, _ = strconv.Atoi(port)
+		e := Entry{Origin: id, Health: registry.Report{Status: registry.Healthy}}
+		e.Instance, e.Err = Prepare(owner, i)
+		switch word[len(word)-1] {
+		case '!':
+			e.Health = registry.Report{Status: registry.Unhealthy, Output: time.Now().String()}
+		case '?':
+			e.Err = ErrUnreadable
+		}
+		entries = append(entries, e)
+	}
+	return entries
+}
+
+// want waits, and then expects instances in the form of [entriesOf]. ! is each instance that is not discoverable.
+func (f *fixture) want(after time.Duration, want string) {
+	f.Helper()
+	time.Sleep(after)
+	synctest.Wait()
+	response, _ := apiclient.Do(f.Context(), f.client, apiclient.Discover("web", apiclient.Query{Status: registry.StatusAny}))
+	got := ""
+	for _, i := range response.Body.Instances {
+		if got += fmt.Sprintf(" %s:%d", i.ID, i.Port); !i.Discoverable() {
+			got += "!"
+		}
+	}
+	if got = strings.TrimSpace(got); got != want {
+		f.Fatalf("got %q, want %q\n%s", got, want, &f.log)
+	}
+}
+
+func (f *fixture) wantWrites(want int64) {
+	f.Helper()
+	if got := f.writes.Load(); got != want {
+		f.Fatalf("got %d writes, want %d\n%s", got, want, &f.log)
+	}
+}
+
+func TestFollowsTheList(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		for _, step := range [][2]string{
+			{"a:1 b:2!", "a:1"}, {"a:1 b:2", "a:1 b:2"}, {"a:1! b:3", "a:1! b:3"}, {"a:4 b:5!", "a:4"}, {"a:4!", "a:4!"}, {"a:4", "a:4"}, {"", ""},
+		} {
+			h.set(step[0])
+			f.want(moment, step[1])
+		}
+	})
+}
+
+func TestRestartWritesNothing(t *testing.T) {
+	random := testutil.NewRand(t)
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		h.set("a:1 b:2")
+		f.want(moment, "a:1 b:2")
+		for range 10 {
+			h.set("a:1 b:2!")
+			partOfLease := time.Duration(random.Int64N(int64(leaseTTL)))
+			f.want(time.Minute+partOfLease, "a:1 b:2!")
+			h.stop()
+			h = f.start("h")
+			f.want(19*time.Second, "a:1 b:2!")
+		}
+		f.wantWrites(2)
+		h.set("") // The new process has never seen the service in a list.
+		f.want(moment, "")
+	})
+}
+
+func TestErrorIsNotAnEmptyList(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		h.set("a:1 b:2")
+		f.want(moment, "a:1 b:2")
+		h.update(nil, io.EOF)
+		f.want(time.Hour, "a:1 b:2")
+		h.stop()
+		h = f.start("h")
+		h.update(nil, io.EOF)
+		f.want(time.Second, "a:1 b:2")
+		h.set("a:1? b:2 c:3?")
+		f.want(time.Hour, "a:1 b:2")
+		f.beforeRead.Store(new(func() { h.update(nil, io.EOF) })) // An engine that stops may list nothing before it fails.
+		h.set("")
+		f.want(time.Second, "a:1 b:2")
+		f.wantWrites(1)
+	})
+}
+
+func TestDeadHostLeavesWithItsLease(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		h.set("a:1")
+		f.want(time.Minute, "a:1")
+		h.stop()
+		f.want(32*time.Second, "a:1!")
+		f.start("renamed").set("b:1")
+		f.want(9*time.Minute, "a:1! b:1")
+		f.want(time.Minute, "b:1")
+	})
+}
+
+func TestOwnersDoNotTouchEachOther(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		late := Owner{Name: "late", Client: f.client}
+		plan, err := late.Compare(f.Context(), entriesOf("late", "a:9"))
+		f.must(nil, err)
+		f.start("first").set("a:1 b:2")
+		f.want(moment, "a:1 b:2")
+		if err := Write(f.Context(), f.client, plan); !errors.Is(err, registry.ErrSuperseded) {
+			f.Errorf("a write after an old comparison: got %v, want a refusal", err)
+		}
+		second := f.start("second")
+		second.set("a:7 c:2 d:4")
+		f.want(time.Minute, "a:1 b:2 d:4")
+		second.set("")
+		f.want(time.Minute, "a:1 b:2")
+		f.wantWrites(3)
+	})
+}
+
+func TestOwnersThatRegisterAtTheSameTimeBothStay(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.start("first").set("a:1")
+		f.want(moment, "a:1")
+		f.must(nil, Write(f.Context(), f.client, Plan{{Action: Register, Entry: entriesOf("second", "b:1")[0]}}))
+		f.start("second").set("b:1")
+		f.want(time.Minute, "a:1 b:1")
+	})
+}
+
+func TestApplicationThatRegistersItselfWins(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.start("h").set("a:1")
+		f.want(moment, "a:1")
+		f.must(apiclient.Do(f.Context(), f.client, apiclient.Register(registry.Instance{Service: "web", ID: "own", Address: "127.0.0.1", Port: 1})))
+		f.want(compareInterval, "own:1")
+	})
+}
+
+func TestMaintenanceStaysAndLostInstancesReturn(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		h.set("a:1 b:2")
+		f.want(moment, "a:1 b:2")
+		f.must(apiclient.Do(f.Context(), f.client, apiclient.SetMaintenance("web", "a", registry.Maintenance{Enabled: true})))
+		f.must(apiclient.Do(f.Context(), f.client, apiclient.Deregister("web", "b", 0)))
+		f.want(heartbeatInterval+time.Second, "a:1! b:2")
+		h.set("")
+		f.want(moment, "")
+		h.set("a:3")
+		f.want(moment, "a:3!")
+	})
+}
+
+func TestOutageOfTheRegistry(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		h.set("a:1 b:2 c:3")
+		f.want(moment, "a:1 b:2 c:3")
+		f.fails.Store("/")
+		h.set("a:1 b:2! d:4")
+		f.want(5*time.Minute, "a:1! b:2! c:3!")
+		if n, lines := f.requests.Load(), strings.Count(f.log.String(), "ERROR"); n > 700 || lines != 1 {
+			f.Errorf("got %d requests and %d errors in the log, want about two requests per second, and one error", n, lines)
+		}
+		f.fails.Store(api.PathServices) // Heartbeats arrive first. They must not bring back b and c.
+		f.want(time.Minute, "a:1 b:2! c:3!")
+		f.fails.Store("")
+		f.want(2*time.Second, "a:1 b:2! d:4")
+	})
+}
+
+func TestOnlyTheNewestListIsWritten(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		f.beforeRead.Store(new(func() { h.set("") }))
+		h.set("a:1")
+		f.want(time.Second, "")
+		f.wantWrites(0)
+	})
+}
+
+func TestBadEntryIsLoggedOnceAndCounted(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		h.set("bad:0 b:2")
+		f.want(5*time.Minute, "b:2")
+		if lines := strings.Count(f.log.String(), "entry=bad"); lines != 1 || h.refused.Load() != 1 || h.instances.Load() != 1 {
+			f.Errorf("got %d lines, %d refused and %d instances, want 1 of each", lines, h.refused.Load(), h.instances.Load())
+		}
+	})
+}
+
+// Whatever has happened before, the registry ends up with the last list.
+func TestRandomListsAndFaults(t *testing.T) {
+	random := testutil.NewRand(t)
+	list := func(marks ...string) string {
+		var words []string
+		for n, id := range []string{"a", "b", "c"} {
+			if random.IntN(3) > 0 {
+				words = append(words, fmt.Sprint(id, ":", 1+n+3*random.IntN(2), marks[random.IntN(len(marks))]))
+			}
+		}
+		return strings.Join(words, " ")
+	}
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		for range 15 {
+			for range 5 {
+				switch random.IntN(5) {
+				case 0:
+					f.fails.Store([]string{"", "/", api.PathBatch, api.PathServices, api.PathHeartbeats}[random.IntN(5)])
+				case 1:
+					h.stop()
+					h = f.start("h")
+				case 2:
+					h.update(nil, io.EOF)
+				default:
+					h.set(list("", "!", "?"))
+				}
+				time.Sleep(time.Duration(random.IntN(20)) * time.Second)
+			}
+			f.fails.Store("")
+			last := list("")
+			h.set(last)
+			f.want(2*time.Second, last)
+		}
+	})
+}

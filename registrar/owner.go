@@ -1,0 +1,148 @@
+package registrar
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	// parallelReads is the number of services that are read at the same time.
+	parallelReads = 4
+
+	// maxBatchBytes is half of what a node accepts.
+	maxBatchBytes = 512 << 10
+)
+
+// Owner compares the lists of one owner with the registry. It is not safe for concurrent use.
+type Owner struct {
+	Name   string
+	Client *apiclient.Client
+	DryRun bool // see [Caller]
+
+	// services are those in which the owner may have instances. The search for them reads all instances of the registry, so it is done once.
+	services []string
+	searched bool
+}
+
+// Compare returns the difference between a complete list and the registry. It writes nothing. A [Deregister] has an error if the token
+// does not allow it.
+func (o *Owner) Compare(ctx context.Context, entries []Entry) (Plan, error) {
+	me, err := Caller(ctx, o.Client, o.DryRun)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.searchServices(ctx); err != nil {
+		return nil, err
+	}
+	services := slices.Clone(o.services)
+	for _, e := range entries {
+		services = append(services, e.Instance.Service)
+	}
+	slices.Sort(services)
+	services = slices.DeleteFunc(slices.Compact(services), func(service string) bool {
+		return !registry.ValidName(service) || service == registry.HostService || !me.Permissions.Allows(auth.Read, service)
+	})
+	registered, err := o.read(ctx, services)
+	if err != nil {
+		return nil, err
+	}
+	plan := comparison{o.Name, me, registered}.plan(entries)
+	o.services = nil
+	for _, c := range plan {
+		o.services = append(o.services, c.Instance.Service)
+	}
+	return plan, nil
+}
+
+// Caller returns the permissions of a client. In a dry run, a token that may write nothing counts as one that may write what it reads. So the
+// job for a pull request needs no token that can change the registry.
+func Caller(ctx context.Context, client *apiclient.Client, dryRun bool) (api.Me, error) {
+	response, err := apiclient.Do(ctx, client, apiclient.GetMe())
+	if p := &response.Body.Permissions; dryRun && len(p.Write) == 0 {
+		p.Write, p.Identity, p.Checks = p.Read, p.Read, true
+	}
+	return response.Body, err
+}
+
+func (o *Owner) searchServices(ctx context.Context) error {
+	if o.searched {
+		return nil
+	}
+	query := apiclient.Query{Metadata: map[string]string{OwnerKey: o.Name}, Linearizable: true}
+	response, err := apiclient.Do(ctx, o.Client, apiclient.ListServices(query))
+	if err != nil {
+		return err
+	}
+	for _, s := range response.Body.Services {
+		o.services = append(o.services, registry.FoldName(s.Name))
+	}
+	o.searched = true
+	return nil
+}
+
+// read returns all instances of some services.
+func (o *Owner) read(ctx context.Context, services []string) (map[string][]*registry.Instance, error) {
+	var mu sync.Mutex
+	instances := map[string][]*registry.Instance{}
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(parallelReads)
+	for _, service := range services {
+		reads.Go(func() error {
+			query := apiclient.Query{Status: registry.StatusAny, Linearizable: true}
+			response, err := apiclient.Do(ctx, o.Client, apiclient.Discover(service, query))
+			if errors.Is(err, registry.ErrServiceNotFound) {
+				return nil
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			instances[service] = response.Body.Instances
+			return err
+		})
+	}
+	return instances, reads.Wait()
+}
+
+// Write makes changes in their order. Each must be for another instance, and have an action that writes. A batch of up to 512 changes is
+// applied as a whole or not at all. After an error, earlier batches stay applied.
+func Write(ctx context.Context, client *apiclient.Client, changes Plan) error {
+	var batch []api.BatchOperation
+	size := 0
+	for n, c := range changes {
+		operation := c.operation()
+		encoded, err := json.Marshal(operation)
+		if err != nil {
+			return err
+		}
+		batch, size = append(batch, operation), size+len(encoded)
+		if n == len(changes)-1 || len(batch) == api.MaxOperations || size > maxBatchBytes {
+			if _, err := apiclient.Do(ctx, client, apiclient.BatchOwn(batch)); err != nil {
+				return err
+			}
+			batch, size = nil, 0
+		}
+	}
+	return nil
+}
+
+func (c Change) operation() api.BatchOperation {
+	i := c.Instance
+	switch c.Action {
+	case Deregister:
+		return api.BatchOperation{Deregister: &api.BatchDeregister{Service: i.Service, ID: i.ID, RegistrationID: i.RegistrationID}}
+	case Report:
+		report := api.HealthReport{Status: c.Health.Status, Output: c.Health.Output, RegistrationID: i.RegistrationID}
+		return api.BatchOperation{Health: &api.BatchHealth{Service: i.Service, ID: i.ID, HealthReport: report}}
+	default:
+		return api.BatchOperation{Register: &i}
+	}
+}

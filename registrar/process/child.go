@@ -1,0 +1,124 @@
+package process
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+type childProcess struct {
+	command *exec.Cmd
+	signals chan os.Signal
+}
+
+var signalsToPassOn = []os.Signal{
+	syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT,
+	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGCONT, syscall.SIGWINCH,
+}
+
+// startChild starts a process with the terminal and the process group of this one.
+func startChild(command *exec.Cmd) (*childProcess, error) {
+	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
+	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits that only if nothing here
+	// listens for them.
+	signal.Notify(c.signals, slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)...)
+	if err := c.command.Start(); err != nil {
+		signal.Stop(c.signals)
+		return nil, &StartError{err}
+	}
+	return c, nil
+}
+
+// wait passes on signals until the child exits, and calls beforeStop before it passes on SIGTERM or SIGINT. It returns an
+// [ExitError] if the status is not 0.
+func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
+	var passingOn sync.WaitGroup
+	passingOn.Go(func() {
+		for s := range c.signals {
+			if s == syscall.SIGTERM || s == syscall.SIGINT {
+				beforeStop()
+			}
+			if !sentByTerminal(s) {
+				_ = c.command.Process.Signal(s) // fails if the child has exited
+			}
+		}
+	})
+	status, err := waitForChild(ctx, c.command.Process.Pid)
+	_ = c.command.Wait() // The process is gone, so this only releases its resources.
+	signal.Stop(c.signals)
+	close(c.signals)
+	passingOn.Wait()
+	switch {
+	case err != nil:
+		return fmt.Errorf("wait for the process: %w", err)
+	case status.Signaled():
+		return &ExitError{Status: 128 + int(status.Signal()), Signal: status.Signal()}
+	case status.ExitStatus() != 0:
+		return &ExitError{Status: status.ExitStatus()}
+	default:
+		return nil
+	}
+}
+
+// sentByTerminal reports whether the terminal sends a signal to the whole process group. The child has received it
+// already, and many applications exit immediately after a second one.
+func sentByTerminal(s os.Signal) bool {
+	if s != syscall.SIGINT && s != syscall.SIGQUIT && s != syscall.SIGWINCH {
+		return false
+	}
+	terminal, err := os.Open("/dev/tty")
+	if err != nil {
+		return false
+	}
+	defer func() { _ = terminal.Close() }()
+	foreground, err := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP)
+	return err == nil && foreground == unix.Getpgrp()
+}
+
+// anyChild stands for all child processes in a call of wait4.
+const anyChild = -1
+
+// waitForChild waits until a child process exits or ctx ends. With [anyChild], it waits until ctx ends.
+//
+// PID 1, such as the entry point of a container, becomes the parent of all orphans. There, waitForChild also reaps all other
+// children, which would otherwise stay zombies. So nothing else may wait for a child at the same time.
+func waitForChild(ctx context.Context, pid int) (status syscall.WaitStatus, err error) {
+	awaited := pid
+	if os.Getpid() == 1 {
+		awaited = anyChild
+	}
+	exits := make(chan os.Signal, 1)
+	signal.Notify(exits, syscall.SIGCHLD)
+	defer signal.Stop(exits)
+	for {
+		switch reaped, err := syscall.Wait4(awaited, &status, syscall.WNOHANG, nil); {
+		case err != nil && pid != anyChild:
+			return 0, os.NewSyscallError("wait4", err)
+		case err == nil && reaped == pid:
+			return status, nil
+		case reaped > 0:
+			continue // One signal can stand for several exits.
+		}
+		select {
+		case <-exits:
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+	}
+}
+
+// ReapOrphans reaps orphans until ctx ends, if this process is PID 1. It is for commands that start no children: their orphans come
+// from other processes in the container, such as probes. It takes the exit status of every child, so it must not run at the same
+// time as [Run] or [exec.Cmd.Wait]. In any other process than PID 1, it returns immediately.
+func ReapOrphans(ctx context.Context) {
+	if os.Getpid() == 1 {
+		_, _ = waitForChild(ctx, anyChild)
+	}
+}

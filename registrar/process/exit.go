@@ -1,0 +1,44 @@
+package process
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+)
+
+// ExitError reports that the child has failed.
+type ExitError struct {
+	Status int            // its exit status, or 128 plus the number of the signal
+	Signal syscall.Signal // that has terminated it, or 0; see [Raise]
+}
+
+func (e *ExitError) Error() string {
+	return fmt.Sprintf("the process exited with status %d", e.Status)
+}
+
+// StartError reports that the child could not be started.
+type StartError struct{ err error }
+
+func (e *StartError) Error() string { return "start the process: " + e.err.Error() }
+
+// Status returns the exit status that a shell would have: 127 if the command is missing, and 126 if it can't be executed.
+func (e *StartError) Status() int {
+	lookup, _ := errors.AsType[*exec.Error](e.err)
+	if errors.Is(e.err, fs.ErrNotExist) || errors.Is(e.err, exec.ErrNotFound) && !existsInPath(lookup.Name) {
+		return 127
+	}
+	return 126
+}
+
+// existsInPath also finds the files that [exec.LookPath] skips because they are not executable.
+func existsInPath(name string) bool {
+	return slices.ContainsFunc(filepath.SplitList(os.Getenv("PATH")), func(dir string) bool {
+		info, err := os.Stat(filepath.Join(dir, name))
+		return err == nil && !info.IsDir()
+	})
+}

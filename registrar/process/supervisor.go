@@ -1,0 +1,169 @@
+// Package process runs the child process of muster run, and keeps it registered while it can respond ([Run]). It also reaps
+// orphans if this process is PID 1.
+//
+// This package is part of the command line. It is not a stable API.
+package process
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os/exec"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	// The port of the child is tried every startInterval until it is open, and then every portInterval.
+	startInterval = 100 * time.Millisecond
+	portInterval  = time.Second
+
+	// slowStart is after how long the user is told that the port is still closed.
+	slowStart = 10 * time.Second
+)
+
+// Config says how [Run] registers the child. All functions are required. Run calls them one at a time, from several goroutines,
+// and never after it has returned. Those with a context must return when it ends, because a stop waits for them.
+type Config struct {
+	Client    *client.Client // Run does not close it.
+	Instance  registry.Instance
+	WatchPort bool          // register only when the port accepts TCP connections, and report when it refuses them
+	Drain     time.Duration // longest time that SIGTERM and SIGINT wait for the drain
+
+	CheckAccess func() error                                    // runs first, and must return soon; its error does not stop the registration
+	SetAddress  func(context.Context, *registry.Instance) error // sets the address if it is missing; retried until it succeeds
+	Observe     func(context.Context, *client.Registration)     // follows the registration, and must block until the context ends
+	OnRetry     func(error)                                     // gets the reason why the address or the port delays the registration
+	OnError     func(error)                                     // gets the error of CheckAccess, a registration, drain or deregistration
+}
+
+// Run starts command as a child, passes on signals to it, and keeps it registered until it exits. Before it passes on the first
+// SIGTERM or SIGINT, it drains the instance. Neither the end of ctx nor a failed registration stops the child.
+//
+// Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child, and another error if it can't wait.
+// As PID 1, Run reaps all children, so nothing else may wait for a child at the same time.
+func Run(ctx context.Context, command *exec.Cmd, c Config) error {
+	child, err := startChild(command)
+	if err != nil {
+		return err
+	}
+	ctx = context.WithoutCancel(ctx) // The child decides what happens after a signal.
+
+	serving, cancel := context.WithCancel(ctx)
+	defer cancel()
+	result := make(chan *client.Registration, 1)
+	go func() { result <- c.keepRegistered(serving) }()
+	stopServing := sync.OnceValue(func() *client.Registration {
+		cancel()
+		return <-result
+	})
+	childErr := child.wait(ctx, sync.OnceFunc(func() {
+		if r := stopServing(); r != nil {
+			draining, cancel := context.WithTimeout(ctx, c.Drain)
+			defer cancel()
+			if err := r.Drain(draining); err != nil && !errors.Is(err, registry.ErrSuperseded) {
+				c.OnError(err)
+			}
+		}
+	}))
+	if r := stopServing(); r != nil {
+		if err := r.Close(ctx); err != nil {
+			c.OnError(err)
+		}
+	}
+	return childErr
+}
+
+// keepRegistered registers the instance as soon as it can respond, and watches it until ctx ends. It returns the registration,
+// or nil if there is none.
+func (c *Config) keepRegistered(ctx context.Context) *client.Registration {
+	if err := c.CheckAccess(); err != nil {
+		c.OnError(err)
+	}
+	if !c.retry(ctx, time.Second, 0, func() error { return c.SetAddress(ctx, &c.Instance) }) {
+		return nil
+	}
+	if c.WatchPort && !c.retry(ctx, startInterval, slowStart, func() error { return tryPort(ctx, &c.Instance) }) {
+		return nil
+	}
+	r, err := c.Client.Register(ctx, c.Instance, client.InBackground())
+	if err != nil {
+		c.OnError(err)
+		return nil
+	}
+	if c.WatchPort {
+		stop := concurrent.Start(ctx, func(ctx context.Context) { reportPort(ctx, r, &c.Instance) })
+		defer stop()
+	}
+	c.Observe(ctx, r)
+	return r
+}
+
+// retry repeats a step before the registration until it succeeds. It reports the first error after the quiet time, and returns
+// false if ctx ends.
+func (c *Config) retry(ctx context.Context, interval, quiet time.Duration, step func() error) bool {
+	start, reported := time.Now(), false
+	for err := step(); err != nil; err = step() {
+		if !reported && ctx.Err() == nil && time.Since(start) >= quiet {
+			c.OnRetry(err)
+			reported = true
+		}
+		if !concurrent.Sleep(ctx, interval) {
+			return false
+		}
+	}
+	return true
+}
+
+// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout changes nothing: it
+// would take all instances of an overloaded service out of discovery.
+func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
+	const closed = "the port refuses connections"
+	for open, reported := true, false; concurrent.Sleep(ctx, portInterval); {
+		if !reported && r.Instance().Reported.Output == closed {
+			open = false // An earlier process has reported it, and has exited without a deregistration.
+		}
+		// The client retries a report that has failed.
+		switch err := tryPort(ctx, instance); {
+		case open && errors.Is(err, syscall.ECONNREFUSED):
+			open, reported = false, true
+			_ = r.Report(ctx, registry.Unhealthy, closed)
+		case !open && err == nil:
+			open, reported = true, true
+			_ = r.Report(ctx, registry.Healthy, "")
+		}
+	}
+}
+
+// tryPort opens and closes a connection to an instance. If its address does not belong to this machine, the same port of
+// localhost counts too: a machine behind NAT may be unable to reach its own public address.
+func tryPort(ctx context.Context, instance *registry.Instance) error {
+	connect := func(host string) error {
+		dialer := net.Dialer{Timeout: portInterval}
+		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(instance.Port)))
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}
+	if IsLocal(ctx, instance.Address) {
+		return connect(instance.Address)
+	}
+	err := connect("localhost")
+	if err != nil && connect(instance.Address) == nil {
+		return nil
+	}
+	return err
+}
+
+// IsLocal reports whether a process on this machine can listen at a host.
+func IsLocal(ctx context.Context, host string) bool {
+	socket, err := new(net.ListenConfig).ListenPacket(ctx, "udp", net.JoinHostPort(host, "0"))
+	return err == nil && socket.Close() == nil
+}

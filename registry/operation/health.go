@@ -1,0 +1,88 @@
+package operation
+
+import (
+	"cmp"
+
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
+)
+
+// ReportHealth reports the health of an instance or the result of one of its checks. Watchers do not see a change of
+// the output alone.
+type ReportHealth struct {
+	Service, ID string
+	Check       string          // the name of a check; empty for the instance itself
+	Report      registry.Report // normalized
+
+	RegistrationID string // of the requesting process, or empty; see [registry.Instance.RegistrationID]
+}
+
+// Target returns the instance that the report is about.
+func (r ReportHealth) Target() (service, id string) { return r.Service, r.ID }
+
+// Validate checks the names and the report.
+func (r ReportHealth) Validate() error {
+	return cmp.Or(registry.ValidateNames(r.Target()), registry.ValidateRegistrationID(r.RegistrationID), r.Report.Validate(r.Check))
+}
+
+// Next implements [Operation].
+func (r ReportHealth) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
+	if old == nil {
+		return nil, instanceNotFound(r.Service, r.ID)
+	}
+	if err := old.VerifyProcess(r.RegistrationID); err != nil {
+		return nil, err
+	}
+	return at.ReportHealth(old, r.Check, r.Report, false)
+}
+
+// UpdateCheck stores the result of a health check that the registry ran. It has no effect if the instance was
+// registered with another document in the meantime, or no longer has the check.
+type UpdateCheck struct {
+	Service, ID string
+	Incarnation uint64 // [registry.Instance.Incarnation] of the checked instance
+	Check       string // the name of the check
+
+	Report    registry.Report // normalized
+	Preserved bool            // see [registry.Check.Preserved]
+	TimedOut  bool            // the check is unhealthy because the instance does not respond
+
+	Cause Cause
+}
+
+// Target returns the checked instance.
+func (u UpdateCheck) Target() (service, id string) { return u.Service, u.ID }
+
+// Validate checks the names, the report and the cause.
+func (u UpdateCheck) Validate() error {
+	if u.Check == "" || !validText(u.Check, registry.MaxConsulCheckIDBytes) {
+		return invalid("check", "must be the name of a check, not %.200q", u.Check)
+	}
+	return cmp.Or(validateWithCause(u, u.Cause), u.Report.Validate(u.Check))
+}
+
+// Next implements [Operation].
+func (u UpdateCheck) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
+	if old == nil || old.Incarnation != u.Incarnation || old.Check(u.Check) == nil {
+		return old, nil
+	}
+	return at.ReportHealth(old, u.Check, u.Report, u.Preserved)
+}
+
+// FollowHost updates an instance after the record of its host has changed; see package consulhost. The log does not carry it:
+// the catalog applies it together with the change of the record.
+type FollowHost struct {
+	Service, ID string
+	Records     consulhost.Records
+}
+
+// Target returns the instance on the host.
+func (f FollowHost) Target() (service, id string) { return f.Service, f.ID }
+
+// Validate always fails, because the log must not contain this operation.
+func (f FollowHost) Validate() error { return invalid("operation", "follows from a change of a host") }
+
+// Next implements [Operation].
+func (f FollowHost) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
+	return consulhost.Apply(at, old, f.Records), nil
+}

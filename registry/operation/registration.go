@@ -1,0 +1,102 @@
+package operation
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
+)
+
+// Register creates an instance or replaces the one with the same service and ID.
+// [registry.Registry.Register] describes what it keeps.
+type Register struct {
+	Instance registry.Instance // normalized; the registry keeps what it points to
+	If       Precondition
+
+	// Again means that the process has registered the instance before. So it is not a new process, and the operation fails
+	// with [registry.ErrSuperseded] if the instance has another registration ID.
+	Again bool
+
+	// HostIndex keeps one tenant from moving a named host of Consul's API while another one adds an instance to it. It is the index at
+	// which the host was read, or 0. A new instance is refused if the record has changed since. A change of the record is refused if
+	// the host has gained an instance since.
+	HostIndex uint64
+}
+
+// Target returns the instance to register.
+func (r Register) Target() (service, id string) { return r.Instance.Service, r.Instance.ID }
+
+// Validate checks the instance and the precondition.
+func (r Register) Validate() error {
+	return cmp.Or(consulhost.ValidateID(&r.Instance), r.Instance.Validate(), r.If.validate())
+}
+
+// Next implements [Operation].
+func (r Register) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
+	if err := r.If.check(old, r.Instance.Service, r.Instance.ID); err != nil {
+		return nil, err
+	}
+	if r.Again && old != nil {
+		if err := old.VerifyProcess(r.Instance.RegistrationID); err != nil {
+			return nil, err
+		}
+	}
+	return at.Register(old, r.Instance)
+}
+
+// Deregister removes an instance. It fails with [registry.ErrInstanceNotFound] if the instance does not exist, even if a
+// precondition was set.
+type Deregister struct {
+	Service, ID string
+	If          Precondition
+
+	RegistrationID string // of the requesting process, or empty; see [registry.Instance.RegistrationID]
+}
+
+// Target returns the instance to remove.
+func (d Deregister) Target() (service, id string) { return d.Service, d.ID }
+
+// Validate checks the names and the precondition.
+func (d Deregister) Validate() error {
+	return cmp.Or(registry.ValidateNames(d.Target()), d.If.validate(), registry.ValidateRegistrationID(d.RegistrationID))
+}
+
+// Next implements [Operation].
+func (d Deregister) Next(old *registry.Instance, _ registry.Revision) (*registry.Instance, error) {
+	if old == nil {
+		return nil, instanceNotFound(d.Service, d.ID)
+	}
+	if err := old.VerifyProcess(d.RegistrationID); err != nil {
+		return nil, err
+	}
+	return nil, d.If.check(old, d.Service, d.ID)
+}
+
+// Precondition makes an operation fail with [registry.ErrPreconditionFailed] unless the instance has the expected version.
+// The zero Precondition always holds.
+type Precondition struct {
+	Match  uint64 // the expected ModifyIndex, unless it is 0
+	Absent bool   // the instance must not exist
+}
+
+func (p Precondition) validate() error {
+	if p.Match != 0 && p.Absent {
+		return invalid("if", "can't require both a modify_index and that the instance does not exist")
+	}
+	return nil
+}
+
+func (p Precondition) check(old *registry.Instance, service, id string) error {
+	switch {
+	case p.Absent && old != nil:
+		return fmt.Errorf("%w: instance %q of service %q exists, with modify_index %d",
+			registry.ErrPreconditionFailed, id, service, old.ModifyIndex)
+	case p.Match != 0 && old == nil:
+		return fmt.Errorf("%w: instance %q of service %q does not exist", registry.ErrPreconditionFailed, id, service)
+	case p.Match != 0 && p.Match != old.ModifyIndex:
+		return fmt.Errorf("%w: instance %q of service %q has modify_index %d, not %d",
+			registry.ErrPreconditionFailed, id, service, old.ModifyIndex, p.Match)
+	}
+	return nil
+}
