@@ -8,13 +8,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
 // firstCallReport is the time from the first call to a service until the next report. The interval doubles from there
-// up to the one that the node asks for, or else [traffic.ReportInterval].
+// up to the one that the node asks for, or else [callreport.ReportInterval].
 const firstCallReport = 3 * time.Second
 
 // counting lets packages mesh and grpcresolver count their calls. The alias keeps the embedded field unexported.
@@ -36,7 +37,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 	var interval time.Duration
 	var due, checkLeader <-chan time.Time // nil until the first call
 	var leader string                     // at the last report
-	maxInterval := traffic.ReportInterval
+	maxInterval := callreport.ReportInterval
 	reportSoon := func() {
 		if interval != firstCallReport { // Otherwise a series of reasons would postpone the report.
 			interval, due, checkLeader = firstCallReport, time.After(firstCallReport), time.Tick(firstCallReport)
@@ -59,12 +60,12 @@ func (c *Client) reportCalls(ctx context.Context) {
 			}
 			for _, request := range requests {
 				response, err := apiclient.Do(ctx, c.calls, request)
-				maxInterval = traffic.ReportInterval
+				maxInterval = callreport.ReportInterval
 				if err != nil {
 					c.config.Logger.Debug("call report lost", "error", err)
 					break
 				}
-				if next := time.Duration(response.Body.NextReport); next >= traffic.MinReportInterval {
+				if next := time.Duration(response.Body.NextReport); next >= callreport.MinReportInterval {
 					maxInterval = min(next, maxInterval)
 				}
 			}

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/store/history"
 )
@@ -88,7 +88,7 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 	service := p.service(api.ParamService)
 	window, ok := p.duration(api.ParamWindow)
 	if !ok {
-		window = traffic.Window
+		window = callreport.Window
 	}
 	if err := p.err(); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
@@ -29,7 +29,7 @@ const (
 
 // showServiceMetrics returns the instances and the recent calls of each service that the caller may read, for the whole cluster.
 func (h *handler) showServiceMetrics(w *response, r *nethttp.Request) error {
-	calls, err := h.node.Calls(r.Context(), w.caller, "", traffic.RecentWindow) // waits for other nodes, so it runs outside the limit cpu
+	calls, err := h.node.Calls(r.Context(), w.caller, "", callreport.RecentWindow) // waits for other nodes, so it runs outside the limit cpu
 	if err != nil {
 		return err
 	}

@@ -7,8 +7,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -19,15 +20,15 @@ func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
 }
 
 // Calls returns the calls from and to a service that clients have reported to any node, or all calls if the name is empty. The window is
-// at most [traffic.Window], and is extended if clients report too rarely for it. Calls needs neither a leader nor a recent state.
+// at most [callreport.Window], and is extended if clients report too rarely for it. Calls needs neither a leader nor a recent state.
 //
 // It shows only the pairs that [Node.maySeeCall] allows. The totals of a service name no caller, so they need only the permission to read it.
 func (n *Node) Calls(ctx context.Context, caller Caller, service string, window time.Duration) (api.CallList, error) {
 	if err := cmp.Or(n.authorizeFilter(caller, service), n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.CallList{}, err
 	}
-	if window > traffic.Window {
-		return api.CallList{}, invalid(api.ParamWindow, "must be at most %s, because nodes keep no older reports", registry.Duration(traffic.Window))
+	if window > callreport.Window {
+		return api.CallList{}, invalid(api.ParamWindow, "must be at most %s, because nodes keep no older reports", registry.Duration(callreport.Window))
 	}
 	state := n.state()
 	list := n.traffic.Calls(ctx, service, max(window, n.traffic.ShortestWindow(state.Len())), func(service, id string) bool {
@@ -42,11 +43,11 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 	return list, nil
 }
 
-// CallSeries returns the calls to each of 1 to [traffic.MaxSeries] services over time. Like [Node.Calls], it counts a call only
+// CallSeries returns the calls to each of 1 to [calls.MaxSeries] services over time. Like [Node.Calls], it counts a call only
 // if the caller may see it, and needs neither a leader nor the state.
 func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string) (api.CallSeries, error) {
-	if len(services) == 0 || len(services) > traffic.MaxSeries {
-		return api.CallSeries{}, invalid(api.ParamService, "must be given 1 to %d times, not %d", traffic.MaxSeries, len(services))
+	if len(services) == 0 || len(services) > calls.MaxSeries {
+		return api.CallSeries{}, invalid(api.ParamService, "must be given 1 to %d times, not %d", calls.MaxSeries, len(services))
 	}
 	for _, service := range services {
 		if !registry.ValidName(service) {

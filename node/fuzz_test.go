@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/health/probe"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
@@ -93,7 +93,7 @@ func exchange(t *testing.T, call string, message []byte) {
 	defer cancel()
 	n, caller := leader.Node, node.Caller{}
 	_ = n.HeartbeatOne(ctx, caller, api.Heartbeat{Service: "web", ID: "c"})
-	_, _ = n.Calls(ctx, caller, "", traffic.Window)
+	_, _ = n.Calls(ctx, caller, "", callreport.Window)
 	_, _ = n.CallSeries(ctx, caller, []string{"web"})
 	_, _ = n.Watchers(ctx, caller, "web")
 	_, _ = n.SelfOf(ctx, caller, "n2")

@@ -8,10 +8,10 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 )
@@ -118,7 +118,7 @@ func validateHeartbeats(r api.HeartbeatRequest) error {
 			return invalid(fmt.Sprintf("instances[%d].%s", position, err.Field), "%s", err.Reason)
 		}
 	}
-	return cmp.Or(traffic.Validate(r.Calls), traffic.ValidateListener(r.Listener))
+	return cmp.Or(callreport.Validate(r.Calls), callreport.ValidateListener(r.Listener))
 }
 
 // validateHeartbeat returns nil or a [registry.InvalidError].

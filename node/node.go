@@ -17,7 +17,7 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/internal/ratelog"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
@@ -72,7 +72,7 @@ type Node struct {
 	heartbeats *lease.Forwarder
 	watchers   *drain.Watchers
 	drainer    *drain.Drainer
-	traffic    *traffic.Monitor
+	traffic    *calls.Monitor
 	limits     *limits
 
 	memberCache atomic.Pointer[memberList]
@@ -105,7 +105,7 @@ func New(c Config) *Node {
 	n.drainer = drain.New(c.Peers, n.watchers, c.Machine.WaitForIndex)
 	n.drainer.HandleCalls(c.Peers)
 
-	n.traffic = traffic.NewMonitor(c.Peers)
+	n.traffic = calls.NewMonitor(c.Peers)
 	n.traffic.HandleCalls(c.Peers)
 
 	n.handleRelayedCalls()

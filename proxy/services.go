@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

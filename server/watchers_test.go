@@ -13,10 +13,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
@@ -175,7 +175,7 @@ func TestCallsAndWatchersOfAllNodes(t *testing.T) {
 			{Name: "w0", Count: 1, Node: nodes[0].conf.ID}, {Name: "w1", Count: 1, Node: nodes[1].conf.ID},
 		}}
 		testutil.Eventually(t, testTimeout, func() error {
-			got, _ := nodes[0].node.Calls(t.Context(), node.Caller{}, "", traffic.Window)
+			got, _ := nodes[0].node.Calls(t.Context(), node.Caller{}, "", callreport.Window)
 			if len(got.Calls) != 1 || got.Calls[0].Failed != 0.25 || !cmp.Equal(got.MissingNodes, missing) {
 				return fmt.Errorf("the calls are %+v", got)
 			}

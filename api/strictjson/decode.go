@@ -15,7 +15,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 )
@@ -47,9 +47,9 @@ var options = json.JoinOptions(
 		json.UnmarshalFromFunc(refuseZero[registry.Duration]),
 		limitElements[api.BatchOperation](api.MaxOperations),
 		limitElements[api.Heartbeat](api.MaxHeartbeats),
-		limitElements[api.CallReport](traffic.MaxReports),
-		limitElements[api.TryReport](traffic.MaxTryReports),
-		limitElements[api.InstanceFailures](traffic.MaxInstances),
+		limitElements[api.CallReport](callreport.MaxReports),
+		limitElements[api.TryReport](callreport.MaxTryReports),
+		limitElements[api.InstanceFailures](callreport.MaxInstances),
 		limitElements[registry.Check](registry.MaxChecks),
 		limitElements[registry.Route](registry.MaxRoutes),
 	)),

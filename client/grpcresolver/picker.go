@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )

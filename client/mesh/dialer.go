@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"

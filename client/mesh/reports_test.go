@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 )
 

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/internal/escape"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"

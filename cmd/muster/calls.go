@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/escape"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -52,7 +52,7 @@ large registry.`,
 		},
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "update every 2 seconds; -o json prints one line each time")
-	cmd.Flags().DurationVar(&window, "window", traffic.RecentWindow, "time that the figures cover, at most 5m")
+	cmd.Flags().DurationVar(&window, "window", callreport.RecentWindow, "time that the figures cover, at most 5m")
 	return cmd
 }
 
@@ -119,7 +119,7 @@ func (p *program) recentCalls(ctx context.Context, service string) []api.Service
 	if p.connection.format.value != formatTable {
 		return nil
 	}
-	list, err := fetch(ctx, &p.connection, apiclient.ListCalls(service, traffic.RecentWindow))
+	list, err := fetch(ctx, &p.connection, apiclient.ListCalls(service, callreport.RecentWindow))
 	if err != nil {
 		p.hintf("the calls could not be read: %s", errorMessage(err))
 	}

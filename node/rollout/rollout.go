@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -24,7 +24,7 @@ const (
 	// Drain is how long a change of a policy waits for the confirmations of the callers.
 	Drain = 5 * time.Second
 
-	readInterval = traffic.MinReportInterval
+	readInterval = callreport.MinReportInterval
 
 	// maxUnhealthy is how long the new version may have no healthy instance.
 	maxUnhealthy = 30 * time.Second

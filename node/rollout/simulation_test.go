@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/internal/testutil"
-	"github.com/musterhq/muster/internal/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -71,7 +71,8 @@ func (s *simulation) call(share float64, report *groups) {
 		group.failed++
 	}
 	group.count++
-	group.latencies[registry.Duration(traffic.BucketBound(time.Duration(latency*float64(time.Second))))]++
+	bucket := callreport.BucketOf(time.Duration(latency * float64(time.Second)))
+	group.latencies[registry.Duration(callreport.UpperBound(bucket))]++
 }
 
 // step runs one step with the default settings, and reports whether the version has passed.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/traffic"
 )
 
 const (
@@ -117,7 +117,7 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 			list, err := get(ctx, client, apiclient.ListServices(apiclient.Query{}))
 			s.services, s.servicesErr = list.Services, err
 		})
-		requests.Go(func() { s.calls, s.callsErr = get(ctx, client, apiclient.ListCalls("", traffic.RecentWindow)) })
+		requests.Go(func() { s.calls, s.callsErr = get(ctx, client, apiclient.ListCalls("", callreport.RecentWindow)) })
 		requests.Go(func() { s.policies, s.policiesErr = get(ctx, client, apiclient.ListPolicies()) })
 	}
 	if s.isSecure() && s.cluster.Writes.Available {

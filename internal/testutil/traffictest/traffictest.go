@@ -9,7 +9,8 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/internal/traffic"
+	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/client/traffic"
 )
 
 // Want takes the next report of a source, and compares it with a text such as "0 of 1 failed, 1 retries, 1 5xx, 1 success, p1: status 503".
@@ -30,7 +31,7 @@ func Want(t testing.TB, source any, want string) {
 			parts = append(parts, i.ID+": "+i.Cause)
 		}
 	}
-	if got, err := strings.Join(parts, ", "), traffic.Validate(reports); got != want || err != nil {
+	if got, err := strings.Join(parts, ", "), callreport.Validate(reports); got != want || err != nil {
 		t.Errorf("reported %q, want %q; error of the validation: %v", got, want, err)
 	}
 }

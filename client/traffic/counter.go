@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
@@ -58,9 +59,6 @@ const (
 	// failingAfter is how many failed tries in a row make an instance failing. It is low, because the default balancer avoids an
 	// instance for many seconds after each failure. For an instance that has never succeeded, one try is enough.
 	failingAfter = 2
-
-	// otherVersions stands for the versions that do not fit into a report or a summary.
-	otherVersions = "(other)"
 )
 
 // Counter counts the calls and tries of one client. The zero value is ready to use. Its methods are safe for concurrent use.
@@ -112,23 +110,14 @@ func (t *Try) kind() tryKind {
 // counts counts calls or tries, and their latencies.
 type counts struct {
 	count     uint64
-	latencies [numBuckets]uint32
+	latencies [callreport.NumBuckets]uint32
 }
 
 func (c *counts) add(latency time.Duration) {
 	c.count++
 	if latency >= 0 {
-		c.latencies[bucketOf(latency)]++
+		c.latencies[callreport.BucketOf(latency)]++
 	}
-}
-
-func bucketsOf[T uint32 | uint64](latencies *[numBuckets]T) (buckets []api.LatencyBucket) {
-	for n, count := range latencies {
-		if count > 0 {
-			buckets = append(buckets, api.LatencyBucket{UpTo: registry.Duration(bounds[n]), Count: uint64(count)})
-		}
-	}
-	return buckets
 }
 
 // instanceTries describes the tries at an instance.
@@ -207,7 +196,7 @@ func (s *serviceCounts) triesOf(k tryKey) *counts {
 	if tries := s.tries[k]; tries != nil {
 		return tries
 	}
-	if other := (tryKey{otherVersions, tryKind{result: k.result}}); k != other && len(s.tries) >= MaxTryReports-len(api.Results) {
+	if other := (tryKey{callreport.OtherVersions, tryKind{result: k.result}}); k != other && len(s.tries) >= callreport.MaxTryReports-len(api.Results) {
 		return s.triesOf(other)
 	}
 	s.tries[k] = &counts{}
@@ -258,17 +247,17 @@ func (s *serviceCounts) takeReport() api.CallReport {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	period := min(max(now.Sub(s.since).Round(time.Millisecond), minPeriod), Window)
+	period := min(max(now.Sub(s.since).Round(time.Millisecond), callreport.MinPeriod), callreport.Window)
 	if s.since = now; s.calls.count == 0 {
 		return api.CallReport{}
 	}
 	r := api.CallReport{
-		Period: registry.Duration(period), Count: s.calls.count, Failed: s.failed, Retries: s.retries, Latencies: bucketsOf(&s.calls.latencies),
+		Period: registry.Duration(period), Count: s.calls.count, Failed: s.failed, Retries: s.retries, Latencies: callreport.BucketsOf(&s.calls.latencies),
 		Instances: s.takeInstances(), Encrypted: s.withIdentity && !s.withoutIdentity,
 	}
 	for k, tries := range s.tries {
 		r.Tries = append(r.Tries, api.TryReport{
-			Version: shorten(k.version), Result: k.result, Count: tries.count, Latencies: bucketsOf(&tries.latencies),
+			Version: shorten(k.version), Result: k.result, Count: tries.count, Latencies: callreport.BucketsOf(&tries.latencies),
 			Policy: k.policy, Pinned: k.pinned, Retry: k.retry,
 		})
 	}
@@ -292,10 +281,12 @@ func (s *serviceCounts) takeInstances() (named []api.InstanceFailures) {
 	slices.SortFunc(named, func(a, b api.InstanceFailures) int {
 		return cmp.Or(cmp.Compare(b.FailedTries, a.FailedTries), s.instances[b.ID].triedAt.Compare(s.instances[a.ID].triedAt))
 	})
-	return named[:min(len(named), MaxInstances)]
+	return named[:min(len(named), callreport.MaxInstances)]
 }
 
-func shorten(text string) string { return strings.ToValidUTF8(text[:min(len(text), maxText)], "") }
+func shorten(text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), callreport.MaxText)], "")
+}
 
 // Requests divides reports into requests that stay below the size that a node accepts, which is 1 MiB.
 func Requests(reports []api.CallReport) (requests [][]api.CallReport) {
@@ -303,7 +294,7 @@ func Requests(reports []api.CallReport) (requests [][]api.CallReport) {
 	bytes := maxBytes
 	for _, r := range reports {
 		encoded, _ := json.Marshal(r) // It has only strings and integers.
-		if bytes += len(encoded); bytes > maxBytes || len(requests[len(requests)-1]) == MaxReports {
+		if bytes += len(encoded); bytes > maxBytes || len(requests[len(requests)-1]) == callreport.MaxReports {
 			requests, bytes = append(requests, nil), len(encoded)
 		}
 		requests[len(requests)-1] = append(requests[len(requests)-1], r)

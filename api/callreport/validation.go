@@ -1,44 +1,15 @@
-package traffic
+package callreport
 
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
-)
-
-const (
-	// Window is how long a node keeps a report.
-	Window = 5 * time.Minute
-
-	// RecentWindow is the time whose calls tell whether a service fails now.
-	RecentWindow = time.Minute
-
-	// ReportInterval is the time between two reports of a client, unless the node asks for a shorter one.
-	ReportInterval = time.Minute
-
-	// MinReportInterval is the shortest interval that a node asks for.
-	MinReportInterval = 5 * time.Second
-
-	// MaxReports is how many reports a request may have.
-	MaxReports = 1_000
-
-	// MaxTryReports is how many combinations of version and result a report may have.
-	MaxTryReports = 64
-
-	// MaxInstances is how many instances a report or the summary of a service may name.
-	MaxInstances = 5
-
-	// Further limits of a report.
-	maxText    = 128 // bytes of a version or a cause
-	maxBuckets = 256
-	minPeriod  = time.Second
-
-	maxCount uint64 = 1e10
 )
 
 // Validate returns a [registry.InvalidError] if a report breaks a rule.
@@ -57,8 +28,8 @@ func validateReport(r api.CallReport) *registry.InvalidError {
 		return invalid("to", "%q is not a valid name", r.To)
 	case r.Identity != "" && registry.ValidateIdentity("", r.Identity) != nil:
 		return invalid("identity", "%q is not a valid identity", r.Identity)
-	case period < minPeriod || period > Window:
-		return invalid("period", "must be %s to %s, not %s", minPeriod, registry.Duration(Window), r.Period)
+	case period < MinPeriod || period > Window:
+		return invalid("period", "must be %s to %s, not %s", MinPeriod, registry.Duration(Window), r.Period)
 	case r.Count == 0 || r.Count > maxCount:
 		return invalid("count", "must be 1 to %d, not %d", maxCount, r.Count)
 	case r.Failed > r.Count:
@@ -82,8 +53,8 @@ func validateBucket(b api.LatencyBucket) *registry.InvalidError {
 
 func validateTries(t api.TryReport) *registry.InvalidError {
 	switch {
-	case len(t.Version) > maxText:
-		return invalid("version", "must have at most %d bytes, not %d", maxText, len(t.Version))
+	case len(t.Version) > MaxText:
+		return invalid("version", "must have at most %d bytes, not %d", MaxText, len(t.Version))
 	case !slices.Contains(api.Results, t.Result):
 		return invalid("result", "must be one of %q, not %q", api.Results, t.Result)
 	case t.Count == 0 || t.Count > maxCount:
@@ -96,10 +67,33 @@ func validateInstance(i api.InstanceFailures) *registry.InvalidError {
 	switch {
 	case !registry.ValidName(i.ID):
 		return invalid("id", "%q is not a valid name", i.ID)
-	case i.Cause == "" || len(i.Cause) > maxText:
-		return invalid("cause", "must have 1 to %d bytes, not %d", maxText, len(i.Cause))
+	case i.Cause == "" || len(i.Cause) > MaxText:
+		return invalid("cause", "must have 1 to %d bytes, not %d", MaxText, len(i.Cause))
 	case i.FailedTries > maxCount:
 		return invalid("failed_tries", "must be at most %d, not %d", maxCount, i.FailedTries)
+	}
+	return nil
+}
+
+// ValidateListener returns a [registry.InvalidError] if a report breaks a rule. It may be nil.
+func ValidateListener(r *api.ListenerReport) error {
+	if r == nil {
+		return nil
+	}
+	if r.Period < 0 || time.Duration(r.Period) > api.CallerRetention {
+		return invalid("listener.period", "must be at most %s", api.CallerRetention)
+	}
+	if err := validateList("listener.callers", r.Callers, api.MaxCallers, validateCaller); err != nil {
+		return err
+	}
+	return nil
+}
+
+func validateCaller(c api.SeenCaller) *registry.InvalidError {
+	ip, err := netip.ParseAddr(c.Address)
+	named, plain := c.Address == "" && registry.ValidateIdentity("", c.Name) == nil, c.Name == "" && err == nil && ip.Zone() == ""
+	if !named && !plain || c.Age < 0 || time.Duration(c.Age) > api.CallerRetention {
+		return invalid("", "must have either a name or an IP address, and an age of at most %s", api.CallerRetention)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package traffic
+package calls
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -48,7 +49,7 @@ func (s *store) seriesOf(services string) (all []pairSeries, err error) {
 		if slots += len(stored.slots); slots > maxSeriesSlots {
 			return nil, errors.New("the services have too many callers for a series") // A part of them would give wrong figures.
 		}
-		complete := now.Add(-min(stored.period, ReportInterval) - reportDelay).Truncate(stored.length)
+		complete := now.Add(-min(stored.period, callreport.ReportInterval) - reportDelay).Truncate(stored.length)
 		p := pairSeries{key: stored.key, Now: now, Pending: now.Sub(complete), Slots: make([]slot, len(stored.slots))}
 		for n, part := range stored.slots {
 			p.Slots[n] = *part
@@ -111,7 +112,7 @@ func points(pairs []pairSeries, now time.Time) []api.CallPoint {
 	list := []api.CallPoint{}
 	for _, unix := range slices.Sorted(maps.Keys(steps)) {
 		s, start := steps[unix], time.Unix(unix, 0).UTC()
-		if age := now.Sub(start.Add(Step)); age >= pending && age < Window {
+		if age := now.Sub(start.Add(Step)); age >= pending && age < callreport.Window {
 			list = append(list, api.CallPoint{
 				Time: start, Count: rounded(s.Count), Rate: rounded(s.Count / Step.Seconds()),
 				Failed: rounded(s.Failed / s.Count), P99: s.Latencies.p99(),

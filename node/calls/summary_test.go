@@ -1,4 +1,4 @@
-package traffic
+package calls
 
 import (
 	"encoding/json"
@@ -13,13 +13,15 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
 // caller counts calls to payments, and reports them to a monitor.
 type caller struct {
 	t       *testing.T
-	counter Counter
+	counter traffic.Counter
 	monitor *Monitor
 	gone    string // an instance that has left
 }
@@ -27,23 +29,23 @@ type caller struct {
 func (c *caller) call(times int, id, version string, status int) {
 	i := &registry.Instance{ID: id, Metadata: map[string]string{"version": version}}
 	for range times {
-		c.counter.AddTry("payments", Try{Outcome: OutcomeOfStatus(status), Instance: i, Latency: time.Duration(status) * time.Millisecond})
+		c.counter.AddTry("payments", traffic.Try{Outcome: traffic.OutcomeOfStatus(status), Instance: i, Latency: time.Duration(status) * time.Millisecond})
 		c.counter.AddCall("payments", time.Millisecond, status >= 500)
 	}
 }
 
 // run reports at each interval, after a good call to p1. It returns the last summary.
 func (c *caller) run(d time.Duration) api.ServiceCalls {
-	for range d / MinReportInterval {
+	for range d / callreport.MinReportInterval {
 		c.call(1, "p1", "1.0", 200)
-		time.Sleep(MinReportInterval)
+		time.Sleep(callreport.MinReportInterval)
 		reports := c.counter.TakeReports("web")
-		if err := Validate(reports); err != nil {
+		if err := callreport.Validate(reports); err != nil {
 			c.t.Fatal(err)
 		}
 		c.monitor.Report("client", reports, 0)
 	}
-	return c.monitor.Calls(c.t.Context(), "", RecentWindow, func(_, id string) bool { return id != c.gone }).Services[0]
+	return c.monitor.Calls(c.t.Context(), "", callreport.RecentWindow, func(_, id string) bool { return id != c.gone }).Services[0]
 }
 
 func TestSummaryOfAService(t *testing.T) {
@@ -53,9 +55,9 @@ func TestSummaryOfAService(t *testing.T) {
 		c.call(14, "p1", "1.0", 200)
 		c.call(4, "p2", "2.0", 500)
 		c.call(1, "p2", "2.0", 404)
-		c.counter.AddTry("payments", NoInstance())
+		c.counter.AddTry("payments", traffic.NoInstance())
 		for range 5 {
-			c.counter.AddTry("payments", Try{Retry: true}) // a hedged try that has lost
+			c.counter.AddTry("payments", traffic.Try{Retry: true}) // a hedged try that has lost
 		}
 		const ms = registry.Duration(time.Millisecond)
 		type results = map[api.Result]uint64
@@ -68,10 +70,10 @@ func TestSummaryOfAService(t *testing.T) {
 			},
 			Instances: []api.InstanceFailures{{ID: "p2", FailedTries: 4, Cause: "status 500"}},
 		}
-		if diff := cmp.Diff(want, c.run(MinReportInterval)); diff != "" {
+		if diff := cmp.Diff(want, c.run(callreport.MinReportInterval)); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
-		if got := c.run(RecentWindow + Step); got.Failed != 0 || len(got.Instances) > 0 {
+		if got := c.run(callreport.RecentWindow + Step); got.Failed != 0 || len(got.Instances) > 0 {
 			t.Errorf("got %+v, want no failures after the window", got)
 		}
 	})
@@ -92,28 +94,14 @@ func TestAvoidedInstanceStaysFailing(t *testing.T) {
 		check(0, "")
 		c.gone = ""
 		c.call(1, "p2", "1.0", 200)
-		check(3*MinReportInterval, "")
+		check(3*callreport.MinReportInterval, "")
 		c.call(1000, "p2", "1.0", 200)
 		c.call(1, "p2", "1.0", 500)
-		check(MinReportInterval, "")
+		check(callreport.MinReportInterval, "")
 		c.call(1, "p2", "1.0", 500)
-		check(MinReportInterval, "p2 is failing (status 500)")
-		check(forgetUnused+time.Minute, "")
+		check(callreport.MinReportInterval, "p2 is failing (status 500)")
+		check(11*time.Minute, "") // The counter has forgotten the instance.
 	})
-}
-
-func TestTriesAtOneInstanceFollowItsVersion(t *testing.T) {
-	var c Counter
-	for _, version := range []string{"1.0", "2.0"} {
-		i := &registry.Instance{ID: "p1", Metadata: map[string]string{"version": version}}
-		for range 2 {
-			c.AddTry("payments", Try{Outcome: OutcomeOfStatus(200), Instance: i})
-			c.AddCall("payments", 0, false)
-			if got := c.TakeReports("web")[0].Tries; len(got) != 1 || got[0].Version != version {
-				t.Errorf("got %+v, want a try at version %s", got, version)
-			}
-		}
-	}
 }
 
 func TestTotalsOfNodesAreMerged(t *testing.T) {
@@ -127,7 +115,7 @@ func TestTotalsOfNodesAreMerged(t *testing.T) {
 	encoded, _ := json.Marshal(totals)
 	totals = nil
 	_ = json.Unmarshal(encoded, &totals)
-	got := summarize(query{Window: Window}, totals, func(_, _ string) bool { return true }).Services[0].Instances
+	got := summarize(query{Window: callreport.Window}, totals, func(_, _ string) bool { return true }).Services[0].Instances
 	if want := []api.InstanceFailures{{ID: "a1", FailedTries: 4, Cause: "timeout", Failing: true}}; !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -149,13 +137,13 @@ func TestReportsOfManyVersionsStayValid(t *testing.T) {
 	}
 	m := NewMonitor(singleNode{})
 	m.Report("client", []api.CallReport{r}, 0)
-	if got := m.Calls(t.Context(), "", Window, func(_, _ string) bool { return true }).Services[0].Versions; len(got) != maxVersions {
+	if got := m.Calls(t.Context(), "", callreport.Window, func(_, _ string) bool { return true }).Services[0].Versions; len(got) != maxVersions {
 		t.Errorf("the summary has %d versions, want %d", len(got), maxVersions)
 	}
-	requests := Requests(slices.Repeat([]api.CallReport{r}, 100))
+	requests := traffic.Requests(slices.Repeat([]api.CallReport{r}, 100))
 	for _, reports := range requests {
-		if body, _ := json.Marshal(reports); len(body) >= 1<<20 || Validate(reports) != nil {
-			t.Errorf("got %d bytes and the error %v, want a valid request", len(body), Validate(reports))
+		if body, _ := json.Marshal(reports); len(body) >= 1<<20 || callreport.Validate(reports) != nil {
+			t.Errorf("got %d bytes and the error %v, want a valid request", len(body), callreport.Validate(reports))
 		}
 	}
 	if got := len(slices.Concat(requests...)); got != 100 {
@@ -167,13 +155,13 @@ func TestHistogramsAddUp(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var got histogram
 		var all []api.LatencyBucket
-		for _, latencies := range rapid.SliceOf(rapid.SliceOf(rapid.SampledFrom(bounds[:]))).Draw(t, "reports") {
-			var c counts
-			for _, latency := range latencies {
-				c.add(latency)
+		for _, buckets := range rapid.SliceOf(rapid.SliceOf(rapid.IntRange(0, callreport.NumBuckets-1))).Draw(t, "reports") {
+			var counts [callreport.NumBuckets]uint32
+			for _, bucket := range buckets {
+				counts[bucket]++
 			}
-			got.add(new(histogramOf(bucketsOf(&c.latencies))), 1)
-			all = append(all, bucketsOf(&c.latencies)...)
+			got.add(new(histogramOf(callreport.BucketsOf(&counts))), 1)
+			all = append(all, callreport.BucketsOf(&counts)...)
 		}
 		if want := histogramOf(all); !cmp.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)

@@ -1,4 +1,4 @@
-package traffic
+package calls
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
@@ -34,12 +35,12 @@ func paymentsOf(t testing.TB, m *Monitor) []api.CallPoint {
 }
 
 func TestSteadyCallsGiveAConstantRate(t *testing.T) {
-	for _, interval := range []time.Duration{MinReportInterval, 7 * time.Second, ReportInterval} {
+	for _, interval := range []time.Duration{callreport.MinReportInterval, 7 * time.Second, callreport.ReportInterval} {
 		for _, otherPairs := range []int{0, maxShortSlotRecords} {
 			synctest.Test(t, func(t *testing.T) {
 				const clients = 4
 				m, start := NewMonitor(singleNode{}), time.Now()
-				for time.Since(start) < 2*Window {
+				for time.Since(start) < 2*callreport.Window {
 					for n := range otherPairs {
 						m.Report("client", reportOf(fmt.Sprint("other-", n), 1), 0)
 					}
@@ -47,7 +48,7 @@ func TestSteadyCallsGiveAConstantRate(t *testing.T) {
 						{From: "web", To: "payments", Period: registry.Duration(interval), Count: uint64(interval.Seconds())},
 					}, 0)
 					time.Sleep(interval / clients)
-					if time.Since(start) < Window+2*longSlot {
+					if time.Since(start) < callreport.Window+2*longSlot {
 						continue // The clients began one after the other.
 					}
 					points := paymentsOf(t, m)
@@ -108,7 +109,7 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("series (-want +got):\n%s", diff)
 		}
-		time.Sleep(Window)
+		time.Sleep(callreport.Window)
 		if got := paymentsOf(t, m); len(got) != 0 {
 			t.Errorf("got %v after the window, want nothing", got)
 		}
@@ -117,7 +118,7 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 
 func TestSeriesNamesMissingNode(t *testing.T) {
 	m := NewMonitor(twoNodes{})
-	m.Report("client", []api.CallReport{{From: "web", To: "payments", Period: registry.Duration(Window), Count: 1}}, 0)
+	m.Report("client", []api.CallReport{{From: "web", To: "payments", Period: registry.Duration(callreport.Window), Count: 1}}, 0)
 	got := mustSeries(t, m, everyName, "payments")
 	if len(got.Services["payments"]) == 0 || !slices.Equal(got.MissingNodes, []string{"n2"}) {
 		t.Errorf("got %+v, want the points of n1, and n2 missing", got)
@@ -128,7 +129,7 @@ func TestSeriesWithTooManyCallersIsRefused(t *testing.T) {
 	m := NewMonitor(singleNode{})
 	for n := range maxSeriesSlots / 4 {
 		m.Report("client",
-			[]api.CallReport{{From: fmt.Sprint("c", n), To: "payments", Period: registry.Duration(Window), Count: 1}}, 100_000)
+			[]api.CallReport{{From: fmt.Sprint("c", n), To: "payments", Period: registry.Duration(callreport.Window), Count: 1}}, 100_000)
 	}
 	if got := mustSeries(t, m, everyName, "payments"); len(got.Services["payments"]) > 0 || len(got.MissingNodes) != 1 {
 		t.Errorf("got %+v, want no points, and the node missing", got)
@@ -165,7 +166,7 @@ func BenchmarkSeries(b *testing.B) {
 		names = append(names, fmt.Sprint("service-", n))
 		for caller := range 5 {
 			other.Report("client", []api.CallReport{
-				{From: fmt.Sprint("c", caller), To: names[n], Period: registry.Duration(Window), Count: 1},
+				{From: fmt.Sprint("c", caller), To: names[n], Period: registry.Duration(callreport.Window), Count: 1},
 			}, 100_000)
 		}
 	}

@@ -1,4 +1,4 @@
-package traffic
+package calls
 
 import (
 	"context"
@@ -6,12 +6,12 @@ import (
 	"math"
 	"runtime"
 	"slices"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/memlimit"
@@ -29,11 +29,11 @@ func TestRateOfClientsThatReportAlternately(t *testing.T) {
 			m := NewMonitor(singleNode{})
 			for n := range 10 * clients {
 				m.Report("client", reportOf("payments", 60), 0)
-				got, want := m.Calls(t.Context(), "", Window, nil).Calls[0].Rate, float64(clients)
+				got, want := m.Calls(t.Context(), "", callreport.Window, nil).Calls[0].Rate, float64(clients)
 				if (clients == 1 || n >= 5*clients) && math.Abs(got-want) > want/10 {
 					t.Errorf("after report %d: the rate is %f, want %f", n, got, want)
 				}
-				time.Sleep(ReportInterval / time.Duration(clients))
+				time.Sleep(callreport.ReportInterval / time.Duration(clients))
 			}
 		})
 	}
@@ -48,17 +48,17 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 			for n := range want {
 				m.Report("client", []api.CallReport{{From: fmt.Sprintf("s%05d", n), To: "payments", Period: second, Count: 1}}, instances)
 			}
-			if got := len(m.Calls(t.Context(), "", Window, nil).Calls); got != want {
+			if got := len(m.Calls(t.Context(), "", callreport.Window, nil).Calls); got != want {
 				t.Errorf("with %d instances: got %d pairs, want %d", instances, got, want)
 			}
 		}
-		time.Sleep(Window)
+		time.Sleep(callreport.Window)
 		m.Report("client", reportOf("new", 1), 0)
-		if got := len(m.Calls(t.Context(), "", Window, nil).Calls); got != 1 {
+		if got := len(m.Calls(t.Context(), "", callreport.Window, nil).Calls); got != 1 {
 			t.Errorf("got %d pairs, want only the new one", got)
 		}
-		time.Sleep(Window)
-		if m.Calls(t.Context(), "", Window, nil); m.calls.bytes != 0 {
+		time.Sleep(callreport.Window)
+		if m.Calls(t.Context(), "", callreport.Window, nil); m.calls.bytes != 0 {
 			t.Errorf("%d bytes are counted without reports, want 0", m.calls.bytes)
 		}
 	})
@@ -78,11 +78,11 @@ func TestFullStoreEvictsFromTheClientThatHoldsMost(t *testing.T) {
 				t.Fatalf("the reports take %d bytes, want at most %d", m.calls.bytes, limit)
 			}
 		}
-		if got := len(m.Calls(t.Context(), "web", Window, nil).Calls); got != 101 {
+		if got := len(m.Calls(t.Context(), "web", callreport.Window, nil).Calls); got != 101 {
 			t.Errorf("got %d pairs, want the 100 of the other client and the one from before the flood", got)
 		}
-		time.Sleep(Window)
-		if m.Calls(t.Context(), "", Window, nil); m.calls.bytes != 0 {
+		time.Sleep(callreport.Window)
+		if m.Calls(t.Context(), "", callreport.Window, nil); m.calls.bytes != 0 {
 			t.Errorf("%d bytes are counted without reports, want 0", m.calls.bytes)
 		}
 	})
@@ -109,7 +109,7 @@ func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
 		m, before := NewMonitor(singleNode{}), heap()
 		latencies := []api.LatencyBucket{{UpTo: second / 1000, Count: 4}, {UpTo: second / 10, Count: 1}}
 		tries := []api.TryReport{{Result: "success", Count: 5, Latencies: latencies}, {Result: "4xx", Count: 5, Latencies: latencies}}
-		for range (Window + longSlot) / Step {
+		for range (callreport.Window + longSlot) / Step {
 			time.Sleep(Step)
 			for n := range 750 {
 				m.Report("client", []api.CallReport{
@@ -162,43 +162,9 @@ func TestQueryNamesUnresponsiveNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, start := NewMonitor(unresponsiveCluster{}), time.Now()
 		m.Report("client", reportOf("payments", 1), 0)
-		got := m.Calls(t.Context(), "", Window, nil)
+		got := m.Calls(t.Context(), "", callreport.Window, nil)
 		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != responseTimeout {
 			t.Errorf("got %+v after %s; want 1 call, and n2 missing after %s", got, time.Since(start), responseTimeout)
 		}
 	})
-}
-
-func TestCounterLosesNoConcurrentCall(t *testing.T) {
-	var c Counter
-	var callers sync.WaitGroup
-	for n := range 4 {
-		callers.Go(func() {
-			for range 1000 {
-				c.AddCall("payments", time.Hour, n == 0)
-				c.AddCall("not a name", 0, false)
-			}
-		})
-	}
-	var reports []api.CallReport
-	for range 500 {
-		reports = append(reports, c.TakeReports("web")...)
-	}
-	callers.Wait()
-	reports = append(reports, c.TakeReports("web")...)
-	var count, failed uint64
-	for _, r := range reports {
-		count, failed = count+r.Count, failed+r.Failed
-	}
-	if err := Validate(reports); err != nil || count != 4000 || failed != 1000 {
-		t.Errorf("got %d calls with %d failures: %v; want 4000 with 1000 in valid reports", count, failed, err)
-	}
-}
-
-func BenchmarkCounterAdd(b *testing.B) {
-	var c Counter
-	b.ReportAllocs()
-	for b.Loop() {
-		c.AddCall("payments", 3*time.Millisecond, false)
-	}
 }

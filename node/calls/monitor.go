@@ -1,4 +1,4 @@
-package traffic
+package calls
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -59,7 +60,7 @@ func NewMonitor(cluster Cluster) *Monitor {
 	}
 }
 
-// Report stores reports of a client that have passed [Validate]. The number of registered instances determines how many are kept.
+// Report stores reports of a client that have passed [callreport.Validate]. The number of registered instances determines how many are kept.
 func (m *Monitor) Report(client string, reports []api.CallReport, instances int) {
 	if len(reports) > 0 { // Most heartbeats have none, and must not wait for a query.
 		m.calls.add(client, reports, instances)
@@ -67,7 +68,7 @@ func (m *Monitor) Report(client string, reports []api.CallReport, instances int)
 }
 
 // NextReport returns when a client should report again. Small registries get frequent reports, for plots with more detail.
-// The interval grows with the number of clients, so that they send about 20 reports per second until it is [ReportInterval].
+// The interval grows with the number of clients, so that they send about 20 reports per second until it is [callreport.ReportInterval].
 // Clients that register no instance are noticed by their watches.
 func (m *Monitor) NextReport(instances int) time.Duration {
 	const perClient = time.Second / 20
@@ -75,10 +76,10 @@ func (m *Monitor) NextReport(instances int) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clients := max(instances, nodes*len(m.watches))
-	return min(max(time.Duration(clients)*perClient, MinReportInterval), ReportInterval)
+	return min(max(time.Duration(clients)*perClient, callreport.MinReportInterval), callreport.ReportInterval)
 }
 
-// ShortestWindow returns the shortest window that has enough reports of each client. It is at most [Window].
+// ShortestWindow returns the shortest window that has enough reports of each client. It is at most [callreport.Window].
 func (m *Monitor) ShortestWindow(instances int) time.Duration {
 	return (reportsPerWindow * m.NextReport(instances)).Round(time.Second)
 }

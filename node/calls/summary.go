@@ -1,4 +1,4 @@
-package traffic
+package calls
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 )
 
 // reportsPerWindow is how often a client reports within a window, at least. On average, the calls of half an interval are not yet
@@ -41,7 +42,7 @@ func (t *total) merge(other *total) {
 // next report is overdue, because the calls have stopped then.
 func (t *total) rate(window time.Duration) float64 {
 	covered := t.Oldest - min(t.Newest, window/reportsPerWindow)
-	return t.Count / max(covered, minPeriod).Seconds()
+	return t.Count / max(covered, callreport.MinPeriod).Seconds()
 }
 
 func (s *sum) stats(rate float64) api.CallStats {
@@ -127,7 +128,7 @@ func countResults(tries []*total) map[api.Result]uint64 {
 	return results
 }
 
-// maxVersions is how many versions a summary names. Those with the fewest tries are added up as [otherVersions].
+// maxVersions is how many versions a summary names. Those with the fewest tries are added up as [callreport.OtherVersions].
 const maxVersions = 20
 
 func summarizeVersions(tries []*total) []api.VersionTries {
@@ -142,8 +143,8 @@ func summarizeVersions(tries []*total) []api.VersionTries {
 		}
 	}
 	for n, version := range slices.SortedFunc(maps.Keys(counts), func(a, b string) int { return cmp.Compare(counts[b], counts[a]) }) {
-		if n >= maxVersions && version != otherVersions {
-			byVersion[otherVersions] = append(byVersion[otherVersions], byVersion[version]...)
+		if n >= maxVersions && version != callreport.OtherVersions {
+			byVersion[callreport.OtherVersions] = append(byVersion[callreport.OtherVersions], byVersion[version]...)
 			delete(byVersion, version)
 		}
 	}
@@ -180,5 +181,5 @@ func summarizeInstances(totals []*total, discoverable Discoverable) []api.Instan
 			return 1
 		}
 	})
-	return instances[:min(len(instances), MaxInstances)]
+	return instances[:min(len(instances), callreport.MaxInstances)]
 }

@@ -1,16 +1,16 @@
-package traffic
+package calls
 
 import (
 	"cmp"
 	"context"
 	"iter"
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/memlimit"
@@ -21,30 +21,7 @@ import (
 const callListeners rpc.Method[string, []listenerRecord] = "traffic-listeners"
 
 // listenerReportAge is how long the report of a listener counts. One report may be lost.
-const listenerReportAge = 2*ReportInterval + 10*time.Second
-
-// ValidateListener returns a [registry.InvalidError] if a report breaks a rule. It may be nil.
-func ValidateListener(r *api.ListenerReport) error {
-	if r == nil {
-		return nil
-	}
-	if r.Period < 0 || time.Duration(r.Period) > api.CallerRetention {
-		return invalid("listener.period", "must be at most %s", api.CallerRetention)
-	}
-	if err := validateList("listener.callers", r.Callers, api.MaxCallers, validateCaller); err != nil {
-		return err
-	}
-	return nil
-}
-
-func validateCaller(c api.SeenCaller) *registry.InvalidError {
-	ip, err := netip.ParseAddr(c.Address)
-	named, plain := c.Address == "" && registry.ValidateIdentity("", c.Name) == nil, c.Name == "" && err == nil && ip.Zone() == ""
-	if !named && !plain || c.Age < 0 || time.Duration(c.Age) > api.CallerRetention {
-		return invalid("", "must have either a name or an IP address, and an age of at most %s", api.CallerRetention)
-	}
-	return nil
-}
+const listenerReportAge = 2*callreport.ReportInterval + 10*time.Second
 
 type listenerRecord struct {
 	api.ListenerReport
@@ -72,13 +49,13 @@ type listenerStore struct {
 	cleaned time.Time
 }
 
-// ReportListener stores a report that has passed [ValidateListener]. If it does not fit into the size limit for a registry with a number of
+// ReportListener stores a report that has passed [callreport.ValidateListener]. If it does not fit into the size limit for a registry with a number of
 // instances, its instance counts as not reported.
 func (m *Monitor) ReportListener(report api.ListenerReport, instances int) {
 	s := &m.listeners
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.cleaned) > ReportInterval {
+	if time.Since(s.cleaned) > callreport.ReportInterval {
 		s.cleaned = time.Now()
 		for name, r := range s.records {
 			if time.Since(r.received) > listenerReportAge {

@@ -1,4 +1,4 @@
-package traffic
+package calls
 
 import (
 	"context"
@@ -6,10 +6,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/cluster/rpc"
 )
 
-// A rollout needs each try exactly once, for longer than a [Window]. So the records of tries also have running totals, which it subtracts.
+// A rollout needs each try exactly once, for longer than a [callreport.Window]. So the records of tries also have running totals, which it subtracts.
 const callTryCounters rpc.Method[policyQuery, []api.TryCounter] = "traffic-try-counters"
 
 type policyQuery struct {
@@ -37,7 +38,7 @@ func (s *store) tryCounters(q policyQuery) (counters []api.TryCounter) {
 	for _, r := range s.records {
 		if t := r.running; t != nil && r.Service == q.Service && r.Policy == q.Policy {
 			counters = append(counters, api.TryCounter{
-				ID: fmt.Sprintf("%016x", t.id), Version: r.Name, Result: r.Result, Count: t.count, Latencies: bucketsOf(&t.latencies),
+				ID: fmt.Sprintf("%016x", t.id), Version: r.Name, Result: r.Result, Count: t.count, Latencies: callreport.BucketsOf(&t.latencies),
 			})
 		}
 	}
@@ -48,7 +49,7 @@ func (s *store) tryCounters(q policyQuery) (counters []api.TryCounter) {
 type runningTotal struct {
 	id        uint64 // random
 	count     uint64
-	latencies [numBuckets]uint64
+	latencies [callreport.NumBuckets]uint64
 }
 
 const runningTotalBytes = 640
@@ -56,6 +57,6 @@ const runningTotalBytes = 640
 func (t *runningTotal) add(report api.TryReport) {
 	t.count += report.Count
 	for _, b := range report.Latencies {
-		t.latencies[bucketOf(time.Duration(b.UpTo))] += b.Count
+		t.latencies[callreport.BucketOf(time.Duration(b.UpTo))] += b.Count
 	}
 }

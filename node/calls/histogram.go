@@ -1,36 +1,13 @@
-package traffic
+package calls
 
 import (
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/registry"
 )
-
-const numBuckets = 73
-
-// bounds are the upper bounds of the latency buckets, from 100 µs to 100 s. Each is at most 25% above the one before.
-var bounds = func() (b [numBuckets]time.Duration) {
-	decade := []int{100, 120, 150, 180, 220, 270, 330, 390, 470, 560, 680, 820}
-	for n := range b {
-		if n < len(decade) {
-			b[n] = time.Duration(decade[n]) * time.Microsecond
-		} else {
-			b[n] = 10 * b[n-len(decade)]
-		}
-	}
-	return b
-}()
-
-// bucketOf returns the bucket of a latency. The last bucket also has all higher latencies.
-func bucketOf(latency time.Duration) int {
-	n, _ := slices.BinarySearch(bounds[:numBuckets-1], latency)
-	return n
-}
-
-// BucketBound returns a latency as a report has it: the upper bound of its bucket.
-func BucketBound(latency time.Duration) time.Duration { return bounds[bucketOf(latency)] }
 
 // histogram counts latencies. It stores only the buckets from the lowest latency to the highest. 32 bits are exact enough for a percentile.
 type histogram struct {
@@ -39,10 +16,10 @@ type histogram struct {
 }
 
 func histogramOf(buckets []api.LatencyBucket) histogram {
-	var counts [numBuckets]float32
-	first, end := numBuckets, 0
+	var counts [callreport.NumBuckets]float32
+	first, end := callreport.NumBuckets, 0
 	for _, b := range buckets {
-		n := bucketOf(time.Duration(b.UpTo))
+		n := callreport.BucketOf(time.Duration(b.UpTo))
 		counts[n] += float32(b.Count)
 		first, end = min(first, n), max(end, n+1)
 	}
@@ -80,7 +57,7 @@ func (h *histogram) p99() registry.Duration {
 	}
 	for n, count := range slices.Backward(h.Counts) {
 		if above += float64(count); above*100 > total*1.0001 { // Exactly 1% is not enough, even after rounding errors.
-			return registry.Duration(bounds[min(int(h.First)+n, numBuckets-1)])
+			return registry.Duration(callreport.UpperBound(min(int(h.First)+n, callreport.NumBuckets-1)))
 		}
 	}
 	return 0

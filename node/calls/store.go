@@ -1,4 +1,4 @@
-package traffic
+package calls
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/store/memlimit"
 )
 
@@ -120,7 +121,7 @@ type record struct {
 func (r *record) size() int {
 	size := recordBytes + len(r.Service) + len(r.Name) + len(r.Result) + len(r.Identity)
 	if r.Kind == kindInstance {
-		size += maxText
+		size += callreport.MaxText
 	}
 	if r.running != nil {
 		size += runningTotalBytes
@@ -255,7 +256,7 @@ func (s *store) clean() {
 	s.cleaned = now
 	for _, r := range s.records {
 		s.bytes -= r.size()
-		r.slots = slices.DeleteFunc(r.slots, func(old *slot) bool { return now.Sub(old.End) >= Window || old.End.After(now) })
+		r.slots = slices.DeleteFunc(r.slots, func(old *slot) bool { return now.Sub(old.End) >= callreport.Window || old.End.After(now) })
 		s.bytes += r.size()
 		if len(r.slots) == 0 {
 			s.remove(r)
