@@ -3,11 +3,13 @@ package registrar
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,7 +22,6 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/metric"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/codec"
 )
 
 // Lease returns the lease that the entries of a [Loop] must have. With it, the instances of a dead host leave the registry.
@@ -91,12 +92,18 @@ func (l list) writable(plan Plan, compared list) Plan {
 
 // entryState is the part of an entry that decides about writes.
 type entryState struct {
-	digest, err string
-	status      registry.Status
+	document string // the instance as JSON
+	err      string
+	status   registry.Status
 }
 
 func stateOf(e Entry) entryState {
-	return entryState{digest: codec.Digest(&e.Instance), err: fmt.Sprint(e.Err), status: e.Health.Status}
+	// A source may list tags and checks in any order.
+	instance := e.Instance.Clone()
+	slices.Sort(instance.Tags)
+	slices.SortFunc(instance.Checks, func(a, b registry.Check) int { return strings.Compare(a.Name, b.Name) })
+	document, _ := json.Marshal(instance) // An instance has no value that JSON refuses.
+	return entryState{document: string(document), err: fmt.Sprint(e.Err), status: e.Health.Status}
 }
 
 // NewLoop returns a loop that logs its changes, and each problem once.

@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/codec"
 )
 
 // OwnerKey is the key of the metadata that names the owner of an instance.
@@ -146,7 +145,7 @@ func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 		return Plan{{Wait, e, e.Health.Output}}, false
 	case old == nil:
 		return Plan{{Register, e, ""}}, true
-	case healthy && codec.Digest(old) != codec.Digest(&e.Instance):
+	case healthy && !old.SameDocument(&e.Instance):
 		changes = append(changes, Change{Update, e, Difference(old.Normalize(), e.Instance)})
 	}
 	// The output is not compared, because it may differ with each run of a check.

@@ -48,7 +48,7 @@ type ConsulCheck struct {
 	DisableRedirects bool   // a redirect fails the check
 }
 
-// sameConsulDocument completes [Instance.sameDocument]. The result of a check without a timer is a part of the document, because
+// sameConsulDocument completes [Instance.SameDocument]. The result of a check without a timer is a part of the document, because
 // Consul's catalog sets it with each registration.
 func (i *Instance) sameConsulDocument(other *Instance) bool {
 	if i.Consul == nil || other.Consul == nil {

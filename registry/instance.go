@@ -163,8 +163,9 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// sameDocument reports whether the client's fields of two instances are equal, except for the registration ID and the display name.
-func (i *Instance) sameDocument(other *Instance) bool {
+// SameDocument reports whether two normalized instances have the same values in the fields that a client sets. It ignores
+// the registration ID, the display name, and the order of tags and checks.
+func (i *Instance) SameDocument(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&
 		i.Address == other.Address &&

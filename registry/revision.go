@@ -25,7 +25,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err
 	}
-	if old != nil && !old.Expired && old.RegistrationID == i.RegistrationID && old.sameDocument(&i) {
+	if old != nil && !old.Expired && old.RegistrationID == i.RegistrationID && old.SameDocument(&i) {
 		if old.DisplayName != i.DisplayName { // Tools that compare what they read with what they want would otherwise register again.
 			old = new(*old)
 			old.DisplayName = i.DisplayName
