@@ -23,7 +23,8 @@ const (
 	ResultTimeout     Result = "timeout"
 	ResultNoInstance  Result = "no_instance" // None was healthy, all circuit breakers were open, or gRPC could connect to none.
 
-	// ResultCanceled is reported only with a policy. Its latency shows a rollout a version that is so slow that callers or hedges give it up.
+	// ResultCanceled is reported only with a policy.
+	// Its latency shows a rollout a version that is so slow that callers or hedges give it up.
 	ResultCanceled Result = "canceled"
 )
 
@@ -65,19 +66,21 @@ type TryReport struct {
 	Policy uint64 `json:"policy,omitempty"` // the modify index of the policy that the caller has followed
 	Pinned bool   `json:"pinned,omitempty"` // whether the call has asked for the version
 
-	// Retry is set only with a policy. A rollout must not count retries: they prefer another version, so a canary gets all requests that
-	// fail everywhere.
+	// Retry is set only with a policy. A rollout must not count retries: they prefer another version, so a canary gets
+	// all requests that fail everywhere.
 	Retry bool `json:"retry,omitempty"`
 }
 
-// InstanceFailures describes the failed tries of an instance. It has no share, because only callers that see failures name an instance.
+// InstanceFailures describes the failed tries of an instance.
+// It has no share, because only callers that see failures name an instance.
 type InstanceFailures struct {
 	ID          string `json:"id"`
 	FailedTries uint64 `json:"failed_tries"`
 	Cause       string `json:"cause"` // of the last failure, such as "status 503" or "connection refused"
 
-	// Failing means that the last two tries of a caller have failed, or its only one. It stays true while the caller avoids the instance.
-	// After a single failure, the next try can take a minute. So show the other instances with failed tries too.
+	// Failing means that the last two tries of a caller have failed, or its only one. It stays true while the caller
+	// avoids the instance. After a single failure, the next try can take a minute. So show the other instances with
+	// failed tries too.
 	Failing bool `json:"failing"`
 }
 

@@ -217,9 +217,9 @@ type RestoreResponse struct {
 	Services  int    `json:"services"`
 }
 
-// The id of a cluster is a ULID: a time and 10 random bytes. A recovery makes an id with a later time, and keeps the first
-// lineageBytes of the random ones. So every node of the new cluster tells clients with its id alone where it comes from, even
-// after several recoveries.
+// The id of a cluster is a ULID: a time and 10 random bytes. A recovery makes an id with a later time, and keeps the
+// first lineageBytes of the random ones. So every node of the new cluster tells clients with its id alone where it
+// comes from, even after several recoveries.
 const lineageBytes = 5
 
 // RecoveredClusterID returns a new id for the cluster that is recovered from another one.

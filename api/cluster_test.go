@@ -15,7 +15,8 @@ func TestIDShowsFromWhichClusterOneWasRecovered(t *testing.T) {
 		id, former string
 		want       bool
 	}{
-		{second, first, true}, {third, first, true}, {first, second, false}, {first, first, false}, {other, first, false},
+		{second, first, true}, {third, first, true}, {first, second, false}, {first, first, false},
+		{other, first, false},
 		{second, "", false}, {"C2", "C1", false},
 	} {
 		if got := IsRecoveredFrom(c.id, c.former); got != c.want {

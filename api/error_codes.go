@@ -165,7 +165,8 @@ type Problem struct {
 	Needs    string  `json:"needs,omitempty"`    // the permission that the caller lacks, such as "read on service payments"
 }
 
-// NewProblem returns a problem with a code and details. It escapes the details, because they can repeat parts of a request.
+// NewProblem returns a problem with a code and details.
+// It escapes the details, because they can repeat parts of a request.
 func NewProblem(code Code, detail string) *Problem {
 	return &Problem{Type: "about:blank", Title: code.Title(), Status: code.Status(), Code: code, Detail: escape.Line(detail)}
 }
@@ -245,8 +246,8 @@ func excerpt(body []byte) string {
 	return text
 }
 
-// Failure returns the code of an error for [span.End], or "" for nil. Besides the codes of the API, it knows "canceled" and
-// "_OTHER".
+// Failure returns the code of an error for [span.End], or "" for nil.
+// Besides the codes of the API, it knows "canceled" and "_OTHER".
 func Failure(err error) string {
 	if err == nil {
 		return ""

@@ -81,7 +81,8 @@ func TestUnknownErrorIsInternal(t *testing.T) {
 func TestUnknownCodeIsKept(t *testing.T) {
 	const code = Code("quota_exceeded")
 	if code.Err() != nil || code.Retryable() || code.Status() != 500 || code.Title() != string(code) {
-		t.Errorf("unknown code: %v, %d, %q, want no sentinel, 500 and the code as title", code.Err(), code.Status(), code.Title())
+		t.Errorf("unknown code: %v, %d, %q, want no sentinel, 500 and the code as title", code.Err(), code.Status(),
+			code.Title())
 	}
 }
 

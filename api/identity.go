@@ -18,7 +18,8 @@ const (
 	CallerRetention = 24 * time.Hour
 )
 
-// ListenerReport says who has connected to an instance. It replaces the previous report. It has ages instead of times, because clocks differ.
+// ListenerReport says who has connected to an instance. It replaces the previous report.
+// It has ages instead of times, because clocks differ.
 type ListenerReport struct {
 	Service        string `json:"service"`
 	ID             string `json:"id"`
@@ -28,7 +29,8 @@ type ListenerReport struct {
 	Callers []SeenCaller      `json:"callers,omitempty"`
 }
 
-// IsFrom reports whether the process that has registered an instance has made the report. A restore removes the ID of that process.
+// IsFrom reports whether the process that has registered an instance has made the report.
+// A restore removes the ID of that process.
 func (r *ListenerReport) IsFrom(i *registry.Instance) bool {
 	return i.Identity && (i.RegistrationID == "" || i.RegistrationID == r.RegistrationID)
 }
@@ -74,7 +76,8 @@ type ServiceAccess struct {
 	WithoutIdentity []string `json:"without_identity"`
 	NotReported     []string `json:"not_reported"`
 
-	// Expired has the IDs of the instances with an identity whose leases have expired. If they still run, they may follow older rules.
+	// Expired has the IDs of the instances with an identity whose leases have expired.
+	// If they still run, they may follow older rules.
 	Expired []string `json:"expired,omitempty"`
 
 	MissingNodes []string `json:"missing_nodes"` // names of the nodes that did not respond

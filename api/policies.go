@@ -13,7 +13,8 @@ type PolicyList struct {
 	Policies []*registry.Policy `json:"policies"` // sorted by service
 }
 
-// PolicyResponse is the response to PUT /v1/policies/{service}: the policy as stored. DELETE has a [DeregisterResponse].
+// PolicyResponse is the response to PUT /v1/policies/{service}: the policy as stored.
+// DELETE has a [DeregisterResponse].
 type PolicyResponse struct {
 	registry.Policy
 
@@ -26,8 +27,8 @@ type TryCounters struct {
 	MissingNodes []string     `json:"missing_nodes"` // names of the nodes that did not respond
 }
 
-// TryCounter counts the first tries of calls without a pin, with one result at one version. Its figures only grow. It is lost with its node,
-// and after five minutes without a report. A counter that begins again has another ID.
+// TryCounter counts the first tries of calls without a pin, with one result at one version. Its figures only grow. It
+// is lost with its node, and after five minutes without a report. A counter that begins again has another ID.
 type TryCounter struct {
 	ID        string          `json:"id"`
 	Version   string          `json:"version"`

@@ -68,7 +68,8 @@ type TransitionList struct {
 	Transitions []Transition `json:"transitions"`    // newest first
 	More        bool         `json:"more,omitempty"` // older transitions match too, but exceed [ParamLimit]
 
-	// CompleteSince is when the history begins, because older transitions were removed. It is nil if nothing is missing.
+	// CompleteSince is when the history begins, because older transitions were removed.
+	// It is nil if nothing is missing.
 	CompleteSince *time.Time `json:"complete_since,omitempty"`
 }
 

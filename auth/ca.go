@@ -30,8 +30,8 @@ const CAKeyFile = "ca.key"
 // caFiles are the files in the directory of a [CA].
 var caFiles = []string{CAFile, CAKeyFile, GossipKeysFile, ServicesCAFile, ServicesKeyFile}
 
-// DefaultCluster is the name of a cluster in its certificates, unless the operator chooses one. Clusters with CAs of their
-// own can all have this name.
+// DefaultCluster is the name of a cluster in its certificates, unless the operator chooses one. Clusters with CAs of
+// their own can all have this name.
 const DefaultCluster = "muster"
 
 // How long certificates last by default.
@@ -57,8 +57,8 @@ type Subject struct {
 	Role Role
 	Name string // also that of the directory
 
-	// Hosts are the DNS names and IP addresses under which clients reach a node. The default is those of the node's previous
-	// certificate, or else the loopback interface.
+	// Hosts are the DNS names and IP addresses under which clients reach a node. The default is those of the node's
+	// previous certificate, or else the loopback interface.
 	Hosts []string
 
 	Validity time.Duration // 0 means the default of the role
@@ -93,8 +93,8 @@ func ValidateCluster(name string) error {
 	return nil
 }
 
-// CA issues certificates. Its directory has its certificate and key, the gossip keys and the services' CA for new nodes, and a
-// directory per subject.
+// CA issues certificates. Its directory has its certificate and key, the gossip keys and the services' CA for new
+// nodes, and a directory per subject.
 type CA struct {
 	dir         string
 	cluster     string
@@ -103,8 +103,9 @@ type CA struct {
 	trusted     []byte // the certificates in ca.crt, without other blocks such as a key
 }
 
-// Init creates a CA for a cluster in a directory, and issues a certificate to each subject. The subjects and the name must be
-// valid; "" means [DefaultCluster]. If one of its files exists, the error is an [fs.ErrExist]. After an error, no new file remains.
+// Init creates a CA for a cluster in a directory, and issues a certificate to each subject. The subjects and the name
+// must be valid; "" means [DefaultCluster]. If one of its files exists, the error is an [fs.ErrExist]. After an error,
+// no new file remains.
 func Init(dir, cluster string, subjects ...Subject) (err error) {
 	names := slices.Clone(caFiles)
 	for _, s := range subjects {
@@ -171,9 +172,9 @@ func OpenCA(dir, cluster string) (*CA, error) {
 	return ca, nil
 }
 
-// Issue writes the whole TLS directory of a valid subject, and returns the certificate. The directory gets a new key, and copies of the
-// CA's certificates and, for a node, of its gossip keys and the services' CA.
-// Issue changes nothing if the subject could not use the files.
+// Issue writes the whole TLS directory of a valid subject, and returns the certificate. The directory gets a new key,
+// and copies of the CA's certificates and, for a node, of its gossip keys and the services' CA. Issue changes nothing
+// if the subject could not use the files.
 func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	if expiry := ca.certificate.NotAfter; time.Now().After(expiry) {
 		return nil, fmt.Errorf("the CA in %s has expired at %s: make a new one with 'muster tls init'", ca.dir, expiry.Format(time.RFC3339))
@@ -245,8 +246,8 @@ func setHosts(c *x509.Certificate, hosts []string) {
 	}
 }
 
-// sign completes a template, and returns its certificate and a new key in the PEM format. A CA that has no certificate yet
-// signs its own. The keys use P-256, because browsers do not accept Ed25519.
+// sign completes a template, and returns its certificate and a new key in the PEM format. A CA that has no certificate
+// yet signs its own. The keys use P-256, because browsers do not accept Ed25519.
 func (ca *CA) sign(template *x509.Certificate, validity time.Duration) (certificatePEM, keyPEM []byte, _ error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -293,8 +294,9 @@ type file struct {
 	mode    fs.FileMode
 }
 
-// writeFiles creates a directory if necessary, and replaces files in it. It writes all of them before it renames the first, so a full
-// disk does not leave a new key beside an old certificate. Before that, it calls check with a directory that has them, unless it is nil.
+// writeFiles creates a directory if necessary, and replaces files in it. It writes all of them before it renames the
+// first, so a full disk does not leave a new key beside an old certificate. Before that, it calls check with a
+// directory that has them, unless it is nil.
 func writeFiles(dir string, check func(dir string) error, files ...file) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err

@@ -33,7 +33,8 @@ const (
 	RoleOperator Role = "operator" // has all permissions in the API
 )
 
-// uriScheme is that of the URI SAN with the identity. It is not spiffe, so that no certificate for another system matches by chance.
+// uriScheme is that of the URI SAN with the identity.
+// It is not spiffe, so that no certificate for another system matches by chance.
 const uriScheme = "muster"
 
 // Identity is what a certificate says about its subject, in the URI SAN muster://CLUSTER/ROLE/NAME.
@@ -73,8 +74,8 @@ func requireIdentity(certificate *x509.Certificate, cluster string, role Role) (
 	return identity, nil
 }
 
-// VerifyNode returns an error unless a server has sent the certificate of a node of a cluster. It does not compare addresses. Nil
-// roots mean those of the system.
+// VerifyNode returns an error unless a server has sent the certificate of a node of a cluster. It does not compare
+// addresses. Nil roots mean those of the system.
 func VerifyNode(sent []*x509.Certificate, roots *x509.CertPool, cluster string) error {
 	if _, err := verify(sent, roots, x509.ExtKeyUsageServerAuth); err != nil {
 		return err
@@ -83,10 +84,12 @@ func VerifyNode(sent []*x509.Certificate, roots *x509.CertPool, cluster string) 
 	return err
 }
 
-// maxChain limits the certificates that one side of a connection sends. Anybody can send them, and each costs checks of signatures.
+// maxChain limits the certificates that one side of a connection sends.
+// Anybody can send them, and each costs checks of signatures.
 const maxChain = 4
 
-// verify returns the chain from a certificate to a CA that lasts longest. The certificate is the first of the list; intermediates follow.
+// verify returns the chain from a certificate to a CA that lasts longest.
+// The certificate is the first of the list; intermediates follow.
 func verify(certificates []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([]*x509.Certificate, error) {
 	if len(certificates) > maxChain {
 		return nil, fmt.Errorf("the chain has %d certificates, and the limit is %d", len(certificates), maxChain)
@@ -104,7 +107,7 @@ func verify(certificates []*x509.Certificate, roots *x509.CertPool, usage x509.E
 func IsTLSError(err error) bool {
 	_, refused := errors.AsType[*tls.CertificateVerificationError](err)
 	alert, ok := errors.AsType[*net.OpError](err)
-	return refused || ok && alert.Op == "remote error" // as crypto/tls reports an alert
+	return refused || (ok && alert.Op == "remote error") // as crypto/tls reports an alert
 }
 
 func poolOf(certificates []*x509.Certificate) *x509.CertPool {
@@ -120,8 +123,8 @@ func expiryOf(chain []*x509.Certificate) time.Time {
 	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }
 
-// parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but a file with one is an error here:
-// it may be half written, and a node that lost a CA would refuse the others.
+// parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but a file with one is
+// an error here: it may be half written, and a node that lost a CA would refuse the others.
 func parseCertificates(text []byte) (certificates []*x509.Certificate, err error) {
 	blocks := 0
 	for block, rest := pem.Decode(withoutBOM(text)); block != nil; block, rest = pem.Decode(rest) {

@@ -21,7 +21,10 @@ func FuzzParse(f *testing.F) {
 		}
 		return b
 	}
-	files := [][]byte{read("n1", CAFile), read("n1", CertificateFile), read("n1", KeyFile), read(ServicesCAFile), read(ServicesKeyFile)}
+	files := [][]byte{
+		read("n1", CAFile), read("n1", CertificateFile), read("n1", KeyFile), read(ServicesCAFile),
+		read(ServicesKeyFile),
+	}
 	replacing := func(n int) func(*testing.T, []byte) {
 		return func(_ *testing.T, b []byte) {
 			contents := slices.Clone(files)
@@ -40,7 +43,8 @@ func FuzzParse(f *testing.F) {
 		{files[4], replacing(4)},
 		{read(CAKeyFile), func(t *testing.T, b []byte) {
 			dir := t.TempDir()
-			if err := writeFiles(dir, nil, file{CAFile, files[0], publicMode}, file{CAKeyFile, b, keyMode}); err != nil {
+			if err := writeFiles(dir, nil, file{CAFile, files[0], publicMode},
+				file{CAKeyFile, b, keyMode}); err != nil {
 				t.Fatal(err)
 			}
 			_, _ = OpenCA(dir, "")
@@ -54,7 +58,8 @@ func FuzzParse(f *testing.F) {
 		{[]byte("pay* payments"), func(t *testing.T, b []byte) {
 			pattern, service, _ := strings.Cut(string(b), " ")
 			p := Patterns{pattern}
-			if p.Validate("read") == nil && p.Match(service) && !strings.HasPrefix(service, strings.TrimSuffix(pattern, "*")) {
+			if p.Validate("read") == nil && p.Match(service) &&
+				!strings.HasPrefix(service, strings.TrimSuffix(pattern, "*")) {
 				t.Errorf("the pattern %q matches the service %q, want no match", pattern, service)
 			}
 		}},

@@ -18,7 +18,8 @@ import (
 	"time"
 )
 
-// NodeDir is the TLS directory with the certificates and the gossip keys of a node. Its methods are safe for concurrent use.
+// NodeDir is the TLS directory with the certificates and the gossip keys of a node.
+// Its methods are safe for concurrent use.
 type NodeDir struct {
 	path         string
 	cluster      string // the name in the first certificate; later ones must have it too
@@ -26,8 +27,8 @@ type NodeDir struct {
 	gossipKeys   *Files[[][]byte]
 }
 
-// nodeCertificates is one version of the files, except for the gossip keys. They are replaced together, so a node never uses a
-// CA that refuses its own certificate, or one that accepts the services' CA.
+// nodeCertificates is one version of the files, except for the gossip keys. They are replaced together, so a node never
+// uses a CA that refuses its own certificate, or one that accepts the services' CA.
 type nodeCertificates struct {
 	status    Status // without ReloadError and GossipKeys
 	roots     *x509.CertPool
@@ -47,8 +48,8 @@ type Status struct {
 	Services *ServicesStatus `json:"services,omitempty"` // nil if the node has no CA for services
 }
 
-// OpenNodeDir reads the TLS directory of a node. The error names the file that is missing or wrong. Mistakes that do not stop the node are
-// logged.
+// OpenNodeDir reads the TLS directory of a node. The error names the file that is missing or wrong. Mistakes that do
+// not stop the node are logged.
 func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 	d = &NodeDir{path: path}
 	d.certificates, err = openWithOptional(d.parseCertificates,
@@ -103,8 +104,8 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 	}
 	c.status.Services = c.services.status()
 
-	// VerifyConnection takes the place of the verification by crypto/tls, which has no limit for the chain. Without session tickets,
-	// each connection is verified with the current CAs.
+	// VerifyConnection takes the place of the verification by crypto/tls, which has no limit for the chain. Without
+	// session tickets, each connection is verified with the current CAs.
 	c.api = &tls.Config{
 		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{*pair}, NextProtos: []string{"http/1.1"},
 		ClientAuth: tls.RequestClientCert, ClientCAs: roots, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
@@ -182,11 +183,13 @@ func (d *NodeDir) APIConfig() *tls.Config {
 	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return d.certificates.Get().api, nil }}
 }
 
-// PeerConfig returns the configuration for either side of a connection between nodes. It accepts only nodes of this cluster.
+// PeerConfig returns the configuration for either side of a connection between nodes.
+// It accepts only nodes of this cluster.
 func (d *NodeDir) PeerConfig() *tls.Config { return d.certificates.Get().peer }
 
-// Identify returns the identity of a client with a role in this cluster, or the reason why it has none. The certificates are those of
-// its handshake, at least one. A connection can last long, so Identify verifies them with the current time and the current CAs.
+// Identify returns the identity of a client with a role in this cluster, or the reason why it has none. The
+// certificates are those of its handshake, at least one. A connection can last long, so Identify verifies them with the
+// current time and the current CAs.
 func (d *NodeDir) Identify(sent []*x509.Certificate, role Role) (Identity, error) {
 	if d.certificates.Get().verifyClient(sent) != nil {
 		return Identity{}, errors.New("the certificate has expired, or its CA is no longer trusted")

@@ -36,7 +36,9 @@ func leafIn(dir string) *x509.Certificate { return must(auth.OpenKeyPair(dir)).G
 
 func TestInitAndIssue(t *testing.T) {
 	pki := testutil.NewPKI(t)
-	for _, key := range []string{"ca.key", "gossip.keys", "n1/tls.key", "n1/gossip.keys", "services.key", "n1/services.key", "operator/tls.key"} {
+	for _, key := range []string{
+		"ca.key", "gossip.keys", "n1/tls.key", "n1/gossip.keys", "services.key", "n1/services.key", "operator/tls.key",
+	} {
 		if mode := must(os.Stat(filepath.Join(pki, key))).Mode(); mode != 0o600 {
 			t.Errorf("%s has the mode %s, want 0600", key, mode)
 		}
@@ -58,13 +60,15 @@ func TestInitAndIssue(t *testing.T) {
 		t.Error("an operator's certificate has replaced that of a node")
 	}
 
-	n4 := testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4", Hosts: []string{"10.0.0.4", "muster.internal"}})
+	n4 := testutil.Issue(t, pki, "",
+		auth.Subject{Role: auth.RoleNode, Name: "n4", Hosts: []string{"10.0.0.4", "muster.internal"}})
 	first := leafIn(n4)
 	testutil.WriteFile(t, n4+"/gossip.keys", "an old key")
 	renewed := leafIn(testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4"}))
 	err := errors.Join(renewed.VerifyHostname("10.0.0.4"), renewed.VerifyHostname("muster.internal"))
 	if err != nil || renewed.Equal(first) || renewed.VerifyHostname("localhost") == nil {
-		t.Errorf("the renewed certificate has %v and %v, want a new one for the same hosts", renewed.DNSNames, renewed.IPAddresses)
+		t.Errorf("the renewed certificate has %v and %v, want a new one for the same hosts", renewed.DNSNames,
+			renewed.IPAddresses)
 	}
 	if keys := must(os.ReadFile(n4 + "/gossip.keys")); !bytes.Equal(keys, must(os.ReadFile(pki+"/gossip.keys"))) {
 		t.Error("a renewal has not written the present gossip keys")
@@ -78,18 +82,30 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 		testutil.Concatenate(t, dir+"/tls.key", from+"/tls.key")
 	}
 	for want, corrupt := range map[string]func(t *testing.T, pki, dir string){
-		"tls.crt: the file must contain": func(t *testing.T, _, dir string) { testutil.WriteFile(t, dir+"/tls.crt", "") },
-		"ca.crt: the file must contain": func(t *testing.T, _, dir string) {
-			testutil.WriteFile(t, dir+"/ca.crt", string(must(os.ReadFile(dir+"/ca.crt")))+"-----BEGIN CERTIFICATE-----\nMIIB")
+		"tls.crt: the file must contain": func(t *testing.T, _, dir string) {
+			testutil.WriteFile(t, dir+"/tls.crt", "")
 		},
-		"tls.key: no such file":   func(_ *testing.T, _, dir string) { _ = os.Remove(dir + "/tls.key") },
-		"tls.key: tls: private":   func(t *testing.T, pki, dir string) { testutil.Concatenate(t, dir+"/tls.key", pki+"/n2/tls.key") },
-		"by unknown authority":    func(t *testing.T, _, dir string) { testutil.Concatenate(t, dir+"/ca.crt", other+"/ca.crt") },
-		"the role":                func(t *testing.T, pki, dir string) { replacePair(t, dir, pki+"/operator") },
-		"gossip.keys has no key":  func(t *testing.T, _, dir string) { testutil.WriteFile(t, dir+"/gossip.keys", "\n") },
-		"gossip.keys: line 2 is ": func(t *testing.T, _, dir string) { testutil.WriteFile(t, dir+"/gossip.keys", "\nc2hvcnQ=") },
+		"ca.crt: the file must contain": func(t *testing.T, _, dir string) {
+			testutil.WriteFile(t, dir+"/ca.crt",
+				string(must(os.ReadFile(dir+"/ca.crt")))+"-----BEGIN CERTIFICATE-----\nMIIB")
+		},
+		"tls.key: no such file": func(_ *testing.T, _, dir string) { _ = os.Remove(dir + "/tls.key") },
+		"tls.key: tls: private": func(t *testing.T, pki, dir string) {
+			testutil.Concatenate(t, dir+"/tls.key", pki+"/n2/tls.key")
+		},
+		"by unknown authority": func(t *testing.T, _, dir string) {
+			testutil.Concatenate(t, dir+"/ca.crt", other+"/ca.crt")
+		},
+		"the role": func(t *testing.T, pki, dir string) { replacePair(t, dir, pki+"/operator") },
+		"gossip.keys has no key": func(t *testing.T, _, dir string) {
+			testutil.WriteFile(t, dir+"/gossip.keys", "\n")
+		},
+		"gossip.keys: line 2 is ": func(t *testing.T, _, dir string) {
+			testutil.WriteFile(t, dir+"/gossip.keys", "\nc2hvcnQ=")
+		},
 		"tls.crt has expired": func(t *testing.T, pki, _ string) {
-			synctest.Test(t, func(t *testing.T) { replacePair(t, pki+"/n1", testutil.NewPKI(t)+"/n1") }) // in the year 2000
+			// in the year 2000
+			synctest.Test(t, func(t *testing.T) { replacePair(t, pki+"/n1", testutil.NewPKI(t)+"/n1") })
 		},
 	} {
 		t.Run(want, func(t *testing.T) {
@@ -102,7 +118,8 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 			for range 2 {
 				d.Reload(slog.New(slog.NewTextHandler(&log, nil)))
 			}
-			if strings.Count(log.String(), want) != 1 || d.PeerConfig() != config || !slices.EqualFunc(keys, d.GossipKeys(), bytes.Equal) {
+			if strings.Count(log.String(), want) != 1 || d.PeerConfig() != config ||
+				!slices.EqualFunc(keys, d.GossipKeys(), bytes.Equal) {
 				t.Errorf("the node uses other files, or has not logged %q once:\n%s", want, &log)
 			}
 			if got := d.Status().ReloadError; !strings.Contains(got, want) {
@@ -130,7 +147,9 @@ func TestNodeFollowsSymbolicLinksButStaysInItsCluster(t *testing.T) {
 	}
 	var log bytes.Buffer
 	d := must(auth.OpenNodeDir(dir, slog.New(slog.NewTextHandler(&log, nil))))
-	for _, next := range []string{pki + "/n2", testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"})} {
+	for _, next := range []string{
+		pki + "/n2", testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"}),
+	} {
 		point(next)
 		d.Reload(discard)
 		if got := d.PeerConfig().Certificates[0].Leaf.Subject.CommonName; got != "n2" || log.Len() > 0 {
@@ -142,7 +161,8 @@ func TestNodeFollowsSymbolicLinksButStaysInItsCluster(t *testing.T) {
 func TestIdentifyChecksAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pki, next := testutil.NewPKI(t), testutil.NewPKI(t)
-		d, ca := must(auth.OpenNodeDir(pki+"/n1", discard)), must(tls.LoadX509KeyPair(pki+"/ca.crt", pki+"/ca.key")).Leaf
+		d, ca := must(auth.OpenNodeDir(pki+"/n1", discard)),
+			must(tls.LoadX509KeyPair(pki+"/ca.crt", pki+"/ca.key")).Leaf
 		identify := func(dir string) error {
 			_, err := d.Identify([]*x509.Certificate{leafIn(dir), ca}, auth.RoleOperator)
 			return err
@@ -154,7 +174,8 @@ func TestIdentifyChecksAgain(t *testing.T) {
 			identify(testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleOperator, Name: "s"})) == nil {
 			t.Error("a node, or the operator of another cluster, is an operator")
 		}
-		brief := leafIn(testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleOperator, Name: "brief", Validity: time.Minute}))
+		brief := leafIn(testutil.Issue(t, pki, "",
+			auth.Subject{Role: auth.RoleOperator, Name: "brief", Validity: time.Minute}))
 		if _, err := d.Identify([]*x509.Certificate{brief}, auth.RoleOperator); err != nil {
 			t.Fatal(err)
 		}
@@ -233,7 +254,8 @@ func TestNothingIsWrittenThatDoesNotWork(t *testing.T) {
 					t.Errorf("%s: error %v, want %q", name, err, want)
 				}
 			}
-			if _, err := os.Stat(pki + "/new"); err == nil || !bytes.Equal(before, must(os.ReadFile(pki+"/n1/tls.key"))) {
+			if _, err := os.Stat(pki + "/new"); err == nil ||
+				!bytes.Equal(before, must(os.ReadFile(pki+"/n1/tls.key"))) {
 				t.Errorf("files were written despite the error %q", want)
 			}
 		}
@@ -243,7 +265,9 @@ func TestNothingIsWrittenThatDoesNotWork(t *testing.T) {
 		wantRefusal("the CA in " + pki + " has expired")
 
 		dir := t.TempDir()
-		good, expired := auth.Subject{Role: auth.RoleNode, Name: "n1"}, auth.Subject{Role: auth.RoleNode, Name: "n2", Validity: -time.Minute}
+		good, expired := auth.Subject{Role: auth.RoleNode, Name: "n1"}, auth.Subject{
+			Role: auth.RoleNode, Name: "n2", Validity: -time.Minute,
+		}
 		if err := auth.Init(dir, "", good, expired); err == nil || len(must(os.ReadDir(dir))) > 0 {
 			t.Errorf("error %v and the files %v, want an error and no files", err, must(os.ReadDir(dir)))
 		}
@@ -253,7 +277,8 @@ func TestNothingIsWrittenThatDoesNotWork(t *testing.T) {
 func TestPEMFilesMayHaveOtherBlocksAndByteOrderMarks(t *testing.T) {
 	dir := testutil.NewPKI(t) + "/n1"
 	read := func(name string) string { return "\uFEFF" + string(must(os.ReadFile(dir+name))) }
-	bundle := read("/tls.key") + "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n" + read("/tls.crt")
+	bundle := read("/tls.key") + "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n" +
+		read("/tls.crt")
 	for name, content := range map[string]string{"/tls.key": bundle, "/tls.crt": bundle, "/ca.crt": read("/ca.crt")} {
 		testutil.WriteFile(t, dir+name, content)
 	}
@@ -264,7 +289,8 @@ func TestPEMFilesMayHaveOtherBlocksAndByteOrderMarks(t *testing.T) {
 
 func TestKeyInTheFileOfTheCAIsNotCopied(t *testing.T) {
 	pki := testutil.NewPKI(t)
-	testutil.WriteFile(t, pki+"/ca.crt", string(must(os.ReadFile(pki+"/ca.key")))+string(must(os.ReadFile(pki+"/ca.crt"))))
+	testutil.WriteFile(t, pki+"/ca.crt",
+		string(must(os.ReadFile(pki+"/ca.key")))+string(must(os.ReadFile(pki+"/ca.crt"))))
 	dir := testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4"})
 	if bytes.Contains(must(os.ReadFile(dir+"/ca.crt")), []byte("PRIVATE KEY")) {
 		t.Error("a node has got the key of the CA")

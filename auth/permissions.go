@@ -23,7 +23,8 @@ const (
 	UseIdentity Permission = "identity" // get certificates for a service
 )
 
-// On describes the permission for messages, such as "read on service payments". The service is "" for permissions without one.
+// On describes the permission for messages, such as "read on service payments".
+// The service is "" for permissions without one.
 func (p Permission) On(service string) string {
 	switch service {
 	case "":
@@ -49,7 +50,8 @@ func (p Permission) WithAdvice(service string) string {
 	return text
 }
 
-// RequireForChecks calls require with each permission that the health checks of an instance need, and returns the first error.
+// RequireForChecks calls require with each permission that the health checks of an instance need, and returns the first
+// error.
 func RequireForChecks(i *registry.Instance, require func(permission Permission, service string) error) error {
 	if !slices.ContainsFunc(i.Checks, registry.Check.IsProbe) {
 		return nil
@@ -71,7 +73,8 @@ type Permissions struct {
 	Identity Patterns `json:"identity,omitempty"` // Write does not include it: tools that register other applications may write everything.
 }
 
-// Allows reports whether the permissions include the given one. If that applies to a service, the service may be [AllServices].
+// Allows reports whether the permissions include the given one.
+// If that applies to a service, the service may be [AllServices].
 func (p *Permissions) Allows(permission Permission, service string) bool {
 	switch {
 	case p.Operator:
@@ -83,7 +86,7 @@ func (p *Permissions) Allows(permission Permission, service string) bool {
 	case permission == UseIdentity:
 		return p.Identity.Match(service)
 	default:
-		return permission == Checks && p.Checks || permission == Metrics && p.Metrics
+		return (permission == Checks && p.Checks) || (permission == Metrics && p.Metrics)
 	}
 }
 
@@ -108,7 +111,7 @@ type Patterns []string
 func (p Patterns) Match(service string) bool {
 	for _, pattern := range p {
 		prefix, isPrefix := strings.CutSuffix(pattern, "*")
-		if n := len(prefix); (len(service) == n || isPrefix && len(service) > n) && strings.EqualFold(service[:n], prefix) {
+		if n := len(prefix); (len(service) == n || (isPrefix && len(service) > n)) && strings.EqualFold(service[:n], prefix) {
 			return true
 		}
 	}

@@ -24,7 +24,9 @@ func TestPatterns(t *testing.T) {
 			t.Errorf("%q for %q: got %t, %v, want %t", c.pattern, c.service, !c.want, err, c.want)
 		}
 	}
-	for _, p := range []Patterns{{""}, {"**"}, {"*a"}, {"a*b"}, {"a b"}, {".*"}, strings.Fields(strings.Repeat("a ", maxPatterns+1))} {
+	for _, p := range []Patterns{
+		{""}, {"**"}, {"*a"}, {"a*b"}, {"a b"}, {".*"}, strings.Fields(strings.Repeat("a ", maxPatterns+1)),
+	} {
 		if p.Validate("read") == nil {
 			t.Errorf("%q is valid, want an error", p)
 		}

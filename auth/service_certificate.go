@@ -33,7 +33,8 @@ func spiffeID(cluster, path string) *url.URL {
 	return &url.URL{Scheme: "spiffe", Host: cluster, Path: path}
 }
 
-// nameIn returns the cluster in a certificate, and its service or [NodeName]. It accepts only the exact form that the nodes issue.
+// nameIn returns the cluster in a certificate, and its service or [NodeName].
+// It accepts only the exact form that the nodes issue.
 func nameIn(c *x509.Certificate) (cluster, name string, _ error) {
 	if len(c.URIs) == 1 && !c.IsCA {
 		id := c.URIs[0]
@@ -56,8 +57,8 @@ type IssuedCertificate struct {
 	ExpiresAt time.Time `json:"expires_at"`
 }
 
-// CertificateRequest is a new key that has no certificate yet. Each certificate needs its own: anybody can get the latest certificate of a
-// service by connecting to it, so a stolen key would work for as long as it is renewed.
+// CertificateRequest is a new key that has no certificate yet. Each certificate needs its own: anybody can get the
+// latest certificate of a service by connecting to it, so a stolen key would work for as long as it is renewed.
 type CertificateRequest struct {
 	CSR string // in the PEM format
 	key *ecdsa.PrivateKey
@@ -82,7 +83,8 @@ func (r CertificateRequest) Complete(issued IssuedCertificate) (*ServiceCertific
 	return parseServiceCertificate([]byte(issued.Chain), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), []byte(issued.Roots))
 }
 
-// ServiceCertificate is the certificate of a service with its key, and the CAs that the service trusts. It is immutable.
+// ServiceCertificate is the certificate of a service with its key, and the CAs that the service trusts.
+// It is immutable.
 type ServiceCertificate struct {
 	Name  string // of the service, or [NodeName]
 	Pair  tls.Certificate
@@ -129,7 +131,8 @@ type Peer struct {
 
 // Verify returns who has sent some certificates, at least one. They must be valid now, and for the same cluster.
 //
-// The issuer itself must be a trusted CA. If services.crt also has the root of a company, other CAs under that root count for nothing.
+// The issuer itself must be a trusted CA. If services.crt also has the root of a company, other CAs under that root
+// count for nothing.
 func (c *ServiceCertificate) Verify(sent []*x509.Certificate, usage x509.ExtKeyUsage) (Peer, error) {
 	cluster, name, err := nameIn(sent[0])
 	if err != nil {
@@ -159,8 +162,8 @@ func (c *ServiceCertificate) KeepsCAsOf(earlier *ServiceCertificate) bool {
 // Save replaces ca.crt, tls.key and tls.crt in a directory, in this order. It creates the directory if necessary.
 func (c *ServiceCertificate) Save(dir string) error { return writeFiles(dir, nil, c.files...) }
 
-// LoadServiceCertificate reads what [ServiceCertificate.Save] has written for a service. It returns nil if the files are missing, broken or
-// expired. It returns an error if they are somebody else's, so that they are not overwritten.
+// LoadServiceCertificate reads what [ServiceCertificate.Save] has written for a service. It returns nil if the files
+// are missing, broken or expired. It returns an error if they are somebody else's, so that they are not overwritten.
 func LoadServiceCertificate(dir, service string) (*ServiceCertificate, error) {
 	chain, _ := os.ReadFile(filepath.Join(dir, CertificateFile))
 	key, _ := os.ReadFile(filepath.Join(dir, KeyFile))

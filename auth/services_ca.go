@@ -34,14 +34,16 @@ const (
 	ServicesKeyFile = "services.key" // of the one that signs
 )
 
-// DefaultServiceValidity is how long the certificate of a service lasts by default, and so how long the registry may be down.
+// DefaultServiceValidity is how long the certificate of a service lasts by default, and so how long the registry may be
+// down.
 const DefaultServiceValidity = 24 * time.Hour
 
 // ErrNoServicesCA means that a node can't issue certificates to services.
 var ErrNoServicesCA = errors.New("this node has no CA for services: copy " + ServicesCAFile + " and " + ServicesKeyFile +
 	", which 'muster tls init' makes, into the TLS directory of each node")
 
-// servicesCA issues the certificates of services. It is one version of the files. Its methods are safe for concurrent use.
+// servicesCA issues the certificates of services. It is one version of the files.
+// Its methods are safe for concurrent use.
 type servicesCA struct {
 	cluster string
 	trusted []*x509.Certificate
@@ -137,8 +139,9 @@ func (ca *servicesCA) status() *ServicesStatus {
 
 var dnsLabel = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// SignService issues a certificate for a service, in lower case, with the public key of a request in the PEM format. A wrong name or
-// request is a [registry.InvalidError]. Other errors say why this node can't sign, such as [ErrNoServicesCA].
+// SignService issues a certificate for a service, in lower case, with the public key of a request in the PEM format. A
+// wrong name or request is a [registry.InvalidError]. Other errors say why this node can't sign, such as
+// [ErrNoServicesCA].
 func (d *NodeDir) SignService(service, request string, validity time.Duration) (IssuedCertificate, error) {
 	if err := registry.ValidateIdentity("service", service); err != nil {
 		return IssuedCertificate{}, err
@@ -161,8 +164,8 @@ func (d *NodeDir) SignService(service, request string, validity time.Duration) (
 	return ca.sign(template, key, validity)
 }
 
-// publicKeyOf returns the key of a certificate request. Nothing else of it is used. If it asks for names that the template lacks, its
-// sender expects another certificate, so that is an error.
+// publicKeyOf returns the key of a certificate request. Nothing else of it is used. If it asks for names that the
+// template lacks, its sender expects another certificate, so that is an error.
 func publicKeyOf(text string, template *x509.Certificate) (crypto.PublicKey, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
@@ -225,7 +228,8 @@ func (ca *servicesCA) sign(template *x509.Certificate, key crypto.PublicKey, val
 	return IssuedCertificate{Chain: string(encodeCertificates(chain)), Roots: string(encodeCertificates(ca.trusted)), ExpiresAt: leaf.NotAfter}, nil
 }
 
-// HealthCheckCertificate returns the certificate with which this node checks the health of instances that have an identity. d may be nil.
+// HealthCheckCertificate returns the certificate with which this node checks the health of instances that have an
+// identity. d may be nil.
 func (d *NodeDir) HealthCheckCertificate() (*ServiceCertificate, error) {
 	if d == nil {
 		return nil, ErrNoServicesCA
@@ -304,8 +308,8 @@ func (ca *CA) createServicesCA() error {
 	return writeFiles(ca.dir, nil, file{ServicesCAFile, certificate, publicMode}, file{ServicesKeyFile, key, keyMode})
 }
 
-// certificateOfKey returns the certificate of a key in the PEM format, and the parsed key, or nil. A renewed CA has several certificates with
-// the same key. The one that lasts longest counts.
+// certificateOfKey returns the certificate of a key in the PEM format, and the parsed key, or nil. A renewed CA has
+// several certificates with the same key. The one that lasts longest counts.
 func certificateOfKey(certificates []*x509.Certificate, key []byte) (found *x509.Certificate, parsed crypto.PrivateKey) {
 	for _, c := range certificates {
 		pair, err := tls.X509KeyPair(encodeCertificates([]*x509.Certificate{c}), withoutBOM(key))

@@ -33,7 +33,8 @@ func orPanic[T any](value T, err error) T {
 // signingNode returns the CA of a new cluster, and the directory of its node.
 func signingNode(t *testing.T) (*CA, *NodeDir) {
 	dir := t.TempDir()
-	if err := Init(dir, "", Subject{Role: RoleNode, Name: "n1"}, Subject{Role: RoleOperator, Name: "operator"}); err != nil {
+	if err := Init(dir, "", Subject{Role: RoleNode, Name: "n1"},
+		Subject{Role: RoleOperator, Name: "operator"}); err != nil {
 		t.Fatal(err)
 	}
 	return orPanic(OpenCA(dir, "")), orPanic(OpenNodeDir(filepath.Join(dir, "n1"), slog.New(slog.DiscardHandler)))
@@ -57,7 +58,9 @@ func (d *NodeDir) replace(files ...file) string {
 
 // childOf returns a new CA, and its files for a node. If the parent is zero, it is a root.
 func childOf(parent *CA, validity time.Duration) (*CA, []file) {
-	certificate, key, err := parent.sign(&x509.Certificate{Subject: pkix.Name{CommonName: rand.Text()}, IsCA: true, KeyUsage: x509.KeyUsageCertSign}, validity)
+	certificate, key, err := parent.sign(&x509.Certificate{
+		Subject: pkix.Name{CommonName: rand.Text()}, IsCA: true, KeyUsage: x509.KeyUsageCertSign,
+	}, validity)
 	child := &CA{trusted: orPanic(certificate, err)}
 	child.certificate, child.key = certificateOfKey(orPanic(parseCertificates(certificate)), key)
 	return child, []file{{ServicesCAFile, certificate, publicMode}, {ServicesKeyFile, key, keyMode}}
@@ -70,7 +73,8 @@ func TestNamesInTheCertificateOfAService(t *testing.T) {
 		"payments.service.muster": "[spiffe://muster/service/payments.service.muster] [] ",
 	} {
 		c := orPanic(d.issueTo(service)).Pair.Leaf
-		if got := fmt.Sprintf("%s %s %s", c.URIs, c.DNSNames, c.Subject.CommonName); got != want || c.NotAfter.Sub(c.NotBefore) != 25*time.Hour {
+		if got := fmt.Sprintf("%s %s %s", c.URIs, c.DNSNames, c.Subject.CommonName); got != want ||
+			c.NotAfter.Sub(c.NotBefore) != 25*time.Hour {
 			t.Errorf("got %s from %s to %s, want %s", got, c.NotBefore, c.NotAfter, want)
 		}
 	}
@@ -88,16 +92,18 @@ func TestRequestWithOtherNamesIsRefused(t *testing.T) {
 		return orPanic(x509.CreateCertificateRequest(rand.Reader, &r, orPanic(ecdsa.GenerateKey(curve, rand.Reader))))
 	}
 	sign := func(request []byte) (IssuedCertificate, error) {
-		return d.SignService("shop", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request})), time.Hour)
+		return d.SignService("shop",
+			string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request})), time.Hour)
 	}
 	forged := encode(elliptic.P256(), x509.CertificateRequest{})
 	forged[len(forged)-1]++
 	for name, request := range map[string][]byte{
-		"second URI": encode(elliptic.P256(), x509.CertificateRequest{URIs: []*url.URL{own, spiffeID(DefaultCluster, nodePath)}}),
-		"DNS name":   encode(elliptic.P256(), x509.CertificateRequest{DNSNames: []string{"payments"}}),
-		"address":    encode(elliptic.P256(), x509.CertificateRequest{IPAddresses: []net.IP{net.IPv6loopback}}),
-		"weak key":   encode(elliptic.P224(), x509.CertificateRequest{}),
-		"signature":  forged,
+		"second URI": encode(elliptic.P256(),
+			x509.CertificateRequest{URIs: []*url.URL{own, spiffeID(DefaultCluster, nodePath)}}),
+		"DNS name":  encode(elliptic.P256(), x509.CertificateRequest{DNSNames: []string{"payments"}}),
+		"address":   encode(elliptic.P256(), x509.CertificateRequest{IPAddresses: []net.IP{net.IPv6loopback}}),
+		"weak key":  encode(elliptic.P224(), x509.CertificateRequest{}),
+		"signature": forged,
 	} {
 		if _, err := sign(request); !errors.Is(err, registry.ErrInvalid) {
 			t.Errorf("%s: got %v, want an invalid request", name, err)
@@ -116,7 +122,10 @@ func TestServicesCAMustNotVerifyUnderTheClustersCA(t *testing.T) {
 	for name, files := range map[string]func(*CA) []file{
 		"intermediate": func(ca *CA) []file { _, files := childOf(ca, time.Hour); return files },
 		"the same CA": func(ca *CA) []file {
-			return []file{{ServicesCAFile, ca.trusted, publicMode}, {ServicesKeyFile, orPanic(os.ReadFile(filepath.Join(ca.dir, CAKeyFile))), keyMode}}
+			return []file{
+				{ServicesCAFile, ca.trusted, publicMode},
+				{ServicesKeyFile, orPanic(os.ReadFile(filepath.Join(ca.dir, CAKeyFile))), keyMode},
+			}
 		},
 		"added to ca.crt": func(ca *CA) []file {
 			return []file{{CAFile, slices.Concat(ca.trusted, orPanic(ca.servicesFiles())[0].content), publicMode}}
@@ -136,7 +145,9 @@ func TestHiddenChainToTheClustersCAGivesNoPermission(t *testing.T) {
 	services, files := childOf(hidden, time.Hour)
 	d.replace(append(files, file{CAFile, slices.Concat(ca.trusted, company.trusted), publicMode})...)
 	for issuer, accepted := range map[*CA]bool{hidden: true, services: false} {
-		operator, _, err := issuer.sign(&x509.Certificate{URIs: []*url.URL{Identity{DefaultCluster, RoleOperator, "anna"}.uri()}}, time.Hour)
+		operator, _, err := issuer.sign(&x509.Certificate{
+			URIs: []*url.URL{Identity{DefaultCluster, RoleOperator, "anna"}.uri()},
+		}, time.Hour)
 		sent := orPanic(parseCertificates(slices.Concat(orPanic(operator, err), issuer.trusted, hidden.trusted)))
 		if _, err := d.Identify(sent, RoleOperator); (err == nil) != accepted {
 			t.Errorf("got %v, want to be accepted: %t", err, accepted)
@@ -156,7 +167,8 @@ func TestIntermediateOfAnotherCA(t *testing.T) {
 			issued = append(issued, orPanic(d.issueTo("shop")))
 		}
 		if c := issued[0]; len(c.Pair.Certificate) != 2 || time.Until(c.ExpiresAt()) != time.Hour {
-			t.Errorf("the chain has %d certificates until %s, want 2 until the expiry of the root", len(c.Pair.Certificate), c.ExpiresAt())
+			t.Errorf("the chain has %d certificates until %s, want 2 until the expiry of the root",
+				len(c.Pair.Certificate), c.ExpiresAt())
 		}
 		sent := orPanic(x509.ParseCertificates(slices.Concat(issued[1].Pair.Certificate...)))
 		if _, err := issued[0].Verify(sent, x509.ExtKeyUsageClientAuth); err == nil {
@@ -172,7 +184,8 @@ func TestIntermediateOfAnotherCA(t *testing.T) {
 
 func TestServicesCAIsCopiedToTheNodes(t *testing.T) {
 	ca, d := signingNode(t)
-	for _, path := range append(orPanic(filepath.Glob(ca.dir+"/services.*")), d.file(ServicesCAFile), d.file(ServicesKeyFile)) {
+	for _, path := range append(orPanic(filepath.Glob(ca.dir+"/services.*")), d.file(ServicesCAFile),
+		d.file(ServicesKeyFile)) {
 		orPanic(0, os.Remove(path))
 	}
 	orPanic(ca.Issue(Subject{Role: RoleNode, Name: "n1"}))
@@ -201,7 +214,8 @@ func TestFilesOfOthersAreNotOverwritten(t *testing.T) {
 	ca, d := signingNode(t)
 	dir := t.TempDir()
 	orPanic(0, orPanic(d.issueTo("shop")).Save(dir))
-	if orPanic(LoadServiceCertificate(dir, "shop")) == nil || orPanic(os.Stat(filepath.Join(dir, KeyFile))).Mode() != keyMode {
+	if orPanic(LoadServiceCertificate(dir, "shop")) == nil ||
+		orPanic(os.Stat(filepath.Join(dir, KeyFile))).Mode() != keyMode {
 		t.Error("the certificate is missing, or others can read its key")
 	}
 	for _, dir := range []string{dir, ca.dir, d.path} {

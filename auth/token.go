@@ -14,8 +14,8 @@ import (
 
 // Token is a token as the cluster stores it, without its secret.
 type Token struct {
-	// Name identifies the client. Several tokens can have the same name, as during a rotation. They share the client's idempotency
-	// keys and watches.
+	// Name identifies the client. Several tokens can have the same name, as during a rotation. They share the client's
+	// idempotency keys and watches.
 	Name string
 
 	Hash        Hash
@@ -41,14 +41,15 @@ func (t *Token) Validate() error {
 // secretPrefix lets people and secret scanners recognize a secret.
 const secretPrefix = "muster_"
 
-// Secret is what a client sends to prove that it has a token. It prints as [redacted]; convert it to a string to get its value.
+// Secret is what a client sends to prove that it has a token.
+// It prints as [redacted]; convert it to a string to get its value.
 type Secret string
 
 // NewSecret returns a secret with at least 128 random bits.
 func NewSecret() Secret { return Secret(secretPrefix + rand.Text()) }
 
-// ParseSecret returns the secret in a string, without the white space around it. It accepts whatever can be sent in a header, because
-// a proxy in front of the nodes may have tokens of its own. The error does not contain the string.
+// ParseSecret returns the secret in a string, without the white space around it. It accepts whatever can be sent in a
+// header, because a proxy in front of the nodes may have tokens of its own. The error does not contain the string.
 func ParseSecret(text string) (Secret, error) {
 	text = strings.TrimSpace(text)
 	if text == "" || strings.ContainsFunc(text, func(c rune) bool { return c <= ' ' || c > '~' }) {

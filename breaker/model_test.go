@@ -133,7 +133,7 @@ func (m *model) reachedLimit(now time.Time) bool {
 	reached := func(rate float64, calls int) bool {
 		return rate > 0 && n.Calls >= m.config.MinCalls && float64(calls)/float64(n.Calls) >= rate
 	}
-	return m.config.ConsecutiveFailures > 0 && n.ConsecutiveFailures >= m.config.ConsecutiveFailures ||
+	return (m.config.ConsecutiveFailures > 0 && n.ConsecutiveFailures >= m.config.ConsecutiveFailures) ||
 		reached(m.config.FailureRate, n.Failures) || reached(m.config.SlowRate, n.Slow)
 }
 
@@ -216,7 +216,8 @@ func TestModel(t *testing.T) {
 						t.Fatalf("Ready = %v, Allow = %v; want admitted %v", ready, err, want)
 					}
 					if want {
-						calls = append(calls, &modelCall{id: len(calls), generation: m.generation, start: now, permit: permit})
+						calls = append(calls,
+							&modelCall{id: len(calls), generation: m.generation, start: now, permit: permit})
 					}
 				},
 				"end call": func(t *rapid.T) {
@@ -321,7 +322,7 @@ func stress(t *testing.T, c Config) {
 	wg.Wait()
 
 	for deadline := time.Now().Add(10 * time.Second); b.State() != Closed; runtime.Gosched() {
-		if err := b.Call(succeed); err != nil && !errors.Is(err, ErrOpen) || time.Now().After(deadline) {
+		if err := b.Call(succeed); (err != nil && !errors.Is(err, ErrOpen)) || time.Now().After(deadline) {
 			t.Fatalf("the breaker does not close: Call = %v, State = %v, Counts = %+v", err, b.State(), b.Counts())
 		}
 	}

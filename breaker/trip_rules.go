@@ -46,7 +46,8 @@ func (b *Breaker) isSlow(d time.Duration) bool {
 	return b.config.SlowCall > 0 && d >= b.config.SlowCall
 }
 
-// recordCall counts a call of a closed breaker, and opens the breaker if it has reached a limit. The caller must hold b.mu.
+// recordCall counts a call of a closed breaker, and opens the breaker if it has reached a limit.
+// The caller must hold b.mu.
 func (b *Breaker) recordCall(p *Permit, failed bool, cause error) {
 	g, now := b.current, b.now()
 	slow := b.isSlow(now - p.start)
@@ -120,7 +121,7 @@ type probe struct {
 }
 
 func (b *Breaker) canAdmit(g *generation) bool {
-	return g.state == Closed || g.state == HalfOpen && len(g.probes) < b.config.Probes
+	return g.state == Closed || (g.state == HalfOpen && len(g.probes) < b.config.Probes)
 }
 
 // recordProbe counts the result of a probe. It returns false if the probe has expired or the state has

@@ -72,11 +72,15 @@ func TestErrorNamesCause(t *testing.T) {
 		fail  func(*Breaker)
 		cause string
 	}{
-		"Call":        {func(b *Breaker) { _ = b.Call(failTLS) }, errTLS.Error()},
-		"CallContext": {func(b *Breaker) { _ = b.CallContext(t.Context(), func(context.Context) error { return errTLS }) }, errTLS.Error()},
-		"Done":        {func(b *Breaker) { allow(t, b).Done(errTLS) }, errTLS.Error()},
-		"Fail":        {func(b *Breaker) { allow(t, b).Fail(errTLS) }, errTLS.Error()},
-		"Report":      {func(b *Breaker) { allow(t, b).Report(Failure) }, ""},
+		"Call": {func(b *Breaker) { _ = b.Call(failTLS) }, errTLS.Error()},
+		"CallContext": {
+			func(b *Breaker) {
+				_ = b.CallContext(t.Context(), func(context.Context) error { return errTLS })
+			}, errTLS.Error(),
+		},
+		"Done":   {func(b *Breaker) { allow(t, b).Done(errTLS) }, errTLS.Error()},
+		"Fail":   {func(b *Breaker) { allow(t, b).Fail(errTLS) }, errTLS.Error()},
+		"Report": {func(b *Breaker) { allow(t, b).Report(Failure) }, ""},
 		"panic": {func(b *Breaker) {
 			defer func() { _ = recover() }()
 			_ = b.Call(func() error { panic("oh") })
@@ -84,11 +88,13 @@ func TestErrorNamesCause(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := mustNew(t, Config{ConsecutiveFailures: 2, OpenFor: time.Minute, SlowCall: time.Second, SlowRate: 1})
+				b := mustNew(t,
+					Config{ConsecutiveFailures: 2, OpenFor: time.Minute, SlowCall: time.Second, SlowRate: 1})
 				check := func(reason Reason) {
 					t.Helper()
 					err := reject(t, b)
-					if text := err.Error(); !strings.Contains(text, string(reason)) || !strings.Contains(text, c.cause) || errors.Is(err, errTLS) {
+					if text := err.Error(); !strings.Contains(text, string(reason)) ||
+						!strings.Contains(text, c.cause) || errors.Is(err, errTLS) {
 						t.Errorf("%s: got %q, want %q and %q", b.State(), text, reason, c.cause)
 					}
 				}
@@ -143,7 +149,8 @@ func TestProbeExpires(t *testing.T) {
 		tripToHalfOpen(t, b)
 		expired := allow(t, b)
 		time.Sleep(10*time.Second - 1)
-		checkEqual(t, *reject(t, b), OpenError{Name: "payments/p1", State: HalfOpen, Reason: ReasonConsecutiveFailures, Cause: errDown})
+		checkEqual(t, *reject(t, b),
+			OpenError{Name: "payments/p1", State: HalfOpen, Reason: ReasonConsecutiveFailures, Cause: errDown})
 		checkEqual(t, reject(t, b).RetryAfter(), 0)
 		time.Sleep(time.Nanosecond)
 		if b.Ready() { // A balancer may call only Ready until it returns true.

@@ -173,9 +173,9 @@ func (c *cache) evict() bool {
 	return true
 }
 
-// get returns the data of a service, however old, or nil. If current is true, it can be used without asking a node: it is from the
-// client's cluster and includes the client's own writes up to the index written and everything that direct reads have returned,
-// or no node responds.
+// get returns the data of a service, however old, or nil. If current is true, it can be used without asking a node: it
+// is from the client's cluster and includes the client's own writes up to the index written and everything that direct
+// reads have returned, or no node responds.
 func (c *cache) get(s *cachedService, cluster string, written uint64) (_ *serviceData, current bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,7 +193,7 @@ func (c *cache) directRead(service, cluster string, index, serviceIndex uint64) 
 	if s == nil || s.data == nil || s.version.cluster != cluster || index <= s.version.index {
 		return
 	}
-	if serviceIndex > s.data.snapshot.Index || serviceIndex == 0 && len(s.data.snapshot.Instances) > 0 {
+	if serviceIndex > s.data.snapshot.Index || (serviceIndex == 0 && len(s.data.snapshot.Instances) > 0) {
 		s.minIndex = max(s.minIndex, index)
 	}
 }
@@ -279,7 +279,7 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 		if index < s.version.index {
 			continue
 		}
-		if s.data == nil || s.version.index == 0 && !changed[s.name] {
+		if s.data == nil || (s.version.index == 0 && !changed[s.name]) {
 			s.setData(newServiceData(s.name, index, nil)) // The service does not exist.
 		}
 		s.version, s.streamed, s.overdue = v, true, false

@@ -154,7 +154,8 @@ func TestCorruptedCacheFileIsIgnored(t *testing.T) {
 		}
 		for name, content := range map[string][]byte{
 			"null":  null,
-			"empty": {}, "half": whole[:len(whole)/2], "flipped": bytes.Replace(whole, []byte("10.0.0.1"), []byte("10.0.0.2"), 1), "newer": newer,
+			"empty": {}, "half": whole[:len(whole)/2],
+			"flipped": bytes.Replace(whole, []byte("10.0.0.1"), []byte("10.0.0.2"), 1), "newer": newer,
 		} {
 			if err := os.WriteFile(file, content, 0o600); err != nil {
 				t.Fatal(err)
@@ -186,7 +187,9 @@ func TestUnsuitableCacheFileIsNotRead(t *testing.T) {
 	if err := os.Truncate(huge, maxCacheFileSize+1); err != nil {
 		t.Fatal(err)
 	}
-	for file, want := range map[string]string{huge: "too large", t.TempDir(): "not a regular file", os.DevNull: "not a regular file"} {
+	for file, want := range map[string]string{
+		huge: "too large", t.TempDir(): "not a regular file", os.DevNull: "not a regular file",
+	} {
 		if _, err := readCacheFile(file); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want an error that says why the file is unsuitable", file, err)
 		}

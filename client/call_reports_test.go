@@ -35,7 +35,8 @@ func TestCallsAreReportedSoonAndThenAsTheNodeAsks(t *testing.T) {
 			for _, seconds := range periods {
 				c.RecordCall(service, time.Millisecond, true)
 				r := <-reports
-				if r.From != applicationName() || r.To != service || r.Failed != 1 || int(time.Duration(r.Period).Seconds()) != seconds {
+				if r.From != applicationName() || r.To != service || r.Failed != 1 ||
+					int(time.Duration(r.Period).Seconds()) != seconds {
 					t.Errorf("got %+v, want one call to %s in %d s", r, service, seconds)
 				}
 			}

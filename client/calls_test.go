@@ -38,7 +38,8 @@ var callers = map[string]func(*testing.T, *Client) func() error{
 	},
 	"gRPC": func(t *testing.T, c *Client) func() error {
 		options, _ := grpcresolver.DialOptions(c, grpcresolver.WithStrategy("round-robin"))
-		conn, err := grpc.NewClient("muster:///payments", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+		conn, err := grpc.NewClient("muster:///payments",
+			append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,13 +114,17 @@ func TestCallsContinueIfHeartbeatsAreLost(t *testing.T) {
 			call := newCaller(t, c)
 			testutil.Eventually(t, 20*time.Second, call)
 			_ = owner.Close()
-			_ = eventuallyFails(t, func() error { _, err := c.Discover(t.Context(), "payments"); return err }, "lease has expired")
+			_ = eventuallyFails(t, func() error {
+				_, err := c.Discover(t.Context(), "payments")
+				return err
+			}, "lease has expired")
 			for range 50 {
 				if err := call(); err != nil {
 					t.Fatalf("after the leases have expired: %v", err)
 				}
 			}
-			// One is deregistered and still runs. The other is dropped, so that no call reaches the next process at its address.
+			// One is deregistered and still runs. The other is dropped, so that no call reaches the next process at its
+			// address.
 			cluster.remove("payments", "0")
 			kill(servers[1])
 			_ = eventuallyFails(t, call, "no healthy instances")
@@ -145,12 +150,15 @@ func TestErrorOfACallCarriesTheErrorOfTheCache(t *testing.T) {
 				fail(c)
 				kill(server)
 				err := eventuallyFails(t, call, "token")
-				if !strings.Contains(err.Error(), "s old and may be outdated") || name != "gRPC" && !errors.Is(err, want) {
+				if !strings.Contains(err.Error(), "s old and may be outdated") ||
+					(name != "gRPC" && !errors.Is(err, want)) {
 					t.Errorf("got %v, want %v and the age", err, want)
 				}
 				c.write(operation.Register{Instance: instanceAt("old", startInstance(t))})
 				c.writeToken("payments")
-				testutil.Eventually(t, 20*time.Second, func() error { return errors.Join(call(), c.client.CacheError("payments")) })
+				testutil.Eventually(t, 20*time.Second, func() error {
+					return errors.Join(call(), c.client.CacheError("payments"))
+				})
 			})
 		}
 	}
@@ -158,14 +166,19 @@ func TestErrorOfACallCarriesTheErrorOfTheCache(t *testing.T) {
 
 // Meanwhile, later changes are used immediately.
 func TestMeshAcknowledgesARemovalAfterItsRunningRequests(t *testing.T) {
-	for latency, want := range map[time.Duration]time.Duration{3 * time.Second: 2 * time.Second, time.Minute: 5 * time.Second} {
+	for latency, want := range map[time.Duration]time.Duration{
+		3 * time.Second: 2 * time.Second, time.Minute: 5 * time.Second,
+	} {
 		withThreeNodes(t, func(t *testing.T, cluster *testCluster, c *Client, _ *Registration) {
-			slow := network.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(latency) }))
+			slow := network.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+				time.Sleep(latency)
+			}))
 			defer slow.Close()
 			next := network.NewServer(http.NotFoundHandler())
 			defer next.Close()
 			r := mustRegister(t, c, instanceAt("p1", slow))
-			transport := mesh.NewTransport(c, mesh.WithRetries(0), mesh.WithBase(&http.Transport{DialContext: network.DialContext}))
+			transport := mesh.NewTransport(c, mesh.WithRetries(0),
+				mesh.WithBase(&http.Transport{DialContext: network.DialContext}))
 			defer transport.Close()
 			go func() { _ = getPayments(transport) }()
 			time.Sleep(time.Second)
@@ -208,10 +221,12 @@ func TestLargeServiceDoesNotStopTheOthers(t *testing.T) {
 		}
 		cluster.put("payments", "p2", registry.Healthy)
 		time.Sleep(time.Second)
-		if instances, err := c.Discover(t.Context(), "payments"); len(instances) != 2 || c.CacheError("payments") != nil {
+		if instances, err := c.Discover(t.Context(), "payments"); len(instances) != 2 ||
+			c.CacheError("payments") != nil {
 			t.Errorf("payments has %v, %v, want p1 and p2", idsOf(instances), err)
 		}
-		if _, err := c.Discover(t.Context(), "shop"); !errors.Is(err, ErrTooLarge) || !errors.Is(c.CacheError("shop"), ErrTooLarge) {
+		if _, err := c.Discover(t.Context(), "shop"); !errors.Is(err, ErrTooLarge) ||
+			!errors.Is(c.CacheError("shop"), ErrTooLarge) {
 			t.Errorf("shop: %v, want %v", err, ErrTooLarge)
 		}
 		for _, n := range cluster.nodes {

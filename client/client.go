@@ -34,16 +34,17 @@ var (
 	// ErrClosed is returned after [Client.Close].
 	ErrClosed = errors.New("client: closed")
 
-	// ErrNoLeader means that a node has reported that the cluster has no leader, for example because most nodes are down.
-	// Writes and [Linearizable] reads need a leader.
+	// ErrNoLeader means that a node has reported that the cluster has no leader, for example because most nodes are
+	// down. Writes and [Linearizable] reads need a leader.
 	ErrNoLeader = fault.ErrNoLeader
 
 	// ErrOutcomeUnknown means that a write was sent, but its result did not arrive. The write may have been applied, or
 	// may still be. It is safe to retry the call. The error also matches its cause, such as [ErrNoLeader].
 	ErrOutcomeUnknown = fault.ErrOutcomeUnknown
 
-	// ErrUnauthorized means that the token is missing, wrong, expired or revoked. The client keeps its cache, and retries its
-	// heartbeats and watches until a node accepts it again, for example after [Config.TokenFile] has changed.
+	// ErrUnauthorized means that the token is missing, wrong, expired or revoked. The client keeps its cache, and
+	// retries its heartbeats and watches until a node accepts it again, for example after [Config.TokenFile] has
+	// changed.
 	ErrUnauthorized = api.ErrUnauthorized
 
 	// ErrForbidden means that the token lacks a permission. The error names it.
@@ -59,8 +60,8 @@ var (
 	// ErrTooMany is returned if the client watches as many services as one stream can carry.
 	ErrTooMany = errors.New("client: too many services are watched")
 
-	// ErrTooLarge means that the instances of one service exceed the limit of the client, which is 64 MiB for a watch. The client asks for
-	// the service again every 30 s. Its other services are not affected.
+	// ErrTooLarge means that the instances of one service exceed the limit of the client, which is 64 MiB for a watch.
+	// The client asks for the service again every 30 s. Its other services are not affected.
 	ErrTooLarge = apiclient.ErrTooLarge
 
 	// ErrOtherCluster is returned if only nodes of another cluster respond. If that continues for 30 s at an address in
@@ -80,44 +81,48 @@ const maxNameLength = 128
 // Config configures a [Client]. Only Addrs is required.
 type Config struct {
 	// Addrs are the addresses of some nodes of one cluster, such as http://127.0.0.1:7300. Without a scheme, HTTP is
-	// used, or HTTPS if there is a CAFile or a TLSDir. The client discovers the other nodes, but several addresses help if a
-	// node is down when the application starts. An address may also be that of a load balancer, with a path prefix:
-	// https://tools.example/muster.
+	// used, or HTTPS if there is a CAFile or a TLSDir. The client discovers the other nodes, but several addresses help
+	// if a node is down when the application starts. An address may also be that of a load balancer, with a path
+	// prefix: https://tools.example/muster.
 	Addrs []string
 
 	// InOrder makes the client try the nodes in the order of Addrs. By default the order is random, so that the
 	// clients spread over the nodes.
 	InOrder bool
 
-	// Token is the secret of a token for a secure cluster, and TokenFile is a file that contains one. The client notices when the
-	// file changes. Set at most one of them. Unless TLSDir is set, the default is the environment variable MUSTER_TOKEN_FILE,
-	// or else MUSTER_TOKEN. With a token, addresses on other machines must use HTTPS.
+	// Token is the secret of a token for a secure cluster, and TokenFile is a file that contains one. The client
+	// notices when the file changes. Set at most one of them. Unless TLSDir is set, the default is the environment
+	// variable MUSTER_TOKEN_FILE, or else MUSTER_TOKEN. With a token, addresses on other machines must use HTTPS.
 	Token, TokenFile string
 
-	// CAFile is a file with the cluster's CA certificates. TLSDir is the TLS directory of an operator, whose certificate
-	// has all permissions; applications should use a token. The client notices when the files change. If neither these nor TLSConfig nor
-	// Transport are set, the defaults are the environment variables MUSTER_CA_FILE and MUSTER_TLS_DIR.
+	// CAFile is a file with the cluster's CA certificates. TLSDir is the TLS directory of an operator, whose
+	// certificate has all permissions; applications should use a token. The client notices when the files change. If
+	// neither these nor TLSConfig nor Transport are set, the defaults are the environment variables MUSTER_CA_FILE and
+	// MUSTER_TLS_DIR.
 	CAFile, TLSDir string
 
-	// Identity is the service as which this application calls and is called with mutual TLS; see docs/guides/mutual-tls.md. It needs a secure
-	// cluster, and a token with the permission identity. The client gets a certificate and renews it. Packages mesh and grpcresolver use it
-	// if their source is the client or embeds it. Servers use [Client.Listener].
+	// Identity is the service as which this application calls and is called with mutual TLS; see
+	// docs/guides/mutual-tls.md. It needs a secure cluster, and a token with the permission identity. The client gets a
+	// certificate and renews it. Packages mesh and grpcresolver use it if their source is the client or embeds it.
+	// Servers use [Client.Listener].
 	Identity string
 
-	// IdentityDir is a directory in which the client keeps tls.crt, tls.key and ca.crt for its identity. With it and a CacheFile, the
-	// application can start while the registry is down. Each client needs its own. If empty, the key is only in memory.
+	// IdentityDir is a directory in which the client keeps tls.crt, tls.key and ca.crt for its identity. With it and a
+	// CacheFile, the application can start while the registry is down. Each client needs its own. If empty, the key is
+	// only in memory.
 	IdentityDir string
 
 	// Name identifies the client in the result of a drain, if the client has not acknowledged a deregistration. It
 	// can have 128 bytes. By default it consists of the host name, the process id and a random part.
 	Name string
 
-	// Caller is the name of this application in the registry's lists of calls and watchers. It has the form of a service's
-	// name. By default it is the Identity, the first service that the client has registered, or else the name of the executable.
+	// Caller is the name of this application in the registry's lists of calls and watchers. It has the form of a
+	// service's name. By default it is the Identity, the first service that the client has registered, or else the name
+	// of the executable.
 	Caller string
 
-	// CacheFile is a file for the cache, so that the application can start while the registry is down. Its directory must
-	// exist. Each client needs its own file. If empty, the cache is only in memory.
+	// CacheFile is a file for the cache, so that the application can start while the registry is down. Its directory
+	// must exist. Each client needs its own file. If empty, the cache is only in memory.
 	CacheFile string
 
 	// Timeout limits calls whose context has no deadline. 0 means 10 s.
@@ -129,17 +134,17 @@ type Config struct {
 	// Logger receives warnings and state changes. If nil, nothing is logged.
 	Logger *slog.Logger
 
-	// TracerProvider records a span for each call that asks a node, but none for heartbeats and watches. If nil, the client uses
-	// the global provider of OpenTelemetry, which records nothing until the application sets one.
+	// TracerProvider records a span for each call that asks a node, but none for heartbeats and watches. If nil, the
+	// client uses the global provider of OpenTelemetry, which records nothing until the application sets one.
 	TracerProvider trace.TracerProvider
 
 	// TLSConfig is used for addresses with https, for example for certificates of your own. It can't be combined with
 	// Transport.
 	TLSConfig *tls.Config
 
-	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1. Only that one limits the
-	// dials to each node, which helps if many clients start together. A transport with HTTP/2 needs pings to notice dead connections:
-	// see [http.HTTP2Config].
+	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1. Only that one limits
+	// the dials to each node, which helps if many clients start together. A transport with HTTP/2 needs pings to notice
+	// dead connections: see [http.HTTP2Config].
 	Transport http.RoundTripper
 }
 
@@ -162,7 +167,8 @@ func (c Config) validate() error {
 		fail("Name is %q, but the prefix node: is reserved", c.Name)
 	}
 	if (c.TLSConfig != nil || c.CAFile != "" || c.TLSDir != "") && c.Transport != nil {
-		fail("CAFile, TLSDir and TLSConfig have no effect together with Transport: set the TLSClientConfig of the transport")
+		fail("CAFile, TLSDir and TLSConfig have no effect together with Transport: set the TLSClientConfig of " +
+			"the transport")
 	}
 	if c.Token != "" && c.TokenFile != "" {
 		fail("Token and TokenFile exclude each other")
@@ -225,7 +231,8 @@ type Client struct {
 	running sync.WaitGroup
 }
 
-// New returns a client. It reads the files of the configuration, but does not connect to the registry, which may be down.
+// New returns a client. It reads the files of the configuration, but does not connect to the registry, which may be
+// down.
 func New(config Config) (*Client, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -270,8 +277,9 @@ func New(config Config) (*Client, error) {
 	return c, nil
 }
 
-// Close stops all watches and heartbeats and waits for them. It cancels dials and tries that no call needs any more. Watches end
-// with [ErrClosed]. Close does not deregister instances: their leases expire. Use [Registration.Close] for that.
+// Close stops all watches and heartbeats and waits for them. It cancels dials and tries that no call needs any more.
+// Watches end with [ErrClosed]. Close does not deregister instances: their leases expire. Use [Registration.Close] for
+// that.
 //
 // Drains no longer wait for this client, so first stop everything that calls instances which the client has
 // discovered. The error is always nil.
@@ -292,8 +300,8 @@ func (c *Client) Logger() *slog.Logger { return c.config.Logger }
 // callTracer records the calls of the application. Package apiclient adds a child for each request to a node.
 type callTracer struct{ tracer trace.Tracer }
 
-// start starts the span of a call about a service, and about an instance unless id is "". The function end takes the address of the
-// call's error, so that it can be deferred.
+// start starts the span of a call about a service, and about an instance unless id is "". The function end takes the
+// address of the call's error, so that it can be deferred.
 func (t callTracer) start(ctx context.Context, call, service, id string) (_ context.Context, end func(*error)) {
 	ctx, s := t.tracer.Start(ctx, call)
 	if s.IsRecording() {
@@ -305,12 +313,12 @@ func (t callTracer) start(ctx context.Context, call, service, id string) (_ cont
 	return ctx, func(err *error) { span.End(s, apiclient.Failure(*err)) }
 }
 
-// LocalAddress returns the IP address under which an application on this machine should register: the one from which the machine
-// reaches the nodes of the registry. Behind NAT, for example in a container with published ports, configure the address
-// instead.
+// LocalAddress returns the IP address under which an application on this machine should register: the one from which
+// the machine reaches the nodes of the registry. Behind NAT, for example in a container with published ports, configure
+// the address instead.
 //
-// If [Config.Addrs] has only loopback addresses, LocalAddress asks a node for the addresses that the nodes advertise, and
-// fails if no node responds. So it returns a loopback address only if the whole cluster uses loopback addresses.
+// If [Config.Addrs] has only loopback addresses, LocalAddress asks a node for the addresses that the nodes advertise,
+// and fails if no node responds. So it returns a loopback address only if the whole cluster uses loopback addresses.
 func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	local, err := sourceAddress(ctx, c.config.Addrs)
 	if err != nil {
@@ -333,8 +341,9 @@ func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	return local.String(), nil
 }
 
-// sourceAddress returns the address from which this machine reaches the first node that is not at a loopback address. It
-// returns a loopback address if all nodes have one. Nodes are given as URLs or as host and port; empty ones are skipped.
+// sourceAddress returns the address from which this machine reaches the first node that is not at a loopback address.
+// It returns a loopback address if all nodes have one. Nodes are given as URLs or as host and port; empty ones are
+// skipped.
 func sourceAddress(ctx context.Context, nodes []string) (loopback netip.Addr, failure error) {
 	for _, node := range nodes {
 		if node == "" {

@@ -21,11 +21,16 @@ import (
 )
 
 func TestConfigErrorsAreReportedTogether(t *testing.T) {
-	_, err := New(Config{Addrs: []string{"n1:7300", "n2:99999", "", "ftp://n3"}, Timeout: -1, Linger: -1, Name: "node:n1"})
+	_, err := New(Config{
+		Addrs: []string{"n1:7300", "n2:99999", "", "ftp://n3"}, Timeout: -1, Linger: -1, Name: "node:n1",
+	})
 	if err == nil {
 		t.Fatal("the configuration was accepted")
 	}
-	for _, part := range []string{`Addrs[1]: "n2:99999" is not a node address`, `Addrs[2]: ""`, `Addrs[3]: "ftp://n3"`, "Timeout", "Linger", "node:"} {
+	for _, part := range []string{
+		`Addrs[1]: "n2:99999" is not a node address`, `Addrs[2]: ""`, `Addrs[3]: "ftp://n3"`, "Timeout",
+		"Linger", "node:",
+	} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("%q is missing in\n%v", part, err)
 		}
@@ -77,7 +82,8 @@ func TestCloseReturnsWhileNodesHang(t *testing.T) {
 			}
 			watched <- last
 		}()
-		if _, err := c.Register(t.Context(), registry.Instance{Service: "payments", Address: "10.0.0.7", Port: 80}, InBackground()); err != nil {
+		if _, err := c.Register(t.Context(), registry.Instance{Service: "payments", Address: "10.0.0.7", Port: 80},
+			InBackground()); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(200 * time.Millisecond)
@@ -100,7 +106,9 @@ func TestCloseReturnsWhileNodesHang(t *testing.T) {
 		for _, err := range c.Watch(t.Context(), "payments") {
 			watching = err
 		}
-		for what, err := range map[string]error{"Discover": discovered, "DiscoverWith": asked, "Register": registered, "Watch": watching} {
+		for what, err := range map[string]error{
+			"Discover": discovered, "DiscoverWith": asked, "Register": registered, "Watch": watching,
+		} {
 			if !errors.Is(err, ErrClosed) {
 				t.Errorf("%s after Close: %v, want %v", what, err, ErrClosed)
 			}

@@ -31,8 +31,8 @@ import (
 
 var network memnet.Network
 
-// testCluster is a cluster of real nodes on a log in memory. Its leader has no address, so every node that clients reach can
-// fall behind.
+// testCluster is a cluster of real nodes on a log in memory.
+// Its leader has no address, so every node that clients reach can fall behind.
 type testCluster struct {
 	t       *testing.T
 	id      string
@@ -67,7 +67,8 @@ func (c *testCluster) state() *catalog.State { return c.leader.Machine.Catalog()
 func (c *testCluster) write(op operation.Operation) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, err := c.leader.Node.Write(context.Background(), node.Caller{}, node.WriteRequest{Operations: []operation.Operation{op}})
+	_, err := c.leader.Node.Write(context.Background(), node.Caller{},
+		node.WriteRequest{Operations: []operation.Operation{op}})
 	if err != nil && !isNotFound(err) {
 		c.t.Error(err)
 	}
@@ -79,7 +80,8 @@ func (c *testCluster) write(op operation.Operation) uint64 {
 // put registers an instance, and reports its status if it has another one.
 func (c *testCluster) put(service, id string, status registry.Status) uint64 {
 	i := registry.Instance{Service: service, ID: id, Address: "10.0.0.1", Port: 80}
-	i.Metadata = map[string]string{"after": fmt.Sprint(c.leader.Node.Applied())} // so that each registration is a change
+	// so that each registration is a change
+	i.Metadata = map[string]string{"after": fmt.Sprint(c.leader.Node.Applied())}
 	index := c.write(operation.Register{Instance: i.Normalize()})
 	if c.state().Service(service).Get(id).Status == status {
 		return index
@@ -93,7 +95,9 @@ func (c *testCluster) remove(service, id string) {
 
 // drain deregisters an instance, and lets the drain run in the background. It returns the index.
 func (c *testCluster) drain(ctx context.Context, service, id string) uint64 {
-	request := node.WriteRequest{Operations: []operation.Operation{operation.Deregister{Service: service, ID: id}}, Drain: api.MaxDrain}
+	request := node.WriteRequest{
+		Operations: []operation.Operation{operation.Deregister{Service: service, ID: id}}, Drain: api.MaxDrain,
+	}
 	go func() { _, _ = c.leader.Node.Write(ctx, node.Caller{}, request) }()
 	synctest.Wait()
 	return c.leader.Node.Applied()

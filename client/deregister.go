@@ -96,12 +96,13 @@ func (r *Registration) retryDeregistration(ctx context.Context, deregister func(
 	})
 }
 
-// decideUncertain retries the register calls with an unknown outcome until they are decided. Otherwise a copy that is still
-// in flight could register the instance again after the deregistration.
+// decideUncertain retries the register calls with an unknown outcome until they are decided. Otherwise a copy that is
+// still in flight could register the instance again after the deregistration.
 func (r *Registration) decideUncertain(ctx context.Context) error {
 	for {
 		r.group.mu.Lock()
-		r.uncertain = slices.DeleteFunc(r.uncertain, func(rc *registerCall) bool { return rc.decided }) // by another target
+		// by another target
+		r.uncertain = slices.DeleteFunc(r.uncertain, func(rc *registerCall) bool { return rc.decided })
 		if len(r.uncertain) == 0 {
 			r.group.mu.Unlock()
 			return nil
@@ -139,7 +140,8 @@ func (r *Registration) deregistered(index uint64) {
 		return
 	}
 	r.done = true
-	if index == 0 && r.status.State == Superseded { // It stays in byName, so that Register does not act as a new process.
+	// It stays in byName, so that Register does not act as a new process.
+	if index == 0 && r.status.State == Superseded {
 		r.setState(Superseded, r.status.Err)
 		return
 	}
@@ -150,7 +152,8 @@ func (r *Registration) deregistered(index uint64) {
 	r.setState(Deregistered, nil)
 }
 
-// A node is asked to wait for minDrainWait at first, and twice as long each time. So if a node fails, little time is lost.
+// A node is asked to wait for minDrainWait at first, and twice as long each time.
+// So if a node fails, little time is lost.
 const (
 	minDrainWait = time.Second
 	maxDrainWait = 8 * time.Second
@@ -159,7 +162,8 @@ const (
 
 // DrainError is returned by [Registration.Drain] if the instance is deregistered, but some clients may still use it.
 type DrainError struct {
-	Index       uint64   // at which the deregistration was committed; 0 if another client deregistered or took over the instance
+	// at which the deregistration was committed; 0 if another client deregistered or took over the instance
+	Index       uint64
 	Confirmed   int      // number of watches that have acknowledged the deregistration
 	Unconfirmed []string // names of the other watches, and "node:NAME" for nodes that did not respond
 	Err         error    // why the result is unknown; nil if the time was over
@@ -216,7 +220,9 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 				result = &DrainError{Index: response.Index, Err: errors.New("the node did not report any watches")}
 				return nil
 			}
-			result = &DrainError{Index: response.Index, Confirmed: response.Confirmed, Unconfirmed: response.Unconfirmed}
+			result = &DrainError{
+				Index: response.Index, Confirmed: response.Confirmed, Unconfirmed: response.Unconfirmed,
+			}
 			if len(result.Unconfirmed) == 0 {
 				return nil
 			}

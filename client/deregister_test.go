@@ -138,7 +138,8 @@ func TestClientCloseDoesNotDeregister(t *testing.T) {
 	})
 }
 
-// startWatchers starts clients that watch the service payments. They take some time to handle the removal of its last instance.
+// startWatchers starts clients that watch the service payments.
+// They take some time to handle the removal of its last instance.
 func startWatchers(t *testing.T, n *testNode, delay time.Duration, names ...string) {
 	for _, name := range names {
 		c := newClient(t, func(c *Config) { c.Name = name }, n)
@@ -172,7 +173,8 @@ func TestDrainErrorNamesUnconfirmedWatches(t *testing.T) {
 		r := mustRegister(t, c, payments("p1"))
 		startWatchers(t, f.nodes[0], 0, "a", "b", "c")
 		startWatchers(t, f.nodes[0], time.Hour, "w1")
-		f.nodes[1].member.Handle("drain-progress", func(ctx context.Context, _ []byte) ([]byte, error) { return nil, hang(ctx) })
+		f.nodes[1].member.Handle("drain-progress",
+			func(ctx context.Context, _ []byte) ([]byte, error) { return nil, hang(ctx) })
 		f.makeUnresponsive(f.nodes[1])
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()

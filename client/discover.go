@@ -13,11 +13,12 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// refreshTimeout limits the wait for a service that is in the cache, but may be outdated. After that, the cached data is used.
+// refreshTimeout limits the wait for a service that is in the cache, but may be outdated.
+// After that, the cached data is used.
 const refreshTimeout = time.Second
 
-// Discover returns the healthy instances of a service that are not in maintenance, ordered by id. It ignores the split of a policy; package
-// lb follows it.
+// Discover returns the healthy instances of a service that are not in maintenance, ordered by id. It ignores the split
+// of a policy; package lb follows it.
 //
 // The first call asks a node and starts to watch the service. Later calls are served from the cache; see
 // [Config.Linger]. The result always includes the client's own writes. If no node responds, Discover returns what the
@@ -50,9 +51,13 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 	return data.discover()
 }
 
-// discoverOutdated asks a node for a service whose cached data may be outdated. It uses that data if no node responds in time.
-func (c *Client) discoverOutdated(ctx context.Context, s *cachedService, old *serviceData) ([]registry.Instance, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, refreshTimeout, fmt.Errorf("no node has responded within %s", refreshTimeout))
+// discoverOutdated asks a node for a service whose cached data may be outdated.
+// It uses that data if no node responds in time.
+func (c *Client) discoverOutdated(
+	ctx context.Context, s *cachedService, old *serviceData,
+) ([]registry.Instance, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, refreshTimeout,
+		fmt.Errorf("no node has responded within %s", refreshTimeout))
 	defer cancel()
 	switch r := c.refresh(ctx, s); {
 	case !concurrent.Receive(ctx, r.done):
@@ -69,8 +74,8 @@ func (c *Client) discoverOutdated(ctx context.Context, s *cachedService, old *se
 	return old.discover()
 }
 
-// refresh is a fetch of a cached service in the background. Callers share it, and it continues when they stop waiting. Otherwise a
-// slow cluster would get a request for each call of Discover, and could finish none.
+// refresh is a fetch of a cached service in the background. Callers share it, and it continues when they stop waiting.
+// Otherwise a slow cluster would get a request for each call of Discover, and could finish none.
 type refresh struct {
 	seen uint64        // the index that the client had seen at the start
 	done chan struct{} // closed when data or err are set
@@ -78,7 +83,8 @@ type refresh struct {
 	err  error
 }
 
-// refresh returns a refresh whose result includes the writes and the direct reads of the client. It uses ctx only for the trace.
+// refresh returns a refresh whose result includes the writes and the direct reads of the client.
+// It uses ctx only for the trace.
 func (c *Client) refresh(ctx context.Context, s *cachedService) *refresh {
 	_, written := c.calls.LastWrite()
 	_, seen := c.calls.LastSeen()
@@ -120,7 +126,8 @@ func (c *Client) fetch(ctx context.Context, service string) (*serviceData, versi
 	v := version{cluster: response.Cluster, index: response.Index, verifiedAt: start.Add(-response.Age)}
 	switch {
 	case err == nil:
-		return c.cache.withPolicy(newServiceData(service, response.Body.Index, valuesOf(response.Body.Instances)), response.Body.Policy), v, nil
+		return c.cache.withPolicy(newServiceData(service, response.Body.Index, valuesOf(response.Body.Instances)),
+			response.Body.Policy), v, nil
 	case errors.Is(err, registry.ErrServiceNotFound) && response.Index > 0:
 		return newServiceData(service, response.Index, nil), v, nil
 	default:
@@ -128,7 +135,9 @@ func (c *Client) fetch(ctx context.Context, service string) (*serviceData, versi
 	}
 }
 
-func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query) (_ apiclient.Response[apiclient.Discovered], err error) {
+func (c *Client) askNode(
+	ctx context.Context, service string, q apiclient.Query,
+) (_ apiclient.Response[apiclient.Discovered], err error) {
 	ctx, end := c.tracer.start(ctx, "muster.Discover", service, "")
 	defer end(&err)
 	return apiclient.Retry(ctx, c.calls, apiclient.DiscoverEncoded(service, q))

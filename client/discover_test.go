@@ -75,7 +75,9 @@ func TestDiscoverErrorsAreTheSameFromNodeAndCache(t *testing.T) {
 		cluster := newCluster(t, "C1")
 		cluster.put("sick", "s1", registry.Unhealthy)
 		c := newClient(t, nil, startNode(t, cluster))
-		for service, want := range map[string]error{"nobody": registry.ErrServiceNotFound, "sick": registry.ErrNoHealthyInstances} {
+		for service, want := range map[string]error{
+			"nobody": registry.ErrServiceNotFound, "sick": registry.ErrNoHealthyInstances,
+		} {
 			if _, err := c.DiscoverWith(limited(t), service); !errors.Is(err, want) {
 				t.Errorf("asked: %v, want %v", err, want)
 			}
@@ -101,7 +103,9 @@ func TestErrorsNeverEmptyTheCache(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitCovered(t, c, "payments")
-		for _, code := range []api.Code{api.CodeNoLeader, api.CodeNotReady, api.CodeInternal, api.CodeUnauthorized, api.CodeInvalidRequest} {
+		for _, code := range []api.Code{
+			api.CodeNoLeader, api.CodeNotReady, api.CodeInternal, api.CodeUnauthorized, api.CodeInvalidRequest,
+		} {
 			n.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 				problem(w, code)
 				return true
@@ -158,9 +162,14 @@ func TestInvalidResponsesDoNotEmptyTheCache(t *testing.T) {
 		p1 := payments("p1")
 		p1.Status = registry.Healthy
 		c.cache.load(
-			savedService{Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1", Instances: []registry.Instance{p1}},
+			savedService{
+				Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1", Instances: []registry.Instance{p1},
+			},
 		)
-		for _, body := range []string{"", "{}", `{"code": "no_leader", "status": 503}`, `{"index": 9, "service": "payments", "instances": [null]}`} {
+		for _, body := range []string{
+			"", "{}", `{"code": "no_leader", "status": 503}`,
+			`{"index": 9, "service": "payments", "instances": [null]}`,
+		} {
 			n.intercept(func(to http.ResponseWriter, _ *http.Request) bool {
 				to.Header().Set(api.HeaderCluster, "C1")
 				to.Header().Set(api.HeaderIndex, "9")
@@ -285,7 +294,8 @@ func TestNewWatchIsNotOlderThanEarlierReads(t *testing.T) {
 func TestLinearizableReadReportsNoLeader(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.log.SetLeader(nil)
-		if _, err := c.DiscoverWith(t.Context(), "payments", Linearizable()); !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOutcomeUnknown) {
+		if _, err := c.DiscoverWith(t.Context(), "payments", Linearizable()); !errors.Is(err, ErrNoLeader) ||
+			errors.Is(err, ErrOutcomeUnknown) {
 			t.Errorf("got %v, want only ErrNoLeader", err)
 		}
 	})

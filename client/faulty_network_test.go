@@ -19,16 +19,18 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// faultyNetwork is a transport to the nodes of a cluster that records, delays and loses writes and heartbeats. It has no
-// connections, so a thousand clients are cheap. It can't carry a watch.
+// faultyNetwork is a transport to the nodes of a cluster that records, delays and loses writes and heartbeats. It has
+// no connections, so a thousand clients are cheap. It can't carry a watch.
 type faultyNetwork struct {
 	*testCluster
 
-	mu        sync.Mutex
-	asked     []asked
-	onRequest func(r *http.Request, body string) error // called before the node has a request; an error loses the request
-	onApplied func(r *http.Request, body string) error // called after the node has responded; an error loses the response
-	away      bool                                     // No node accepts connections.
+	mu    sync.Mutex
+	asked []asked
+	// called before the node has a request; an error loses the request
+	onRequest func(r *http.Request, body string) error
+	// called after the node has responded; an error loses the response
+	onApplied func(r *http.Request, body string) error
+	away      bool // No node accepts connections.
 }
 
 // asked is a call that a client has tried.
@@ -92,7 +94,8 @@ func (f *faultyNetwork) RoundTrip(r *http.Request) (*http.Response, error) {
 	var onRequest, onApplied func(*http.Request, string) error
 	f.mu.Lock()
 	if r.Method != http.MethodGet {
-		f.asked = append(f.asked, asked{time.Now(), r.Method + " " + r.URL.Path, r.Header.Get(api.HeaderIdempotencyKey)})
+		f.asked = append(f.asked,
+			asked{time.Now(), r.Method + " " + r.URL.Path, r.Header.Get(api.HeaderIdempotencyKey)})
 		onRequest, onApplied = f.onRequest, f.onApplied
 	}
 	away := f.away

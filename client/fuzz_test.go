@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// FuzzInput gives a client any bytes as the body of all responses, or as its cache file. The client must not panic, and its calls
-// must end. It has no network.
+// FuzzInput gives a client any bytes as the body of all responses, or as its cache file. The client must not panic, and
+// its calls must end. It has no network.
 func FuzzInput(f *testing.F) {
 	const (
 		asResponse = iota
@@ -25,8 +25,10 @@ func FuzzInput(f *testing.F) {
 		asCachedServices // with a valid checksum
 		inputs
 	)
-	const instance = `{"service": "web", "id": "a", "address": "127.0.0.1", "port": 80, "status": "healthy", "lease": {"ttl": "1s"}}`
-	const services = `[{"service": "web", "index": 1, "instances": [` + instance + `], "cluster": "c", "state_index": 1}]`
+	const instance = `{"service": "web", "id": "a", "address": "127.0.0.1", "port": 80, "status": "healthy", ` +
+		`"lease": {"ttl": "1s"}}`
+	const services = `[{"service": "web", "index": 1, "instances": [` + instance +
+		`], "cluster": "c", "state_index": 1}]`
 	withChecksum := func(b []byte) []byte {
 		return fmt.Appendf(nil, `{"format": %d, "checksum": %d, "services":%s}`, cacheFileFormat, checksum(b), b)
 	}
@@ -80,5 +82,7 @@ type fixedBody []byte
 func (b fixedBody) RoundTrip(r *http.Request) (*http.Response, error) {
 	time.Sleep(100 * time.Millisecond) // The client may retry a request until its time is up.
 	header := http.Header{api.HeaderCluster: {"c"}, api.HeaderIndex: {"1"}}
-	return &http.Response{StatusCode: http.StatusOK, Header: header, Body: io.NopCloser(bytes.NewReader(b)), Request: r}, nil
+	return &http.Response{
+		StatusCode: http.StatusOK, Header: header, Body: io.NopCloser(bytes.NewReader(b)), Request: r,
+	}, nil
 }

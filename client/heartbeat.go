@@ -53,8 +53,8 @@ func newHeartbeatLoop(group *registrations, ttl time.Duration) *heartbeatLoop {
 
 func (l *heartbeatLoop) interval() time.Duration { return l.ttl / heartbeatsPerTTL }
 
-// timeout returns how long the heartbeats or the registrations of a round may take: about the rest of a lease. If all clients gave up
-// early on overloaded nodes and tried again, no request would ever succeed.
+// timeout returns how long the heartbeats or the registrations of a round may take: about the rest of a lease. If all
+// clients gave up early on overloaded nodes and tried again, no request would ever succeed.
 func (l *heartbeatLoop) timeout() time.Duration {
 	return min(max(l.ttl-l.interval(), minLoopTimeout), maxLoopTimeout)
 }
@@ -64,7 +64,8 @@ func (l *heartbeatLoop) run(ctx context.Context) {
 	// The first delay is random, so that processes that start together spread their heartbeats.
 	timer := time.NewTimer(l.interval()/4 + rand.N(l.interval()*3/4))
 	defer timer.Stop()
-	// The delay soon reaches the usual interval, because in an outage all clients of the registry retry at the same time.
+	// The delay soon reaches the usual interval, because in an outage all clients of the registry retry at the same
+	// time.
 	retryDelays := backoff.New(min(l.interval()/4, maxFirstRetry), l.interval()).WithJitter(0.1)
 	failing := false
 	for {
@@ -125,17 +126,20 @@ func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 	for r := range l.registrations {
 		switch server := l.group.server.Load(); {
 		case r.outdated != nil || r.status.State == Superseded:
-		case r.document.Identity && server != nil && !server.HasCertificate(): // The listener accepts nothing, so the lease must expire.
+		// The listener accepts nothing, so the lease must expire.
+		case r.document.Identity && server != nil && !server.HasCertificate():
 			r.failed(ErrNoCertificate)
 		default:
-			due = append(due, api.Heartbeat{Service: r.name.Service, ID: r.name.ID, Digest: r.digest, RegistrationID: l.group.id})
+			due = append(due,
+				api.Heartbeat{Service: r.name.Service, ID: r.name.ID, Digest: r.digest, RegistrationID: l.group.id})
 		}
 	}
 	l.group.mu.Unlock()
 	for len(due) > 0 {
 		batch := due[:min(len(due), maxHeartbeats)]
 		response, err := apiclient.Do(ctx, l.group.calls, apiclient.SendHeartbeats(l.timeout(), batch...))
-		if n, ok := failedItem(err, len(batch)); ok && errors.Is(err, ErrForbidden) { // The leases of the other services must not expire.
+		// The leases of the other services must not expire.
+		if n, ok := failedItem(err, len(batch)); ok && errors.Is(err, ErrForbidden) {
 			service := batch[n].Service
 			refused := slices.DeleteFunc(slices.Clone(due), func(h api.Heartbeat) bool { return h.Service != service })
 			l.handleHeartbeatResponse(refused, response.Body, err)
@@ -169,7 +173,8 @@ func (l *heartbeatLoop) handleHeartbeatResponse(heartbeats []api.Heartbeat, resp
 	for _, h := range heartbeats {
 		name := api.InstanceName{Service: h.Service, ID: h.ID}
 		switch r, reason := l.group.byName[name], outdated[name]; {
-		case r == nil || r.closing || r.status.State == Superseded || r.digest != h.Digest: // The response is out of date.
+		// The response is out of date.
+		case r == nil || r.closing || r.status.State == Superseded || r.digest != h.Digest:
 		case err != nil:
 			r.failed(err)
 		case errors.Is(reason, registry.ErrSuperseded):

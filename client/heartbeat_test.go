@@ -18,7 +18,8 @@ func TestThreeHeartbeatsPerTTL(t *testing.T) {
 		if n := f.count("heartbeats", began); n < 54 || n > 68 {
 			t.Errorf("%d heartbeats in 20 TTLs, want 54 to 68", n)
 		}
-		if s := r.Status(); s.State != Registered || time.Since(s.LastHeartbeat) > 2*beat || !s.Created || s.Err != nil {
+		if s := r.Status(); s.State != Registered || time.Since(s.LastHeartbeat) > 2*beat || !s.Created ||
+			s.Err != nil {
 			t.Errorf("got %+v, want a created instance with a recent heartbeat", s)
 		}
 		if err := r.Close(t.Context()); err != nil || f.has("p1") || r.Status().State != Deregistered {

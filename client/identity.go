@@ -20,10 +20,12 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// ErrNoCertificate means that the client has no valid certificate for its [Config.Identity]. The error says why. The client keeps trying.
+// ErrNoCertificate means that the client has no valid certificate for its [Config.Identity]. The error says why.
+// The client keeps trying.
 var ErrNoCertificate = mtls.ErrNoCertificate
 
-// rulesInterval is how often a listener asks for its access rules while its service has no instances. A watch has no policy then.
+// rulesInterval is how often a listener asks for its access rules while its service has no instances.
+// A watch has no policy then.
 const rulesInterval = 500 * time.Millisecond
 
 // identityHolder lets packages mesh and grpcresolver use the identity. The alias keeps the embedded field unexported.
@@ -43,19 +45,22 @@ func (c Config) openIdentity() (_ *mtls.Identity, err error) {
 	return mtls.NewIdentity(c.Identity, saved), nil
 }
 
-// renewCertificate gets a certificate with a new key. If it can't save it, it returns both the certificate and an error.
+// renewCertificate gets a certificate with a new key.
+// If it can't save it, it returns both the certificate and an error.
 func (c *Client) renewCertificate(ctx context.Context) (*auth.ServiceCertificate, error) {
 	request, err := auth.NewCertificateRequest()
 	if err != nil {
 		return nil, err
 	}
-	issued, err := apiclient.RequestCertificate(ctx, c.calls, api.CertificateRequest{Service: c.config.Identity, CSR: request.CSR})
+	issued, err := apiclient.RequestCertificate(ctx, c.calls,
+		api.CertificateRequest{Service: c.config.Identity, CSR: request.CSR})
 	if err != nil {
 		return nil, err
 	}
 	certificate, err := request.Complete(issued)
 	if err != nil {
-		return nil, fmt.Errorf("the new certificate is not valid here; compare the clock with that of the nodes: %w", err)
+		return nil,
+			fmt.Errorf("the new certificate is not valid here; compare the clock with that of the nodes: %w", err)
 	}
 	if c.config.IdentityDir != "" {
 		err = certificate.Save(c.config.IdentityDir)
@@ -82,17 +87,19 @@ func (c *Client) IdentityStatus() (status IdentityStatus) {
 	return status
 }
 
-// Listener returns a listener that accepts mutual TLS as [Config.Identity], and follows the access rules of that service. Serve HTTP, gRPC
-// or another protocol on it, without TLS. It also accepts plain connections, unless the rules are enforced. Closing it closes l. Without an
-// identity, Listener returns l.
+// Listener returns a listener that accepts mutual TLS as [Config.Identity], and follows the access rules of that
+// service. Serve HTTP, gRPC or another protocol on it, without TLS. It also accepts plain connections, unless the rules
+// are enforced. Closing it closes l. Without an identity, Listener returns l.
 //
-// The listener accepts nothing while it lacks its certificate or its rules. If the rules change, it closes the connections that they refuse.
-// After [Client.Close], it keeps its last rules.
+// The listener accepts nothing while it lacks its certificate or its rules. If the rules change, it closes the
+// connections that they refuse. After [Client.Close], it keeps its last rules.
 //
-// From this call on, the instances of the service that the client registers have [registry.Instance.Identity], also earlier ones. They
-// are registered only when the listener works, and get no heartbeats while its certificate is expired.
+// From this call on, the instances of the service that the client registers have [registry.Instance.Identity], also
+// earlier ones. They are registered only when the listener works, and get no heartbeats while its certificate is
+// expired.
 //
-// The connections are not of the type [net.TCPConn], and the local address of one with TLS is not a [net.TCPAddr]; see [CallerAt].
+// The connections are not of the type [net.TCPConn], and the local address of one with TLS is not a [net.TCPAddr]; see
+// [CallerAt].
 func (c *Client) Listener(l net.Listener) net.Listener {
 	id := mtls.IdentityOf(c)
 	if id == nil {
@@ -111,8 +118,8 @@ func (c *Client) Listener(l net.Listener) net.Listener {
 	return c.registrations.server.Load().Listen(l)
 }
 
-// CallerOf returns the service that has sent a request to a [Client.Listener], as its certificate proves. It returns "" for a caller without an
-// identity, and for a health check.
+// CallerOf returns the service that has sent a request to a [Client.Listener], as its certificate proves. It returns ""
+// for a caller without an identity, and for a health check.
 func CallerOf(r *http.Request) string {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	return CallerAt(local)
@@ -121,7 +128,8 @@ func CallerOf(r *http.Request) string {
 // CallerAt is like [CallerOf] for other protocols. It takes the result of [net.Conn.LocalAddr].
 func CallerAt(local net.Addr) string { return mtls.CallerAt(local) }
 
-// followRules passes the access rules to the listeners until ctx ends. A change is acknowledged when it has taken effect.
+// followRules passes the access rules to the listeners until ctx ends.
+// A change is acknowledged when it has taken effect.
 func (c *Client) followRules(ctx context.Context, server *mtls.Server) {
 	stopPolling := func() {}
 	defer func() { stopPolling() }()
@@ -134,7 +142,8 @@ func (c *Client) followRules(ctx context.Context, server *mtls.Server) {
 			stopPolling()
 			stopPolling = concurrent.Start(ctx, func(ctx context.Context) { c.pollRules(ctx, server) })
 		case errors.Is(err, ErrForbidden):
-			c.config.Logger.ErrorContext(ctx, "the listener can't follow the access rules of its service", "service", c.config.Identity, "error", err)
+			c.config.Logger.ErrorContext(ctx, "the listener can't follow the access rules of its service", "service",
+				c.config.Identity, "error", err)
 		}
 	}
 	<-ctx.Done() // The watch ends after ErrTooMany.
@@ -159,7 +168,8 @@ func (c *Client) setRules(server *mtls.Server, rules *registry.Access) {
 	server.SetRules(rules)
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
-	if s := c.cache.services[c.config.Identity]; s != nil && (s.listenerRules == nil || s.listenerRules.String() != rules.String()) {
+	if s := c.cache.services[c.config.Identity]; s != nil &&
+		(s.listenerRules == nil || s.listenerRules.String() != rules.String()) {
 		s.listenerRules = cmp.Or(rules, &registry.Access{})
 		concurrent.Notify(c.cache.unsaved)
 	}

@@ -14,16 +14,16 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// CacheError returns why the cached instances of a service may be outdated, and how old they are. It returns nil while the client
-// follows the registry. Packages lb, mesh and grpcresolver add it to the errors of their calls.
+// CacheError returns why the cached instances of a service may be outdated, and how old they are. It returns nil while
+// the client follows the registry. Packages lb, mesh and grpcresolver add it to the errors of their calls.
 //
-// The error matches [ErrForbidden] or [ErrTooLarge] if only this service is affected. Otherwise it matches [ErrLost], and also
-// [ErrUnauthorized] if the token is the reason.
+// The error matches [ErrForbidden] or [ErrTooLarge] if only this service is affected. Otherwise it matches [ErrLost],
+// and also [ErrUnauthorized] if the token is the reason.
 func (c *Client) CacheError(service string) error {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
 	s := c.cache.services[registry.FoldName(service)]
-	if s == nil || s.data == nil || s.excluded == nil && c.cache.outdated == nil {
+	if s == nil || s.data == nil || (s.excluded == nil && c.cache.outdated == nil) {
 		return nil
 	}
 	return &outdatedError{service, time.Since(s.version.verifiedAt), cmp.Or(s.excluded, c.cache.outdated)}
@@ -36,10 +36,12 @@ type outdatedError struct {
 }
 
 func (e *outdatedError) Error() string {
-	return fmt.Sprintf("the cached instances of %q are %s old and may be outdated: %v", e.service, e.age.Round(time.Second), e.reason)
+	return fmt.Sprintf("the cached instances of %q are %s old and may be outdated: %v", e.service,
+		e.age.Round(time.Second), e.reason)
 }
 
-// Is matches only errors of this package. A timeout or a refused connection at a node must not look like one at an instance.
+// Is matches only errors of this package. A timeout or a refused connection at a node must not look like one at an
+// instance.
 func (e *outdatedError) Is(target error) bool {
 	switch target {
 	case ErrUnauthorized, ErrForbidden, ErrTooLarge:
@@ -53,7 +55,8 @@ func (e *outdatedError) Is(target error) bool {
 func (c *cache) setOutdated(reason error) {
 	c.mu.Lock()
 	before := c.outdated
-	if reason == nil || !errors.Is(before, ErrUnauthorized) { // A node that is down must not hide that the others refuse the token.
+	// A node that is down must not hide that the others refuse the token.
+	if reason == nil || !errors.Is(before, ErrUnauthorized) {
 		c.outdated = reason
 	}
 	c.mu.Unlock()
@@ -73,7 +76,8 @@ func excludesService(err error) bool {
 	return errors.Is(err, ErrForbidden) || errors.Is(err, ErrTooLarge)
 }
 
-// exclude removes a service from the stream, so that the stream can carry the others. The service joins again after it was fetched.
+// exclude removes a service from the stream, so that the stream can carry the others.
+// The service joins again after it was fetched.
 func (c *cache) exclude(ctx context.Context, s *cachedService, reason error) {
 	c.mu.Lock()
 	before := s.excluded
@@ -91,24 +95,27 @@ func (c *cache) exclude(ctx context.Context, s *cachedService, reason error) {
 	concurrent.Notify(c.subscriptionsChanged)
 	c.mu.Unlock()
 	if before == nil {
-		c.logger.Warn("a service can't be watched; its cached instances may be outdated", "service", s.name, "error", reason)
+		c.logger.Warn("a service can't be watched; its cached instances may be outdated", "service", s.name,
+			"error", reason)
 	}
 }
 
 const (
-	// registrationTime is how long applications may need to register again after this client has switched to a new cluster. They notice
-	// that cluster with a heartbeat, and switch to it with a later one. So it is enough for a TTL of 45 s.
+	// registrationTime is how long applications may need to register again after this client has switched to a new
+	// cluster. They notice that cluster with a heartbeat, and switch to it with a later one. So it is enough for a TTL
+	// of 45 s.
 	registrationTime = 30 * time.Second
 
 	// registrationPoll is the average time between two requests that find out whether they have.
 	registrationPoll = time.Second
 )
 
-var errNotRegisteredAgain = errors.New("the cluster was replaced by another one, and instances have not registered there yet")
+var errNotRegisteredAgain = errors.New(
+	"the cluster was replaced by another one, and instances have not registered there yet")
 
-// awaitRegistrations keeps the cache in use after the cluster was replaced, as if no node responded. An empty registry would fail
-// calls to instances that work. It returns when each service of the subscription has as many healthy instances as in the cache,
-// after registrationTime, or when the subscription ends.
+// awaitRegistrations keeps the cache in use after the cluster was replaced, as if no node responded. An empty registry
+// would fail calls to instances that work. It returns when each service of the subscription has as many healthy
+// instances as in the cache, after registrationTime, or when the subscription ends.
 func (c *Client) awaitRegistrations(sub *subscription) {
 	ctx, cancel := context.WithDeadline(sub.ctx, c.calls.ReplacedAt().Add(registrationTime))
 	defer cancel()

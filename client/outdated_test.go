@@ -25,7 +25,8 @@ func down(w http.ResponseWriter, _ *http.Request) bool {
 
 func TestClientDoesNotEnterAClusterAtALearnedAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		own, foreign := newCluster(t, ownCluster), newCluster(t, api.RecoveredClusterID(ownCluster)) // from a copy, for a drill
+		// from a copy, for a drill
+		own, foreign := newCluster(t, ownCluster), newCluster(t, api.RecoveredClusterID(ownCluster))
 		foreign.put("payments", "q1", registry.Healthy)
 		configured, learned := startNode(t, own), startNode(t, own)
 		c := newClient(t, nil, configured)
@@ -36,7 +37,8 @@ func TestClientDoesNotEnterAClusterAtALearnedAddress(t *testing.T) {
 		learned.join(foreign)
 		for range 60 {
 			if found, err := c.DiscoverWith(t.Context(), "payments"); err == nil || foreign.has("p1") {
-				t.Fatalf("got %v, and the other cluster has p1: %v; want an error, and no registration", idsOf(found), foreign.has("p1"))
+				t.Fatalf("got %v, and the other cluster has p1: %v; want an error, and no registration", idsOf(found),
+					foreign.has("p1"))
 			}
 			time.Sleep(2 * time.Second)
 		}
@@ -92,7 +94,9 @@ func TestClientStaysWithItsClusterWhileThatHasALeader(t *testing.T) {
 }
 
 func TestCacheIsUsedUntilInstancesHaveRegisteredInAnEmptyRegistry(t *testing.T) {
-	for name, instanceRuns := range map[string]bool{"the instances register again": true, "the instances are gone": false} {
+	for name, instanceRuns := range map[string]bool{
+		"the instances register again": true, "the instances are gone": false,
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				old, empty := newCluster(t, "C1"), newCluster(t, "C2")
@@ -114,7 +118,8 @@ func TestCacheIsUsedUntilInstancesHaveRegisteredInAnEmptyRegistry(t *testing.T) 
 						t.Fatalf("after %s: %v, %v, want both instances", time.Since(start), idsOf(found), err)
 					}
 					if empty.has("p1") && time.Since(start) < 30*time.Second {
-						t.Fatalf("the instance has entered the other cluster after %s, want at least 30 s", time.Since(start))
+						t.Fatalf("the instance has entered the other cluster after %s, want at least 30 s",
+							time.Since(start))
 					}
 					time.Sleep(100 * time.Millisecond)
 				}

@@ -21,7 +21,8 @@ import (
 // setRetries sets the policy of payments. 0 deletes it.
 func (c *testCluster) setRetries(n int) {
 	change := fsm.PolicyChange{Policy: registry.Policy{Service: "payments", Retries: &n}, Delete: n == 0}
-	if _, _, err := c.leader.Node.ChangePolicy(c.t.Context(), node.Caller{}, change, 0); err != nil && !errors.Is(err, registry.ErrPolicyNotFound) {
+	if _, _, err := c.leader.Node.ChangePolicy(c.t.Context(), node.Caller{}, change, 0); err != nil &&
+		!errors.Is(err, registry.ErrPolicyNotFound) {
 		c.t.Fatal(err)
 	}
 }
@@ -84,7 +85,8 @@ func TestUnknownFieldOfAPolicyIsLoggedOnce(t *testing.T) {
 	var log testutil.LogBuffer
 	c := newCache(time.Minute, slog.New(slog.NewTextHandler(&log, nil)))
 	for range 3 {
-		d := c.withPolicy(newServiceData("payments", 1, nil), json.RawMessage(`{"mirror": {"to": "x"}, "split": {"2": 5}}`))
+		d := c.withPolicy(newServiceData("payments", 1, nil),
+			json.RawMessage(`{"mirror": {"to": "x"}, "split": {"2": 5}}`))
 		if d.snapshot.Policy.Split["2"] != 5 {
 			t.Errorf("got %+v, want the known fields", d.snapshot.Policy)
 		}

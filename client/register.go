@@ -46,8 +46,8 @@ func WithDeregisterAfter(d time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.DeregisterAfter = registry.Duration(d) }
 }
 
-// InBackground makes [Client.Register] return immediately. The client registers the instance as soon as a node responds.
-// If the registry refuses the instance, [Registration.Status] tells why.
+// InBackground makes [Client.Register] return immediately. The client registers the instance as soon as a node
+// responds. If the registry refuses the instance, [Registration.Status] tells why.
 func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
 }
@@ -56,16 +56,19 @@ func InBackground() RegisterOption {
 // client sends heartbeats, and registers the instance again if the registry has lost it or holds another document.
 //
 // Register returns when the registration is acknowledged. While no node accepts it, Register retries until ctx ends.
-// If it returns an error, the instance is not registered: the client rolls back what may have been applied. An application
-// that must start without the registry uses [InBackground].
+// If it returns an error, the instance is not registered: the client rolls back what may have been applied. An
+// application that must start without the registry uses [InBackground].
 //
 // Another call with the same service and id replaces the document and returns the same [Registration]. If that fails,
 // the previous document stays.
 //
 // If another client registers the same service and id later, it takes the instance over, and the state becomes
-// [Superseded]. Register then returns [registry.ErrSuperseded] for this instance. When the other client has deregistered it or let
-// its lease expire for a whole TTL, this one registers it again. The client sets [registry.Instance.RegistrationID] for this purpose.
-func (c *Client) Register(ctx context.Context, instance registry.Instance, opts ...RegisterOption) (_ *Registration, err error) {
+// [Superseded]. Register then returns [registry.ErrSuperseded] for this instance. When the other client has
+// deregistered it or let its lease expire for a whole TTL, this one registers it again. The client sets
+// [registry.Instance.RegistrationID] for this purpose.
+func (c *Client) Register(
+	ctx context.Context, instance registry.Instance, opts ...RegisterOption,
+) (_ *Registration, err error) {
 	options := registerOptions{lease: registry.Lease{TTL: registry.Duration(DefaultTTL)}}
 	if instance.Lease != nil {
 		options.lease = *instance.Lease
@@ -325,16 +328,16 @@ type registered struct {
 	index    uint64
 }
 
-// registerCall is a registration of one or more instances with an idempotency key. It can be retried, but is applied only
-// once. Once it is decided, copies that are still in flight have no effect.
+// registerCall is a registration of one or more instances with an idempotency key. It can be retried, but is applied
+// only once. Once it is decided, copies that are still in flight have no effect.
 type registerCall struct {
 	targets []target
 	send    func(ctx context.Context) ([]registered, error)
 	decided bool // guarded by registrations.mu
 }
 
-// newRegisterCall returns a call for targets of which all or none were registered before. The caller must hold the lock of
-// the registrations.
+// newRegisterCall returns a call for targets of which all or none were registered before.
+// The caller must hold the lock of the registrations.
 func newRegisterCall(calls *apiclient.Client, targets ...target) *registerCall {
 	rc, again := &registerCall{targets: targets}, targets[0].wasRegistered()
 	missing := errors.Is(targets[0].outdated, ErrForgotten)
@@ -417,15 +420,16 @@ func jitter(d time.Duration) time.Duration {
 	return d - d/10 + rand.N(d/5+1)
 }
 
-// isRefused reports whether the registry refused a call, so that retrying it is useless. A 401 says nothing about the call: it
-// may succeed with the next token.
+// isRefused reports whether the registry refused a call, so that retrying it is useless. A 401 says nothing about the
+// call: it may succeed with the next token.
 func isRefused(err error) bool {
 	p, ok := errors.AsType[*api.Problem](err)
 	return ok && p.Code != "" && !p.Code.Retryable() && p.Status >= 400 && p.Status < 500 && !fault.IsUnknown(err) &&
 		p.Code != api.CodeUnauthorized
 }
 
-// failedItem returns the position of the item for which a request with a number of items has failed, if the error names one.
+// failedItem returns the position of the item for which a request with a number of items has failed, if the error names
+// one.
 func failedItem(err error, items int) (position int, ok bool) {
 	p, ok := errors.AsType[*api.Problem](err)
 	if !ok || p.Position == nil {

@@ -20,7 +20,9 @@ func TestLeaseWithoutTTLHasDefault(t *testing.T) {
 		i := payments("p1")
 		i.Lease = &registry.Lease{DeregisterAfter: registry.Duration(time.Hour)}
 		stored := mustRegister(t, c, i).Instance()
-		if want := (registry.Lease{TTL: registry.Duration(DefaultTTL), DeregisterAfter: i.Lease.DeregisterAfter}); *stored.Lease != want {
+		if want := (registry.Lease{
+			TTL: registry.Duration(DefaultTTL), DeregisterAfter: i.Lease.DeregisterAfter,
+		}); *stored.Lease != want {
 			t.Errorf("got %+v, want %+v", *stored.Lease, want)
 		}
 	})
@@ -111,8 +113,9 @@ func TestWritesStayInTheirCluster(t *testing.T) {
 				r := mustRegister(t, client, payments("p1"))
 				time.Sleep(time.Minute)
 				if !one.has("p1") || two.has("p1") ||
-					registeredBefore && (!one.has("p0") || two.has("p0")) {
-					t.Errorf("registered in cluster one: %v, in cluster two: %v; want all in one", one.state().Len(), two.state().Len())
+					(registeredBefore && (!one.has("p0") || two.has("p0"))) {
+					t.Errorf("registered in cluster one: %v, in cluster two: %v; want all in one", one.state().Len(),
+						two.state().Len())
 				}
 				if err := r.Close(t.Context()); err != nil || one.has("p1") {
 					t.Errorf("still registered after Close: %v", err)
@@ -138,7 +141,8 @@ func TestNoRefusalStopsRegistering(t *testing.T) {
 			f.refusal.Store(nil)
 			time.Sleep(time.Minute)
 			if got := r.Status().State; got != want.after || f.has("p1") != (got == Registered) {
-				t.Errorf("after %q: the state is %s (in the registry: %t), want %s", refusal, got, f.has("p1"), want.after)
+				t.Errorf("after %q: the state is %s (in the registry: %t), want %s", refusal, got,
+					f.has("p1"), want.after)
 			}
 		})
 	}
@@ -198,9 +202,11 @@ func TestWritesReportNoLeaderAndUnknownOutcome(t *testing.T) {
 		cause             func(*faultyNetwork)
 		noLeader, unknown bool
 	}{
-		"no node":                           {func(f *faultyNetwork) { f.away = true }, false, false},
-		"no leader":                         {func(f *faultyNetwork) { f.log.SetLeader(nil) }, true, false},
-		"the leader fails during the write": {func(f *faultyNetwork) { f.refusal.Store(new(fault.Unknown(fault.ErrNoLeader))) }, true, true},
+		"no node":   {func(f *faultyNetwork) { f.away = true }, false, false},
+		"no leader": {func(f *faultyNetwork) { f.log.SetLeader(nil) }, true, false},
+		"the leader fails during the write": {
+			func(f *faultyNetwork) { f.refusal.Store(new(fault.Unknown(fault.ErrNoLeader))) }, true, true,
+		},
 		"the node fails before it responds": {func(f *faultyNetwork) {
 			f.onApplied = func(*http.Request, string) error { f.down(true); return io.EOF }
 		}, false, true},
@@ -210,8 +216,10 @@ func TestWritesReportNoLeaderAndUnknownOutcome(t *testing.T) {
 				r := mustRegister(t, c, payments("p1"))
 				f.set(func() { test.cause(f) })
 				err := write(limited(t), c, r)
-				if err == nil || errors.Is(err, ErrNoLeader) != test.noLeader || errors.Is(err, ErrOutcomeUnknown) != test.unknown {
-					t.Errorf("%s, %s: got %v, want ErrNoLeader: %t, ErrOutcomeUnknown: %t", name, method, err, test.noLeader, test.unknown)
+				if err == nil || errors.Is(err, ErrNoLeader) != test.noLeader ||
+					errors.Is(err, ErrOutcomeUnknown) != test.unknown {
+					t.Errorf("%s, %s: got %v, want ErrNoLeader: %t, ErrOutcomeUnknown: %t", name, method, err,
+						test.noLeader, test.unknown)
 				}
 			})
 		}
@@ -223,9 +231,13 @@ func TestDeadlineDoesNotHideNoLeader(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.log.SetLeader(nil)
 		f.set(func() {
-			f.onRequest = func(r *http.Request, _ string) error { concurrent.Sleep(r.Context(), 7*time.Second); return nil }
+			f.onRequest = func(r *http.Request, _ string) error {
+				concurrent.Sleep(r.Context(), 7*time.Second)
+				return nil
+			}
 		})
-		if _, err := c.Register(limited(t), payments("p1")); !errors.Is(err, ErrNoLeader) || !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := c.Register(limited(t), payments("p1")); !errors.Is(err, ErrNoLeader) ||
+			!errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Register returns %v, want ErrNoLeader and the deadline", err)
 		}
 	})

@@ -24,7 +24,8 @@ const (
 	Refused      State = "refused"      // the registry refused the instance; another try follows every 30 s
 	Deregistered State = "deregistered" // after Close or Drain
 	Abandoned    State = "abandoned"    // the client was closed, so the lease expires
-	Superseded   State = "superseded"   // a newer process has registered the instance; the client waits until that is gone
+	// a newer process has registered the instance; the client waits until that is gone
+	Superseded State = "superseded"
 )
 
 // Reasons for another registration; see [Status.Reason].
@@ -138,7 +139,8 @@ func (r *Registration) Report(ctx context.Context, status registry.Status, outpu
 	return nil
 }
 
-// sendReport sends the last report. If the registry refuses its content, fallback takes its place. The caller must have locked r.
+// sendReport sends the last report. If the registry refuses its content, fallback takes its place.
+// The caller must have locked r.
 func (r *Registration) sendReport(ctx context.Context, fallback *api.HealthReport) error {
 	_, err := apiclient.Do(ctx, r.group.calls, apiclient.ReportHealth(r.name.Service, r.name.ID, *r.report))
 	r.group.mu.Lock()
@@ -195,7 +197,7 @@ func (r *Registration) registered(t target, result registered) {
 	r.document, r.version, r.outdated = t.document, t.version, nil
 	r.stored, r.digest = result.instance, result.digest
 	// The registry drops the report of an earlier process, for example if the lease had expired.
-	r.reportPending = r.reportPending || r.report != nil && result.instance.Reported == registry.Report{}
+	r.reportPending = r.reportPending || (r.report != nil && result.instance.Reported == registry.Report{})
 	r.status.LastHeartbeat, r.status.Index, r.status.Created = time.Now(), result.index, result.created
 	r.setState(Registered, nil)
 	if r.document.Identity {
@@ -217,8 +219,8 @@ func (r *Registration) failed(err error) {
 	}
 }
 
-// superseded records that a newer process has the instance. From then on, r neither sends heartbeats nor deregisters: after a
-// restore, the registry can't tell the two processes apart. The caller must hold group.mu.
+// superseded records that a newer process has the instance. From then on, r neither sends heartbeats nor deregisters:
+// after a restore, the registry can't tell the two processes apart. The caller must hold group.mu.
 func (r *Registration) superseded() {
 	r.outdated, r.mayExist = nil, len(r.uncertain) > 0
 	if r.status.State != Superseded {
@@ -228,7 +230,7 @@ func (r *Registration) superseded() {
 
 // setState changes the state and notifies [Registration.Changes]. The caller must hold group.mu.
 func (r *Registration) setState(state State, err error) {
-	if r.status.State == Deregistered || r.status.State == Abandoned && state != Deregistered {
+	if r.status.State == Deregistered || (r.status.State == Abandoned && state != Deregistered) {
 		return
 	}
 	previous := r.status.State

@@ -31,7 +31,8 @@ func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 		if rc == nil {
 			return l.repairRegistrations(ctx)
 		}
-		traced, endSpan := l.group.tracer.start(ctx, "muster.Register", rc.targets[0].name.Service, rc.targets[0].name.ID)
+		traced, endSpan := l.group.tracer.start(ctx, "muster.Register", rc.targets[0].name.Service,
+			rc.targets[0].name.ID)
 		err := l.group.try(traced, rc)
 		endSpan(&err)
 		l.callDone(rc, err)
@@ -69,7 +70,7 @@ func (l *heartbeatLoop) nextCall() *registerCall {
 			}
 		}
 		document, err := json.Marshal(r.document)
-		if err != nil || len(targets) > 0 && size+len(document) > maxBatchBytes {
+		if err != nil || (len(targets) > 0 && size+len(document) > maxBatchBytes) {
 			r.unlock()
 			continue
 		}
@@ -134,7 +135,8 @@ func (l *heartbeatLoop) repairRegistrations(ctx context.Context) error {
 	return nil
 }
 
-// repair resends a report that the registry does not have, or looks for a successor that is gone. The caller must have locked r.
+// repair resends a report that the registry does not have, or looks for a successor that is gone.
+// The caller must have locked r.
 func (r *Registration) repair(ctx context.Context, failedAt time.Time) error {
 	r.group.mu.Lock()
 	idle, superseded, reportPending := r.closing || r.outdated != nil, r.status.State == Superseded, r.reportPending
@@ -153,8 +155,8 @@ func (r *Registration) repair(ctx context.Context, failedAt time.Time) error {
 	return nil
 }
 
-// outlastSuccessor makes r register again if the newer process has been deregistered or expired for a whole TTL. A process that still
-// runs registers again within this time. The time starts again after a failed call, at failedAt.
+// outlastSuccessor makes r register again if the newer process has been deregistered or expired for a whole TTL. A
+// process that still runs registers again within this time. The time starts again after a failed call, at failedAt.
 func (r *Registration) outlastSuccessor(ctx context.Context, failedAt time.Time) error {
 	response, err := apiclient.Do(ctx, r.group.calls, apiclient.GetInstance(r.name.Service, r.name.ID))
 	if err != nil && !isNotFound(err) {

@@ -169,7 +169,9 @@ func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
 }
 
 // withSuccessor runs a test with two processes that have registered p1 one after the other, the second with the port 2.
-func withSuccessor(t *testing.T, test func(t *testing.T, f *faultyNetwork, first, second *Registration, successor *Client)) {
+func withSuccessor(
+	t *testing.T, test func(t *testing.T, f *faultyNetwork, first, second *Registration, successor *Client),
+) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		first, successor, moved := mustRegister(t, c, payments("p1")), f.client(t), payments("p1")
 		moved.Port = 2
@@ -203,7 +205,8 @@ func TestFirstProcessReturnsWhenItsSuccessorIsGone(t *testing.T) {
 			}
 			time.Sleep(DefaultTTL * 5 / 2)
 			i, err := f.state().Instance("payments", "p1")
-			if s := first.Status(); err != nil || i.Port != 8080 || i.Expired || i.Reported.Output != "busy" || s.State != Registered {
+			if s := first.Status(); err != nil || i.Port != 8080 || i.Expired || i.Reported.Output != "busy" ||
+				s.State != Registered {
 				t.Errorf("%s: got %+v, %v, %+v, want the first process with its report", end, i, err, s)
 			}
 		})
@@ -220,7 +223,8 @@ func TestFirstProcessLeavesARunningSuccessorAlone(t *testing.T) {
 			f.forgetAll()
 			time.Sleep(2 * DefaultTTL)
 		}
-		if a, b := first.Status(), second.Status(); a.State != Superseded || a.Reregistered != 0 || b.State != Registered {
+		if a, b := first.Status(), second.Status(); a.State != Superseded || a.Reregistered != 0 ||
+			b.State != Registered {
 			t.Errorf("after the registry has lost the instance: %+v and %+v, want Superseded and Registered", a, b)
 		}
 	})
@@ -243,7 +247,8 @@ func TestRevivedSuccessorIsNotDeregistered(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		time.Sleep(time.Second)
-		if i, err := f.state().Instance("payments", "p1"); err != nil || i.Port != 2 || f.count("DELETE", time.Time{}) != 1 {
+		if i, err := f.state().Instance("payments", "p1"); err != nil || i.Port != 2 ||
+			f.count("DELETE", time.Time{}) != 1 {
 			t.Errorf("got %+v, %v, want the port 2 after one refused deregistration", i, err)
 		}
 	})
@@ -275,7 +280,8 @@ func TestSuccessorKeepsItsInstanceAfterAnOutage(t *testing.T) {
 			f.down(false)
 			time.Sleep(3 * DefaultTTL)
 		}
-		if a, b := first.Status(), second.Status(); a.Reregistered != 0 || b.State != Registered || f.count("DELETE", time.Time{}) > 0 {
+		if a, b := first.Status(), second.Status(); a.Reregistered != 0 || b.State != Registered ||
+			f.count("DELETE", time.Time{}) > 0 {
 			t.Errorf("got %+v and %+v, want Superseded and Registered without a deregistration", a, b)
 		}
 	})

@@ -14,8 +14,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// requestsOfClients returns how many requests 20 clients send in a minute, if each response is delayed. They keep a registration, report
-// its health, and discover its service. The delay begins before their start, or when they are running.
+// requestsOfClients returns how many requests 20 clients send in a minute, if each response is delayed. They keep a
+// registration, report its health, and discover its service. The delay begins before their start, or when they are
+// running.
 func requestsOfClients(t *testing.T, delay, ttl time.Duration, coldStart bool) (requests int64) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")
@@ -31,7 +32,8 @@ func requestsOfClients(t *testing.T, delay, ttl time.Duration, coldStart bool) (
 			c := newClient(t, func(c *Config) { c.Timeout = 0 }, cluster.nodes...)
 			t.Cleanup(concurrent.Start(t.Context(), func(ctx context.Context) {
 				service := fmt.Sprint("s", n)
-				r, err := c.Register(ctx, registry.Instance{Service: service, Address: "127.0.0.1", Port: 80}, WithTTL(ttl))
+				r, err := c.Register(ctx, registry.Instance{Service: service, Address: "127.0.0.1", Port: 80},
+					WithTTL(ttl))
 				for step := 1; err == nil && concurrent.Sleep(ctx, 100*time.Millisecond); step++ {
 					if _, err = c.Discover(ctx, service); err == nil && step%200 == 0 {
 						err = r.Report(ctx, registry.Healthy, "")
@@ -60,7 +62,8 @@ func TestSlowerClusterGetsNoMoreRequests(t *testing.T) {
 			usual := requestsOfClients(t, 0, ttl, coldStart)
 			for _, delay := range []time.Duration{2 * time.Second, 4 * time.Second, 6 * time.Second} {
 				ratio := float64(requestsOfClients(t, delay, ttl, coldStart)) / float64(usual)
-				t.Logf("cold start: %v, TTL %s, delay %s: %.2f times the %d requests without a delay", coldStart, ttl, delay, ratio, usual)
+				t.Logf("cold start: %v, TTL %s, delay %s: %.2f times the %d requests without a delay", coldStart, ttl,
+					delay, ratio, usual)
 				if ratio > 1.25 {
 					t.Error("want at most 1.25")
 				}

@@ -70,7 +70,8 @@ func (c *Client) manageSubscriptions(ctx context.Context) {
 	}
 }
 
-// watchedButExcluded returns the excluded services that have a watcher. For the others, the next call of Discover asks again.
+// watchedButExcluded returns the excluded services that have a watcher.
+// For the others, the next call of Discover asks again.
 func (c *cache) watchedButExcluded() (services []*cachedService) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,7 +130,7 @@ func (c *cache) reviewSubscriptions(ctx context.Context) (outdated []*cachedServ
 		case unused(s, c.linger+forgetAfter):
 			delete(c.services, name)
 		}
-		started = started || s.subscribed && s.version.index > 0
+		started = started || (s.subscribed && s.version.index > 0)
 	}
 	empty = changed
 	joined := false

@@ -108,16 +108,19 @@ func TestClientOutlastsARevokedToken(t *testing.T) {
 		}
 		start := time.Now()
 		_, err := c.client.Register(limited(t), registry.Instance{Service: "payments", Address: "127.0.0.1", Port: 81})
-		if _, readErr := c.client.Discover(limited(t), "orders"); !errors.Is(err, ErrUnauthorized) || !errors.Is(readErr, ErrUnauthorized) ||
+		if _, readErr := c.client.Discover(limited(t), "orders"); !errors.Is(err, ErrUnauthorized) ||
+			!errors.Is(readErr, ErrUnauthorized) ||
 			time.Since(start) > time.Second {
-			t.Errorf("new calls return %v and %v after %s, want ErrUnauthorized immediately", err, readErr, time.Since(start))
+			t.Errorf("new calls return %v and %v after %s, want ErrUnauthorized immediately", err, readErr,
+				time.Since(start))
 		}
 
 		c.writeToken("payments", "orders")
 		time.Sleep(10 * time.Second)
 		c.wantDiscovered("payments", 3)
 		_ = c.client.Close()
-		if log := c.log.String(); strings.Count(log, "does not accept the credentials") != 1 || strings.Contains(log, "muster_") {
+		if log := c.log.String(); strings.Count(log, "does not accept the credentials") != 1 ||
+			strings.Contains(log, "muster_") {
 			t.Errorf("want one warning and no secret in the log:\n%s", log)
 		}
 	})

@@ -38,7 +38,8 @@ func TestEachCallHasASpanWithItsTries(t *testing.T) {
 		}
 	}
 	want := []string{
-		"muster.Register", "muster.Report", "muster.Discover service_not_found", "muster.Drain", "muster.Register", "muster.Deregister",
+		"muster.Register", "muster.Report", "muster.Discover service_not_found", "muster.Drain", "muster.Register",
+		"muster.Deregister",
 	}
 	if !slices.Equal(calls, want) {
 		t.Errorf("got the calls %q, want %q", calls, want)
@@ -81,7 +82,8 @@ func TestRegistrationInTheBackgroundHasASpan(t *testing.T) {
 			break
 		}
 	}
-	if spans := recorder.Started(); len(spans) != 2 || spans[0].Name() != "muster.Register" || !spans[1].Parent().Equal(spans[0].SpanContext()) {
+	if spans := recorder.Started(); len(spans) != 2 || spans[0].Name() != "muster.Register" ||
+		!spans[1].Parent().Equal(spans[0].SpanContext()) {
 		t.Errorf("got %d spans, want muster.Register and its try", len(spans))
 	}
 }

@@ -136,7 +136,9 @@ func TestHeartbeatsSkipUnresponsiveNodesWithinTheTTL(t *testing.T) {
 func TestCloseReportsNoLeader(t *testing.T) {
 	withThreeNodes(t, func(t *testing.T, cluster *testCluster, _ *Client, r *Registration) {
 		for _, n := range cluster.nodes {
-			n.intercept(func(w http.ResponseWriter, r *http.Request) bool { return delayed(7*time.Second)(w, r) || refuse(w, r) })
+			n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
+				return delayed(7*time.Second)(w, r) || refuse(w, r)
+			})
 		}
 		if err := r.Close(t.Context()); !errors.Is(err, ErrNoLeader) {
 			t.Errorf("got %v, want %v", err, ErrNoLeader)
@@ -152,7 +154,9 @@ func TestWatchUsesTheCacheFileWithinASecond(t *testing.T) {
 		startNode(t, cluster).intercept(unresponsive)
 		cluster.nodes[0].intercept(unresponsive)
 		var log levels
-		c := newClient(t, func(c *Config) { c.CacheFile, c.Logger = file, slog.New(slog.NewTextHandler(&log, nil)) }, cluster.nodes...)
+		c := newClient(t, func(c *Config) {
+			c.CacheFile, c.Logger = file, slog.New(slog.NewTextHandler(&log, nil))
+		}, cluster.nodes...)
 		began := time.Now()
 		if err := firstSnapshot(limited(t), c); err != nil || time.Since(began) > time.Second {
 			t.Errorf("got %v after %s, want the instance of the file within a second", err, time.Since(began))
@@ -214,7 +218,9 @@ func TestOldCacheIsLoggedOnce(t *testing.T) {
 				cluster.put("payments", "p1", registry.Healthy)
 				n := startNode(t, cluster)
 				var log levels
-				c := newClient(t, func(c *Config) { c.Linger, c.Logger = time.Hour, slog.New(slog.NewTextHandler(&log, nil)) }, n)
+				c := newClient(t, func(c *Config) {
+					c.Linger, c.Logger = time.Hour, slog.New(slog.NewTextHandler(&log, nil))
+				}, n)
 				if err := firstSnapshot(limited(t), c); err != nil {
 					t.Fatal(err)
 				}

@@ -16,8 +16,8 @@ import (
 //
 // Watch also yields errors, and continues afterwards:
 //
-//   - [ErrLost] if no node responds or accepts the token. The last snapshot may be outdated. If there was none, the watch
-//     first yields what the cache holds.
+//   - [ErrLost] if no node responds or accepts the token. The last snapshot may be outdated. If there was none, the
+//     watch first yields what the cache holds.
 //   - [ErrForbidden] if the token may not read the service, and [ErrTooLarge] if the service is too large.
 //   - [ErrNewHistory] if the next snapshot may be older than the last one.
 //
@@ -103,8 +103,8 @@ func (c *cache) removeWatcher(w *watcher) {
 	concurrent.Notify(c.ackReady)
 }
 
-// stopWaiting makes the cached data of a service usable if the stream has not delivered it yet, and reports whether that is so.
-// The data must include the writes of the client up to the index written, and what it has read.
+// stopWaiting makes the cached data of a service usable if the stream has not delivered it yet, and reports whether
+// that is so. The data must include the writes of the client up to the index written, and what it has read.
 func (c *cache) stopWaiting(s *cachedService, written uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

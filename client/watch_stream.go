@@ -187,7 +187,8 @@ func (c *Client) acknowledge(ctx context.Context) {
 		case err == nil:
 			acknowledged = index
 			delays.Reset()
-			concurrent.Sleep(ctx, min(3*time.Since(start), maxAckPause)) // A busy node gets fewer, and has time for heartbeats.
+			// A busy node gets fewer, and has time for heartbeats.
+			concurrent.Sleep(ctx, min(3*time.Since(start), maxAckPause))
 		case errors.Is(err, api.ErrWatchNotFound) || errors.Is(err, fault.ErrConflict): // The stream has ended.
 		case delays.Wait(ctx):
 			concurrent.Notify(c.cache.ackReady)
@@ -195,9 +196,9 @@ func (c *Client) acknowledge(ctx context.Context) {
 	}
 }
 
-// DelayAcknowledgement lets the loop of a [Client.Watch] continue without acknowledging the snapshot that it has just received. Drains wait
-// until the returned function is called. Use it if calls to a removed instance are still running. Call the function within seconds, because
-// later changes of all services are not acknowledged either.
+// DelayAcknowledgement lets the loop of a [Client.Watch] continue without acknowledging the snapshot that it has just
+// received. Drains wait until the returned function is called. Use it if calls to a removed instance are still running.
+// Call the function within seconds, because later changes of all services are not acknowledged either.
 func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -232,8 +233,8 @@ func (c *cache) nextAck() (node, watch string, index uint64) {
 	return sub.node, sub.watch, index
 }
 
-// handledIndex returns the index before the first change that a consumer has not handled yet, or the highest number if there is none. The
-// caller must hold the lock of the cache.
+// handledIndex returns the index before the first change that a consumer has not handled yet, or the highest number if
+// there is none. The caller must hold the lock of the cache.
 func (s *cachedService) handledIndex() uint64 {
 	index := uint64(math.MaxUint64)
 	for w := range s.watchers {

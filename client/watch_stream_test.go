@@ -62,7 +62,8 @@ func TestWatchWaitsForNodesThatAreBehind(t *testing.T) {
 		c := newClient(t, func(c *Config) { c.InOrder = true }, ahead, lagging)
 		cluster.put("a", "a2", registry.Healthy)
 		told := 0
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute) // the penalty of a failed node lasts up to a minute
+		// the penalty of a failed node lasts up to a minute
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		for _, err := range c.Watch(ctx, "a") {
 			if errors.Is(err, ErrNewHistory) {
@@ -169,7 +170,7 @@ func TestWatchLeavesFrozenNodeWithin20Seconds(t *testing.T) {
 			cluster.put("payments", "p2", registry.Healthy)
 			froze = time.Now()
 		}
-		if took := time.Since(froze); took > 21*time.Second || ctx.Err() == nil && took < time.Second {
+		if took := time.Since(froze); took > 21*time.Second || (ctx.Err() == nil && took < time.Second) {
 			t.Errorf("p2 was seen after %s, want 1 to 21 s", took)
 		}
 	})
@@ -200,7 +201,8 @@ func TestWatchEndsOnTheNodeWithTheLastService(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if ended() != 1 || c.cache.currentSubscription().names != nil {
-			t.Errorf("%d watches ended; still subscribed: %v, want 1 and none", ended(), c.cache.currentSubscription().names)
+			t.Errorf("%d watches ended; still subscribed: %v, want 1 and none", ended(),
+				c.cache.currentSubscription().names)
 		}
 	})
 }

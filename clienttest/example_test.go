@@ -41,7 +41,8 @@ func ExampleServer_Instances() {
 	s := clienttest.NewServer()
 	defer s.Close()
 	ctx := context.Background()
-	r, err := s.Client().Register(ctx, registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080})
+	r, err := s.Client().
+		Register(ctx, registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080})
 	if err != nil {
 		log.Fatal(err)
 	}

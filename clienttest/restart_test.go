@@ -62,7 +62,10 @@ func TestRequestsOfAnOldProcessAreRefused(t *testing.T) {
 			{"PUT", p1, `{` + document + `, "registration_id": "old"}`, 409, "newer process"},
 			{"PUT", p1 + "/health", `{"status": "unhealthy", "registration_id": "old"}`, 409, "superseded"},
 			{"POST", p1 + "/heartbeat", `{"registration_id": "old"}`, 409, "superseded"},
-			{"POST", "/v1/heartbeats", `{"instances": [{` + old + `}]}`, 200, `"conflict":[{"service":"payments","id":"p1"}]`},
+			{
+				"POST", "/v1/heartbeats", `{"instances": [{` + old + `}]}`, 200,
+				`"conflict":[{"service":"payments","id":"p1"}]`,
+			},
 			{"DELETE", p1 + "?registration_id=old", "", 409, "superseded"},
 			{"POST", "/v1/batch", batch("register", old+","+document), 409, `"position":0`},
 			{"POST", "/v1/batch?again=true", batch("register", forgotten+","+document), 409, `"position":0`},

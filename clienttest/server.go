@@ -1,11 +1,11 @@
 // Package clienttest provides a registry for tests of applications that use package client.
 //
 // A [Server] has the HTTP API, the leases and the drains of a node, but keeps everything in memory and starts within
-// milliseconds. It runs no health checks: the checks of an instance have the status that is reported for them. Calls that
-// change the cluster fail.
+// milliseconds. It runs no health checks: the checks of an instance have the status that is reported for them. Calls
+// that change the cluster fail.
 //
-// The package contains most of the server, so import it only in tests. Its functions panic after an error, like those of
-// [net/http/httptest].
+// The package contains most of the server, so import it only in tests.
+// Its functions panic after an error, like those of [net/http/httptest].
 package clienttest
 
 import (
@@ -109,8 +109,8 @@ func (s *Server) SetPolicy(p registry.Policy) {
 	must(err)
 }
 
-// Instances returns the instances of a service in every status, sorted by ID, for example to check what an application has
-// registered.
+// Instances returns the instances of a service in every status, sorted by ID, for example to check what an application
+// has registered.
 func (s *Server) Instances(service string) (instances []registry.Instance) {
 	state, err := s.node.Read(context.Background(), node.Caller{}, node.Consistency{})
 	must(err)

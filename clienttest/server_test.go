@@ -104,7 +104,8 @@ func TestClientsKnowAChangeWhenItReturns(t *testing.T) {
 			s.ReportHealth("payments", "p1", "", status)
 			for _, c := range clients {
 				if i, err := c.Discover(t.Context(), "payments"); (len(i) == 1) != (status == registry.Healthy) {
-					t.Fatalf("%s after %s: %d instances, %v; want the instance only while it is healthy", status, time.Since(start), len(i), err)
+					t.Fatalf("%s after %s: %d instances, %v; want the instance only while it is healthy", status,
+						time.Since(start), len(i), err)
 				}
 			}
 		}

@@ -8,9 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// Raft v1.8.0 has a harmless data race when the address of a server changes: updateLastAppended in replication.go reads the
-// id without a lock. The race detector would blame any test that runs at that moment. So with the race detector, test nodes
-// never write a new address, and tests that need one run without it.
+// Raft v1.8.0 has a harmless data race when the address of a server changes: updateLastAppended in replication.go reads
+// the id without a lock. The race detector would blame any test that runs at that moment. So with the race detector,
+// test nodes never write a new address, and tests that need one run without it.
 func needAddressChanges(t *testing.T) {
 	t.Helper()
 	if testutil.RaceDetector {

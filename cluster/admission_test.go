@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// copyNode restarts a node, and returns another one at new addresses with a copy of its data directory. The copy does not run yet.
+// copyNode restarts a node, and returns another one at new addresses with a copy of its data directory.
+// The copy does not run yet.
 func (n *testNode) copyNode() *testNode {
 	n.t.Helper()
 	n.stop()
@@ -46,14 +47,16 @@ func TestCopiesDoNotReachTheOriginalCluster(t *testing.T) {
 				}
 				for _, n := range copies {
 					testutil.Eventually(t, testTimeout, func() error {
-						if err := n.Removed(); err == nil || !strings.Contains(err.Error(), "uses a copy of the data directory") {
+						if err := n.Removed(); err == nil ||
+							!strings.Contains(err.Error(), "uses a copy of the data directory") {
 							return fmt.Errorf("the copy of %s says %w, want that it is a copy", n.config.Self.Name, err)
 						}
 						return nil
 					})
 				}
 
-				// A copy does not take the place of its original during a restart, also not on a node that has forgotten the refusal.
+				// A copy does not take the place of its original during a restart, also not on a node that has
+				// forgotten the refusal.
 				c.nodes[0].stop()
 				c.nodes[2].stop()
 				c.nodes[2].start()

@@ -57,7 +57,8 @@ func TestClustersOfOneAndTwoNodes(t *testing.T) {
 				leader.StepDown(testContext(t))
 				leader.stop()
 				for _, o := range c.others(leader) {
-					leader.config.Gossip.Join = append(leader.config.Gossip.Join, o.GossipAddr()) // Its own address has changed.
+					// Its own address has changed.
+					leader.config.Gossip.Join = append(leader.config.Gossip.Join, o.GossipAddr())
 				}
 				leader.move().start()
 				if again := c.commit("again"); again <= index {
@@ -133,7 +134,8 @@ func TestBootstrapExcludesANodeThatVotedForAnotherCluster(t *testing.T) {
 		first := w.newNode("n1", expect2).start()
 		second := w.newNode("n2", joining(first), expect2).open()
 		elsewhere := ulid.Make().String()
-		if err := second.receive("bootstrap/vote", voteFor(elsewhere, peer.Member{RaftID: "gone"}, second.Self())); err != nil {
+		if err := second.receive("bootstrap/vote",
+			voteFor(elsewhere, peer.Member{RaftID: "gone"}, second.Self())); err != nil {
 			t.Fatal(err)
 		}
 		if err := second.Start(); err != nil {

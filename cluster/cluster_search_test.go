@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// The first address may lead to another cluster than the second, slower one. The reason for waiting is logged once, 5 s after the
-// first decision.
+// The first address may lead to another cluster than the second, slower one.
+// The reason for waiting is logged once, 5 s after the first decision.
 func TestNodeAsksAllJoinAddressesBeforeItDecides(t *testing.T) {
 	t.Parallel()
 	const reason = "of the 3 expected voters have met"
@@ -20,19 +20,24 @@ func TestNodeAsksAllJoinAddressesBeforeItDecides(t *testing.T) {
 		join    func(*testNetwork) []string
 		decides time.Duration
 	}{
-		"all have responded":   {func(w *testNetwork) []string { return []string{w.newGossipOnly().GossipAddr()} }, 0},
-		"one does not respond": {func(w *testNetwork) []string { return []string{w.listenUnresponsive()} }, time.Second},
+		"all have responded": {func(w *testNetwork) []string { return []string{w.newGossipOnly().GossipAddr()} }, 0},
+		"one does not respond": {
+			func(w *testNetwork) []string { return []string{w.listenUnresponsive()} }, time.Second,
+		},
 		"there is none to ask": {func(*testNetwork) []string { return nil }, 0},
 	} {
 		simulate(t, func(t *testing.T, w *testNetwork) {
-			logs := w.newNode("n2", func(config *Config) { config.Self.BootstrapExpect, config.Gossip.Join = 3, c.join(w) }).start().logs
+			logs := w.newNode("n2", func(config *Config) {
+				config.Self.BootstrapExpect, config.Gossip.Join = 3, c.join(w)
+			}).start().logs
 			for _, step := range []struct {
 				wait time.Duration
 				want int
 			}{{c.decides + 4900*time.Millisecond, 0}, {300 * time.Millisecond, 1}, {time.Minute, 1}} {
 				time.Sleep(step.wait)
 				if got := len(logs.Lines(reason)); got != step.want {
-					t.Errorf("%s: after %s more, the reason was logged %d times, want %d", name, step.wait, got, step.want)
+					t.Errorf("%s: after %s more, the reason was logged %d times, want %d", name, step.wait,
+						got, step.want)
 				}
 			}
 		})
@@ -47,7 +52,9 @@ func TestWrongPeerAddressIsExplained(t *testing.T) {
 		n.waitForReason("can't connect to 127.0.0.1:1; check the firewall, and --peer-addr or --advertise-peer")
 
 		first := w.newNode("first", func(c *Config) { c.Self.BootstrapExpect = 2 }).start()
-		w.newNode("second", joining(first), func(c *Config) { c.Self.BootstrapExpect, c.Self.PeerAddr = 2, "127.0.0.1:1" }).start()
+		w.newNode("second", joining(first), func(c *Config) {
+			c.Self.BootstrapExpect, c.Self.PeerAddr = 2, "127.0.0.1:1"
+		}).start()
 		first.waitForReason("check the firewall, and its --peer-addr or --advertise-peer")
 	})
 }

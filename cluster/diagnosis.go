@@ -31,7 +31,8 @@ const (
 	udpInterval = 10 * time.Second
 )
 
-// Diagnose measures the disk of this node, and opens new connections to all other members. It takes up to 3 s and needs no leader.
+// Diagnose measures the disk of this node, and opens new connections to all other members.
+// It takes up to 3 s and needs no leader.
 func (m *Member) Diagnose(ctx context.Context) api.Diagnosis {
 	ctx, cancel := context.WithTimeoutCause(ctx, diagnosisTimeout, fmt.Errorf("no result within %s", diagnosisTimeout))
 	defer cancel()
@@ -69,7 +70,8 @@ func (m *Member) medianSyncTime(ctx context.Context) (time.Duration, error) {
 	return durations[(len(durations)-1)/2], nil
 }
 
-// logBlockedUDP logs which members respond at their peer port but not over UDP, whenever that changes. It returns when ctx ends.
+// logBlockedUDP logs which members respond at their peer port but not over UDP, whenever that changes.
+// It returns when ctx ends.
 func (m *Member) logBlockedUDP(ctx context.Context) {
 	for logged := ""; concurrent.Sleep(ctx, udpInterval); {
 		var blocked []string

@@ -38,12 +38,14 @@ func TestBlockedUDPIsLoggedOnce(t *testing.T) {
 
 		closed.Store(true)
 		time.Sleep(5 * udpInterval)
-		if link := n1.Diagnose(t.Context()).Links[2]; link.GossipUDPError == "" || link.GossipTCPError+link.PeerError != "" {
+		if link := n1.Diagnose(t.Context()).Links[2]; link.GossipUDPError == "" ||
+			link.GossipTCPError+link.PeerError != "" {
 			t.Errorf("the link is %+v, want an error only for UDP", link)
 		}
 		closed.Store(false)
 		n1.logs.WaitFor(t, "over UDP again")
-		if lines := n1.logs.Lines("some nodes respond over TCP"); len(lines) != 1 || !strings.Contains(lines[0], "n4 ("+n4.GossipAddr()) {
+		if lines := n1.logs.Lines("some nodes respond over TCP"); len(lines) != 1 ||
+			!strings.Contains(lines[0], "n4 ("+n4.GossipAddr()) {
 			t.Errorf("got %q, want one line that names n4", lines)
 		}
 	})

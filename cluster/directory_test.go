@@ -42,7 +42,8 @@ func TestNodeURLsIncludeReadReplicas(t *testing.T) {
 		c := w.startCluster(1)
 		replica := c.add("replica", func(c *Config) { c.Self.NonVoter, c.Self.HTTPAddr = true, "127.0.0.1:2" }).start()
 		c.waitForServers(c.nodes, c.serversWith(replica)...)
-		if got, want := c.nodes[0].NodeURLs(), []string{"http://127.0.0.1:1", "http://127.0.0.1:2"}; !slices.Equal(got, want) {
+		if got, want := c.nodes[0].NodeURLs(),
+			[]string{"http://127.0.0.1:1", "http://127.0.0.1:2"}; !slices.Equal(got, want) {
 			t.Errorf("the URLs are %q, want %q", got, want)
 		}
 	})

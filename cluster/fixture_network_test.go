@@ -21,7 +21,8 @@ func simulate(t *testing.T, test func(t *testing.T, w *testNetwork)) {
 	clustertest.Simulate(t, func(t *testing.T, w *clustertest.Network) { test(t, &testNetwork{Network: w, t: t}) })
 }
 
-// loopback returns a network of sockets, in real time. It can't disconnect nodes, and the leader may change at any time.
+// loopback returns a network of sockets, in real time.
+// It can't disconnect nodes, and the leader may change at any time.
 func loopback(t *testing.T) *testNetwork { return &testNetwork{t: t} }
 
 // move gives a node new addresses for its next start.

@@ -53,9 +53,10 @@ type testNode struct {
 func (w *testNetwork) newNode(name string, change ...func(*Config)) *testNode {
 	t := w.t
 	n := &testNode{t: t, network: w, logs: &clustertest.Logs{}, config: Config{
-		DataDir: t.TempDir(), PeerAddr: "127.0.0.1:0", Network: peer.TCP{}, Gossip: gossip.Config{Listen: "127.0.0.1:0"},
-		Self: peer.Info{Name: name, HTTPAddr: "127.0.0.1:1", BootstrapExpect: 1},
-		Raft: consensus.Config{Multiplier: 1, Stalls: diskstall.NewMonitor(1, slog.New(slog.DiscardHandler))},
+		DataDir: t.TempDir(), PeerAddr: "127.0.0.1:0", Network: peer.TCP{},
+		Gossip: gossip.Config{Listen: "127.0.0.1:0"},
+		Self:   peer.Info{Name: name, HTTPAddr: "127.0.0.1:1", BootstrapExpect: 1},
+		Raft:   consensus.Config{Multiplier: 1, Stalls: diskstall.NewMonitor(1, slog.New(slog.DiscardHandler))},
 	}}
 	n.move()
 	for _, f := range change {
@@ -209,7 +210,8 @@ func (w *testNetwork) startCluster(n int, change ...func(*Config)) *testCluster 
 	w.t.Helper()
 	c := &testCluster{t: w.t, network: w}
 	for i := range n {
-		c.add(fmt.Sprintf("n%d", i+1), append([]func(*Config){func(c *Config) { c.Self.BootstrapExpect = n }}, change...)...).start()
+		c.add(fmt.Sprintf("n%d", i+1),
+			append([]func(*Config){func(c *Config) { c.Self.BootstrapExpect = n }}, change...)...).start()
 	}
 	c.leader()
 	return c
@@ -287,8 +289,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, ignoredGoroutines()...)
 }
 
-// ignoredGoroutines lists goroutines that may stay after a stop: probes of memberlist that wait some seconds for a response,
-// and futures without a result after Raft has shut down.
+// ignoredGoroutines lists goroutines that may stay after a stop: probes of memberlist that wait some seconds for a
+// response, and futures without a result after Raft has shut down.
 func ignoredGoroutines(others ...goleak.Option) []goleak.Option {
 	return slices.Concat(others, []goleak.Option{
 		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"),
@@ -296,7 +298,8 @@ func ignoredGoroutines(others ...goleak.Option) []goleak.Option {
 	})
 }
 
-// waitForServers waits until the nodes have exactly these servers in their configuration, as name:voter or name:nonvoter.
+// waitForServers waits until the nodes have exactly these servers in their configuration, as name:voter or
+// name:nonvoter.
 func (c *testCluster) waitForServers(nodes []*testNode, want ...string) {
 	c.t.Helper()
 	slices.Sort(want)

@@ -35,8 +35,8 @@ func FuzzPeerInput(f *testing.F) {
 	f.Fuzz(func(t *testing.T, input uint8, b []byte) { inputs[int(input)%len(inputs)].send(t, b) })
 }
 
-// callOf returns a function that sends a request to a single node. The node is the leader if it expects one voter. Otherwise it has
-// no cluster.
+// callOf returns a function that sends a request to a single node. The node is the leader if it expects one voter.
+// Otherwise it has no cluster.
 func callOf(name string, expect int) func(*testing.T, []byte) {
 	return func(t *testing.T, request []byte) {
 		simulate(t, func(t *testing.T, w *testNetwork) {
@@ -48,7 +48,8 @@ func callOf(name string, expect int) func(*testing.T, []byte) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			if _, err := n.Port.CallLocal(ctx, name, request); name != "relay" && strings.HasPrefix(fmt.Sprint(err), "no such call") {
+			if _, err := n.Port.CallLocal(ctx, name, request); name != "relay" &&
+				strings.HasPrefix(fmt.Sprint(err), "no such call") {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second) // Background work uses what the call has stored.

@@ -56,7 +56,8 @@ func (f *foreignNode) tell(to *testNode, raftID, host string, meta peer.Info) {
 	encoded, _ := json.Marshal(meta)
 	message := bytes.NewBuffer([]byte{aliveMessage})
 	codec.NewEncoder(message, &codec.MsgpackHandle{}).MustEncode(map[string]any{
-		"Incarnation": uint32(math.MaxUint32), "Node": raftID, "Addr": []byte(net.ParseIP(host)), "Port": simnet.GossipPort,
+		"Incarnation": uint32(math.MaxUint32), "Node": raftID, "Addr": []byte(net.ParseIP(host)),
+		"Port": simnet.GossipPort,
 		"Meta": encoded, "Vsn": []byte{1, 5, 2, 0, 0, 0},
 	})
 	_, _ = f.WriteTo(message.Bytes(), to.GossipAddr())
@@ -90,7 +91,8 @@ func TestForgedGossipChangesNothingAboutAMember(t *testing.T) {
 				forge(&meta)
 				for range 1000 {
 					s.tell(follower, leader.RaftID(), leader.host, meta)
-					if url, name := follower.LeaderURL(), follower.LeaderName(); url != "http://127.0.0.1:1" || name != leader.config.Self.Name {
+					if url, name := follower.LeaderURL(), follower.LeaderName(); url != "http://127.0.0.1:1" ||
+						name != leader.config.Self.Name {
 						t.Fatalf("the leader is %q at %q, want its own name and address", name, url)
 					}
 				}
@@ -98,7 +100,8 @@ func TestForgedGossipChangesNothingAboutAMember(t *testing.T) {
 					t.Errorf("a write through the follower: %v", err)
 				}
 				waitForAlive(t, []*gossip.Gossip{follower.Gossip}, 3)
-				if got, _ := follower.Gossip.Node(leader.RaftID()); got.HTTPAddr != "127.0.0.1:1" || got.Name != leader.config.Self.Name {
+				if got, _ := follower.Gossip.Node(leader.RaftID()); got.HTTPAddr != "127.0.0.1:1" ||
+					got.Name != leader.config.Self.Name {
 					t.Errorf("gossip has %+v, want what the leader says", got)
 				}
 				if got := s.connections.Load(); got > 300 {
@@ -120,7 +123,8 @@ func TestHTTPAddressIsUnknownUntilTheMemberHasToldIt(t *testing.T) {
 		n.stop()
 		s.tell(n.start(), other.RaftID(), foreignHost, meta)
 		waitForAlive(t, []*gossip.Gossip{n.Gossip}, 2)
-		if got := fmt.Sprint(n.NodeURLs(), n.Describe(t.Context()).Nodes, n.Addresses()); strings.Contains(got, foreignHost) {
+		if got := fmt.Sprint(n.NodeURLs(), n.Describe(t.Context()).Nodes, n.Addresses()); strings.Contains(got,
+			foreignHost) {
 			t.Errorf("the node shows %s, want nothing of the foreign node", got)
 		}
 
@@ -149,7 +153,8 @@ func TestRequestWaitsUntilTheNodeAtAHintedAddressConfirmsItsID(t *testing.T) {
 		if err := liar.Start(); err != nil {
 			t.Fatal(err)
 		}
-		s.tell(n, liar.RaftID(), foreignHost, peer.Info{Name: "liar", ClusterID: n.ClusterID(), PeerAddr: liar.PeerAddr()})
+		s.tell(n, liar.RaftID(), foreignHost,
+			peer.Info{Name: "liar", ClusterID: n.ClusterID(), PeerAddr: liar.PeerAddr()})
 		waitForAlive(t, []*gossip.Gossip{n.Gossip}, 2)
 		if _, err := n.Call(testContext(t), liar.RaftID(), "secret", nil); !errors.Is(err, peer.ErrUnreachable) {
 			t.Errorf("the call: %v, want ErrUnreachable", err)
@@ -224,7 +229,9 @@ func TestClusterRefusesTheMemberAfterTheLimit(t *testing.T) {
 		n := c.leader()
 		var last peer.Member
 		for i := range peer.MaxMembers - 1 {
-			last = peer.Member{RaftID: fmt.Sprint("X", i), Name: fmt.Sprint("x", i), PeerAddr: "127.0.9.9:1", CommandVersion: 99}
+			last = peer.Member{
+				RaftID: fmt.Sprint("X", i), Name: fmt.Sprint("x", i), PeerAddr: "127.0.9.9:1", CommandVersion: 99,
+			}
 			if err := n.receive("join", last); err != nil {
 				t.Fatal(err)
 			}
@@ -286,7 +293,8 @@ func TestGossipFollowsTheAdvertisedName(t *testing.T) {
 		if id := n.ClusterID(); id != "" {
 			t.Fatalf("the node has formed cluster %s before it could see another", id)
 		}
-		for _, address := range []string{"127.0.9.9:7302", n.host + ":7302"} { // The first is that of the last container.
+		// The first is that of the last container.
+		for _, address := range []string{"127.0.9.9:7302", n.host + ":7302"} {
 			resolved.Store(new(netip.MustParseAddrPort(address)))
 			testutil.Eventually(t, testTimeout, func() error {
 				if got, _ := c.nodes[0].Gossip.Node(n.RaftID()); got.GossipAddr != address {

@@ -43,7 +43,8 @@ func TestJoinWithTheNameOfALiveNodeIsRejected(t *testing.T) {
 			t.Error("the message names no flag")
 		}
 		if twin.ClusterID() != "" || len(c.nodes[0].Members()) != 1 {
-			t.Errorf("the node is in cluster %q; servers %v, want no cluster and one server", twin.ClusterID(), c.nodes[0].Members())
+			t.Errorf("the node is in cluster %q; servers %v, want no cluster and one server", twin.ClusterID(),
+				c.nodes[0].Members())
 		}
 	})
 }

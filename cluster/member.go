@@ -5,8 +5,8 @@
 //	consensus   replicates a log of commands with Raft
 //	membership  decides who is a member
 //
-// They know nothing of services and instances. [New] opens the files and the peer port. Then set the handlers for calls of other
-// nodes, and call [Member.Start].
+// They know nothing of services and instances. [New] opens the files and the peer port. Then set the handlers for calls
+// of other nodes, and call [Member.Start].
 //
 // This package is part of the Muster server. It is not a stable API.
 package cluster
@@ -30,10 +30,11 @@ import (
 	"github.com/musterhq/muster/store/raftlog"
 )
 
-// Config is the configuration of a [Member]. The caller validates it, because only the caller can name the flag to correct.
+// Config is the configuration of a [Member]. The caller validates it, because only the caller can name the flag to
+// correct.
 type Config struct {
-	// Self describes this node to the others. The member sets RaftID, ClusterID, HTTPS and GossipAddr. The default of PeerAddr is
-	// the address that the node listens on.
+	// Self describes this node to the others. The member sets RaftID, ClusterID, HTTPS and GossipAddr. The default of
+	// PeerAddr is the address that the node listens on.
 	Self peer.Info
 
 	DataDir  string // the identity, the log, the vote and the snapshots; used by one process at a time
@@ -117,8 +118,8 @@ func (m *Member) assemble(ctx context.Context, c Config, identity *membership.Id
 	return nil
 }
 
-// Start starts gossip and Raft, and looks for a cluster if the node has none. It does not wait for a leader. After an error, call
-// [Member.Close].
+// Start starts gossip and Raft, and looks for a cluster if the node has none. It does not wait for a leader. After an
+// error, call [Member.Close].
 func (m *Member) Start() error {
 	var ctx context.Context
 	ctx, m.cancel = context.WithCancel(context.Background())
@@ -171,8 +172,8 @@ func (m *Member) failStalled(err error) {
 	m.fail(err)
 }
 
-// ClosePorts closes the peer port and the gossip port without waiting for the disk. A thread that waits in the kernel can keep a
-// process from exiting. With its ports closed, the other nodes treat it as stopped.
+// ClosePorts closes the peer port and the gossip port without waiting for the disk. A thread that waits in the kernel
+// can keep a process from exiting. With its ports closed, the other nodes treat it as stopped.
 func (m *Member) ClosePorts() {
 	m.Port.Close()
 	_ = m.Gossip.Stop() // The process exits anyway.
@@ -184,8 +185,8 @@ func (m *Member) AnnounceStop(ctx context.Context) {
 	m.Announce(ctx)
 }
 
-// Close stops the member and closes its files. The node stays in the cluster. Call AnnounceStop and StepDown first. The context
-// limits how long Close waits for other nodes. Close can be called before Start, or after Start has failed.
+// Close stops the member and closes its files. The node stays in the cluster. Call AnnounceStop and StepDown first. The
+// context limits how long Close waits for other nodes. Close can be called before Start, or after Start has failed.
 func (m *Member) Close(ctx context.Context) error {
 	m.cancel()
 	err := errors.Join(m.Gossip.Stop(), m.Stop(ctx))

@@ -10,11 +10,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// ExportRaftMetrics exports a selection of what Raft, its log store and memberlist measure, as metrics whose names begin with muster_raft
-// and muster_gossip. The libraries have one destination per process, so several nodes in one process share the metrics.
+// ExportRaftMetrics exports a selection of what Raft, its log store and memberlist measure, as metrics whose names
+// begin with muster_raft and muster_gossip. The libraries have one destination per process, so several nodes in one
+// process share the metrics.
 //
-// The Prometheus sink of go-metrics is not used: it has times in milliseconds and in summaries, which can't be added up over nodes,
-// and it forgets a counter that does not change.
+// The Prometheus sink of go-metrics is not used: it has times in milliseconds and in summaries, which can't be added up
+// over nodes, and it forgets a counter that does not change.
 func ExportRaftMetrics(to prometheus.Registerer) error {
 	var errs []error
 	histogram := func(name, help string) func(float64) {
@@ -65,8 +66,8 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 	return nil
 }
 
-// libraryMetrics maps the key of a library's metric to the function that records a value. Other keys are ignored, and so are labels:
-// they have the Raft ids of nodes, which change over time.
+// libraryMetrics maps the key of a library's metric to the function that records a value. Other keys are ignored, and
+// so are labels: they have the Raft ids of nodes, which change over time.
 type libraryMetrics map[[4]string]func(float64)
 
 func (m libraryMetrics) record(key []string, value float32) {

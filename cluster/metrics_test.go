@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// exportMetrics returns a function that reads the exported values, with the sum for a histogram. Tests that call it are not parallel: the
-// libraries have one destination per process.
+// exportMetrics returns a function that reads the exported values, with the sum for a histogram. Tests that call it are
+// not parallel: the libraries have one destination per process.
 func exportMetrics(t *testing.T) func() map[string]float64 {
 	t.Helper()
 	exported := prometheus.NewRegistry()
@@ -42,8 +42,10 @@ func TestMetricsOfAllLibrariesAreExported(t *testing.T) {
 	c := loopback(t).startCluster(3, func(c *Config) { c.Raft.SnapshotThreshold = 1 })
 	c.commit("x")
 	for _, name := range []string{
-		"muster_raft_commit_duration_seconds", "muster_raft_log_write_duration_seconds", "muster_raft_replication_duration_seconds",
-		"muster_raft_apply_duration_seconds", "muster_raft_snapshot_duration_seconds", "muster_raft_heartbeat_timeouts_total",
+		"muster_raft_commit_duration_seconds", "muster_raft_log_write_duration_seconds",
+		"muster_raft_replication_duration_seconds",
+		"muster_raft_apply_duration_seconds", "muster_raft_snapshot_duration_seconds",
+		"muster_raft_heartbeat_timeouts_total",
 	} {
 		testutil.Eventually(t, testTimeout, func() error {
 			if value := values()[name]; value <= 0 {
@@ -61,7 +63,8 @@ func TestLibraryMetricsHaveBaseUnits(t *testing.T) {
 	armon.MeasureSince([]string{"raft", "boltdb", "storeLogs"}, start)
 	metrics.SetGauge([]string{"memberlist", "health", "score"}, 3)
 	for name, want := range map[string]float64{
-		"muster_raft_commit_duration_seconds": 3600, "muster_raft_log_write_duration_seconds": 3600, "muster_gossip_health_score": 3,
+		"muster_raft_commit_duration_seconds": 3600, "muster_raft_log_write_duration_seconds": 3600,
+		"muster_gossip_health_score": 3,
 	} {
 		if got := values()[name]; got < want || got > 2*want {
 			t.Errorf("%s is %v, want about %v", name, got, want)

@@ -49,7 +49,8 @@ func TestNodeWithoutItsDiskReplacesItself(t *testing.T) {
 			t.Error(err)
 		}
 		if most := leader.mostVoters(); most > 3 {
-			t.Errorf("meanwhile, the cluster had %d voters, one of them dead: it would have lost its quorum with the new node", most)
+			t.Errorf("meanwhile, the cluster had %d voters, one of them dead: it would have lost its quorum with "+
+				"the new node", most)
 		}
 	})
 }

@@ -37,8 +37,8 @@ func (m *Member) status() peer.Status {
 	return s
 }
 
-// Describe asks all members for their status, and describes the cluster, without Writes and StateCheck. It takes up to 500 ms. The
-// nodes are sorted by name, and several may have the same one.
+// Describe asks all members for their status, and describes the cluster, without Writes and StateCheck. It takes up to
+// 500 ms. The nodes are sorted by name, and several may have the same one.
 func (m *Member) Describe(ctx context.Context) api.Cluster {
 	view := m.Refresh(ctx, describeTimeout)
 	c := api.Cluster{
@@ -73,8 +73,8 @@ func (m *Member) Describe(ctx context.Context) api.Cluster {
 	return c
 }
 
-// Nodes is like the nodes of [Member.Describe], but asks no node, and has only what rarely changes. Only the leader has a known
-// state, and the health only says whether a node runs, like that of an agent in Consul.
+// Nodes is like the nodes of [Member.Describe], but asks no node, and has only what rarely changes. Only the leader has
+// a known state, and the health only says whether a node runs, like that of an agent in Consul.
 func (m *Member) Nodes() (nodes []api.Node) {
 	leader, _ := m.Leader()
 	for _, e := range sortedByName(m.View()) {
@@ -142,7 +142,8 @@ func (m *Member) otherMembers() peer.View {
 	return m.View().Filter(func(e peer.Entry) bool { return e.RaftID != m.RaftID() })
 }
 
-// ActiveNodes returns the Raft ids of the other members that can run health checks: they run, and learn of new instances.
+// ActiveNodes returns the Raft ids of the other members that can run health checks: they run, and learn of new
+// instances.
 func (m *Member) ActiveNodes() (ids []string) {
 	for _, e := range m.otherMembers() {
 		if !e.Unreachable() && !e.Status.Stopping && !e.Status.MissesWrites {
@@ -152,7 +153,8 @@ func (m *Member) ActiveNodes() (ids []string) {
 	return ids
 }
 
-// TransferLeadership is [consensus.Node.RequestTransfer] for a node that an operator has named; see [Member.RemoveNode].
+// TransferLeadership is [consensus.Node.RequestTransfer] for a node that an operator has named; see
+// [Member.RemoveNode].
 func (m *Member) TransferLeadership(ctx context.Context, to string) (leader string, err error) {
 	found, err := m.findNode(ctx, to)
 	if err != nil {
@@ -172,8 +174,8 @@ func (m *Member) RemoveNode(ctx context.Context, node string, force bool, reason
 	return api.RemoveNodeResponse{ID: found.ID, RaftID: found.RaftID}, err
 }
 
-// findNode compares names here and not on the leader, so that a command acts on the node that this member shows. If no node matches,
-// the result has the argument as its Raft id, because the leader may know more nodes.
+// findNode compares names here and not on the leader, so that a command acts on the node that this member shows. If no
+// node matches, the result has the argument as its Raft id, because the leader may know more nodes.
 func (m *Member) findNode(ctx context.Context, node string) (found api.Node, err error) {
 	found = api.Node{ID: node, RaftID: node}
 	var ids []string

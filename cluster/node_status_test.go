@@ -16,7 +16,8 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(2, func(c *Config) {
-			c.Self.Zone, c.Self.Datacenter, c.Self.Version, c.Self.Meta = "z-"+c.Self.Name, "dc", "v1", map[string]string{"rack": "7"}
+			c.Self.Zone, c.Self.Datacenter, c.Self.Version, c.Self.Meta = "z-"+
+				c.Self.Name, "dc", "v1", map[string]string{"rack": "7"}
 		})
 		c.leader()
 		testutil.Eventually(t, testTimeout, func() error {
@@ -27,9 +28,11 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 			for i, n := range nodes {
 				of := c.nodes[i]
 				switch {
-				case n.ID != of.config.Self.Name, n.RaftID != of.RaftID(), n.Peer != of.PeerAddr(), n.Gossip != of.GossipAddr():
+				case n.ID != of.config.Self.Name, n.RaftID != of.RaftID(), n.Peer != of.PeerAddr(),
+					n.Gossip != of.GossipAddr():
 					return fmt.Errorf("%s is shown as %+v", of.config.Self.Name, n)
-				case n.Zone != "z-"+n.ID, n.Datacenter != "dc", n.Version != "v1", n.Meta["rack"] != "7", n.HTTP != "http://127.0.0.1:1":
+				case n.Zone != "z-"+n.ID, n.Datacenter != "dc", n.Version != "v1", n.Meta["rack"] != "7",
+					n.HTTP != "http://127.0.0.1:1":
 					return fmt.Errorf("%s has the metadata %+v", n.ID, n)
 				case n.Role != "voter", n.GossipState != "alive", n.State != of.RaftState():
 					return fmt.Errorf("%s has the state %+v", n.ID, n)
@@ -40,9 +43,11 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 
 		leader := c.leader()
 		other := c.others(leader)[0]
-		time.Sleep(200 * time.Millisecond) // A follower asks new members for their status when it applies the configuration, within 100 ms.
+		// A follower asks new members for their status when it applies the configuration, within 100 ms.
+		time.Sleep(200 * time.Millisecond)
 		if got := other.LeaderURL(); got != "http://127.0.0.1:1" || other.LeaderName() != leader.config.Self.Name {
-			t.Errorf("the leader is %s at %s, want %s at http://127.0.0.1:1", other.LeaderName(), got, leader.config.Self.Name)
+			t.Errorf("the leader is %s at %s, want %s at http://127.0.0.1:1", other.LeaderName(), got,
+				leader.config.Self.Name)
 		}
 		if got := leader.LeaderURL(); got != other.LeaderURL() {
 			t.Errorf("the leader says that it is at %q, want %q", got, other.LeaderURL())
@@ -50,7 +55,8 @@ func TestNodesShowTheirMetadataAndState(t *testing.T) {
 		other.stop()
 		testutil.Eventually(t, testTimeout, func() error {
 			for _, n := range leader.Describe(t.Context()).Nodes {
-				if n.RaftID == other.RaftID() && (n.GossipState != "dead" || n.State != api.StateUnknown || n.ID != other.config.Self.Name) {
+				if n.RaftID == other.RaftID() &&
+					(n.GossipState != "dead" || n.State != api.StateUnknown || n.ID != other.config.Self.Name) {
 					return fmt.Errorf("a dead node is shown as %+v", n)
 				}
 			}
@@ -67,11 +73,13 @@ func (n *testNode) waitForHealth(within time.Duration, tolerance int, want map[*
 		for of, health := range want {
 			i := slices.IndexFunc(c.Nodes, func(n api.Node) bool { return n.RaftID == of.RaftID() })
 			if i < 0 || !strings.HasPrefix(c.Nodes[i].Health+": "+c.Nodes[i].Problem, health) {
-				return fmt.Errorf("%s shows %+v, want %s as %q", n.config.Self.Name, c.Nodes, of.config.Self.Name, health)
+				return fmt.Errorf("%s shows %+v, want %s as %q", n.config.Self.Name, c.Nodes,
+					of.config.Self.Name, health)
 			}
 		}
 		if c.FailureTolerance != tolerance {
-			return fmt.Errorf("%s shows the failure tolerance %d, want %d", n.config.Self.Name, c.FailureTolerance, tolerance)
+			return fmt.Errorf("%s shows the failure tolerance %d, want %d", n.config.Self.Name,
+				c.FailureTolerance, tolerance)
 		}
 		return nil
 	})

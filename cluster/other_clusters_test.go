@@ -33,8 +33,8 @@ func (n *testNode) waitForReason(text string) {
 	})
 }
 
-// Most nodes of a cluster lose their disks, and two that have all the data can't elect a leader. An empty cluster beside them
-// would take their place.
+// Most nodes of a cluster lose their disks, and two that have all the data can't elect a leader. An empty cluster
+// beside them would take their place.
 func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
@@ -65,7 +65,8 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 			n.logs.WaitFor(t, "this node has seen a cluster")
 		}
 
-		// The operator stops the last nodes that have the data. The others know that without gossip, even after a restart.
+		// The operator stops the last nodes that have the data.
+		// The others know that without gossip, even after a restart.
 		for _, n := range left {
 			n.stop()
 		}
@@ -90,7 +91,8 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 			}
 		}
 
-		// They join the new cluster that is recovered from the old one, when the join addresses of one of them lead there.
+		// They join the new cluster that is recovered from the old one, when the join addresses of one of them lead
+		// there.
 		recovered := left[0].recoverNode()
 		left[0].start()
 		left[1].withoutDisk(func(*Config) {})
@@ -108,7 +110,8 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 	})
 }
 
-// The old cluster keeps contacting the address of its lost node, by Raft and by gossip. Names do not tell the nodes apart.
+// The old cluster keeps contacting the address of its lost node, by Raft and by gossip.
+// Names do not tell the nodes apart.
 func TestNewNodesDoNotJoinTheClusterThatHadTheirAddress(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
@@ -118,7 +121,9 @@ func TestNewNodesDoNotJoinTheClusterThatHadTheirAddress(t *testing.T) {
 		old.nodes = old.nodes[1:]
 		c := &testCluster{t: t, network: w}
 		for _, name := range []string{"n1", "n2", "n3"} {
-			n := c.add(name, func(c *Config) { c.Self.BootstrapExpect, c.Membership.BootstrapDelay = 3, 15*time.Second })
+			n := c.add(name, func(c *Config) {
+				c.Self.BootstrapExpect, c.Membership.BootstrapDelay = 3, 15*time.Second
+			})
 			if name == "n1" {
 				n.host = lost.host
 			}
@@ -173,7 +178,8 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 			}
 			return nil
 		})
-		if err := b.Gossip.Join(a.GossipAddr()); err == nil || !strings.Contains(err.Error(), "not a member of this cluster") {
+		if err := b.Gossip.Join(a.GossipAddr()); err == nil ||
+			!strings.Contains(err.Error(), "not a member of this cluster") {
 			t.Errorf("gossip with the other cluster: %v, want a refusal", err)
 		}
 		for _, n := range []*testNode{a, b} {
@@ -196,7 +202,8 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 		late.logs.WaitFor(t, "names nodes of two clusters")
 		for i, n := range []*testNode{a, b} {
 			if n.ClusterID() != ids[i] || len(n.Members()) != 1 {
-				t.Errorf("%s: cluster %s, before %s, servers %v", n.config.Self.Name, n.ClusterID(), ids[i], n.Members())
+				t.Errorf("%s: cluster %s, before %s, servers %v", n.config.Self.Name, n.ClusterID(), ids[i],
+					n.Members())
 			}
 		}
 		if late.JoinedCluster() != "" {

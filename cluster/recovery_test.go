@@ -131,7 +131,8 @@ func TestRecoveryNeedsANodeOfACluster(t *testing.T) {
 		}
 		n := w.newNode("n1", func(c *Config) { c.Self.BootstrapExpect = 3 }).start()
 		n.stop()
-		if _, err := membership.OpenRecovery(n.config.DataDir, n.logs.Logger()); err == nil || !strings.Contains(err.Error(), message) {
+		if _, err := membership.OpenRecovery(n.config.DataDir, n.logs.Logger()); err == nil ||
+			!strings.Contains(err.Error(), message) {
 			t.Errorf("a node that never had a cluster: %v, want %q", err, message)
 		}
 	})

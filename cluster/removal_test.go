@@ -23,7 +23,8 @@ func TestRemoveFollower(t *testing.T) {
 			t.Fatalf("removed %+v, error %v, want %s", removed, err, gone.RaftID())
 		}
 		c.waitForServers([]*testNode{leader, other}, leader.config.Self.Name+":voter", other.config.Self.Name+":voter")
-		if _, err := other.RemoveNode(testContext(t), gone.config.Self.Name, false, ""); !errors.Is(err, fault.ErrNodeNotFound) {
+		if _, err := other.RemoveNode(testContext(t), gone.config.Self.Name, false, ""); !errors.Is(err,
+			fault.ErrNodeNotFound) {
 			t.Errorf("a second time: %v, want ErrNodeNotFound", err)
 		}
 		term := leader.Term()
@@ -56,8 +57,8 @@ func TestRemoveLeader(t *testing.T) {
 	})
 }
 
-// Two nodes swap their names one after the other. Until both have restarted, they have the same name. The configuration of
-// Raft keeps the old names, as it does for some seconds.
+// Two nodes swap their names one after the other. Until both have restarted, they have the same name. The configuration
+// of Raft keeps the old names, as it does for some seconds.
 func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
@@ -80,7 +81,8 @@ func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 				if !strings.Contains(refusal, "has the name") {
 					return fmt.Errorf("a new node with the name %q gets the response %q", ambiguous, refusal)
 				}
-				if names := leader.NodeNames(); ambiguous == aName && (names[a.RaftID()] != a.RaftID() || names[b.RaftID()] != b.RaftID()) {
+				if names := leader.NodeNames(); ambiguous == aName &&
+					(names[a.RaftID()] != a.RaftID() || names[b.RaftID()] != b.RaftID()) {
 					return fmt.Errorf("two nodes with the same name are called %v", names)
 				}
 				return nil

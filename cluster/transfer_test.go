@@ -24,7 +24,8 @@ func TestStepDown(t *testing.T) {
 			t.Errorf("the term is %d, and was %d, want one more", leader.Term(), term)
 		}
 		for _, n := range c.others(old) {
-			if waited := n.logs.Lines("heartbeat timeout reached"); len(waited) > 1 { // The first one is from the start.
+			// The first one is from the start.
+			if waited := n.logs.Lines("heartbeat timeout reached"); len(waited) > 1 {
 				t.Errorf("%s waited for the heartbeat timeout: %v", n.config.Self.Name, waited)
 			}
 		}
@@ -48,10 +49,12 @@ func TestTransferLeadership(t *testing.T) {
 		if leader := c.leader(); leader != follower {
 			t.Fatalf("the leader is %s, want %s", leader.config.Self.Name, name)
 		}
-		if leader, err := old.TransferLeadership(testContext(t), follower.RaftID()); err != nil || leader != follower.config.Self.Name {
+		if leader, err := old.TransferLeadership(testContext(t), follower.RaftID()); err != nil ||
+			leader != follower.config.Self.Name {
 			t.Errorf("to the current leader: %q, error %v, want %s", leader, err, name)
 		}
-		if leader, err := old.TransferLeadership(testContext(t), ""); err != nil || leader == follower.config.Self.Name {
+		if leader, err := old.TransferLeadership(testContext(t), ""); err != nil ||
+			leader == follower.config.Self.Name {
 			t.Errorf("to any voter: %q, error %v, want another than %s", leader, err, name)
 		}
 		_, err := old.TransferLeadership(testContext(t), "unknown")

@@ -146,7 +146,8 @@ func TestTimeWithoutAResponseCountsFromTheElection(t *testing.T) {
 	})
 }
 
-// Of five voters, two die and lose their votes, then a third one dies. One of them is removed by an operator while it is down.
+// Of five voters, two die and lose their votes, then a third one dies.
+// One of them is removed by an operator while it is down.
 func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
@@ -158,7 +159,8 @@ func TestDeadVotersGetTheirVotesBackUnlessAnOperatorRemovedThem(t *testing.T) {
 		c.waitForServers(rest, c.serversWith(dead[:2]...)...)
 		dead[2].stop()
 		testutil.Eventually(t, testTimeout, func() error {
-			if elapsed := c.leaderOf(rest...).Get(dead[2].RaftID()).FailingFor; elapsed < 2*dead[2].config.Membership.DeadAfter {
+			if elapsed := c.leaderOf(rest...).
+				Get(dead[2].RaftID()).FailingFor; elapsed < 2*dead[2].config.Membership.DeadAfter {
 				return fmt.Errorf("the node has been dead for %s", elapsed)
 			}
 			return nil

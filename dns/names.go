@@ -27,7 +27,8 @@ type name struct {
 	tag     string // of a service; "" means any
 }
 
-// parseName parses a name in the longest of the zones that contains it. The label of the data center may stand before the zone.
+// parseName parses a name in the longest of the zones that contains it.
+// The label of the data center may stand before the zone.
 func parseName(text, datacenter string, zones []string) name {
 	zone := ""
 	for _, z := range zones {

@@ -17,7 +17,8 @@ import (
 // minRecordBytes is the size of the smallest record in a message: an A record with a compressed name.
 const minRecordBytes = 16
 
-// maxNames limits the names that one query looks up: its own, and the targets of aliases and SRV records. Each may be a large service.
+// maxNames limits the names that one query looks up: its own, and the targets of aliases and SRV records.
+// Each may be a large service.
 const maxNames = 16
 
 // lookup is the state of one query.
@@ -55,8 +56,8 @@ func (l *lookup) setName(text string) bool {
 	return l.name.kind != kindForeign
 }
 
-// resolve adds the records of the name, and follows aliases within the zones of this server (RFC 1034, section 4.3.2). It returns the
-// response code of the last name (RFC 6604).
+// resolve adds the records of the name, and follows aliases within the zones of this server (RFC 1034, section 4.3.2).
+// It returns the response code of the last name (RFC 6604).
 func (l *lookup) resolve(view node.View) int {
 	isAnswered := func(r dns.RR) bool { return strings.EqualFold(r.Header().Name, l.Name) }
 	for l.names < maxNames && !slices.ContainsFunc(l.reply.Answer, isAnswered) {
@@ -125,7 +126,8 @@ func (l *lookup) find(view node.View) int {
 	return dns.RcodeSuccess
 }
 
-// addZone adds the records of the zone itself. A name server is named after its address, so that every caller can resolve it.
+// addZone adds the records of the zone itself.
+// A name server is named after its address, so that every caller can resolve it.
 func (l *lookup) addZone() {
 	if l.Qtype == dns.TypeSOA || l.Qtype == dns.TypeANY {
 		l.reply.Answer = append(l.reply.Answer, l.soa())
@@ -139,7 +141,8 @@ func (l *lookup) addZone() {
 	}
 }
 
-// addService adds the records of the instances that a discovery returns, in a random order. It returns false if there are none.
+// addService adds the records of the instances that a discovery returns, in a random order.
+// It returns false if there are none.
 func (l *lookup) addService(hosts node.Hosts, all iter.Seq[*registry.Instance]) bool {
 	instances := make([]*registry.Instance, 0, 16)
 	for i := range all {
@@ -160,8 +163,8 @@ func (l *lookup) addService(hosts node.Hosts, all iter.Seq[*registry.Instance]) 
 	return len(instances) > 0
 }
 
-// addAddresses adds each IP address of the type of the question once. A name can't have both addresses and an alias, and only one
-// alias. So a host name is added only if there is no IP address of any type.
+// addAddresses adds each IP address of the type of the question once. A name can't have both addresses and an alias,
+// and only one alias. So a host name is added only if there is no IP address of any type.
 func (l *lookup) addAddresses(addresses ...string) {
 	seen, alias := map[netip.Addr]bool{}, ""
 	for _, address := range addresses {
@@ -170,7 +173,7 @@ func (l *lookup) addAddresses(addresses ...string) {
 			alias = address
 			continue
 		}
-		wanted := l.Qtype == dns.TypeA && ip.Is4() || l.Qtype == dns.TypeAAAA && !ip.Is4() || l.Qtype == dns.TypeANY
+		wanted := (l.Qtype == dns.TypeA && ip.Is4()) || (l.Qtype == dns.TypeAAAA && !ip.Is4()) || l.Qtype == dns.TypeANY
 		if wanted && !seen[ip] {
 			l.reply.Answer = append(l.reply.Answer, l.addressRecord(l.Name, ip))
 		}

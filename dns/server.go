@@ -31,7 +31,8 @@ const (
 	// maxDatagram is the most that a UDP packet over IPv4 can carry.
 	maxDatagram = 65_507
 
-	// tcpTimeout is how long a client may take to send a query and to receive its answer. RFC 7766 recommends some seconds.
+	// tcpTimeout is how long a client may take to send a query and to receive its answer.
+	// RFC 7766 recommends some seconds.
 	tcpTimeout = 10 * time.Second
 
 	// errorPause follows an error of a socket, such as too many open files.
@@ -54,7 +55,8 @@ func Listen(ctx context.Context, address string) (*Ports, error) {
 		}
 		udp, err := config.ListenPacket(ctx, "udp", tcp.Addr().String())
 		if err == nil {
-			// An answer must come from the address that was asked, even if the socket has several. One of the calls may not apply.
+			// An answer must come from the address that was asked, even if the socket has several.
+			// One of the calls may not apply.
 			_ = ipv4.NewPacketConn(udp).SetControlMessage(ipv4.FlagDst, true)
 			_ = ipv6.NewPacketConn(udp).SetControlMessage(ipv6.FlagDst, true)
 			return &Ports{udp.(*net.UDPConn), tcp}, nil
@@ -82,7 +84,8 @@ type Server struct {
 	queries *prometheus.CounterVec
 }
 
-// New returns a server for muster., consul. and further domains. The TTL applies to all records and to negative answers, in whole seconds.
+// New returns a server for muster., consul. and further domains.
+// The TTL applies to all records and to negative answers, in whole seconds.
 func New(n *node.Node, domains []string, ttl time.Duration, log *slog.Logger) *Server {
 	zones := []string{"muster.", "consul."}
 	for _, domain := range domains {

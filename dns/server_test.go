@@ -38,7 +38,8 @@ func newFixture(t testing.TB, options ...func(*node.Config)) fixture {
 		t.Fatal(err)
 	}
 	domains := []string{"SD.example.com", "c1.consul"}
-	f.server, f.address = New(f.member.Node, domains, 5*time.Second, slog.New(slog.NewTextHandler(failingWriter{}, nil))), ports.Addr()
+	f.server, f.address = New(f.member.Node, domains, 5*time.Second,
+		slog.New(slog.NewTextHandler(failingWriter{}, nil))), ports.Addr()
 	t.Cleanup(concurrent.Start(context.Background(), func(ctx context.Context) { f.server.Serve(ctx, ports) }))
 	return f
 }
@@ -91,10 +92,13 @@ func TestNames(t *testing.T) {
 	f.register(registry.Instance{Service: "Web", Address: "10.0.0.1", Port: 80, Tags: []string{"v1.2"}})
 	f.register(registry.Instance{Service: "web", Address: "10.0.0.1", Port: 81, Weight: 7, Tags: []string{"Blue"}})
 	f.register(registry.Instance{Service: "web", Address: "2001:db8::1", Port: 80})
-	f.register(registry.Instance{Service: "web", Address: "10.0.0.9", Port: 80, Checks: []registry.Check{{Type: registry.CheckTCP}}})
+	f.register(registry.Instance{
+		Service: "web", Address: "10.0.0.9", Port: 80, Checks: []registry.Check{{Type: registry.CheckTCP}},
+	})
 	f.register(registry.Instance{Service: "db", Address: "db.example", Port: 5432})
 	f.register(registry.Instance{
-		Service: "slow", ID: "slow:10.0.0.2", Address: "10.0.0.2", Consul: &registry.Consul{Host: "10.0.0.2", ID: "slow", WarningWeight: 3},
+		Service: "slow", ID: "slow:10.0.0.2", Address: "10.0.0.2",
+		Consul: &registry.Consul{Host: "10.0.0.2", ID: "slow", WarningWeight: 3},
 		Checks: []registry.Check{{Type: registry.CheckTTL, Status: registry.Warning, Consul: &registry.ConsulCheck{}}},
 	})
 	const noData, noName = "NOERROR, SOA muster. 5", "NXDOMAIN, SOA muster. 5"
@@ -224,8 +228,10 @@ func TestLargeServiceIsTruncatedOverUDP(t *testing.T) {
 			query.SetEdns0(test.size, false)
 		}
 		reply := f.exchange(test.network, query)
-		if got := len(reply.Answer); got < test.answers || got+len(reply.Extra) < test.all || reply.Truncated != (got < 500) {
-			t.Fatalf("%+v: got %d answers and %d additional records, truncated: %t", test, got, len(reply.Extra), reply.Truncated)
+		if got := len(reply.Answer); got < test.answers || got+len(reply.Extra) < test.all ||
+			reply.Truncated != (got < 500) {
+			t.Fatalf("%+v: got %d answers and %d additional records, truncated: %t", test, got, len(reply.Extra),
+				reply.Truncated)
 		}
 		firsts = append(firsts, reply.Answer[0].String()+reply.Answer[1].String())
 	}
@@ -268,7 +274,8 @@ func TestOtherMessagesGetAnError(t *testing.T) {
 	newer := new(dns.Msg).SetQuestion("muster.", dns.TypeSOA).SetEdns0(1232, false)
 	newer.IsEdns0().SetVersion(1)
 	for message, want := range map[*dns.Msg]int{
-		newer: dns.RcodeBadVers, new(dns.Msg): dns.RcodeFormatError, new(dns.Msg).SetUpdate("muster."): dns.RcodeNotImplemented,
+		newer: dns.RcodeBadVers, new(dns.Msg): dns.RcodeFormatError,
+		new(dns.Msg).SetUpdate("muster."): dns.RcodeNotImplemented,
 	} {
 		if got := f.exchange("tcp", message).Rcode; got != want {
 			t.Errorf("got the response code %d, want %d for %v", got, want, message)
@@ -278,7 +285,9 @@ func TestOtherMessagesGetAnError(t *testing.T) {
 
 // FuzzMessage expects no answer, or a valid one that is no larger than the query allows.
 func FuzzMessage(f *testing.F) {
-	for _, name := range []string{"web.service.muster.", "_web._a.dc1.consul.", "n1.node.consul.", "7f000001.addr.muster."} {
+	for _, name := range []string{
+		"web.service.muster.", "_web._a.dc1.consul.", "n1.node.consul.", "7f000001.addr.muster.",
+	} {
 		packet, _ := new(dns.Msg).SetQuestion(name, dns.TypeSRV).SetEdns0(600, true).Pack()
 		f.Add(packet)
 	}
@@ -298,7 +307,8 @@ func FuzzMessage(f *testing.F) {
 			size = max(size, int(edns.UDPSize()))
 		}
 		if err := reply.Unpack(answer); err != nil || !reply.Response || query.Response || len(answer) > size {
-			t.Fatalf("got %d bytes with %v, %v for %v; want a response of at most %d bytes", len(answer), &reply, err, &query, size)
+			t.Fatalf("got %d bytes with %v, %v for %v; want a response of at most %d bytes", len(answer), &reply, err,
+				&query, size)
 		}
 	})
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
-// BenchmarkExpireManyLeases expires 100,000 leases at the same time, with 512 operations per entry. The history is full at the start.
+// BenchmarkExpireManyLeases expires 100,000 leases at the same time, with 512 operations per entry.
+// The history is full at the start.
 func BenchmarkExpireManyLeases(b *testing.B) {
 	const leases, together = 100_000, 512
 	for _, size := range []int{10, 1000, leases} {
@@ -109,8 +110,9 @@ func leased(tb testing.TB, leases, size, together int) (*Machine, []*raft.Log) {
 					"service-%05d",
 					n/size,
 				), ID: fmt.Sprintf("10.0.%d.%d:8080", n/250, n%250), Address: "10.0.0.7", Port: 8080,
-				Zone: "eu-1a", Tags: []string{"v2", "canary"}, Metadata: map[string]string{"version": "2.3.1", "team": "billing"},
-				Lease: &registry.Lease{TTL: 3e9, DeregisterAfter: 6e11},
+				Zone: "eu-1a", Tags: []string{"v2", "canary"},
+				Metadata: map[string]string{"version": "2.3.1", "team": "billing"},
+				Lease:    &registry.Lease{TTL: 3e9, DeregisterAfter: 6e11},
 			}
 			index := uint64(1 + from/together)
 			begin.Operations = append(begin.Operations, operation.Register{Instance: i.Normalize()})
@@ -125,8 +127,8 @@ func leased(tb testing.TB, leases, size, together int) (*Machine, []*raft.Log) {
 	return m, entries
 }
 
-// BenchmarkApplyIdempotentWrite compares registrations with and without an idempotency key, when there are as many records
-// as allowed.
+// BenchmarkApplyIdempotentWrite compares registrations with and without an idempotency key, when there are as many
+// records as allowed.
 func BenchmarkApplyIdempotentWrite(b *testing.B) {
 	for _, name := range []string{"without a key", "with a key"} {
 		b.Run(name, func(b *testing.B) {

@@ -14,16 +14,16 @@ import (
 // shortText is the length of an output or a reason that even a full registry takes.
 const shortText = 128
 
-// SetCapacity sets the size in bytes at which the registry is full while this node leads; see [catalog.State.Size]. 0 means no
-// limit. Call it before Raft starts.
+// SetCapacity sets the size in bytes at which the registry is full while this node leads; see [catalog.State.Size]. 0
+// means no limit. Call it before Raft starts.
 func (m *Machine) SetCapacity(bytes int) { m.capacity = bytes }
 
 // CapacityRefusals returns how often [Machine.CheckCapacity] has refused a command.
 func (m *Machine) CapacityRefusals() uint64 { return m.refusals.Load() }
 
-// CheckCapacity returns an error if the registry is full and a valid command would make it larger. The leader calls it before the
-// command enters the log. So nodes with less memory still apply the same writes. Writes that are already in flight can exceed
-// the capacity a little.
+// CheckCapacity returns an error if the registry is full and a valid command would make it larger. The leader calls it
+// before the command enters the log. So nodes with less memory still apply the same writes. Writes that are already in
+// flight can exceed the capacity a little.
 func (m *Machine) CheckCapacity(command Command) error {
 	if m.capacity == 0 {
 		return nil
@@ -41,7 +41,8 @@ func (m *Machine) CheckCapacity(command Command) error {
 			return m.refuseAsFull(state, "delete other policies or instances, or give all nodes more memory")
 		}
 	case restoreStep:
-		// Each node has the chunks in memory beside the old and the new state. A backup of a full registry is smaller than its size.
+		// Each node has the chunks in memory beside the old and the new state.
+		// A backup of a full registry is smaller than its size.
 		if command.kind == stepChunk && command.number >= uint64(m.capacity/maxChunkSize) {
 			m.refusals.Add(1)
 			return fmt.Errorf("%w: limit state: the snapshot is larger than %s; give all nodes more memory",

@@ -8,8 +8,8 @@ import (
 )
 
 // Checkpoints compete with the log for the disk. A late checkpoint only makes the next start replay more of the log. So
-// the interval grows with the time that a checkpoint takes. But bbolt holds all changes of a checkpoint in memory until it is
-// written, so a long interval needs much memory while many instances change.
+// the interval grows with the time that a checkpoint takes. But bbolt holds all changes of a checkpoint in memory until
+// it is written, so a long interval needs much memory while many instances change.
 const (
 	checkpointInterval    = 2 * time.Second
 	maxCheckpointInterval = 30 * time.Second

@@ -15,12 +15,13 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// CommandVersion is the newest version of commands that this binary can apply. A change that older binaries must not ignore
-// needs a new version, which [Command.MinVersion] returns for the commands that contain it. The leader refuses these
-// until all nodes support the version. So a cluster can be upgraded node by node.
+// CommandVersion is the newest version of commands that this binary can apply. A change that older binaries must not
+// ignore needs a new version, which [Command.MinVersion] returns for the commands that contain it. The leader refuses
+// these until all nodes support the version. So a cluster can be upgraded node by node.
 const CommandVersion = 1
 
-// Command is a change of the state that the log carries: a [Write], a [PolicyChange], a step of a restore, or a change of the tokens.
+// Command is a change of the state that the log carries: a [Write], a [PolicyChange], a step of a restore, or a change
+// of the tokens.
 type Command interface {
 	// Keys names what the command changes. Commands with a common key need different log entries. A command without
 	// keys needs an entry of its own.
@@ -29,7 +30,8 @@ type Command interface {
 	// MinVersion returns the lowest command version that a node must support to apply the command.
 	MinVersion() int
 
-	// Idempotent reports whether the command may be proposed again after an unknown outcome, and then has the same result.
+	// Idempotent reports whether the command may be proposed again after an unknown outcome, and then has the same
+	// result.
 	Idempotent() bool
 
 	// Validate checks the command without a state. Call it before the command is proposed. The machine does not call it
@@ -71,12 +73,12 @@ func encodeCommand(kind byte, encoded []byte) []byte {
 	return append(append(b, kind), encoded...)
 }
 
-// errUnreadable means that this node can't apply a committed entry. It must stop: if it skipped the entry, its state would
-// differ from the other nodes'.
+// errUnreadable means that this node can't apply a committed entry. It must stop: if it skipped the entry, its state
+// would differ from the other nodes'.
 var errUnreadable = errors.New("can't read a log entry")
 
-// logEntry is an entry of the log. It is encoded as a CRC32C, the version in one byte, and fields. Fields with an unknown
-// number are skipped, but a command of an unknown kind is an error.
+// logEntry is an entry of the log. It is encoded as a CRC32C, the version in one byte, and fields. Fields with an
+// unknown number are skipped, but a command of an unknown kind is an error.
 type logEntry struct {
 	index, term uint64
 	version     int
@@ -138,8 +140,8 @@ func (d decoders) fields(b []byte, e *logEntry) error {
 	})
 }
 
-// CheckCommand decodes and validates a command that another node sent, and calls [Machine.CheckCapacity]. It returns the
-// [Command.Keys] and the [Command.MinVersion].
+// CheckCommand decodes and validates a command that another node sent, and calls [Machine.CheckCapacity]. It returns
+// the [Command.Keys] and the [Command.MinVersion].
 func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err error) {
 	// The data becomes a part of the entry, where other fields would replace the header that the leader has written.
 	if number, _, size := protowire.ConsumeField(data); number != entryCommand || size != len(data) {

@@ -64,7 +64,8 @@ func TestDecodeEntryDetectsFlippedBits(t *testing.T) {
 
 func TestResultRoundTrip(t *testing.T) {
 	m := newMachine()
-	outcome := mustApply(t, m, entryOf(3, writeOf(registerOp("orders", "i1", "1"), registerOp("orders", "i2", "1"))))[0].outcome
+	outcome := mustApply(t, m,
+		entryOf(3, writeOf(registerOp("orders", "i1", "1"), registerOp("orders", "i2", "1"))))[0].outcome
 	for _, want := range []any{outcome, Result{Index: 7}, Result{Index: 7, Restored: true}} {
 		got, err := m.DecodeResult(m.EncodeResult(want))
 		if err != nil {

@@ -67,7 +67,8 @@ func drawOperation(t *rapid.T) operation.Operation {
 	case 0:
 		return operation.Deregister{Service: service, ID: id, RegistrationID: process}
 	case 1:
-		status := rapid.SampledFrom([]registry.Status{registry.Healthy, registry.Unhealthy, registry.Unknown}).Draw(t, "status")
+		status := rapid.SampledFrom([]registry.Status{registry.Healthy, registry.Unhealthy, registry.Unknown}).
+			Draw(t, "status")
 		output := rapid.SampledFrom([]string{"", "fine", "not so fine"}).Draw(t, "output")
 		return operation.ReportHealth{Service: service, ID: id, Report: registry.Report{Status: status, Output: output}}
 	case 2:
@@ -83,8 +84,8 @@ func drawOperation(t *rapid.T) operation.Operation {
 	}
 }
 
-// drawLog draws a log. Some writes have several operations or an idempotency key. Some indexes are missing, because Raft has
-// entries of its own.
+// drawLog draws a log. Some writes have several operations or an idempotency key. Some indexes are missing, because
+// Raft has entries of its own.
 func drawLog(t *rapid.T) []*raft.Log {
 	var entries []*raft.Log
 	index := uint64(0)
@@ -216,7 +217,8 @@ func populated(t testing.TB, from uint64, n int) *Machine {
 	for k := range n {
 		entries = append(
 			entries,
-			entryOf(from+uint64(k), writeOf(registerOp(fmt.Sprintf("service-%05d", k/10), fmt.Sprintf("i%d", k%10), "1"))),
+			entryOf(from+uint64(k),
+				writeOf(registerOp(fmt.Sprintf("service-%05d", k/10), fmt.Sprintf("i%d", k%10), "1"))),
 		)
 	}
 	m.ApplyBatch(entries)
@@ -232,7 +234,8 @@ func apply(t testing.TB, m *Machine, from uint64, steps ...restoreStep) (last re
 	return last
 }
 
-// drawRestores draws a log of writes and restores. Some restores are incomplete or corrupted, or have repeated or misplaced steps.
+// drawRestores draws a log of writes and restores.
+// Some restores are incomplete or corrupted, or have repeated or misplaced steps.
 func drawRestores(t *rapid.T) []*raft.Log {
 	source := newMachine()
 	source.ApplyBatch(drawLog(t))
@@ -273,8 +276,9 @@ func drawRestores(t *rapid.T) []*raft.Log {
 					stepEntry(
 						next(),
 						restoreStep{
-							id:     "another",
-							kind:   rapid.SampledFrom([]stepKind{stepChunk, stepCommit, stepAbort, stepSettle}).Draw(t, "kind"),
+							id: "another",
+							kind: rapid.SampledFrom([]stepKind{stepChunk, stepCommit, stepAbort, stepSettle}).
+								Draw(t, "kind"),
 							number: s.number,
 							data:   s.data,
 						},

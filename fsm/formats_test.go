@@ -21,7 +21,8 @@ import (
 	"github.com/musterhq/muster/store/raftlog"
 )
 
-// Package server checks that a node reads the files of every version. That proves nothing about a format which they do not contain.
+// Package server checks that a node reads the files of every version.
+// That proves nothing about a format which they do not contain.
 func TestStoredFilesContainEveryCommandAndTable(t *testing.T) {
 	dirs, err := filepath.Glob("../server/testdata/formats/[^.]*")
 	if err != nil {
@@ -39,7 +40,8 @@ func TestStoredFilesContainEveryCommandAndTable(t *testing.T) {
 	}
 }
 
-// allParts names all that this binary can store. It asks the decoders for their kinds, so a new kind needs no change here.
+// allParts names all that this binary can store.
+// It asks the decoders for their kinds, so a new kind needs no change here.
 func allParts() []string {
 	parts := []string{fmt.Sprint("command version ", CommandVersion)}
 	for kind := range commandDecoders() {
@@ -92,7 +94,8 @@ func storedParts(t *testing.T, dir string) []string {
 			parts = append(parts, entryParts(t, &log)...)
 		}
 	}
-	parts = append(parts, tablesWithRecords(m.State(), "a checkpoint")...) // Package server checks that it has this state.
+	// Package server checks that it has this state.
+	parts = append(parts, tablesWithRecords(m.State(), "a checkpoint")...)
 
 	file, err := os.ReadFile(filepath.Join(dir, "backup.snapshot"))
 	backup, _, readErr := readSnapshot(bytes.NewReader(file), store.NewState().Loader())
@@ -140,7 +143,8 @@ func openStoredRaft(t *testing.T, dir string) *raftlog.Store {
 	}
 	data := t.TempDir()
 	text, err := os.ReadFile(filepath.Join(dir, "content.json"))
-	if err := errors.Join(err, json.Unmarshal(text, &content), os.CopyFS(data, os.DirFS(filepath.Join(dir, "data")))); err != nil {
+	if err := errors.Join(err, json.Unmarshal(text, &content),
+		os.CopyFS(data, os.DirFS(filepath.Join(dir, "data")))); err != nil {
 		t.Fatal(err)
 	}
 	storage, err := raftlog.Open(raftlog.Config{

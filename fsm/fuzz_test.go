@@ -26,8 +26,9 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// FuzzCommands sends valid and invalid commands to a leader. Nothing may panic, and every state must be loaded again with the same
-// hash. The script chooses the commands and what is wrong with them. The text is used for wrong fields and as a raw command.
+// FuzzCommands sends valid and invalid commands to a leader. Nothing may panic, and every state must be loaded again
+// with the same hash. The script chooses the commands and what is wrong with them. The text is used for wrong fields
+// and as a raw command.
 func FuzzCommands(f *testing.F) {
 	for _, script := range seedScripts() {
 		f.Add(script, "text")
@@ -80,7 +81,9 @@ type scriptRun struct {
 
 // runScript returns the last state.
 func runScript(t *testing.T, script []byte, text string) store.State {
-	r := &scriptRun{T: t, script: script[:min(len(script), 256)], text: text, leader: newMachine(), follower: newMachine()}
+	r := &scriptRun{
+		T: t, script: script[:min(len(script), 256)], text: text, leader: newMachine(), follower: newMachine(),
+	}
 	for len(r.script) > 0 {
 		r.step()
 		r.checkHosts()
@@ -112,9 +115,11 @@ func (r *scriptRun) step() {
 		r.propose(corrupted(r, w, 8).Encode())
 	case 16:
 		change := PolicyChange{Key: pick(r, "", "", "k1"), Delete: r.choose(4) == 0, Policy: registry.Policy{
-			Service: pick(r, "a", "b"), Split: registry.Split{"1": float64(r.choose(3))}, Routes: []registry.Route{{Prefix: "/", Retries: new(0)}},
+			Service: pick(r, "a", "b"), Split: registry.Split{"1": float64(r.choose(3))},
+			Routes: []registry.Route{{Prefix: "/", Retries: new(0)}},
 		}}
-		change.Policy.Access = pick(r, nil, &registry.Access{}, &registry.Access{Allow: []string{"a*"}}, &registry.Access{Enforce: true})
+		change.Policy.Access = pick(r, nil, &registry.Access{}, &registry.Access{Allow: []string{"a*"}},
+			&registry.Access{Enforce: true})
 		r.propose(corrupted(r, change, 4).Encode())
 	case 17:
 		r.propose(CreateToken(corrupted(r, numberedToken(r.choose(4)), 2)).Encode())
@@ -136,7 +141,8 @@ func (r *scriptRun) step() {
 // instance returns one of a few valid registrations.
 func (r *scriptRun) instance() registry.Instance {
 	n := r.choose(256)
-	i := registerOp([]string{"a", "a", "a", "b"}[n&3], []string{"1", "1", "1", "2"}[n>>2&3], []string{"1", "2"}[n>>4&1]).Instance
+	i := registerOp([]string{"a", "a", "a", "b"}[n&3], []string{"1", "1", "1", "2"}[n>>2&3],
+		[]string{"1", "2"}[n>>4&1]).Instance
 	i.Tags, i.RegistrationID = []string{"tag"}, pick(r, "", "", "p1", "p2")
 	if n>>5 != 0 {
 		i.Lease = &registry.Lease{TTL: registry.Duration(time.Second), DeregisterAfter: registry.Duration(time.Second)}
@@ -177,7 +183,8 @@ func (r *scriptRun) checkHosts() {
 			}
 			record := state.HostRecord(consulhost.Of(i))
 			want := consulhost.Apply(registry.Revision{}, i, state.HostRecord)
-			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status && want.Maintenance == i.Maintenance &&
+			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status &&
+				want.Maintenance == i.Maintenance &&
 				(record != nil || i.Consul == nil || !consulhost.IsNamed(consulhost.Of(i)))
 			if !agrees && !r.restored {
 				r.Fatalf("got the instance %+v, want %+v by the record of its host", i, want)
@@ -218,9 +225,11 @@ func (r *scriptRun) operation() operation.Operation {
 	case 1:
 		return corrupted(r, operation.Deregister{Service: i.Service, ID: i.ID}, 3)
 	case 2:
-		return corrupted(r, operation.ReportHealth{Service: i.Service, ID: i.ID, Check: pick(r, "", "http"), Report: report}, 3)
+		return corrupted(r,
+			operation.ReportHealth{Service: i.Service, ID: i.ID, Check: pick(r, "", "http"), Report: report}, 3)
 	case 3:
-		return corrupted(r, operation.SetMaintenance{Service: i.Service, ID: i.ID, Maintenance: registry.Maintenance{Enabled: yes}}, 3)
+		return corrupted(r,
+			operation.SetMaintenance{Service: i.Service, ID: i.ID, Maintenance: registry.Maintenance{Enabled: yes}}, 3)
 	case 4, 5:
 		switch {
 		case !stored.Expired && (lease.Check == "" || yes):
@@ -231,13 +240,14 @@ func (r *scriptRun) operation() operation.Operation {
 		return corrupted(r, operation.DeregisterExpired{LeaseName: lease, Cause: cause}, 3)
 	default:
 		return corrupted(r, operation.UpdateCheck{
-			Service: i.Service, ID: i.ID, Incarnation: stored.Incarnation, Check: "http", Report: report, TimedOut: yes, Cause: cause,
+			Service: i.Service, ID: i.ID, Incarnation: stored.Incarnation, Check: "http", Report: report, TimedOut: yes,
+			Cause: cause,
 		}, 3)
 	}
 }
 
-// corrupted returns the value, in one of n cases with an extreme value in one field. It finds the fields by reflection, so it
-// includes new ones.
+// corrupted returns the value, in one of n cases with an extreme value in one field.
+// It finds the fields by reflection, so it includes new ones.
 func corrupted[T any](r *scriptRun, value T, n int) T {
 	if r.choose(n) != 1 {
 		return value
@@ -305,7 +315,9 @@ func (r *scriptRun) propose(data []byte) any {
 		return nil
 	}
 	r.index++
-	entry := &raft.Log{Index: r.index, Term: 1, Data: encodeEntry(version, time.Unix(int64(r.index), 0), "leader", [][]byte{data})}
+	entry := &raft.Log{
+		Index: r.index, Term: 1, Data: encodeEntry(version, time.Unix(int64(r.index), 0), "leader", [][]byte{data}),
+	}
 	results, _ := r.leader.Apply(entry).([]any)
 	if r.follower.Apply(entry); len(results) != 1 {
 		r.Fatalf("an accepted command has %d results, want 1: %v", len(results), r.leader.Healthy())
@@ -336,7 +348,8 @@ func (r *scriptRun) restore() {
 	var retained []*catalog.RetainedMaintenance
 	if r.choose(2) == 1 {
 		i := r.instance()
-		retained = append(retained, corrupted(r, &catalog.RetainedMaintenance{Service: i.Service, ID: i.ID, Until: 1 << 40}, 3))
+		retained = append(retained,
+			corrupted(r, &catalog.RetainedMaintenance{Service: i.Service, ID: i.ID, Until: 1 << 40}, 3))
 	}
 	state := stateWith(instances, retained)
 	if r.choose(4) == 1 {
@@ -346,7 +359,8 @@ func (r *scriptRun) restore() {
 	if writeSnapshot(&backup, state) != nil {
 		return
 	}
-	steps := stepsOf(corrupted(r, pick(r, "r1", "r2", "r3", "r4"), 8), backup.Bytes(), max(backup.Len()/pick(r, 5, 6), 500))
+	steps := stepsOf(corrupted(r, pick(r, "r1", "r2", "r3", "r4"), 8), backup.Bytes(),
+		max(backup.Len()/pick(r, 5, 6), 500))
 	commit := &steps[len(steps)-1]
 	commit.by, commit.tokens = corrupted(r, codec.Client{}, 3), pick(r, KeepTokens, RestoreTokens, NoTokenChoice)
 	switch n := r.choose(len(steps)); r.choose(12) {
@@ -359,7 +373,8 @@ func (r *scriptRun) restore() {
 	}
 	_, invalid := Inspect(&backup)
 	for _, step := range steps {
-		if result, _ := r.propose(step.Encode()).(Result); result.Restored && result.Index == r.index && invalid != nil {
+		if result, _ := r.propose(step.Encode()).(Result); result.Restored && result.Index == r.index &&
+			invalid != nil {
 			r.Fatalf("a backup was restored although Inspect refuses it: %v", invalid)
 		}
 	}
@@ -410,7 +425,8 @@ func (r *scriptRun) loadCheckpoint() {
 		r.Fatal(err)
 	}
 	if got, err := file.Load(); err != nil || got.Hash() != r.leader.State().Hash() {
-		r.Fatalf("the checkpoint is loaded with the error %v, want the state with the hash %s", err, r.leader.State().Hash())
+		r.Fatalf("the checkpoint is loaded with the error %v, want the state with the hash %s", err,
+			r.leader.State().Hash())
 	}
 }
 
@@ -418,12 +434,15 @@ func (r *scriptRun) loadCheckpoint() {
 func FuzzDecodeCommand(f *testing.F) {
 	register := registerOp("orders", "i1", "1")
 	f.Add(writeOf(register).Encode())
-	f.Add(writeOf(operation.ReportHealth{Service: "a", ID: "b", Report: registry.Report{Status: registry.Unhealthy}}).Encode())
+	f.Add(writeOf(operation.ReportHealth{Service: "a", ID: "b", Report: registry.Report{Status: registry.Unhealthy}}).
+		Encode())
 	f.Add(Write{Key: "k1", Operations: []operation.Operation{operation.Deregister{Service: "a", ID: "b"}}}.Encode())
 	f.Add(CreateToken(numberedToken(30)).Encode())
 	f.Add(RevokeToken(numberedToken(30).ID()).Encode())
 	f.Add(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Encode())
-	f.Add(PolicyChange{Policy: registry.Policy{Service: "a", Split: registry.Split{"": 0, "2": 5}, Retries: new(0)}}.Encode())
+	f.Add(PolicyChange{
+		Policy: registry.Policy{Service: "a", Split: registry.Split{"": 0, "2": 5}, Retries: new(0)},
+	}.Encode())
 	m := newMachine()
 	f.Add(m.EncodeResult(Result{Index: 1, Results: []operation.Result{{Instance: &register.Instance, Created: true}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -434,7 +453,8 @@ func FuzzDecodeCommand(f *testing.F) {
 		var first, second logEntry
 		_ = m.decoders.fields(b, &first)
 		encoded := first.commands[0].Encode()
-		if err := m.decoders.fields(encoded, &second); err != nil || !bytes.Equal(encoded, second.commands[0].Encode()) {
+		if err := m.decoders.fields(encoded, &second); err != nil ||
+			!bytes.Equal(encoded, second.commands[0].Encode()) {
 			t.Fatalf("the command %q is encoded otherwise the second time, or not decoded: %v", encoded, err)
 		}
 	})

@@ -24,7 +24,8 @@ func (t *txn) recordChanges(by codec.Client) {
 	}
 }
 
-// History returns the transitions of an instance up to an index, the newest first. The instance may have been deregistered.
+// History returns the transitions of an instance up to an index, the newest first.
+// The instance may have been deregistered.
 func (m *Machine) History(service, id string, upTo uint64) []*history.Transition {
 	return m.history.OfInstance(m.current.Load().History(), service, id, upTo)
 }

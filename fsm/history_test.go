@@ -122,7 +122,8 @@ func flip(id string, index uint64) Write {
 
 func TestFlappingInstanceKeepsHistoryOfOthers(t *testing.T) {
 	m := newMachine()
-	mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "quiet", "1")), writeOf(registerOp("orders", "restless", "1"))))
+	mustApply(t,
+		m, entryOf(1, writeOf(registerOp("orders", "quiet", "1")), writeOf(registerOp("orders", "restless", "1"))))
 	const last = 3 * history.MaxTransitionsPerInstance
 	for index := uint64(2); index <= last; index++ {
 		mustApply(t, m, entryOf(index, flip("restless", index)))
@@ -130,7 +131,8 @@ func TestFlappingInstanceKeepsHistoryOfOthers(t *testing.T) {
 	kept := m.History("orders", "restless", last)
 	if len(kept) != history.MaxTransitionsPerInstance || kept[0].Index != last ||
 		kept[len(kept)-1].Index != last-history.MaxTransitionsPerInstance+1 {
-		t.Errorf("%d transitions are kept, the oldest from index %d; want the newest 100", len(kept), kept[len(kept)-1].Index)
+		t.Errorf("%d transitions are kept, the oldest from index %d; want the newest 100", len(kept),
+			kept[len(kept)-1].Index)
 	}
 	if n := len(m.History("orders", "quiet", last)); n != 1 {
 		t.Errorf("of the quiet one %d are kept; want 1", n)
@@ -234,7 +236,8 @@ func TestRestoreIsInHistory(t *testing.T) {
 		if newest.Index == index {
 			got = fmt.Sprintf("%s to %s, %s", newest.From, newest.To, newest.Cause.Rule)
 			if newest.Cause.By.Address != "10.0.0.7" || newest.Time != time.Unix(int64(index), 0).UnixNano() {
-				t.Errorf("%s: by %v at %d; want the client and the time of the commit", id, newest.Cause.By, newest.Time)
+				t.Errorf("%s: by %v at %d; want the client and the time of the commit", id, newest.Cause.By,
+					newest.Time)
 			}
 		}
 		if got != want {
@@ -292,13 +295,16 @@ func TestHistoryHasUpdates(t *testing.T) {
 	wantConsistent(t, m)
 }
 
-// A client may put its load into the metadata every few seconds. This must displace neither its deployments nor the failures.
+// A client may put its load into the metadata every few seconds.
+// This must displace neither its deployments nor the failures.
 func TestRepeatedUpdatesKeepOthers(t *testing.T) {
 	m := newMachine()
 	index := uint64(0)
 	register := func(port int, load string) {
 		index++
-		i := registry.Instance{Service: "orders", ID: "i1", Address: "10.0.0.1", Port: port, Metadata: map[string]string{"load": load}}
+		i := registry.Instance{
+			Service: "orders", ID: "i1", Address: "10.0.0.1", Port: port, Metadata: map[string]string{"load": load},
+		}
 		mustApply(t, m, entryOf(index, writeOf(operation.Register{Instance: i.Normalize()})))
 	}
 	register(1, "0")
@@ -376,7 +382,7 @@ func TestTransitionsTellWhenHistoryBegins(t *testing.T) {
 		t.Helper()
 		q.Limit, q.UpTo = 10, 1e9
 		got := m.Transitions(q).CompleteSince
-		if want == 0 && !got.IsZero() || want != 0 && got.Unix() != want {
+		if (want == 0 && !got.IsZero()) || (want != 0 && got.Unix() != want) {
 			t.Errorf("%+v: the history begins at %d, want %d", q, got.Unix(), want)
 		}
 	}
@@ -406,7 +412,7 @@ func TestHistoryDuringWrites(t *testing.T) {
 		}
 		shown := m.Catalog().State().Index()
 		for n, tr := range m.History("orders", "i1", shown) {
-			if tr.Index > shown || n == 0 && tr.Index < shown && m.Catalog().State().Index() == shown {
+			if tr.Index > shown || (n == 0 && tr.Index < shown && m.Catalog().State().Index() == shown) {
 				t.Fatalf("at index %d the newest is of %d", shown, tr.Index)
 			}
 		}

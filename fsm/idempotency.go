@@ -48,8 +48,8 @@ func (t *txn) trimRecords() {
 	}
 }
 
-// repeat returns the result of the first write with an idempotency key to another write with the same key. The status and
-// the indexes of an instance in the result may be newer than they were.
+// repeat returns the result of the first write with an idempotency key to another write with the same key. The status
+// and the indexes of an instance in the result may be newer than they were.
 func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
 	switch {
 	case record.Request != requestHash(w):
@@ -80,8 +80,8 @@ func refusalOf(record *store.IdempotencyRecord) error {
 }
 
 // resultInstance returns the current version of the instance that an operation at an earlier index has changed. If the
-// instance was deregistered or changed by a client since, resultInstance returns what the operation alone tells about it,
-// without times.
+// instance was deregistered or changed by a client since, resultInstance returns what the operation alone tells about
+// it, without times.
 func (t *txn) resultInstance(op operation.Operation, index uint64) *registry.Instance {
 	service, id := op.Target()
 	current := t.registry.Instance(service, id)

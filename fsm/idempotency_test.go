@@ -46,7 +46,7 @@ func TestRetriedWriteGetsTheSameError(t *testing.T) {
 	mustApply(t, m, entryOf(2, writeOf(createOp("orders", "i1"))))
 	again := mustApply(t, m, entryOf(3, keyed("k1", remove)))[0]
 	for _, r := range []reply{first, again} {
-		if !errors.Is(r.err, registry.ErrInstanceNotFound) && !errors.Is(r.err, registry.ErrServiceNotFound) ||
+		if (!errors.Is(r.err, registry.ErrInstanceNotFound) && !errors.Is(r.err, registry.ErrServiceNotFound)) ||
 			r.outcome.Index != 1 {
 			t.Errorf("at %d: %v; want not found at 1", r.outcome.Index, r.err)
 		}
@@ -149,7 +149,8 @@ func TestIdempotencyRecordsSurviveSnapshotsAndCheckpoints(t *testing.T) {
 			for i, r := range repliesOf(response.([]any)) {
 				want := repliesOf(responses[half+n].([]any))[i]
 				if r.outcome.Index != want.outcome.Index || fmt.Sprint(r.err) != fmt.Sprint(want.err) {
-					t.Fatalf("entry %d, write %d: %d, %v; and was %d, %v", half+n, i, r.outcome.Index, r.err, want.outcome.Index, want.err)
+					t.Fatalf("entry %d, write %d: %d, %v; and was %d, %v", half+n, i, r.outcome.Index, r.err,
+						want.outcome.Index, want.err)
 				}
 				if diff := cmp.Diff(want.outcome.Results, r.outcome.Results); diff != "" {
 					t.Fatalf("(-want +got):\n%s", diff)
@@ -180,8 +181,10 @@ func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 	m := remembering(t, manyKeys)
 	mustApply(t, m, entryOf(1, keyed("new", createOp("orders", "1"))))
 	kept := m.State().Idempotency().Len()
-	if m.records[fmt.Sprintf("before-%024d", manyKeys-kept)] != nil || m.records[fmt.Sprintf("before-%024d", manyKeys-kept+1)] == nil ||
+	if m.records[fmt.Sprintf("before-%024d", manyKeys-kept)] != nil ||
+		m.records[fmt.Sprintf("before-%024d", manyKeys-kept+1)] == nil ||
 		m.records["new"] == nil || len(m.records) != kept || kept < 55_000 || kept >= manyKeys {
-		t.Errorf("%d keys are remembered of %d records; want the same, the newest 55,000 or some more", len(m.records), kept)
+		t.Errorf("%d keys are remembered of %d records; want the same, the newest 55,000 or some more",
+			len(m.records), kept)
 	}
 }

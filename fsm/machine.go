@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// Machine applies the log to the state and shows the state to readers. Raft calls ApplyBatch, Snapshot and Restore, one at a
-// time. All other methods are safe for concurrent use.
+// Machine applies the log to the state and shows the state to readers. Raft calls ApplyBatch, Snapshot and Restore, one
+// at a time. All other methods are safe for concurrent use.
 type Machine struct {
 	clusterID func() string
 	decoders  decoders
@@ -41,8 +41,8 @@ type Machine struct {
 }
 
 // NewMachine returns a machine with the state of a checkpoint. Raft replays the log from its own snapshot on, and the
-// machine skips the entries that the state contains. The cluster ID may not be known yet; snapshots and checkpoints contain
-// it.
+// machine skips the entries that the state contains.
+// The cluster ID may not be known yet; snapshots and checkpoints contain it.
 func NewMachine(state store.State, clusterID func() string) *Machine {
 	m := &Machine{
 		clusterID: clusterID, catalog: catalog.New(state.Registry), loaded: state.Index,
@@ -66,7 +66,8 @@ func (m *Machine) Catalog() *catalog.Catalog { return m.catalog }
 // Applied returns the index of the last entry whose effect readers can see.
 func (m *Machine) Applied() uint64 { return m.catalog.State().Index() }
 
-// WaitForIndex waits until readers can see the effect of the entry with an index. It returns an error if ctx ends before.
+// WaitForIndex waits until readers can see the effect of the entry with an index.
+// It returns an error if ctx ends before.
 func (m *Machine) WaitForIndex(ctx context.Context, index uint64) error {
 	return m.catalog.WaitForIndex(ctx, index)
 }
@@ -78,8 +79,8 @@ func (m *Machine) State() store.State {
 	return s
 }
 
-// Observer is notified of all changes of the state, in order. The machine calls it before the writers get their results, and
-// waits for it. Only one goroutine at a time calls it.
+// Observer is notified of all changes of the state, in order. The machine calls it before the writers get their
+// results, and waits for it. Only one goroutine at a time calls it.
 type Observer interface {
 	// Applied is called after entries were applied. The changes include those that watchers don't see.
 	Applied(changes iter.Seq[operation.Change])
@@ -91,8 +92,8 @@ type Observer interface {
 // Observe adds an observer. Call it before Raft starts.
 func (m *Machine) Observe(o Observer) { m.observers = append(m.observers, o) }
 
-// Healthy returns an error if the state must not be used any more, because [Machine.Stop] was called or an entry can't be
-// read.
+// Healthy returns an error if the state must not be used any more, because [Machine.Stop] was called or an entry can't
+// be read.
 func (m *Machine) Healthy() error {
 	if err := m.stopped.Load(); err != nil {
 		return *err
@@ -100,15 +101,16 @@ func (m *Machine) Healthy() error {
 	return nil
 }
 
-// Stop stops the machine permanently, because its state is corrupted. It applies no more entries, and writes no more snapshots
-// and checkpoints. The caller must end the process.
+// Stop stops the machine permanently, because its state is corrupted. It applies no more entries, and writes no more
+// snapshots and checkpoints. The caller must end the process.
 func (m *Machine) Stop(reason error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.stopped.CompareAndSwap(nil, &reason)
 }
 
-// Failed returns a channel that receives an error if the machine can't follow the log any more. The process must exit then.
+// Failed returns a channel that receives an error if the machine can't follow the log any more.
+// The process must exit then.
 func (m *Machine) Failed() <-chan error { return m.failed }
 
 func (m *Machine) fail(err error) {
@@ -122,9 +124,9 @@ func (m *Machine) fail(err error) {
 // Apply applies one entry; see [Machine.ApplyBatch].
 func (m *Machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
-// ApplyBatch applies committed entries and then publishes the state. The commit of a restore is published by itself. The
-// response to an entry is an []any with a result for each command: a [Result] or an error.
-// [fault.IndexOf] returns the index at which the error was decided. The response is nil if the entry was not applied.
+// ApplyBatch applies committed entries and then publishes the state. The commit of a restore is published by itself.
+// The response to an entry is an []any with a result for each command: a [Result] or an error. [fault.IndexOf] returns
+// the index at which the error was decided. The response is nil if the entry was not applied.
 func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -203,7 +203,8 @@ func TestStoppedMachineAppliesAndWritesNothing(t *testing.T) {
 	}
 	sink := &memorySink{}
 	if err := begun.Persist(sink); !errors.Is(err, errCorrupted) || sink.closed {
-		t.Errorf("a snapshot begun before Stop: Persist() = %v, closed: %v; want errCorrupted and false", err, sink.closed)
+		t.Errorf("a snapshot begun before Stop: Persist() = %v, closed: %v; want errCorrupted and false", err,
+			sink.closed)
 	}
 }
 
@@ -274,10 +275,14 @@ func TestTimesOfAnInstanceAreThoseOfTheEntries(t *testing.T) {
 		return operation.Register{Instance: i.Normalize()}
 	}
 	report := func(status registry.Status, output string) operation.Operation {
-		return operation.ReportHealth{Service: "s", ID: "i", Check: "tcp", Report: registry.Report{Status: status, Output: output}}
+		return operation.ReportHealth{
+			Service: "s", ID: "i", Check: "tcp", Report: registry.Report{Status: status, Output: output},
+		}
 	}
 	maintenance := func(reason string) operation.Operation {
-		return operation.SetMaintenance{Service: "s", ID: "i", Maintenance: registry.Maintenance{Enabled: true, Reason: reason}}
+		return operation.SetMaintenance{
+			Service: "s", ID: "i", Maintenance: registry.Maintenance{Enabled: true, Reason: reason},
+		}
 	}
 	lease := func(index uint64) operation.LeaseName {
 		return operation.LeaseName{Service: "s", ID: "i", Index: index}
@@ -304,14 +309,17 @@ func TestTimesOfAnInstanceAreThoseOfTheEntries(t *testing.T) {
 	m := newMachine()
 	var versions []*registry.Instance
 	for n, step := range steps {
-		versions = append(versions, mustApply(t, m, entryOf(uint64(n+1), writeOf(step.op)))[0].outcome.Results[0].Instance)
+		versions = append(versions,
+			mustApply(t, m, entryOf(uint64(n+1), writeOf(step.op)))[0].outcome.Results[0].Instance)
 	}
 	for n, version := range versions { // Later entries must not have changed a version.
 		i, err := codec.DecodeInstance(codec.AppendInstance(nil, version))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := (seconds{i.StatusSince / 1000, i.Lease.ExpiredAt / 1000, i.Checks[0].ChangedAt / 1000}); got != steps[n].want {
+		if got := (seconds{
+			i.StatusSince / 1000, i.Lease.ExpiredAt / 1000, i.Checks[0].ChangedAt / 1000,
+		}); got != steps[n].want {
 			t.Errorf("after entry %d: got %d, want %d", n+1, got, steps[n].want)
 		}
 		if registered := document(i.Zone); codec.Digest(i) != codec.Digest(&registered.Instance) {

@@ -89,7 +89,7 @@ func (p PolicyChange) replace(t *txn, old, next *registry.Policy) error {
 	switch service := p.Policy.Service; {
 	case old == nil && p.If.Match != 0:
 		return fmt.Errorf("%w: service %q has no policy", registry.ErrPreconditionFailed, service)
-	case old != nil && (p.If.Absent || p.If.Match != 0 && p.If.Match != old.ModifyIndex):
+	case old != nil && (p.If.Absent || (p.If.Match != 0 && p.If.Match != old.ModifyIndex)):
 		return fmt.Errorf("%w: service %q has a policy with the modify_index %d", registry.ErrPreconditionFailed, service, old.ModifyIndex)
 	case old == nil && next == nil:
 		return fmt.Errorf("%w: service %q has none", registry.ErrPolicyNotFound, service)

@@ -21,11 +21,11 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// An operator's restore goes through the log, so that indexes never go back. First, the chunks of the snapshot are staged
-// beside the state of every node. Then one entry replaces the state, on all nodes at the same index.
+// An operator's restore goes through the log, so that indexes never go back. First, the chunks of the snapshot are
+// staged beside the state of every node. Then one entry replaces the state, on all nodes at the same index.
 const (
-	// MaxSnapshotSize limits the snapshot of a restore to more than a million instances. Each node has it in memory, together
-	// with the old and the new state.
+	// MaxSnapshotSize limits the snapshot of a restore to more than a million instances. Each node has it in memory,
+	// together with the old and the new state.
 	MaxSnapshotSize = store.MaxStagedBytes
 
 	maxChunkSize = 256 << 10
@@ -48,11 +48,11 @@ type RestoreOptions struct {
 	Tokens TokenChoice
 }
 
-// Restore replaces the state of all nodes with a snapshot, at the same index. Call [Inspect] first: the nodes refuse a snapshot with
-// another checksum than sum. Restore waits if there is no leader for a while.
+// Restore replaces the state of all nodes with a snapshot, at the same index. Call [Inspect] first: the nodes refuse a
+// snapshot with another checksum than sum. Restore waits if there is no leader for a while.
 //
-// After an error nothing has changed, unless [fault.IsUnknown] returns true. [fault.ErrConflict] means that another restore
-// has begun, or that the choice of tokens is not possible.
+// After an error nothing has changed, unless [fault.IsUnknown] returns true. [fault.ErrConflict] means that another
+// restore has begun, or that the choice of tokens is not possible.
 func Restore(ctx context.Context, propose Propose, o RestoreOptions, snapshot io.Reader, sum Checksum) (Result, error) {
 	id := rand.Text()
 	err := propose.chunks(ctx, id, snapshot)
@@ -88,8 +88,8 @@ func (propose Propose) chunks(ctx context.Context, id string, snapshot io.Reader
 	}
 }
 
-// step commits a step. It tries again after a temporary error and after an unknown outcome, because a retried step has no
-// effect. If it returns an error, unknown reports whether any try may have been applied: a later try may have failed
+// step commits a step. It tries again after a temporary error and after an unknown outcome, because a retried step has
+// no effect. If it returns an error, unknown reports whether any try may have been applied: a later try may have failed
 // only because another restore had begun.
 func (propose Propose) step(ctx context.Context, s restoreStep) (_ Result, unknown bool, _ error) {
 	if err := s.Validate(); err != nil {
@@ -122,8 +122,8 @@ func isTemporary(err error) bool {
 		errors.Is(err, fault.ErrOverloaded)
 }
 
-// chunkError returns the error of a restore that could not stage a chunk. The outcome is never unknown, because a chunk does
-// not change what readers see.
+// chunkError returns the error of a restore that could not stage a chunk. The outcome is never unknown, because a chunk
+// does not change what readers see.
 func chunkError(ctx context.Context, number uint64, err error) error {
 	if !isTemporary(err) {
 		return fmt.Errorf("chunk %d: %w", number, err)
@@ -141,8 +141,8 @@ func chunkError(ctx context.Context, number uint64, err error) error {
 		kind, number, stepRetryTimeout)
 }
 
-// abort discards the staged chunks of a failed restore. Its result also decides an unknown outcome of the commit: either the
-// state was replaced, or it never will be. If the abort fails as well, the outcome stays unknown.
+// abort discards the staged chunks of a failed restore. Its result also decides an unknown outcome of the commit:
+// either the state was replaced, or it never will be. If the abort fails as well, the outcome stays unknown.
 func (propose Propose) abort(ctx context.Context, id string, failure error) (Result, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 	defer cancel()
@@ -157,8 +157,9 @@ func (propose Propose) abort(ctx context.Context, id string, failure error) (Res
 	return Result{}, failure
 }
 
-// AbortStalledRestores discards the chunks of restores that have stalled, until ctx ends. They would stay in the memory and the
-// snapshots of all nodes until the next restore. Every node runs it, with a function that proposes only while that node is the leader.
+// AbortStalledRestores discards the chunks of restores that have stalled, until ctx ends. They would stay in the memory
+// and the snapshots of all nodes until the next restore. Every node runs it, with a function that proposes only while
+// that node is the leader.
 func (m *Machine) AbortStalledRestores(ctx context.Context, proposeAsLeader Propose, log *slog.Logger) {
 	var last store.RestoreStaging
 	var since time.Time // when last was seen first
@@ -212,8 +213,8 @@ func (s *restoreStep) fields(c *codec.Coder) {
 
 func (restoreStep) Keys() []string { return nil }
 
-// MinVersion returns the newest version, because a snapshot may contain all that this binary can store. But a restore from before an
-// upgrade must be able to end during the upgrade.
+// MinVersion returns the newest version, because a snapshot may contain all that this binary can store. But a restore
+// from before an upgrade must be able to end during the upgrade.
 func (s restoreStep) MinVersion() int {
 	if s.kind == stepAbort || s.kind == stepSettle {
 		return 1
@@ -221,8 +222,8 @@ func (s restoreStep) MinVersion() int {
 	return CommandVersion
 }
 
-// Idempotent returns false: a retried step has no effect, but it fails if another restore has begun. [Restore] retries steps
-// itself, so that it knows when the outcome is unknown.
+// Idempotent returns false: a retried step has no effect, but it fails if another restore has begun. [Restore] retries
+// steps itself, so that it knows when the outcome is unknown.
 func (restoreStep) Idempotent() bool { return false }
 
 func (s restoreStep) Validate() error {
@@ -280,8 +281,9 @@ func (s restoreStep) apply(t *txn) (_ Result, err error) {
 	return Result{}, err
 }
 
-// addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again. It validates
-// the step, because a snapshot could not hold an invalid chunk. So stricter rules for a chunk need a new command version.
+// addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again. It
+// validates the step, because a snapshot could not hold an invalid chunk. So stricter rules for a chunk need a new
+// command version.
 func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging, error) {
 	if err := s.Validate(); err != nil {
 		return staging, err
@@ -329,8 +331,8 @@ func (s restoreStep) commit(t *txn) error {
 
 // readStaged returns the state in the staged snapshot. All indexes in its registry are those of the entry.
 //
-// It validates the records like [Inspect], because another node can stage any bytes. So other rules for a stored record need a new
-// command version.
+// It validates the records like [Inspect], because another node can stage any bytes. So other rules for a stored record
+// need a new command version.
 func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, error) {
 	sum := sha256.New()
 	var readers []io.Reader
@@ -379,8 +381,8 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 	return backup, err
 }
 
-// keepEnforcedRules copies the access rules that are enforced into a restored state. Like a revoked token, a refused caller must not
-// return with an old snapshot.
+// keepEnforcedRules copies the access rules that are enforced into a restored state. Like a revoked token, a refused
+// caller must not return with an old snapshot.
 func keepEnforcedRules(present *catalog.State, restored *catalog.Txn, index uint64) error {
 	for p := range present.Policies() {
 		if !p.Access.Enforced() {

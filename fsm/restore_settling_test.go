@@ -14,8 +14,10 @@ func TestSettlingConcernsOneRestore(t *testing.T) {
 	apply(t, m, 30, stepsOf("third", backup, 1000)[0])
 	for n, id := range []string{"first", "third", "second"} {
 		apply(t, m, 40+uint64(n), restoreStep{id: id, kind: stepSettle})
-		if recent, staged := m.RecentlyRestored(), m.State().Restore().ID(); recent != (id != "second") || staged != "third" {
-			t.Errorf("after settling the %s: recent is %t and %q is staged, want that only the second counts, and the third stays",
+		if recent, staged := m.RecentlyRestored(), m.State().Restore().ID(); recent != (id != "second") ||
+			staged != "third" {
+			t.Errorf("after settling the %s: recent is %t and %q is staged, want that only the second counts, "+
+				"and the third stays",
 				id, recent, staged)
 		}
 	}

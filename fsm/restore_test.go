@@ -77,7 +77,8 @@ func restoring(t *testing.T, pass func(log *fakeLog, s restoreStep, carry func()
 			return pass(log, command.(restoreStep), func() (Result, error) { return log.propose(ctx, command) })
 		}
 		snapshot := largeBackup(t)
-		restored, err := Restore(t.Context(), propose, RestoreOptions{}, bytes.NewReader(snapshot), sha256.Sum256(snapshot))
+		restored, err := Restore(t.Context(), propose, RestoreOptions{}, bytes.NewReader(snapshot),
+			sha256.Sum256(snapshot))
 		synctest.Wait()
 		look(t, log.machine, restored, err)
 	})
@@ -104,8 +105,10 @@ func largeBackup(t *testing.T) []byte {
 func wantRestored(t *testing.T, m *Machine, restored Result, err error) {
 	t.Helper()
 	state := m.Catalog().State()
-	if err != nil || state.Len() != 2000 || state.Service("orders").Len() != 2000 || restored.Index != state.Service("orders").Index() {
-		t.Errorf("restored %+v, error %v; the state is at %d; want 2000 instances of one service", restored, err, state.Index())
+	if err != nil || state.Len() != 2000 || state.Service("orders").Len() != 2000 ||
+		restored.Index != state.Service("orders").Index() {
+		t.Errorf("restored %+v, error %v; the state is at %d; want 2000 instances of one service", restored, err,
+			state.Index())
 	}
 	if state.Len() != 2000 {
 		t.Errorf("the state has %d instances; want 2000", state.Len())
@@ -118,12 +121,14 @@ func wantRestored(t *testing.T, m *Machine, restored Result, err error) {
 func wantUntouched(t *testing.T, m *Machine, restored Result) {
 	t.Helper()
 	if state := m.Catalog().State(); state.Len() != 1 || state.Service("old") == nil || restored.Restored {
-		t.Errorf("the state has %d instances, and %+v is said; want the old instance and no restore", state.Len(), restored)
+		t.Errorf("the state has %d instances, and %+v is said; want the old instance and no restore",
+			state.Len(), restored)
 	}
 }
 
 func TestRestore(t *testing.T) {
-	restoring(t, func(_ *fakeLog, _ restoreStep, carry func() (Result, error)) (Result, error) { return carry() }, wantRestored)
+	restoring(t, func(_ *fakeLog, _ restoreStep, carry func() (Result, error)) (Result, error) { return carry() },
+		wantRestored)
 }
 
 func TestRestoreRetriesAfterLostResults(t *testing.T) {
@@ -172,7 +177,8 @@ func TestRestoreWithoutALeaderFails(t *testing.T) {
 		if !errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) {
 			t.Errorf("error %v; want ErrNoLeader with a known outcome", err)
 		}
-		if took := time.Since(began); took < stepRetryTimeout || took > stepRetryTimeout+stepTimeout+abortTimeout+electionLimit {
+		if took := time.Since(began); took < stepRetryTimeout ||
+			took > stepRetryTimeout+stepTimeout+abortTimeout+electionLimit {
 			t.Errorf("it took %s; want stepRetryTimeout and at most the timeouts more", took)
 		}
 	})
@@ -420,7 +426,9 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 	}
 	var ops []operation.Operation
 	for _, id := range []string{"i2", "i1", "i3"} {
-		on := operation.SetMaintenance{Service: "orders", ID: id, Maintenance: registry.Maintenance{Enabled: true, Reason: id}}
+		on := operation.SetMaintenance{
+			Service: "orders", ID: id, Maintenance: registry.Maintenance{Enabled: true, Reason: id},
+		}
 		ops = append(ops, registerOp("orders", id, "1"), on, operation.Deregister{Service: "orders", ID: id})
 	}
 	for n, op := range append(ops, operation.SetMaintenance{Service: "orders", ID: "i2"}) {
@@ -497,7 +505,8 @@ func TestRestoreCommitStampsNewIndexes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			backup := populated(t, c.backupFrom, 25)
 			m := newMachine()
-			mustApply(t, m, entryOf(c.index-2, writeOf(registerOp("service-00000", "i0", "another"), registerOp("gone", "i0", "1"))))
+			mustApply(t, m, entryOf(c.index-2,
+				writeOf(registerOp("service-00000", "i0", "another"), registerOp("gone", "i0", "1"))))
 			steps := stepsOf("r", backupOf(t, backup), 900)
 			commit := c.index + uint64(len(steps)) - 1
 
@@ -514,7 +523,8 @@ func TestRestoreCommitStampsNewIndexes(t *testing.T) {
 			}
 			for service := range state.Services() {
 				for i := range service.Instances() {
-					if i.CreateIndex != commit || i.ModifyIndex != commit || i.Incarnation != commit || service.Index() != commit {
+					if i.CreateIndex != commit || i.ModifyIndex != commit || i.Incarnation != commit ||
+						service.Index() != commit {
 						t.Fatalf("instance %+v of a service at %d; all should be at %d", i, service.Index(), commit)
 					}
 				}
@@ -595,15 +605,23 @@ func TestInvalidRestoreStepChangesNothing(t *testing.T) {
 		step   restoreStep
 		want   error
 	}{
-		"a chunk too early":          {steps[:1], steps[2], fault.ErrConflict},
-		"a reused chunk number":      {steps[:2], restoreStep{id: "r", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict},
-		"a chunk without the first":  {nil, steps[1], fault.ErrConflict},
-		"a chunk of another restore": {steps[:1], restoreStep{id: "s", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict},
-		"another restore's commit":   {steps[:1], restoreStep{id: "s", kind: stepCommit, number: 1, data: commit.data}, fault.ErrConflict},
-		"a drop of another restore":  {steps[:1], restoreStep{id: "s", kind: stepAbort}, fault.ErrConflict},
-		"an empty chunk":             {nil, restoreStep{id: "r", kind: stepChunk}, registry.ErrInvalid},
-		"a chunk too large":          {nil, restoreStep{id: "r", kind: stepChunk, data: make([]byte, maxChunkSize+1)}, registry.ErrInvalid},
-		"a chunk after the commit":   {steps, steps[0], fault.ErrConflict},
+		"a chunk too early": {steps[:1], steps[2], fault.ErrConflict},
+		"a reused chunk number": {
+			steps[:2], restoreStep{id: "r", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict,
+		},
+		"a chunk without the first": {nil, steps[1], fault.ErrConflict},
+		"a chunk of another restore": {
+			steps[:1], restoreStep{id: "s", kind: stepChunk, number: 1, data: []byte("x")}, fault.ErrConflict,
+		},
+		"another restore's commit": {
+			steps[:1], restoreStep{id: "s", kind: stepCommit, number: 1, data: commit.data}, fault.ErrConflict,
+		},
+		"a drop of another restore": {steps[:1], restoreStep{id: "s", kind: stepAbort}, fault.ErrConflict},
+		"an empty chunk":            {nil, restoreStep{id: "r", kind: stepChunk}, registry.ErrInvalid},
+		"a chunk too large": {
+			nil, restoreStep{id: "r", kind: stepChunk, data: make([]byte, maxChunkSize+1)}, registry.ErrInvalid,
+		},
+		"a chunk after the commit": {steps, steps[0], fault.ErrConflict},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine()
@@ -615,8 +633,10 @@ func TestInvalidRestoreStepChangesNothing(t *testing.T) {
 				t.Errorf("refused with %v, want %v", r.err, c.want)
 			}
 			after := m.current.Load()
-			if after.Hash() != before.Hash() || after.Restore().Hash() != before.Restore().Hash() || after.Registry.Index() != 100 {
-				t.Errorf("it changed something: staged %d chunks, then %d", len(before.Restore().Chunks()), len(after.Restore().Chunks()))
+			if after.Hash() != before.Hash() || after.Restore().Hash() != before.Restore().Hash() ||
+				after.Registry.Index() != 100 {
+				t.Errorf("it changed something: staged %d chunks, then %d", len(before.Restore().Chunks()),
+					len(after.Restore().Chunks()))
 			}
 			wantConsistent(t, m)
 		})
@@ -630,8 +650,9 @@ func TestCommitOfCorruptedSnapshotDiscardsIt(t *testing.T) {
 	flipped := bytes.Clone(whole)
 	flipped[len(flipped)/2] ^= 1
 	for name, c := range map[string][]restoreStep{
-		"a chunk is missing":       append(slices.Clone(steps[:len(steps)-2]), steps[len(steps)-1]),
-		"a bit was flipped":        append(slices.Clone(stepsOf("r", flipped, 600)[:len(steps)-1]), steps[len(steps)-1]),
+		"a chunk is missing": append(slices.Clone(steps[:len(steps)-2]), steps[len(steps)-1]),
+		"a bit was flipped": append(slices.Clone(stepsOf("r", flipped, 600)[:len(steps)-1]),
+			steps[len(steps)-1]),
 		"and its sum was sent too": stepsOf("r", flipped, 600),
 		"the sum is another's":     append(slices.Clone(others[:len(others)-1]), steps[len(steps)-1]),
 		"it is no snapshot":        stepsOf("r", []byte("no snapshot at all"), 600),
@@ -704,7 +725,8 @@ func TestStagedSnapshotHasASizeLimit(t *testing.T) {
 	for range store.MaxStagedChunks {
 		small = small.Add("r", chunk[:1])
 	}
-	if _, err := addChunk(small, restoreStep{id: "r", kind: stepChunk, number: store.MaxStagedChunks, data: chunk[:1]}); !errors.Is(
+	if _, err := addChunk(small,
+		restoreStep{id: "r", kind: stepChunk, number: store.MaxStagedChunks, data: chunk[:1]}); !errors.Is(
 		err,
 		registry.ErrInvalid,
 	) {
@@ -714,7 +736,8 @@ func TestStagedSnapshotHasASizeLimit(t *testing.T) {
 	for len(large.Chunks()) < MaxSnapshotSize/maxChunkSize {
 		large = large.Add("r", chunk) // one chunk's memory, many times
 	}
-	if _, err := addChunk(large, restoreStep{id: "r", kind: stepChunk, number: uint64(len(large.Chunks())), data: chunk}); !errors.Is(
+	if _, err := addChunk(large,
+		restoreStep{id: "r", kind: stepChunk, number: uint64(len(large.Chunks())), data: chunk}); !errors.Is(
 		err,
 		registry.ErrInvalid,
 	) {
@@ -750,7 +773,8 @@ func TestRestoreStepRoundTrip(t *testing.T) {
 		t.Errorf("it came back as %+v, error %v; want the same step", c, err)
 	}
 	for name, s := range map[string]restoreStep{
-		"of no restore": {kind: stepChunk}, "of no kind": {id: "r"}, "of a kind to come": {id: "r", kind: stepSettle + 1},
+		"of no restore": {kind: stepChunk}, "of no kind": {id: "r"},
+		"of a kind to come": {id: "r", kind: stepSettle + 1},
 	} {
 		if _, err := decodeEntry(stepEntry(7, s).Data); !errors.Is(err, errUnreadable) {
 			t.Errorf("a step %s: error %v; want errUnreadable", name, err)
@@ -797,7 +821,8 @@ func TestLeaderAbortsARestoreThatHasStalled(t *testing.T) {
 			log.machine.AbortStalledRestores(ctx, propose, slog.New(slog.DiscardHandler))
 		})()
 		for number := range uint64(5) { // A slow restore has not stalled.
-			if _, err := propose(t.Context(), restoreStep{id: "slow", kind: stepChunk, number: number, data: []byte("x")}); err != nil {
+			if _, err := propose(t.Context(),
+				restoreStep{id: "slow", kind: stepChunk, number: number, data: []byte("x")}); err != nil {
 				t.Fatalf("chunk %d: %v", number, err)
 			}
 			time.Sleep(stalledAfter - time.Second)

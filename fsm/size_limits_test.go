@@ -22,7 +22,8 @@ func liveHeap() int {
 	return int(stats.HeapAlloc)
 }
 
-// The test measures the heap, because an estimate does not notice a short string that keeps a whole registration in memory.
+// The test measures the heap, because an estimate does not notice a short string that keeps a whole registration in
+// memory.
 func TestInstancesThatAreGoneTakeLimitedMemory(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
 	for name, form := range map[string]struct{ jobs, services, nameBytes, metadata, maxMiB int }{
@@ -41,7 +42,8 @@ func TestInstancesThatAreGoneTakeLimitedMemory(t *testing.T) {
 				var come, leave Write
 				for n := from; n < from+together; n++ {
 					i := registry.Instance{
-						Service: fmt.Sprintf("%0*d", form.nameBytes, n%form.services), ID: fmt.Sprintf("%0*d", form.nameBytes, n),
+						Service: fmt.Sprintf("%0*d", form.nameBytes, n%form.services),
+						ID:      fmt.Sprintf("%0*d", form.nameBytes, n),
 						Address: "10.0.0.1", Port: 80, Metadata: metadata,
 					}
 					come.Operations = append(come.Operations, operation.Register{Instance: i.Normalize()})
@@ -69,7 +71,9 @@ func TestAllNodesRemoveTheSameRecords(t *testing.T) {
 	for n := range 2 * batches {
 		w := Write{Key: fmt.Sprint("k", n)}
 		for k := range together {
-			i := registry.Instance{Service: "jobs", ID: fmt.Sprintf("%0128d", n%batches*together+k), Address: "10.0.0.1", Port: 80}
+			i := registry.Instance{
+				Service: "jobs", ID: fmt.Sprintf("%0128d", n%batches*together+k), Address: "10.0.0.1", Port: 80,
+			}
 			if n < batches {
 				w.Operations = append(w.Operations, operation.Register{Instance: i.Normalize()})
 			} else {
@@ -92,7 +96,8 @@ func TestAllNodesRemoveTheSameRecords(t *testing.T) {
 		t.Fatal("no size limit was reached")
 	}
 	if got.History().Hash() != want.History().Hash() || got.Idempotency().Hash() != want.Idempotency().Hash() {
-		t.Errorf("after one batch and a snapshot: %d transitions and %d keys, want the same %d and %d as after single entries",
+		t.Errorf("after one batch and a snapshot: %d transitions and %d keys, want the same %d and %d as after "+
+			"single entries",
 			got.History().Len(), got.Idempotency().Len(), want.History().Len(), want.Idempotency().Len())
 	}
 }

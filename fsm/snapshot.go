@@ -20,9 +20,9 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// A snapshot is a stream of records, each with a checksum: a header, the records of all tables in their order, and a trailer.
-// So each state has exactly one stream. The first byte of a record is its kind. In the record of a table, the length of the
-// key, the key and the value follow.
+// A snapshot is a stream of records, each with a checksum: a header, the records of all tables in their order, and a
+// trailer. So each state has exactly one stream. The first byte of a record is its kind. In the record of a table, the
+// length of the key, the key and the value follow.
 const (
 	snapshotFormat = 1
 
@@ -44,7 +44,8 @@ type snapshotHeader struct {
 // errReplaying means that the state is newer than the last entry from Raft, which gives the snapshot its index.
 var errReplaying = errors.New("no snapshot while the log is replayed up to the checkpoint")
 
-// Snapshot implements [raft.FSM]. It returns immediately; Persist writes the snapshot while further entries are applied.
+// Snapshot implements [raft.FSM]. It returns immediately; Persist writes the snapshot while further entries are
+// applied.
 func (m *Machine) Snapshot() (raft.FSMSnapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -132,8 +133,8 @@ func appendRecord(b []byte, kind byte, key, value []byte) []byte {
 	return append(protowire.AppendBytes(append(b, kind), key), value...)
 }
 
-// readSnapshot reads a stream to its end, and returns the state that the loader builds. The error says what is wrong with the
-// stream.
+// readSnapshot reads a stream to its end, and returns the state that the loader builds.
+// The error says what is wrong with the stream.
 func readSnapshot(from io.Reader, loader *store.Loader) (store.State, snapshotHeader, error) {
 	records := codec.NewReader(bufio.NewReaderSize(from, StreamBuffer), maxRecordSize)
 	r := snapshotReader{loader: loader, sum: sha256.New()}

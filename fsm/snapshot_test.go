@@ -95,7 +95,9 @@ func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 	record := func(kind byte, key, value string) [][]byte {
 		return [][]byte{appendRecord(nil, kind, []byte(key), []byte(value))}
 	}
-	headerWith := func(old, next string) [][]byte { return [][]byte{bytes.Replace(good[0], []byte(old), []byte(next), 1)} }
+	headerWith := func(old, next string) [][]byte {
+		return [][]byte{bytes.Replace(good[0], []byte(old), []byte(next), 1)}
+	}
 	service := func(name string) [][]byte { return record('S', name, "0123456789abcdef") }
 	transition := payloadsOf(t, stateBytes(t, populated(t, 1, 1)))[3:]
 	misplaced := record('I', "a\x00i", string(codec.AppendInstance(nil, &registry.Instance{Service: "b", ID: "i"})))
@@ -105,13 +107,17 @@ func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 		payloads [][]byte
 		words    string
 	}{
-		"nothing wrong":                     {good, ""},
-		"the header is missing":             {good[1:], "exactly one header"},
-		"the header comes twice":            {join(header, good), "exactly one header"},
-		"a newer format":                    {join(headerWith(`"format":1`, `"format":2`), good[1:]), "has format 2"},
-		"an instance is missing":            {join(headerWith(`"instances":12`, `"instances":11`), good[2:]), wrongHash},
-		"and not counted":                   {join(header, good[2:]), "11 instances instead of 12"},
-		"an instance comes twice":           {join(good[:2], good[1:]), `i0" of table instances comes after "service-00000\x00i0"`},
+		"nothing wrong":          {good, ""},
+		"the header is missing":  {good[1:], "exactly one header"},
+		"the header comes twice": {join(header, good), "exactly one header"},
+		"a newer format":         {join(headerWith(`"format":1`, `"format":2`), good[1:]), "has format 2"},
+		"an instance is missing": {
+			join(headerWith(`"instances":12`, `"instances":11`), good[2:]), wrongHash,
+		},
+		"and not counted": {join(header, good[2:]), "11 instances instead of 12"},
+		"an instance comes twice": {
+			join(good[:2], good[1:]), `i0" of table instances comes after "service-00000\x00i0"`,
+		},
 		"instances in the wrong order":      {join(header, instances[10:], instances[:10], services), "comes after"},
 		"services in the wrong order":       {join(header, instances, services[1:], services[:1]), "but no record"},
 		"tables in the wrong order":         {join(header, transition, good[1:]), "comes after"},
@@ -120,18 +126,20 @@ func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 		"a service has no instance":         {join(good, service("z")), `"z" has no instance`},
 		"one in the middle has none":        {join(header, instances, service("a"), services), `"a" has no instance`},
 		"an instance among those of others": {join(header, misplaced, good[1:]), "is misplaced"},
-		"a chunk of no restore":             {join(good, record('C', "staged/0000/", "chunk")), "belongs to no restore"},
-		"a chunk not in the hash":           {join(good, record('C', "staged/0000/r", "chunk")), wrongHash},
-		"a restore not in the hash":         {join(good, record('C', "last", `{"id":"r"}`)), wrongHash},
-		"half a transition":                 {join(good, record('X', "1234567", "")), "has no number"},
-		"a transition not in the hash":      {join(good, transition), wrongHash},
-		"an unknown kind":                   {join(good, record('?', "key", "")), "unknown kind"},
-		"a key that is cut off":             {join(good, [][]byte{{'X', 8}}), "has no key"},
-		"an empty record":                   {join(good, [][]byte{{}}), "a record is empty"},
+		"a chunk of no restore": {
+			join(good, record('C', "staged/0000/", "chunk")), "belongs to no restore",
+		},
+		"a chunk not in the hash":      {join(good, record('C', "staged/0000/r", "chunk")), wrongHash},
+		"a restore not in the hash":    {join(good, record('C', "last", `{"id":"r"}`)), wrongHash},
+		"half a transition":            {join(good, record('X', "1234567", "")), "has no number"},
+		"a transition not in the hash": {join(good, transition), wrongHash},
+		"an unknown kind":              {join(good, record('?', "key", "")), "unknown kind"},
+		"a key that is cut off":        {join(good, [][]byte{{'X', 8}}), "has no key"},
+		"an empty record":              {join(good, [][]byte{{}}), "a record is empty"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, _, err := readSnapshot(bytes.NewReader(restream(t, c.payloads...)), store.NewState().Loader())
-			if (err == nil) != (c.words == "") || err != nil && !strings.Contains(err.Error(), c.words) {
+			if (err == nil) != (c.words == "") || (err != nil && !strings.Contains(err.Error(), c.words)) {
 				t.Errorf("read with error %v, want %q", err, c.words)
 			}
 		})
@@ -156,7 +164,8 @@ func FuzzReadSnapshot(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) { readAgain(t, b) })
 }
 
-// FuzzSnapshotRecord replaces one record and fixes the checksums. Otherwise most inputs would fail at the first checksum.
+// FuzzSnapshotRecord replaces one record and fixes the checksums.
+// Otherwise most inputs would fail at the first checksum.
 func FuzzSnapshotRecord(f *testing.F) {
 	good := payloadsOf(f, stateBytes(f, inTheMiddleOfARestore(f)))
 	for at, payload := range good {
@@ -172,8 +181,8 @@ func FuzzSnapshotRecord(f *testing.F) {
 	})
 }
 
-// readAgain reads a stream. If the stream is valid, readAgain writes the state and reads it again. The bytes may differ,
-// because the first stream may contain unknown fields.
+// readAgain reads a stream. If the stream is valid, readAgain writes the state and reads it again. The bytes may
+// differ, because the first stream may contain unknown fields.
 func readAgain(t *testing.T, b []byte) {
 	t.Helper()
 	_, inspected := Inspect(bytes.NewReader(b))
@@ -249,7 +258,8 @@ func TestSnapshotDoesNotContainLaterWrites(t *testing.T) {
 
 func TestNoSnapshotDuringReplay(t *testing.T) {
 	m := newMachine()
-	first, second := entryOf(1, writeOf(registerOp("orders", "i1", "1"))), entryOf(2, writeOf(registerOp("orders", "i2", "1")))
+	first, second := entryOf(1, writeOf(registerOp("orders", "i1", "1"))),
+		entryOf(2, writeOf(registerOp("orders", "i2", "1")))
 	mustApply(t, m, first)
 	mustApply(t, m, second)
 
@@ -312,7 +322,8 @@ func TestInspect(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Summary{
-		Format: 1, ClusterID: "test-cluster", Index: 31, Term: 1, StateHash: backup.state.Hash().String(), Instances: 25,
+		Format: 1, ClusterID: "test-cluster", Index: 31, Term: 1, StateHash: backup.state.Hash().String(),
+		Instances: 25,
 		Services: []catalog.ServiceSummary{
 			{Name: "service-00000", Index: 16, Instances: 10},
 			{Name: "service-00001", Index: 26, Instances: 10},
@@ -336,7 +347,8 @@ func TestBackupIsDeterministic(t *testing.T) {
 	var other bytes.Buffer
 	n, err := backup.WriteTo(&other)
 	if err != nil || n != int64(other.Len()) || !bytes.Equal(one, other.Bytes()) {
-		t.Errorf("the second time: %d bytes counted, %d written, error %v; want the same bytes as the first time", n, other.Len(), err)
+		t.Errorf("the second time: %d bytes counted, %d written, error %v; want the same bytes as the first time", n,
+			other.Len(), err)
 	}
 }
 
@@ -344,7 +356,8 @@ func TestInspectReturnsErrorsOfSource(t *testing.T) {
 	broken := errors.New("the disk is out")
 	b := backupOf(t, populated(t, 1, 3))
 	for _, cut := range []int{0, 5, len(b) - 5, len(b)} {
-		if _, err := Inspect(io.MultiReader(bytes.NewReader(b[:cut]), iotest.ErrReader(broken))); !errors.Is(err, broken) {
+		if _, err := Inspect(io.MultiReader(bytes.NewReader(b[:cut]), iotest.ErrReader(broken))); !errors.Is(err,
+			broken) {
 			t.Errorf("after %d bytes: error %v; want the error of the source", cut, err)
 		}
 	}

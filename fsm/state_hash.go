@@ -22,11 +22,12 @@ func (t *txn) hash() codec.Hash {
 }
 
 // keptHashes is the number of entries for which a machine knows the hash of the state. Nodes compare their states at an
-// index that one of them has just applied. At a few thousand entries per second, the others have about a second to respond.
+// index that one of them has just applied. At a few thousand entries per second, the others have about a second to
+// respond.
 const keptHashes = 4096
 
-// recentHashes has the hashes of the state after the last entries. It has one for each entry, not for each batch, because the
-// nodes get the entries in different batches.
+// recentHashes has the hashes of the state after the last entries. It has one for each entry, not for each batch,
+// because the nodes get the entries in different batches.
 type recentHashes struct {
 	mu     sync.Mutex
 	hashes []hashAt // the oldest first

@@ -16,7 +16,8 @@ func TestStateHashesDoNotDependOnBatches(t *testing.T) {
 			a, known := one.HashAt(entry.Index)
 			b, ok := other.HashAt(entry.Index)
 			if !known || !ok || a != b {
-				t.Fatalf("the hashes after entry %d: %s (%v) and %s (%v); want equal ones", entry.Index, a, known, b, ok)
+				t.Fatalf("the hashes after entry %d: %s (%v) and %s (%v); want equal ones", entry.Index,
+					a, known, b, ok)
 			}
 		}
 		if _, ok := one.HashAt(entries[len(entries)-1].Index + 1); ok {

@@ -90,7 +90,8 @@ const (
 	numTokenChoices
 )
 
-// choose returns the tokens after a restore. A snapshot may have tokens that were revoked since, so they never return unasked.
+// choose returns the tokens after a restore. A snapshot may have tokens that were revoked since, so they never return
+// unasked.
 func (c TokenChoice) choose(present, saved store.Tokens) (store.Tokens, error) {
 	switch {
 	case c == NoTokenChoice && present.Len() == 0 && saved.Len() > 0:

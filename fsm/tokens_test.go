@@ -20,9 +20,12 @@ import (
 
 func numberedToken(n int) *auth.Token {
 	permissions := auth.Permissions{
-		Read: auth.Patterns{"a", "b*"}, Write: auth.Patterns{"c"}, Checks: n%2 == 0, Metrics: n%3 == 0, Operator: n%5 == 0,
+		Read: auth.Patterns{"a", "b*"}, Write: auth.Patterns{"c"}, Checks: n%2 == 0, Metrics: n%3 == 0,
+		Operator: n%5 == 0,
 	}
-	return &auth.Token{Name: "t", Hash: auth.Secret(fmt.Sprint(n)).Hash(), Permissions: permissions, CreatedAt: int64(n)}
+	return &auth.Token{
+		Name: "t", Hash: auth.Secret(fmt.Sprint(n)).Hash(), Permissions: permissions, CreatedAt: int64(n),
+	}
 }
 
 func TestTokensSurviveSnapshotsAndCheckpoints(t *testing.T) {
@@ -69,7 +72,8 @@ func TestFullTableMakesRoomOnlyByExpiredTokens(t *testing.T) {
 	}
 	store.Set(&state, tokens)
 	log := &fakeLog{machine: NewMachine(state, func() string { return "c" })}
-	if _, err := log.propose(t.Context(), CreateToken(numberedToken(-1))); err != nil || log.machine.Tokens().Get(expired.ID()) != nil {
+	if _, err := log.propose(t.Context(), CreateToken(numberedToken(-1))); err != nil ||
+		log.machine.Tokens().Get(expired.ID()) != nil {
 		t.Errorf("got %v, want that the new token replaces the expired one", err)
 	}
 	_, err := log.propose(t.Context(), CreateToken(numberedToken(-2)))
@@ -80,7 +84,8 @@ func TestFullTableMakesRoomOnlyByExpiredTokens(t *testing.T) {
 
 func TestInvalidTokenIsNotStored(t *testing.T) {
 	log := &fakeLog{machine: newMachine()}
-	if _, err := log.propose(t.Context(), CreateToken(&auth.Token{Name: "no permissions"})); !errors.Is(err, registry.ErrInvalid) {
+	if _, err := log.propose(t.Context(), CreateToken(&auth.Token{Name: "no permissions"})); !errors.Is(err,
+		registry.ErrInvalid) {
 		t.Errorf("got %v, want ErrInvalid", err)
 	}
 }

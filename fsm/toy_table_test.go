@@ -160,13 +160,16 @@ func TestToyTableInBackupAndRestore(t *testing.T) {
 		"clear":               {true, store.Clear, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			toy := store.NewTable[words](store.Schema{Kind: 'w', Name: "words", InBackup: c.inBackup, OnRestore: c.policy})
+			toy := store.NewTable[words](store.Schema{
+				Kind: 'w', Name: "words", InBackup: c.inBackup, OnRestore: c.policy,
+			})
 			backup := backupOf(t, withWords(t, toy, "saved").machine)
 			if got := bytes.Contains(backup, []byte("saved")); got != c.inBackup {
 				t.Errorf("the backup contains the word: %t, want %t", got, c.inBackup)
 			}
 			log := withWords(t, toy, "current")
-			if _, err := Restore(t.Context(), log.propose, RestoreOptions{}, bytes.NewReader(backup), sha256.Sum256(backup)); err != nil {
+			if _, err := Restore(t.Context(), log.propose, RestoreOptions{}, bytes.NewReader(backup),
+				sha256.Sum256(backup)); err != nil {
 				t.Fatal(err)
 			}
 			wantWords(t, log.machine.State(), c.want...)

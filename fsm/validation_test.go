@@ -33,17 +33,22 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 		"a long client":       Write{By: codec.Client{Identity: huge}, Operations: one}.Encode(),
 		"a control character": Write{By: codec.Client{Address: "\x1b[2J"}, Operations: one}.Encode(),
 		"evidence that is not UTF-8": writeOf(
-			operation.ExpireLease{LeaseName: lease, Cause: operation.Cause{Evidence: strings.Repeat("\x80", 257)}}).Encode(),
+			operation.ExpireLease{LeaseName: lease, Cause: operation.Cause{Evidence: strings.Repeat("\x80", 257)}}).
+			Encode(),
 		"a restore by a client that is not UTF-8": commit(codec.Client{UserAgent: "\x80"}),
-		"a header after the command":              codec.Append(writeOf(op).Encode(), (&logEntry{proposedAt: 1}).header),
-		"a header before the command":             append(codec.Append(nil, (&logEntry{proposedAt: 1}).header), writeOf(op).Encode()...),
+		"a header after the command": codec.Append(writeOf(op).Encode(),
+			(&logEntry{proposedAt: 1}).header),
+		"a header before the command": append(codec.Append(nil, (&logEntry{proposedAt: 1}).header),
+			writeOf(op).Encode()...),
 	} {
 		if _, _, err := newMachine().CheckCommand(command); err == nil {
 			t.Errorf("%s is accepted, want an error", name)
 		}
 	}
 	// These are the longest strings of package node.
-	by := codec.Client{Address: strings.Repeat("f", 64), UserAgent: escaped[:100], Identity: "operator " + escaped[:100]}
+	by := codec.Client{
+		Address: strings.Repeat("f", 64), UserAgent: escaped[:100], Identity: "operator " + escaped[:100],
+	}
 	key := huge[:api.MaxIdempotencyKey] + " of token " + huge[:registry.MaxNameBytes]
 	for _, command := range [][]byte{commit(by), Write{Key: key, By: by, Operations: one}.Encode()} {
 		if _, _, err := newMachine().CheckCommand(command); err != nil {
@@ -72,11 +77,13 @@ func TestRestoreRefusesInvalidRecords(t *testing.T) {
 		"checks[0].interval": func(i *registry.Instance, _ *retained) { i.Checks[0].Interval = 0 },
 		"status":             func(i *registry.Instance, _ *retained) { i.Status = "fine" },
 		"output":             func(i *registry.Instance, _ *retained) { i.Checks[0].Output = "\x80" },
-		"reason: is 5000":    func(i *registry.Instance, _ *retained) { i.Maintenance.Reason = strings.Repeat("a", 5000) },
-		"status_since":       func(i *registry.Instance, _ *retained) { i.StatusSince = math.MaxInt64 },
-		"expired":            func(i *registry.Instance, _ *retained) { i.Expired = true },
-		"reason: is not":     func(_ *registry.Instance, m *retained) { m.Reason = "\x80" },
-		"until":              func(_ *registry.Instance, m *retained) { m.Until = math.MinInt64 },
+		"reason: is 5000": func(i *registry.Instance, _ *retained) {
+			i.Maintenance.Reason = strings.Repeat("a", 5000)
+		},
+		"status_since":   func(i *registry.Instance, _ *retained) { i.StatusSince = math.MaxInt64 },
+		"expired":        func(i *registry.Instance, _ *retained) { i.Expired = true },
+		"reason: is not": func(_ *registry.Instance, m *retained) { m.Reason = "\x80" },
+		"until":          func(_ *registry.Instance, m *retained) { m.Until = math.MinInt64 },
 	} {
 		i, m := storedInstance(), &retained{Service: "a", ID: "1"}
 		edit(i, m)
@@ -93,8 +100,10 @@ func TestRestoreRefusesInvalidRecords(t *testing.T) {
 func TestRestoreDropsRetainedMaintenanceOfRegisteredInstance(t *testing.T) {
 	i, m := storedInstance(), newMachine()
 	i.Maintenance.Enabled = true
-	state := stateWith([]*registry.Instance{i}, []*catalog.RetainedMaintenance{{Service: i.Service, ID: i.ID, Until: 1 << 40}})
-	if err := apply(t, m, 1, stepsOf("r", backupOf(t, NewMachine(state, m.clusterID)), maxChunkSize)...).err; err != nil {
+	state := stateWith([]*registry.Instance{i},
+		[]*catalog.RetainedMaintenance{{Service: i.Service, ID: i.ID, Until: 1 << 40}})
+	if err := apply(t, m, 1,
+		stepsOf("r", backupOf(t, NewMachine(state, m.clusterID)), maxChunkSize)...).err; err != nil {
 		t.Fatal(err)
 	}
 	mustApply(t, m, entryOf(9, writeOf(operation.Deregister{Service: i.Service, ID: i.ID})))

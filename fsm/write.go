@@ -16,12 +16,12 @@ const kindWrite = 'W'
 
 // Write is a request to change the state. Either all of its operations are applied or none.
 type Write struct {
-	// Key is an idempotency key. A write with a key that was used before is not applied again, and gets the same result. An
-	// empty key is never the same as another one.
+	// Key is an idempotency key. A write with a key that was used before is not applied again, and gets the same
+	// result. An empty key is never the same as another one.
 	Key string
 
-	// Term makes the write valid in one term only, for decisions of a leader that may be outdated in the next term. 0 means
-	// any term.
+	// Term makes the write valid in one term only, for decisions of a leader that may be outdated in the next term.
+	// 0 means any term.
 	Term uint64
 
 	// By is the client that requested the write, for the history. It is zero for decisions of the registry itself.
@@ -36,9 +36,9 @@ func (w Write) Encode() []byte { return encodeCommand(kindWrite, w.payload()) }
 // MinVersion implements [Command].
 func (Write) MinVersion() int { return 1 }
 
-// Keys names the instances that the write changes. Two writes with a common key need different log entries: they would have
-// the same index, and a client could not tell the two versions of an instance apart with If-Match. A write to the record of a host
-// has no keys, because it also changes the instances on the host.
+// Keys names the instances that the write changes. Two writes with a common key need different log entries: they would
+// have the same index, and a client could not tell the two versions of an instance apart with If-Match. A write to the
+// record of a host has no keys, because it also changes the instances on the host.
 func (w Write) Keys() []string {
 	keys := make([]string, len(w.Operations))
 	for i, op := range w.Operations {
@@ -64,7 +64,8 @@ func validateKey(key string) error {
 	return nil
 }
 
-// Validate validates all fields that the state stores. The error of one among several operations is an [operation.Error].
+// Validate validates all fields that the state stores.
+// The error of one among several operations is an [operation.Error].
 func (w Write) Validate() error {
 	if count := len(w.Operations); count == 0 || count > api.MaxOperations {
 		reason := fmt.Sprintf("must have 1 to %d elements, not %d", api.MaxOperations, count)

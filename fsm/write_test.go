@@ -12,7 +12,8 @@ import (
 
 func TestWriteIsAtomic(t *testing.T) {
 	m := newMachine()
-	both := mustApply(t, m, entryOf(7, writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders", ID: "missing"})))[0]
+	both := mustApply(t, m,
+		entryOf(7, writeOf(registerOp("orders", "i1", "1"), operation.Deregister{Service: "orders", ID: "missing"})))[0]
 	if !errors.Is(both.err, registry.ErrInstanceNotFound) {
 		t.Errorf("error %v; want ErrInstanceNotFound", both.err)
 	}
@@ -24,8 +25,8 @@ func TestWriteIsAtomic(t *testing.T) {
 	}
 }
 
-// A leader may have decided that a lease expired, but the entry is committed in the next term, whose leader has renewed the
-// lease.
+// A leader may have decided that a lease expired, but the entry is committed in the next term, whose leader has renewed
+// the lease.
 func TestWriteOfAnotherTermIsRefused(t *testing.T) {
 	m := newMachine()
 	leased := registerOp("orders", "i1", "1")
@@ -43,7 +44,8 @@ func TestWriteOfAnotherTermIsRefused(t *testing.T) {
 
 	for _, term := range []uint64{1, 3} {
 		if r, i := decided(60+term, term); !errors.Is(r.err, fault.ErrNoLeader) || fault.IsUnknown(r.err) || i.Expired {
-			t.Errorf("decided in term %d and applied in term 2: error %v, expired: %t; want ErrNoLeader and false", term, r.err, i.Expired)
+			t.Errorf("decided in term %d and applied in term 2: error %v, expired: %t; want ErrNoLeader and false",
+				term, r.err, i.Expired)
 		}
 	}
 	if r, i := decided(70, 2); r.err != nil || !i.Expired || i.Status != registry.Unhealthy {

@@ -32,8 +32,9 @@ type Checker struct {
 // sends GET /health to the instance's address at each interval, and expects a status code from 200 to 299 within the
 // timeout.
 //
-// The first result decides. Later, three failures in a row make an instance unhealthy, and one success makes it healthy.
-// No result ends a manual report that an instance is unhealthy or unknown; see [registry.Registry.ReportHealth].
+// The first result decides. Later, three failures in a row make an instance unhealthy, and one success makes it
+// healthy. No result ends a manual report that an instance is unhealthy or unknown; see
+// [registry.Registry.ReportHealth].
 //
 // An interval of 0 or less means 10 s, a timeout of 0 or less means 2 s. The timeout is at most the interval.
 func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
@@ -74,8 +75,8 @@ func (c *Checker) report(_ context.Context, r check.Run) {
 		return // The instance has changed since the check began.
 	}
 	report := registry.Report{Status: r.Status, Output: r.Result.Output}
-	// Only the registry knows whether the report is a change: the scheduler is a watcher, and does not see a new output.
-	// A report fails if the instance was just deregistered.
+	// Only the registry knows whether the report is a change: the scheduler is a watcher, and does not see a new
+	// output. A report fails if the instance was just deregistered.
 	switch {
 	case r.Check.Name != "":
 		_ = c.registry.ReportHealth(i.Service, i.ID, r.Check.Name, report)

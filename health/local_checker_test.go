@@ -40,14 +40,16 @@ func startChecker(t *testing.T, reg *registry.Registry) *health.Checker {
 func register(t *testing.T, reg *registry.Registry, server *httptest.Server, checks ...registry.Check) {
 	t.Helper()
 	at := netip.MustParseAddrPort(server.Listener.Addr().String())
-	i := registry.Instance{Service: "web", ID: "web-1", Address: at.Addr().String(), Port: int(at.Port()), Checks: checks}
+	i := registry.Instance{
+		Service: "web", ID: "web-1", Address: at.Addr().String(), Port: int(at.Port()), Checks: checks,
+	}
 	if _, err := reg.Register(i); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// waitFor waits until the instance of web meets a condition. A watch would miss a change of the output alone, which follows
-// a timeout on a busy machine.
+// waitFor waits until the instance of web meets a condition. A watch would miss a change of the output alone, which
+// follows a timeout on a busy machine.
 func waitFor(t *testing.T, reg *registry.Registry, condition func(registry.Instance) bool) {
 	t.Helper()
 	testutil.Eventually(t, 30*time.Second, func() error {
@@ -74,7 +76,9 @@ func TestInstanceWithoutChecks(t *testing.T) {
 	register(t, reg, server)
 	expect := func(status registry.Status, output string) {
 		t.Helper()
-		waitFor(t, reg, func(i registry.Instance) bool { return i.Reported == registry.Report{Status: status, Output: output} })
+		waitFor(t, reg, func(i registry.Instance) bool {
+			return i.Reported == registry.Report{Status: status, Output: output}
+		})
 	}
 	expect(registry.Healthy, "200 OK")
 	code.Store(http.StatusAccepted)
@@ -141,7 +145,9 @@ func ExampleNew() {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	at := netip.MustParseAddrPort(server.Listener.Addr().String())
 	reg := registry.New()
-	_, err := reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: at.Addr().String(), Port: int(at.Port())})
+	_, err := reg.Register(registry.Instance{
+		Service: "payments", ID: "p1", Address: at.Addr().String(), Port: int(at.Port()),
+	})
 	if err != nil {
 		fmt.Println(err)
 	}
@@ -180,7 +186,8 @@ func TestManualReportHolds(t *testing.T) {
 		t.Fatal(err)
 	}
 	startChecker(t, reg)
-	waitFor(t, reg, func(registry.Instance) bool { return requests.Load() > 2 }) // A run begins after the last one was reported.
+	// A run begins after the last one was reported.
+	waitFor(t, reg, func(registry.Instance) bool { return requests.Load() > 2 })
 	if i, err := reg.Instance("web", "web-1"); err != nil || i.Reported != manual {
 		t.Errorf("after two checks: %+v, %v; want %+v", i.Reported, err, manual)
 	}

@@ -20,7 +20,8 @@ func TestClusterAndSelf(t *testing.T) {
 	if cluster.ID != "01CLUSTER" || cluster.CommitIndex != 1 || cluster.Nodes == nil {
 		t.Errorf("got %+v; want cluster 01CLUSTER at index 1 with its nodes", cluster)
 	}
-	f.get("/v1/cluster?addresses=true").wantStatus(200).wantBody(`{"id":"01CLUSTER","nodes":[{"http":"` + cluster.Nodes[0].HTTP + `"}]}`)
+	f.get("/v1/cluster?addresses=true").wantStatus(200).
+		wantBody(`{"id":"01CLUSTER","nodes":[{"http":"` + cluster.Nodes[0].HTTP + `"}]}`)
 	f.node.clusterErr = fault.ErrTimeout
 	if got := decode[api.Self](f.get("/v1/cluster/self").wantStatus(200)); got.ID != "n1" || got.AppliedIndex != 1 {
 		t.Errorf("got %+v; want n1 at index 1", got)
@@ -33,7 +34,8 @@ func TestClusterEvents(t *testing.T) {
 		f.get("/v1/cluster/events").wantStatus(200).wantBody(`{"events":[]}`)
 		for range 4 { // one for each hour
 			time.Sleep(time.Hour)
-			f.node.events = append(f.node.events, api.ClusterEvent{Type: api.EventStarted, Time: time.Now(), Node: "n1", RaftID: "n1"})
+			f.node.events = append(f.node.events,
+				api.ClusterEvent{Type: api.EventStarted, Time: time.Now(), Node: "n1", RaftID: "n1"})
 		}
 		now := time.Now().UTC()
 		for query, want := range map[string]int{
@@ -77,7 +79,9 @@ func TestInitCluster(t *testing.T) {
 	for _, body := range []string{`{"force": true}`, `{}`, ``} {
 		f.call("POST", "/v1/cluster", body).wantStatus(201).wantBody(`{"id":"01CLUSTER","voters":["n1","n2"]}`)
 	}
-	if want := []string{"init, force true", "init, force false", "init, force false"}; !slices.Equal(f.node.membershipCalls, want) {
+	if want := []string{
+		"init, force true", "init, force false", "init, force false",
+	}; !slices.Equal(f.node.membershipCalls, want) {
 		t.Errorf("the node received %q; want %q", f.node.membershipCalls, want)
 	}
 	f.node.clusterErr = fmt.Errorf("%w: the node is a member", fault.ErrConflict)
@@ -104,7 +108,8 @@ func TestTransferLeadershipAndRemoveNode(t *testing.T) {
 		t.Errorf("the node received %q; want %q", f.node.membershipCalls, want)
 	}
 	for code, err := range map[api.Code]error{
-		api.CodeConflict: fault.ErrConflict, api.CodeNodeNotFound: fault.ErrNodeNotFound, api.CodeNoLeader: fault.ErrNoLeader,
+		api.CodeConflict: fault.ErrConflict, api.CodeNodeNotFound: fault.ErrNodeNotFound,
+		api.CodeNoLeader: fault.ErrNoLeader,
 	} {
 		f.node.clusterErr = fmt.Errorf("%w: n3 is down", err)
 		f.call("DELETE", "/v1/cluster/nodes/n2", "").wantFailedWrite(code, api.NotApplied, "n3 is down")
@@ -113,5 +118,7 @@ func TestTransferLeadershipAndRemoveNode(t *testing.T) {
 }
 
 func TestMe(t *testing.T) {
-	newFixture(t).get("/v1/me").wantBody(`{"name":"anonymous","permissions":{"read":["*"],"write":["*"],"checks":true,"metrics":true,"operator":true,"identity":["*"]}}`)
+	newFixture(t).get("/v1/me").
+		wantBody(`{"name":"anonymous","permissions":{"read":["*"],"write":["*"],"checks":true,"metrics":true,` +
+			`"operator":true,"identity":["*"]}}`)
 }

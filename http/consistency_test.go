@@ -161,8 +161,9 @@ type pollTest struct {
 	before func(f *fixture)
 	after  func(f *fixture) // runs 7 seconds after the request
 	target string
-	wait   time.Duration // the response comes after this time and a jitter of up to a sixteenth, or 7 seconds if after is set
-	code   api.Code      // "" means success
+	// the response comes after this time and a jitter of up to a sixteenth, or 7 seconds if after is set
+	wait time.Duration
+	code api.Code // "" means success
 }
 
 func (p pollTest) run(t *testing.T) result {
@@ -250,9 +251,11 @@ func TestLongPollOfMissingService(t *testing.T) {
 		"deregistered at the index":    {deregisterFirst, nil, "payments?index=3", timeout, api.CodeServiceNotFound},
 		"registered again":             {deregisterFirst, registerSecond, "payments?index=3", 0, ""},
 		"never registered":             {nil, nil, "missing?index=1", timeout, api.CodeServiceNotFound},
-		"registered during the poll":   {nil, func(f *fixture) { f.register("missing", "m1") }, "missing?index=1", 0, ""},
-		"index before the history":     {forgetHistory, nil, "payments?index=8", 0, api.CodeServiceNotFound},
-		"index in the history":         {forgetHistory, nil, "payments?index=9", timeout, api.CodeServiceNotFound},
+		"registered during the poll": {
+			nil, func(f *fixture) { f.register("missing", "m1") }, "missing?index=1", 0, "",
+		},
+		"index before the history": {forgetHistory, nil, "payments?index=8", 0, api.CodeServiceNotFound},
+		"index in the history":     {forgetHistory, nil, "payments?index=9", timeout, api.CodeServiceNotFound},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p.target = "/v1/services/" + p.target

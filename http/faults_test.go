@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// testNode is the only member of a log in memory. It stands between the node and the log, to add faults and to record calls. Tests
-// set its fields before a request.
+// testNode is the only member of a log in memory. It stands between the node and the log, to add faults and to record
+// calls. Tests set its fields before a request.
 type testNode struct {
 	*memlog.Member
 	mu sync.Mutex // protects keys, and the fields that set changes

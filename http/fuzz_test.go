@@ -26,7 +26,8 @@ func wantValidResponse(t *testing.T, r result) {
 
 func FuzzRegister(f *testing.F) {
 	f.Add(minimalInstance)
-	f.Add(`{"service": "payments", "id": "payments-1", "address": "10.0.0.7", "port": 8080, "zone": "eu-1a", "weight": 100,
+	f.Add(
+		`{"service": "payments", "id": "payments-1", "address": "10.0.0.7", "port": 8080, "zone": "eu-1a", "weight": 100,
 		"tags": ["v2"], "metadata": {"version": "2.3.1"}, "status": "healthy", "maintenance": {"enabled": false},
 		"lease": {"ttl": "15s", "deregister_after": "10m"}, "checks": [{"name": "http", "type": "http", "path": "/health",
 		"interval": "10s", "timeout": "2s", "rise": 1, "fall": 3, "headers": {"A": "b"}, "expect_status": 204}],
@@ -56,11 +57,12 @@ func FuzzRegister(f *testing.F) {
 	})
 }
 
-// FuzzRequest sends a request with any method, path, query, header and body to a node with one instance. Time is virtual, so
-// watches and waits end immediately.
+// FuzzRequest sends a request with any method, path, query, header and body to a node with one instance. Time is
+// virtual, so watches and waits end immediately.
 func FuzzRequest(f *testing.F) {
 	for _, target := range []string{
-		"/v1/services", "/v1/services/payments", instance1, instance1 + "/health", "/v1/batch", "/metrics", "*", "//", "/..",
+		"/v1/services", "/v1/services/payments", instance1, instance1 + "/health", "/v1/batch", "/metrics", "*",
+		"//", "/..",
 		"/v1/services/..%2f..", "/v1/services/a%2Fb/instances/%00", "http://x/v1/services", "/v1/services?filter=((a",
 		"/v1/services?tag=a&meta.k=v&zone=z&max_stale=1s&min_index=1&wait=0s&consistency=linearizable&cluster=c",
 	} {
@@ -72,7 +74,8 @@ func FuzzRequest(f *testing.F) {
 		"/v1/services/payments?index=1&wait=1s&status=any", "/v1/services/payments/watchers", instance1 + "/history",
 		api.PathWatch + "?service=payments&ack=w&caller=shop", api.PathWatch + "?all&transitions&index=1",
 		api.PathTransitions + "?service=payments&id=payments-1&since=1h&until=2030-01-01T00:00:00Z&limit=5",
-		api.PathEvents + "?since=1h&limit=1", api.PathCalls + "?service=payments", api.PathMaintenances, api.PathSelf + "?node=n1",
+		api.PathEvents + "?since=1h&limit=1", api.PathCalls + "?service=payments", api.PathMaintenances,
+		api.PathSelf + "?node=n1",
 		api.PathCallSeries + "?service=payments&service=web",
 		api.PathCluster + "?addresses", api.PathSnapshot + "?stale", api.PathTokens, "/ui/",
 	} {
@@ -136,7 +139,8 @@ func TestFieldNamesAreExactOnAllRoutes(t *testing.T) {
 			name := write.body[at[2]:at[3]]
 			for _, other := range []string{strings.ToUpper(name), strings.ReplaceAll(name, "s", "ſ")} {
 				if body := write.body[:at[2]] + other + write.body[at[3]:]; other != name {
-					f.call(write.method, write.target, body).wantProblem(api.CodeInvalidRequest, other+": is not a known field")
+					f.call(write.method, write.target, body).
+						wantProblem(api.CodeInvalidRequest, other+": is not a known field")
 				}
 			}
 		}

@@ -49,7 +49,9 @@ func FuzzCertificates(f *testing.F) {
 		n := newFixture(t, withCA)
 		token := n.token("shop", auth.Permissions{Write: auth.Patterns{"*"}, Identity: auth.Patterns{"shop*"}})
 		defer n.wantNoWrite()()
-		body, _ := json.Marshal(api.CertificateRequest{Service: service, CSR: string(pem.EncodeToMemory(&pem.Block{Type: valid.Type, Bytes: csr}))})
+		body, _ := json.Marshal(api.CertificateRequest{
+			Service: service, CSR: string(pem.EncodeToMemory(&pem.Block{Type: valid.Type, Bytes: csr})),
+		})
 		r := n.call("POST", api.PathCertificates, string(body), token.header)
 		if r.Code == 400 || r.Code == 403 || r.Code == 413 {
 			return
@@ -62,7 +64,8 @@ func FuzzCertificates(f *testing.F) {
 			t.Fatal(err)
 		}
 		name := strings.ToLower(service)
-		if c.IsCA || fmt.Sprint(c.URIs) != "[spiffe://muster/service/"+name+"]" || !strings.HasPrefix(name, "shop") || strings.Contains(name, "/") {
+		if c.IsCA || fmt.Sprint(c.URIs) != "[spiffe://muster/service/"+name+"]" || !strings.HasPrefix(name, "shop") ||
+			strings.Contains(name, "/") {
 			t.Errorf("%q has got a certificate for %s", service, c.URIs)
 		}
 	})
@@ -70,7 +73,8 @@ func FuzzCertificates(f *testing.F) {
 
 func TestOnlyAnOperatorChangesAccessRules(t *testing.T) {
 	f := newFixture(t, secure())
-	admin, owner, path := f.token("admin", operator).header, f.token("owner", writes("*")).header, api.PathPolicy("payments")
+	admin, owner, path := f.token("admin", operator).header, f.token("owner", writes("*")).header,
+		api.PathPolicy("payments")
 	const rules = `"access":{"allow":["billing*","shop"],"enforce":true}`
 	for _, step := range []struct {
 		by, method, body string
@@ -94,7 +98,8 @@ func TestOnlyAnOperatorChangesAccessRules(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"", "a*b", "a/b", "127.0.0.1:80", "(node)"} {
-		f.call("PUT", path, `{"access": {"allow": ["`+name+`"]}}`, admin).wantProblem(api.CodeInvalidRequest, "access.allow[0]")
+		f.call("PUT", path, `{"access": {"allow": ["`+name+`"]}}`, admin).
+			wantProblem(api.CodeInvalidRequest, "access.allow[0]")
 	}
 }
 
@@ -106,8 +111,10 @@ func TestCheckOfAnIdentityChangesNothing(t *testing.T) {
 func TestCheckOfAnIdentityNeedsThatPermission(t *testing.T) {
 	f := newFixture(t, secure())
 	scheduler := f.token("nomad", auth.Permissions{Write: auth.Patterns{"*"}, Checks: true}).header
-	const body = `{"address": "127.0.0.1", "port": 1, "identity": true, "checks": [{"type": "http", "path": "/refund"}]}`
-	f.call("POST", api.PathInstances("payments"), body, scheduler).wantProblem(api.CodeForbidden, "identity on service payments")
+	const body = `{"address": "127.0.0.1", "port": 1, "identity": true, "checks": [{"type": "http", ` +
+		`"path": "/refund"}]}`
+	f.call("POST", api.PathInstances("payments"), body, scheduler).
+		wantProblem(api.CodeForbidden, "identity on service payments")
 }
 
 func TestRestoreKeepsEnforcedRules(t *testing.T) {
@@ -138,13 +145,17 @@ func TestAccessShowsTheReportsOfCurrentProcesses(t *testing.T) {
 			}
 		}
 		start := func(process string) {
-			f.call("PUT", api.PathInstance("payments", "new"), `{"address": "127.0.0.1", "port": 1, "identity": true, "registration_id": "`+process+`"}`, admin)
+			f.call("PUT", api.PathInstance("payments", "new"),
+				`{"address": "127.0.0.1", "port": 1, "identity": true, "registration_id": "`+process+`"}`, admin)
 		}
 		report := func(process, by string) {
-			f.call("POST", api.PathHeartbeats, `{"listener": {"service": "payments", "id": "new", "registration_id": "`+process+`",
-				"period": "1h", "callers": [{"name": "shop"}, {"address": "127.0.0.9", "age": "5s"}]}}`, by).wantStatus(200)
+			f.call("POST", api.PathHeartbeats,
+				`{"listener": {"service": "payments", "id": "new", "registration_id": "`+process+`",
+				"period": "1h", "callers": [{"name": "shop"}, {"address": "127.0.0.9", "age": "5s"}]}}`, by).
+				wantStatus(200)
 		}
-		const access, unknown = "/v1/services/payments/access", `"callers":[],"period":"0s","without_identity":["old"],"not_reported":["new"]`
+		const access, unknown = "/v1/services/payments/access", `"callers":[],"period":"0s",` +
+			`"without_identity":["old"],"not_reported":["new"]`
 		f.register("payments", "old")
 		f.call("PUT", api.PathPolicy("payments"), `{"access": {"allow": ["sh*"]}}`, admin)
 		start("first")
@@ -152,7 +163,9 @@ func TestAccessShowsTheReportsOfCurrentProcesses(t *testing.T) {
 		want(access, unknown)
 		report("first", admin)
 		time.Sleep(time.Second)
-		want(access, `[{"address":"127.0.0.9","age":"6s","access":"would_be_refused"},{"name":"shop","age":"1s","access":"allowed"}]`)
+		want(access,
+			`[{"address":"127.0.0.9","age":"6s","access":"would_be_refused"},{"name":"shop","age":"1s",`+
+				`"access":"allowed"}]`)
 		start("second")
 		want(access, unknown)
 		report("second", admin)

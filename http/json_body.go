@@ -24,7 +24,7 @@ const typeForm = "application/x-www-form-urlencoded"
 // limits how deep the body is nested.
 func (h *handler) decodeBody(w *response, r *nethttp.Request, v any) error {
 	isJSON := func(mediaType string) bool {
-		return mediaType == api.TypeJSON || strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json")
+		return mediaType == api.TypeJSON || (strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json"))
 	}
 	if err := checkContentType(r, api.TypeJSON, isJSON); err != nil {
 		return err
@@ -48,8 +48,8 @@ func (h *handler) decodeOptionalBody(w *response, r *nethttp.Request, v any) err
 	return h.decodeBody(w, r, v)
 }
 
-// checkContentType returns an error if the body is compressed or has another content type than expected. It accepts requests
-// without a type, and [typeForm].
+// checkContentType returns an error if the body is compressed or has another content type than expected. It accepts
+// requests without a type, and [typeForm].
 func checkContentType(r *nethttp.Request, expected string, accept func(mediaType string) bool) error {
 	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && !strings.EqualFold(encoding, "identity") {
 		return api.NewProblem(api.CodeUnsupportedMediaType,

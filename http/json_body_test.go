@@ -19,39 +19,51 @@ func TestInvalidBody(t *testing.T) {
 	f.register("payments", "payments-1")
 	defer f.wantNoWrite()()
 	for name, test := range map[string]struct{ body, detail string }{
-		"empty":                  {"", "empty"},
-		"only space":             {" \n\t", "empty"},
-		"form":                   {"address=10.0.0.7&port=80", "JSON"},
-		"incomplete":             {`{"address": "10.0.0.7"`, "incomplete"},
-		"null":                   {"null", "object"},
-		"array":                  {"[" + minimalInstance + "]", "object"},
-		"string":                 {`"payments"`, "object"},
-		"number":                 {"42", "object"},
-		"two objects":            {minimalInstance + minimalInstance, "has more data"},
-		"data after the object":  {minimalInstance + " }", "has more data"},
-		"trailing comma":         {`{"port": 80,}`, "JSON"},
-		"comment":                {`{"port": 80 /* http */}`, "JSON"},
-		"byte order mark":        {"\ufeff" + minimalInstance, "JSON"},
-		"unknown field":          {`{"address": "10.0.0.7", "port": 80, "wieght": 5}`, "wieght"},
-		"unknown nested field":   {`{"address": "10.0.0.7", "port": 80, "lease": {"tll": "15s"}}`, "tll"},
-		"upper case":             {`{"address": "10.0.0.7", "Port": 80}`, "Port: is not a known field"},
-		"nested upper case":      {`{"address": "10.0.0.7", "port": 80, "lease": {"TTL": "15s"}}`, "TTL: is not a known field"},
-		"escaped unknown field":  {`{"a\"b\u0000": 1}`, "not a known field"},
-		"string for number":      {`{"address": "10.0.0.7", "port": "80"}`, "port: must be a whole number"},
-		"fraction":               {`{"address": "10.0.0.7", "port": 80.5}`, "port: must be a whole number"},
-		"huge number":            {`{"address": "10.0.0.7", "port": 1e400}`, "port: must be a whole number"},
-		"number for string":      {`{"address": 7, "port": 80}`, "address: must be a string, not a number"},
-		"array for string":       {`{"address": ["10.0.0.7"], "port": 80}`, "address: must be a string, not an array"},
-		"object for array":       {`{"address": "10.0.0.7", "port": 80, "tags": {}}`, "tags: must be an array, not an object"},
-		"array for object":       {`{"address": "10.0.0.7", "port": 80, "metadata": []}`, "metadata: must be an object"},
-		"boolean for object":     {`{"address": "10.0.0.7", "port": 80, "lease": true}`, "must be an object, not true or false"},
-		"number for duration":    {`{"address": "10.0.0.7", "port": 80, "lease": {"ttl": 15}}`, "15s"},
-		"duplicate key":          {`{"address": "10.0.0.7", "port": 80, "port": 81}`, `"port" twice`},
-		"duplicate nested key":   {`{"metadata": {"a": "1", "b": "2", "a": "3"}}`, `"a" twice`},
-		"invalid UTF-8":          {"{\"zone\": \"\xff\"}", "UTF-8"},
-		"field in two spellings": {`{"address": "10.0.0.7", "port": 80, "lease": {"ttl": "15s", "Ttl": "1h"}}`, "lease.Ttl: is not"},
-		"null in a map":          {`{"metadata": {"a": null}}`, "metadata.a: must be a string, not null"},
-		"33 levels":              {strings.Repeat(`{"a":`, 33) + "1" + strings.Repeat("}", 33), "a: is not a known field"},
+		"empty":                 {"", "empty"},
+		"only space":            {" \n\t", "empty"},
+		"form":                  {"address=10.0.0.7&port=80", "JSON"},
+		"incomplete":            {`{"address": "10.0.0.7"`, "incomplete"},
+		"null":                  {"null", "object"},
+		"array":                 {"[" + minimalInstance + "]", "object"},
+		"string":                {`"payments"`, "object"},
+		"number":                {"42", "object"},
+		"two objects":           {minimalInstance + minimalInstance, "has more data"},
+		"data after the object": {minimalInstance + " }", "has more data"},
+		"trailing comma":        {`{"port": 80,}`, "JSON"},
+		"comment":               {`{"port": 80 /* http */}`, "JSON"},
+		"byte order mark":       {"\ufeff" + minimalInstance, "JSON"},
+		"unknown field":         {`{"address": "10.0.0.7", "port": 80, "wieght": 5}`, "wieght"},
+		"unknown nested field":  {`{"address": "10.0.0.7", "port": 80, "lease": {"tll": "15s"}}`, "tll"},
+		"upper case":            {`{"address": "10.0.0.7", "Port": 80}`, "Port: is not a known field"},
+		"nested upper case": {
+			`{"address": "10.0.0.7", "port": 80, "lease": {"TTL": "15s"}}`, "TTL: is not a known field",
+		},
+		"escaped unknown field": {`{"a\"b\u0000": 1}`, "not a known field"},
+		"string for number":     {`{"address": "10.0.0.7", "port": "80"}`, "port: must be a whole number"},
+		"fraction":              {`{"address": "10.0.0.7", "port": 80.5}`, "port: must be a whole number"},
+		"huge number":           {`{"address": "10.0.0.7", "port": 1e400}`, "port: must be a whole number"},
+		"number for string":     {`{"address": 7, "port": 80}`, "address: must be a string, not a number"},
+		"array for string":      {`{"address": ["10.0.0.7"], "port": 80}`, "address: must be a string, not an array"},
+		"object for array": {
+			`{"address": "10.0.0.7", "port": 80, "tags": {}}`, "tags: must be an array, not an object",
+		},
+		"array for object": {
+			`{"address": "10.0.0.7", "port": 80, "metadata": []}`, "metadata: must be an object",
+		},
+		"boolean for object": {
+			`{"address": "10.0.0.7", "port": 80, "lease": true}`, "must be an object, not true or false",
+		},
+		"number for duration":  {`{"address": "10.0.0.7", "port": 80, "lease": {"ttl": 15}}`, "15s"},
+		"duplicate key":        {`{"address": "10.0.0.7", "port": 80, "port": 81}`, `"port" twice`},
+		"duplicate nested key": {`{"metadata": {"a": "1", "b": "2", "a": "3"}}`, `"a" twice`},
+		"invalid UTF-8":        {"{\"zone\": \"\xff\"}", "UTF-8"},
+		"field in two spellings": {
+			`{"address": "10.0.0.7", "port": 80, "lease": {"ttl": "15s", "Ttl": "1h"}}`, "lease.Ttl: is not",
+		},
+		"null in a map": {`{"metadata": {"a": null}}`, "metadata.a: must be a string, not null"},
+		"33 levels": {
+			strings.Repeat(`{"a":`, 33) + "1" + strings.Repeat("}", 33), "a: is not a known field",
+		},
 		"60,000 levels":          {`{"a":` + strings.Repeat("[", 60_000), "a: is not a known field"},
 		"deep list":              {`{"tags":` + strings.Repeat("[", 60_000), "max depth"},
 		"number as key of a map": {`{"metadata": {"0": 1}}`, "metadata.0: must be a string, not a number"},
@@ -72,7 +84,10 @@ func TestExplicitZeroIsRefused(t *testing.T) {
 	for _, test := range []struct{ body, detail string }{
 		{`{"address": "10.0.0.7", "port": 0}`, "port: must not be 0"},
 		{instance(`"id": ""`), "id: must not be empty"},
-		{instance(`"weight": 0`), "weight: must not be 0; to take the instance out of the traffic, start a maintenance"},
+		{
+			instance(`"weight": 0`),
+			"weight: must not be 0; to take the instance out of the traffic, start a maintenance",
+		},
 		{instance(`"weight": -0`), "weight: must not be 0"},
 		{instance(`"lease": {"ttl": "0s"}`), "lease.ttl: must be 1s to 24h"},
 		{instance(`"lease": {"ttl": "15s", "deregister_after": "0s"}`), "lease.deregister_after: must not be 0s"},
@@ -90,7 +105,8 @@ func TestExplicitZeroIsRefused(t *testing.T) {
 		batch := `{"operations": [{"deregister": {"service": "a", "id": "b"}}, {"register": ` + test.body + `}]}`
 		f.call("POST", "/v1/batch", batch).wantProblem(api.CodeInvalidRequest, "operation 1: ")
 	}
-	f.call("PUT", instance1+"/health", `{"status": "unhealthy", "check": ""}`).wantProblem(api.CodeInvalidRequest, "check: must not")
+	f.call("PUT", instance1+"/health", `{"status": "unhealthy", "check": ""}`).
+		wantProblem(api.CodeInvalidRequest, "check: must not")
 }
 
 func TestInvalidBodyOfBatchNamesPositionAndField(t *testing.T) {
@@ -112,7 +128,8 @@ func TestInvalidBodyOfBatchNamesPositionAndField(t *testing.T) {
 // Clients in other languages send null for what they have not set.
 func TestNullIsAMissingField(t *testing.T) {
 	f := newFixture(t)
-	i := f.put("payments", "0", `{"service": null, "id": null, "address": "10.0.0.7", "port": 80, "zone": null, "weight": null,
+	i := f.put("payments", "0",
+		`{"service": null, "id": null, "address": "10.0.0.7", "port": 80, "zone": null, "weight": null,
 		"tags": null, "metadata": null, "lease": null, "checks": [{"type": "http", "name": "0", "port": null, "rise": null}]}`)
 	if i.ID != "0" || i.Weight != registry.DefaultWeight || i.Checks[0].Rise != 1 {
 		t.Errorf("got %+v; want the ID 0 and the defaults", i)
@@ -122,10 +139,12 @@ func TestNullIsAMissingField(t *testing.T) {
 func TestValidBody(t *testing.T) {
 	f := newFixture(t)
 	// The same key may occur in several objects, and clients choose the keys of maps.
-	f.put("payments", "p1", `{"address": "10.0.0.7", "port": 80, "metadata": {"port": "a", "name": "a", "Name": "b", "id": ""},
+	f.put("payments", "p1",
+		`{"address": "10.0.0.7", "port": 80, "metadata": {"port": "a", "name": "a", "Name": "b", "id": ""},
 		"checks": [{"name": "a", "type": "http", "port": 1, "path": "/", "headers": {"X-Probe": "1"}},
 			{"name": "b", "type": "tcp", "port": 1}]}`)
-	i := f.put("payments", "p2", `{"address": "10.0.0.7", "port": 80, "tags": ["größe", "\u6771\u4eac", "🦆", "\ud83d"]}`)
+	i := f.put("payments", "p2",
+		`{"address": "10.0.0.7", "port": 80, "tags": ["größe", "\u6771\u4eac", "🦆", "\ud83d"]}`)
 	if got := strings.Join(i.Tags, " "); got != "größe 東京 🦆 \ufffd" {
 		t.Errorf("got tags %q, want those that were sent", got)
 	}
@@ -154,7 +173,10 @@ func TestLongArraysAreRefusedBeforeTheyTakeMemory(t *testing.T) {
 	many := func(element string) string { return strings.Repeat(element+",", 1_000_000/(len(element)+1)) + element }
 	for _, test := range []struct{ path, body, detail string }{
 		{"/v1/batch", batchBody(many(`{"register":{}}`)), "operations: must have at most 512"},
-		{"/v1/batch", batchBody(`{"register":{"checks":[` + many("{}") + `]}}`), "operation 0: register.checks: must have at most 16"},
+		{
+			"/v1/batch", batchBody(`{"register":{"checks":[` + many("{}") + `]}}`),
+			"operation 0: register.checks: must have at most 16",
+		},
 		{"/v1/heartbeats", `{"instances":[` + many("{}") + `]}`, "instances: must have at most 10000"},
 		{"/v1/heartbeats", `{"calls":[` + many("null") + `]}`, "calls: must have at most 1000"},
 	} {
@@ -204,6 +226,7 @@ func TestContentType(t *testing.T) {
 			wantProblem(api.CodeUnsupportedMediaType, "application/json")
 	}
 	for _, encoding := range []string{"gzip", "deflate", "br", "gzip, identity"} {
-		f.call("PUT", instance1, minimalInstance, "Content-Encoding: "+encoding).wantProblem(api.CodeUnsupportedMediaType)
+		f.call("PUT", instance1, minimalInstance, "Content-Encoding: "+encoding).
+			wantProblem(api.CodeUnsupportedMediaType)
 	}
 }

@@ -40,8 +40,8 @@ const (
 	smallBody = 4 << 10
 )
 
-// headerTooLarge reports whether a request exceeds maxHeader. The limit of net/http is the same for all paths, so it is that of a
-// watch.
+// headerTooLarge reports whether a request exceeds maxHeader.
+// The limit of net/http is the same for all paths, so it is that of a watch.
 func headerTooLarge(r *nethttp.Request) bool {
 	size := headerSize(r, 0)
 	if r.URL.Path == api.PathWatch {
@@ -98,8 +98,8 @@ func layersOf(conn net.Conn) (c connection) {
 // connectionKey is the key of the [connection] in the context of a request.
 type connectionKey struct{}
 
-// withConnection implements [nethttp.Server.ConnContext]. It ends a request when its connection is closed. Package net/http notices
-// that only while it reads.
+// withConnection implements [nethttp.Server.ConnContext]. It ends a request when its connection is closed. Package
+// net/http notices that only while it reads.
 func withConnection(_ context.Context, conn net.Conn) context.Context {
 	layers := layersOf(conn)
 	return context.WithValue(layers.counted.Context(), connectionKey{}, layers)

@@ -115,8 +115,10 @@ func TestUnreadResponsesAreLimitedAndHaveADeadline(t *testing.T) {
 			n.call("POST", api.PathHeartbeats, heartbeatsOf(1000), greedy).wantStatus(200)
 
 			time.Sleep(deadline + time.Second)
-			if left, slow := n.reserved("request_memory"), n.metric("muster_refusals_total", "slow_client"); left != 0 || slow == 0 {
-				t.Errorf("%s: after the deadline %d bytes are reserved and %d clients were too slow; want 0 and some", target, left, slow)
+			if left, slow := n.reserved("request_memory"),
+				n.metric("muster_refusals_total", "slow_client"); left != 0 || slow == 0 {
+				t.Errorf("%s: after the deadline %d bytes are reserved and %d clients were too slow; want 0 and some",
+					target, left, slow)
 			}
 		}, secure(), withMemory(16<<20))
 	}
@@ -192,12 +194,14 @@ func TestUnfinishedBodiesAreLimited(t *testing.T) {
 	testNetwork(t, func(_ *testing.T, n *network) {
 		greedy, other := n.twoClients()
 		for range 8 {
-			conn := n.dial("PUT " + instance1 + " HTTP/1.1\r\nHost: n\r\nContent-Length: 64000\r\n" + greedy + "\r\n\r\n{")
+			conn := n.dial("PUT " + instance1 + " HTTP/1.1\r\nHost: n\r\nContent-Length: 64000\r\n" + greedy +
+				"\r\n\r\n{")
 			defer closeAll([]net.Conn{conn})
 		}
 		synctest.Wait()
 		large := minimalInstance + strings.Repeat(" ", 60_000)
-		n.call("PUT", instance1, large, greedy).wantFailedWrite(api.CodeRateLimited, api.NotApplied, "limit request_memory")
+		n.call("PUT", instance1, large, greedy).
+			wantFailedWrite(api.CodeRateLimited, api.NotApplied, "limit request_memory")
 		n.call("PUT", instance1, large, other).wantStatus(201)
 		time.Sleep(requestTimeout)
 		n.wantRefusals("slow_client", 8)
@@ -241,12 +245,14 @@ func TestWritesOfOneClientDoNotFillTheQueue(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			return nil
 		}
-		batch := `{"operations": [{"register": {"service": "a", "address": "10.0.0.7", "port": 80}}]}` + strings.Repeat(" ", 900_000)
+		batch := `{"operations": [{"register": {"service": "a", "address": "10.0.0.7", "port": 80}}]}` +
+			strings.Repeat(" ", 900_000)
 		var writers sync.WaitGroup
 		defer writers.Wait()
 		writers.Go(func() { f.call("POST", api.PathBatch, batch, greedy).wantStatus(200) })
 		synctest.Wait()
-		f.call("POST", api.PathBatch, batch, greedy).wantFailedWrite(api.CodeRateLimited, api.NotApplied, "limit writes")
+		f.call("POST", api.PathBatch, batch, greedy).
+			wantFailedWrite(api.CodeRateLimited, api.NotApplied, "limit writes")
 		f.wantRefusals("writes", 1)
 		writers.Go(func() { f.call("POST", api.PathBatch, batch, other).wantStatus(200) })
 		if synctest.Wait(); queued.Load() != 2 {
@@ -259,7 +265,9 @@ func TestFilterEndsWithItsRequest(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "p1")
 	filter := "filter=" + url.QueryEscape(`port == 8080`)
-	for _, target := range []string{"/v1/services?", "/v1/services/payments?", "/v1/watch?all=true&", "/v1/watch?service=payments&"} {
+	for _, target := range []string{
+		"/v1/services?", "/v1/services/payments?", "/v1/watch?all=true&", "/v1/watch?service=payments&",
+	} {
 		r, err := parseRequest("GET", target+filter, "")
 		if err != nil {
 			t.Fatal(err)
@@ -309,7 +317,8 @@ func TestSnapshotLargerThanTheCapacityIsRefused(t *testing.T) {
 	large.registerLarge("large", 600)
 	f := newFixture(t, withMemory(2<<20))
 	f.register("payments", "p1")
-	f.call("PUT", api.PathSnapshot, large.snapshot()).wantFailedWrite(api.CodeInvalidRequest, api.NotApplied, "limit state")
+	f.call("PUT", api.PathSnapshot, large.snapshot()).
+		wantFailedWrite(api.CodeInvalidRequest, api.NotApplied, "limit state")
 	f.get("/v1/services/payments").wantStatus(200)
 }
 
@@ -321,7 +330,8 @@ func TestHandshakeThatWaitsTooLongIsClosedWithoutAnAlert(t *testing.T) {
 			time.Sleep(4 * time.Second)
 			return new(tls.Config), nil
 		}
-		go f.server.ServeTLS(listener, &tls.Config{GetConfigForClient: slow}) //nolint:errcheck // ends with the shutdown
+		//nolint:errcheck // ends with the shutdown
+		go f.server.ServeTLS(listener, &tls.Config{GetConfigForClient: slow})
 		defer f.server.Shutdown(t.Context())
 		began, results := time.Now(), make(chan error, runtime.GOMAXPROCS(0)+1)
 		for range cap(results) {

@@ -40,7 +40,8 @@ func (h *handler) readyz(w *response, r *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusOK, probeResponse{"ready"})
 }
 
-// metrics are the metrics of the requests. Their labels never have values that clients can choose, such as service names.
+// metrics are the metrics of the requests. Their labels never have values that clients can choose, such as service
+// names.
 type metrics struct {
 	requests *prometheus.CounterVec
 	duration *prometheus.HistogramVec
@@ -90,8 +91,8 @@ func (m *metrics) observe(w *response, r *nethttp.Request, duration time.Duratio
 	}
 }
 
-// waitsForOthers reports whether a request is a watch, a long poll, a blocking query of Consul's API or a drain. These take long even
-// on a fast node, and would hide the latency of other requests.
+// waitsForOthers reports whether a request is a watch, a long poll, a blocking query of Consul's API or a drain. These
+// take long even on a fast node, and would hide the latency of other requests.
 func waitsForOthers(w *response, r *nethttp.Request) bool {
 	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") {
 		if name, _, _ := strings.Cut(parameter, "="); name == api.ParamIndex || name == api.ParamDrain || name == "hash" {

@@ -100,7 +100,8 @@ func TestOpenAPIHasTheRoutes(t *testing.T) {
 	wantDocumented(t, "routes", documented, routed)
 }
 
-// The test tries every parameter of the API on every route. Of several unknown parameters, a refusal names the first by the alphabet.
+// The test tries every parameter of the API on every route.
+// Of several unknown parameters, a refusal names the first by the alphabet.
 func TestOpenAPIHasTheQueryParameters(t *testing.T) {
 	d, f := readOpenAPI(t), newFixture(t)
 	names := findInAPI(t, "paths_and_headers.go", `(?m)^\s*Param\w+ += "(.+?)"`)
@@ -115,9 +116,11 @@ func TestOpenAPIHasTheQueryParameters(t *testing.T) {
 					documented = append(documented, p.Name)
 				}
 			}
-			url := strings.NewReplacer("{service}", "payments", "{id}", "payments-1", "{host}", "10.0.0.7").Replace(path)
+			url := strings.NewReplacer("{service}", "payments", "{id}", "payments-1", "{host}", "10.0.0.7").
+				Replace(path)
 			for _, name := range names {
-				detail := f.call(strings.ToUpper(method), url+"?zzz=1&"+name+"=1", "").wantProblem(api.CodeInvalidRequest).Detail
+				detail := f.call(strings.ToUpper(method), url+"?zzz=1&"+name+"=1", "").
+					wantProblem(api.CodeInvalidRequest).Detail
 				if !strings.Contains(detail, "is not a parameter") || strings.Contains(detail, "zzz") {
 					accepted = append(accepted, strings.TrimSuffix(name, "."))
 				}
@@ -151,12 +154,18 @@ func TestOpenAPIHasTheEnumerations(t *testing.T) {
 func TestOpenAPIHasTheFieldsOfTheTypes(t *testing.T) {
 	c := typeComparison{t: t, schemas: readOpenAPI(t).Components.Schemas, compared: map[string]bool{}}
 	for _, body := range []any{
-		api.Problem{}, api.HealthReport{}, api.DeregisterResponse{}, api.BatchRequest{}, api.BatchResponse{}, api.HeartbeatRequest{},
-		api.HeartbeatResponse{}, api.ServiceList{}, api.MaintenanceList{}, api.Delta{}, api.Bookmark{}, api.Hello{}, api.AckRequest{},
-		api.History{}, api.TransitionList{}, api.WatcherList{}, api.CallList{}, api.CallSeries{}, api.Cluster{}, api.ClusterAddresses{},
-		api.Self{}, api.Diagnosis{}, api.ClusterEventList{}, api.InitClusterRequest{}, api.InitClusterResponse{}, api.TransferRequest{},
-		api.TransferResponse{}, api.RemoveNodeResponse{}, api.RestoreResponse{}, api.Me{}, api.CreateTokenRequest{}, api.CreatedToken{},
-		api.TokenList{}, api.MaintenanceRequest{}, api.HostMaintenanceResponse{}, api.PolicyList{}, api.PolicyResponse{}, api.TryCounters{},
+		api.Problem{}, api.HealthReport{}, api.DeregisterResponse{}, api.BatchRequest{}, api.BatchResponse{},
+		api.HeartbeatRequest{},
+		api.HeartbeatResponse{}, api.ServiceList{}, api.MaintenanceList{}, api.Delta{}, api.Bookmark{}, api.Hello{},
+		api.AckRequest{},
+		api.History{}, api.TransitionList{}, api.WatcherList{}, api.CallList{}, api.CallSeries{}, api.Cluster{},
+		api.ClusterAddresses{},
+		api.Self{}, api.Diagnosis{}, api.ClusterEventList{}, api.InitClusterRequest{}, api.InitClusterResponse{},
+		api.TransferRequest{},
+		api.TransferResponse{}, api.RemoveNodeResponse{}, api.RestoreResponse{}, api.Me{}, api.CreateTokenRequest{},
+		api.CreatedToken{},
+		api.TokenList{}, api.MaintenanceRequest{}, api.HostMaintenanceResponse{}, api.PolicyList{},
+		api.PolicyResponse{}, api.TryCounters{},
 		api.CertificateRequest{}, auth.IssuedCertificate{}, api.ServiceAccess{},
 	} {
 		c.compareNamed(reflect.TypeOf(body).Name(), reflect.TypeOf(body))
@@ -178,7 +187,8 @@ type typeComparison struct {
 // setByRegistry has the fields of a type that its schema for requests leaves out.
 var setByRegistry = map[string][]string{
 	"Registration": {
-		"status", "status_since", "expired", "reported", "maintenance", "host_failure", "create_index", "modify_index", "incarnation",
+		"status", "status_since", "expired", "reported", "maintenance", "host_failure", "create_index", "modify_index",
+		"incarnation",
 	},
 	"CheckDefinition": {"status", "output", "preserved", "changed_at"},
 }
@@ -238,7 +248,8 @@ func jsonType(t reflect.Type) string {
 		return "string"
 	}
 	return map[reflect.Kind]string{
-		reflect.String: "string", reflect.Bool: "boolean", reflect.Int: "integer", reflect.Uint64: "integer", reflect.Float64: "number",
-		reflect.Slice: "array", reflect.Map: "object", reflect.Struct: "object",
+		reflect.String: "string", reflect.Bool: "boolean", reflect.Int: "integer", reflect.Uint64: "integer",
+		reflect.Float64: "number",
+		reflect.Slice:   "array", reflect.Map: "object", reflect.Struct: "object",
 	}[t.Kind()]
 }

@@ -70,7 +70,8 @@ func TestInvalidPreconditions(t *testing.T) {
 	f.register("payments", "payments-1")
 	defer f.wantNoWrite()()
 	for _, headers := range [][]string{
-		{"If-Match: 1"}, {`If-Match: "1`}, {"If-Match: *"}, {`If-Match: W/"1"`}, {`If-Match: "1", "2"`}, {`If-Match: "0"`},
+		{"If-Match: 1"}, {`If-Match: "1`}, {"If-Match: *"}, {`If-Match: W/"1"`}, {`If-Match: "1", "2"`},
+		{`If-Match: "0"`},
 		{`If-Match: "-1"`}, {`If-Match: ""`}, {`If-Match:`}, {`If-Match: "99999999999999999999"`},
 		{`If-Match: "1"`, `If-Match: "2"`},
 		{"If-None-Match: 1"}, {`If-None-Match: "1"`}, {"If-None-Match:"}, {"If-None-Match: *", "If-None-Match: *"},
@@ -81,7 +82,8 @@ func TestInvalidPreconditions(t *testing.T) {
 	// These writes have no preconditions.
 	for _, header := range []string{`If-Match: "1"`, "If-None-Match: *"} {
 		f.call("PUT", instance1+"/health", `{"status": "healthy"}`, header).wantProblem(api.CodeInvalidRequest, "Match")
-		f.call("PUT", instance1+"/maintenance", `{"enabled": true}`, header).wantProblem(api.CodeInvalidRequest, "Match")
+		f.call("PUT", instance1+"/maintenance", `{"enabled": true}`, header).
+			wantProblem(api.CodeInvalidRequest, "Match")
 		f.call("POST", "/v1/batch", batchBody(register2), header).wantProblem(api.CodeInvalidRequest, "Match")
 	}
 	f.call("DELETE", instance1, "", "If-None-Match: *").wantProblem(api.CodeInvalidRequest, "Match")

@@ -42,7 +42,8 @@ func TestPolicyChangesAreConditionalAndIdempotent(t *testing.T) {
 	const first = `{"split": {"2": 0}, "retries": 0}`
 	created := put(first, "If-None-Match: *", "Idempotency-Key: a")
 	unchanged := fmt.Sprintf(`If-Match: "%d"`, created.ModifyIndex)
-	if same := put(f.get(policyPath).Body.String(), unchanged); same.ModifyIndex != created.ModifyIndex || same.Retries == nil {
+	if same := put(f.get(policyPath).Body.String(), unchanged); same.ModifyIndex != created.ModifyIndex ||
+		same.Retries == nil {
 		t.Errorf("the same document again has given %+v", same)
 	}
 	f.call("PUT", policyPath, "{}", "If-None-Match: *").wantProblem(api.CodePreconditionFailed)
@@ -51,7 +52,8 @@ func TestPolicyChangesAreConditionalAndIdempotent(t *testing.T) {
 	f.call("DELETE", policyPath, "", unchanged).wantProblem(api.CodePreconditionFailed)
 	f.call("PUT", policyPath, "{}", "Idempotency-Key: a").wantProblem(api.CodeConflict)
 	repeated := put(first, "If-None-Match: *", "Idempotency-Key: a")
-	if stored := decode[registry.Policy](f.get(policyPath)); repeated.ModifyIndex != created.ModifyIndex || stored.Split["2"] != 7 {
+	if stored := decode[registry.Policy](f.get(policyPath)); repeated.ModifyIndex != created.ModifyIndex ||
+		stored.Split["2"] != 7 {
 		t.Errorf("a repeated write has returned %+v, and stored %+v", repeated, stored)
 	}
 	for range 2 {
@@ -69,7 +71,8 @@ func TestRestoreReplacesPolicies(t *testing.T) {
 	f.setPolicy("orders")
 	restored := decode[api.RestoreResponse](f.call("PUT", api.PathSnapshot, backup).wantStatus(200))
 	f.get("/v1/policies/orders").wantProblem(api.CodePolicyNotFound)
-	if p := decode[api.DiscoverResponse](f.get("/v1/services/payments")).Policy; p == nil || p.Timeout == 0 || p.ModifyIndex != restored.Index {
+	if p := decode[api.DiscoverResponse](f.get("/v1/services/payments")).Policy; p == nil || p.Timeout == 0 ||
+		p.ModifyIndex != restored.Index {
 		t.Errorf("got %+v, want the policy of the backup at the index %d", p, restored.Index)
 	}
 	if history := f.get(api.PathTransitions + "?service=orders").Body.String(); !strings.Contains(history, "deleted") {

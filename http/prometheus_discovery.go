@@ -20,8 +20,8 @@ type targetGroup struct {
 	Labels  map[string]string `json:"labels"`
 }
 
-// prometheusTargets returns the instances that match the query as targets of Prometheus. By default it returns those in any status:
-// the metrics of an unhealthy instance tell what is wrong with it.
+// prometheusTargets returns the instances that match the query as targets of Prometheus. By default it returns those in
+// any status: the metrics of an unhealthy instance tell what is wrong with it.
 func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	services := p.services()
@@ -96,7 +96,7 @@ func targetOf(i *registry.Instance) targetGroup {
 
 // labelRune replaces the characters that the name of a label can't have.
 func labelRune(r rune) rune {
-	if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
+	if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') {
 		return r
 	}
 	return '_'

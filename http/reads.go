@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// listServices returns the numbers of instances of all services. With a filter, it counts only instances that match, and
-// omits services without any.
+// listServices returns the numbers of instances of all services. With a filter, it counts only instances that match,
+// and omits services without any.
 func (h *handler) listServices(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	query := h.query(w, r, p)

@@ -18,13 +18,15 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// newPaymentsFixture registers the service "payments" with six instances that differ in everything that queries select by.
+// newPaymentsFixture registers the service "payments" with six instances that differ in everything that queries select
+// by.
 func newPaymentsFixture(t *testing.T) *fixture {
 	f := newFixture(t)
 	f.put("payments", "c", `{"address": "10.0.0.3", "port": 80, "zone": "b", "tags": ["v1"]}`)
 	f.put("payments", "a", `{"address": "10.0.0.1", "port": 80, "zone": "a", "tags": ["v1", "canary"],
 		"metadata": {"x": "1", "y": ""}}`)
-	f.put("payments", "b", `{"address": "10.0.0.2", "port": 80, "zone": "a", "tags": ["v2", "canary"], "metadata": {"x": "2"}}`)
+	f.put("payments", "b",
+		`{"address": "10.0.0.2", "port": 80, "zone": "a", "tags": ["v2", "canary"], "metadata": {"x": "2"}}`)
 	f.put("payments", "unhealthy", `{"address": "10.0.0.4", "port": 80, "zone": "a"}`)
 	f.put("payments", "maintenance", `{"address": "10.0.0.5", "port": 80, "zone": "a"}`)
 	f.put("payments", "unknown", `{"address": "10.0.0.6", "port": 80, "checks": [{"type": "tcp"}]}`)
@@ -88,7 +90,9 @@ func TestDiscoverEncodesServiceOncePerChange(t *testing.T) {
 	const stored = `{"stored": "before"}`
 	encoding := &catalog.Encoding{Data: []byte(stored)}
 	_, _ = f.node.State().Service("payments").Encoded(func() (*catalog.Encoding, error) { return encoding, nil })
-	discover := func(query string) string { return f.get("/v1/services/payments" + query).wantStatus(200).Body.String() }
+	discover := func(query string) string {
+		return f.get("/v1/services/payments" + query).wantStatus(200).Body.String()
+	}
 
 	f.register("orders", "orders-1")
 	if got := discover(""); got != stored {
@@ -138,18 +142,25 @@ func TestListServices(t *testing.T) {
 
 func TestListServicesCountsConditionsAndZones(t *testing.T) {
 	f := newFixture(t)
-	warning, preserved := registry.Check{Status: registry.Warning}, registry.Check{Status: registry.Warning, Preserved: true}
+	warning, preserved := registry.Check{Status: registry.Warning}, registry.Check{
+		Status: registry.Warning, Preserved: true,
+	}
 	f.node.replaceState(1, []registry.Instance{
 		{Service: "s", ID: "1", Status: registry.Healthy},
 		{Service: "s", ID: "2", Zone: "a", Status: registry.Healthy, Checks: []registry.Check{warning}},
 		{Service: "s", ID: "3", Zone: "a", Status: registry.Healthy, Checks: []registry.Check{preserved}},
 		{Service: "s", ID: "4", Zone: "a", Status: registry.Unhealthy, Checks: []registry.Check{warning}},
-		{Service: "s", ID: "5", Zone: "b", Status: registry.Unhealthy, Maintenance: registry.Maintenance{Enabled: true}},
+		{
+			Service: "s", ID: "5", Zone: "b", Status: registry.Unhealthy,
+			Maintenance: registry.Maintenance{Enabled: true},
+		},
 		{Service: "s", ID: "6", Zone: "b", Status: registry.Unknown},
 	}...)
-	f.get("/v1/services").wantBody(`{"index":1,"services":[{"name":"s","instances":6,"healthy":3,"tags":[],"modify_index":0,` +
-		`"unhealthy":1,"unknown":1,"maintenance":1,"warning":1,"preserved":1,` +
-		`"zones":{"":{"instances":1,"healthy":1},"a":{"instances":3,"healthy":2},"b":{"instances":2,"healthy":0}}}]}`)
+	f.get("/v1/services").
+		wantBody(`{"index":1,"services":[{"name":"s","instances":6,"healthy":3,"tags":[],"modify_index":0,` +
+			`"unhealthy":1,"unknown":1,"maintenance":1,"warning":1,"preserved":1,` +
+			`"zones":{"":{"instances":1,"healthy":1},"a":{"instances":3,"healthy":2},"b":{"instances":2,` +
+			`"healthy":0}}}]}`)
 }
 
 func TestGetInstanceNotFound(t *testing.T) {
@@ -166,11 +177,13 @@ func TestHistory(t *testing.T) {
 		f := newFixture(t)
 		path := instance1 + "/history"
 		f.get(path).wantProblem(api.CodeServiceNotFound)
-		f.put("payments", "payments-1", `{"address": "127.0.0.1", "port": 80, "lease": {"ttl": "3s"}, "checks": [{"type": "http"}]}`)
+		f.put("payments", "payments-1",
+			`{"address": "127.0.0.1", "port": 80, "lease": {"ttl": "3s"}, "checks": [{"type": "http"}]}`)
 		f.get("/v1/services/payments/instances/other/history").wantProblem(api.CodeInstanceNotFound)
 
 		time.Sleep(123_456_789)
-		f.call("PUT", instance1+"/health", `{"check": "http", "status": "unhealthy", "output": "refused"}`).wantStatus(200)
+		f.call("PUT", instance1+"/health", `{"check": "http", "status": "unhealthy", "output": "refused"}`).
+			wantStatus(200)
 		f.call("PUT", instance1+"/health", `{"check": "http", "status": "healthy"}`).wantStatus(200)
 		f.apply(operation.ExpireLease{
 			LeaseName: operation.LeaseName{Service: "payments", ID: "payments-1", Index: 1},
@@ -182,8 +195,10 @@ func TestHistory(t *testing.T) {
 		r.wantBody(`{"transitions":[` +
 			name + `4` + at + `"from":"healthy","to":"unhealthy",` +
 			`"cause":{"rule":"lease_expired","evidence":"no heartbeat for 3s","seen_by":["n2"],"term":1}},` +
-			name + `3` + at + `"from":"unhealthy","to":"healthy","cause":{"rule":"reported","evidence":"http","seen_by":[],"term":1}},` +
-			name + `2` + at + `"from":"unknown","to":"unhealthy","cause":{"rule":"reported","evidence":"http: refused","seen_by":[],"term":1}},` +
+			name + `3` + at + `"from":"unhealthy","to":"healthy","cause":{"rule":"reported","evidence":"http",` +
+			`"seen_by":[],"term":1}},` +
+			name + `2` + at + `"from":"unknown","to":"unhealthy","cause":{"rule":"reported","evidence":"http: ` +
+			`refused","seen_by":[],"term":1}},` +
 			name + `1,"time":"2000-01-01T00:00:00Z","from":"absent","to":"unknown",` +
 			`"cause":{"rule":"registered","evidence":"","seen_by":[],"term":1}}]}`)
 
@@ -204,12 +219,15 @@ func TestTransitions(t *testing.T) {
 		f := newFixture(t)
 		f.get("/v1/transitions").wantStatus(200).wantBody(`{"index":0,"transitions":[]}`)
 		f.register("payments", "payments-1")
-		r := httptest.NewRequest("PUT", instance1, strings.NewReader(`{"address": "10.0.0.7", "port": 81, "zone": "a", "checks": [{"type": "tcp"}]}`))
+		r := httptest.NewRequest("PUT", instance1,
+			strings.NewReader(`{"address": "10.0.0.7", "port": 81, "zone": "a", "checks": [{"type": "tcp"}]}`))
 		r.Header.Set("User-Agent", "deploy")
 		f.serve(r).wantStatus(200)
 		f.get("/v1/transitions?consistency=linearizable&limit=1").wantStatus(200).wantBody(
-			`{"index":2,"transitions":[{"service":"payments","id":"payments-1","index":2,"time":"2000-01-01T00:00:00Z",` +
-				`"from":"healthy","to":"unknown","cause":{"rule":"registered","evidence":"port 8080 → 81, zone \"\" → a, checks",` +
+			`{"index":2,"transitions":[{"service":"payments","id":"payments-1","index":2,` +
+				`"time":"2000-01-01T00:00:00Z",` +
+				`"from":"healthy","to":"unknown","cause":{"rule":"registered","evidence":"port 8080 → 81, ` +
+				`zone \"\" → a, checks",` +
 				`"by":{"address":"192.0.2.1","user_agent":"deploy"},"seen_by":[],"term":1}}],"more":true}`)
 		f.get("/v1/transitions?max_stale=1ms").wantProblem(api.CodeTooStale)
 
@@ -240,7 +258,8 @@ func TestTransitionParameters(t *testing.T) {
 			"service=a%2Fb&since=150s": 2, "until=2000-01-01T01:00:30%2B01:00": 1,
 			"until=2000-01-01T01:01:30+01:00": 2, // The + is not escaped.
 		} {
-			if got := decode[api.TransitionList](f.get("/v1/transitions?" + query).wantStatus(200)); len(got.Transitions) != want {
+			if got := decode[api.TransitionList](f.get("/v1/transitions?" + query).
+				wantStatus(200)); len(got.Transitions) != want {
 				t.Errorf("%q returned %d transitions, want %d", query, len(got.Transitions), want)
 			}
 		}
@@ -261,7 +280,9 @@ func TestLongPollOfTransitions(t *testing.T) {
 	}
 	pollTest{before: registerSecond, target: "/v1/transitions?index=2"}.run(t)
 	pollTest{before: registerSecond, target: "/v1/transitions?index=3&wait=8s", wait: 8 * time.Second}.run(t)
-	pollTest{before: registerSecond, target: "/v1/transitions?service=orders&index=2&wait=8s", wait: 8 * time.Second}.run(t)
+	pollTest{
+		before: registerSecond, target: "/v1/transitions?service=orders&index=2&wait=8s", wait: 8 * time.Second,
+	}.run(t)
 }
 
 // discardResponse is a ResponseWriter that keeps only the header.

@@ -21,5 +21,6 @@ func TestForeignHostIsRefusedOnEveryPath(t *testing.T) {
 	for _, path := range []string{api.PathServices, "/v1/catalog/services", "/ui/", api.PathMetrics, "/unknown"} {
 		f.get(path).wantProblem(api.CodeForbidden, "--allowed-host")
 	}
-	newFixtureWith(t, Config{AllowedHosts: []string{"other.example"}, Advertised: "node.example"}).get(api.PathServices).wantStatus(200)
+	newFixtureWith(t, Config{AllowedHosts: []string{"other.example"}, Advertised: "node.example"}).
+		get(api.PathServices).wantStatus(200)
 }

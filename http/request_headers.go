@@ -17,8 +17,8 @@ const (
 	ifNoneMatch = "If-None-Match"
 )
 
-// precondition returns the precondition of a write: If-Match: "<modify_index>", or If-None-Match: *. Other forms that HTTP
-// allows, such as lists, are refused, because a client that sends them expects them to be checked.
+// precondition returns the precondition of a write: If-Match: "<modify_index>", or If-None-Match: *. Other forms that
+// HTTP allows, such as lists, are refused, because a client that sends them expects them to be checked.
 func precondition(r *nethttp.Request) (operation.Precondition, error) {
 	var p operation.Precondition
 	match, none := r.Header.Values(ifMatch), r.Header.Values(ifNoneMatch)
@@ -68,8 +68,8 @@ func idempotencyKey(r *nethttp.Request) (string, error) {
 	return keys[0], nil
 }
 
-// sourceAddress returns the IP address of the client. Each proxy appends the address of its own client to X-Forwarded-For, so the
-// last address that is no trusted proxy is the first one that a client can't choose.
+// sourceAddress returns the IP address of the client. Each proxy appends the address of its own client to
+// X-Forwarded-For, so the last address that is no trusted proxy is the first one that a client can't choose.
 func (h *handler) sourceAddress(r *nethttp.Request) string {
 	address, _, _ := net.SplitHostPort(r.RemoteAddr)
 	if len(h.config.TrustedProxies) == 0 {
@@ -79,7 +79,7 @@ func (h *handler) sourceAddress(r *nethttp.Request) string {
 	for _, text := range slices.Backward(strings.Split(strings.Join(r.Header.Values("X-Forwarded-For"), ","), ",")) {
 		trusted := slices.ContainsFunc(h.config.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(source) })
 		client, ok := parseForwarded(strings.TrimSpace(text))
-		if !trusted || !ok || client.IsLoopback() && !source.IsLoopback() { // That client runs on the machine of the proxy.
+		if !trusted || !ok || (client.IsLoopback() && !source.IsLoopback()) { // That client runs on the machine of the proxy.
 			break
 		}
 		source, address = client, client.String()

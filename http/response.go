@@ -96,8 +96,8 @@ func (w *response) respond(result any, err error) error {
 	return w.writeJSON(nethttp.StatusOK, result)
 }
 
-// computeResponse responds with a result that may be large or take long. It calls result within the limit cpu. The response counts for
-// the caller until it is sent.
+// computeResponse responds with a result that may be large or take long. It calls result within the limit cpu. The
+// response counts for the caller until it is sent.
 func (h *handler) computeResponse(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
 	var body []byte
 	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
@@ -149,8 +149,8 @@ func (w *response) writeInBatch(b []byte) (err error) {
 	return err
 }
 
-// pieceWriter writes a snapshot or events in pieces of at most [pieceSize]. Its user renews the deadline for each piece, so that a
-// client with a slow connection can receive all.
+// pieceWriter writes a snapshot or events in pieces of at most [pieceSize]. Its user renews the deadline for each
+// piece, so that a client with a slow connection can receive all.
 type pieceWriter struct {
 	w         *response
 	nextPiece func() // called between two pieces

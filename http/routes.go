@@ -34,7 +34,8 @@ type handlerFunc func(w *response, r *nethttp.Request) error
 // routeUnmatched is the name of requests that match no route.
 const routeUnmatched = "unmatched"
 
-// needsNoToken reports whether a route ignores who the caller is. The handlers of all others pass the caller to the node, which decides.
+// needsNoToken reports whether a route ignores who the caller is.
+// The handlers of all others pass the caller to the node, which decides.
 func needsNoToken(route string) bool {
 	return route == "healthz" || route == "readyz" || route == "openapi" || route == "dashboard" || route == "to_dashboard"
 }
@@ -106,8 +107,8 @@ func (h *handler) routes() []route {
 	}
 }
 
-// newRouter matches paths as the client sent them, so that %2F stays part of a name. It neither cleans nor redirects paths,
-// because a redirected write would lose its body.
+// newRouter matches paths as the client sent them, so that %2F stays part of a name. It neither cleans nor redirects
+// paths, because a redirected write would lose its body.
 func (h *handler) newRouter() *mux.Router {
 	router := mux.NewRouter().UseEncodedPath().SkipClean(true).StrictSlash(false)
 	for _, rt := range h.routes() {
@@ -153,7 +154,8 @@ func (h *handler) notFound(_ *response, r *nethttp.Request) error {
 	return api.NewProblem(api.CodeNotFound, detail)
 }
 
-// relativeTo returns a path of the API as a reference from the URL of a request, so that it keeps the path prefix of a proxy.
+// relativeTo returns a path of the API as a reference from the URL of a request, so that it keeps the path prefix of a
+// proxy.
 func relativeTo(r *nethttp.Request, path string) string {
 	return strings.Repeat("../", strings.Count(r.URL.EscapedPath(), "/")-1) + strings.TrimPrefix(path, "/")
 }

@@ -27,7 +27,8 @@ func forEachRoute(t *testing.T, test func(t *testing.T, name, method, path strin
 		if err != nil {
 			return err
 		}
-		path := strings.NewReplacer("{service}", "payments", "{id}", "payments-1", "{host}", "10.0.0.7").Replace(template)
+		path := strings.NewReplacer("{service}", "payments", "{id}", "payments-1", "{host}", "10.0.0.7").
+			Replace(template)
 		for _, method := range methods {
 			count++
 			t.Run(rt.GetName()+" "+method, func(t *testing.T) { test(t, rt.GetName(), method, path) })
@@ -87,7 +88,7 @@ func TestEveryRouteLimitsBody(t *testing.T) {
 
 func TestEveryWriteChecksBody(t *testing.T) {
 	forEachRoute(t, func(t *testing.T, name, method, path string) {
-		if method != "PUT" && method != "POST" || name == "restore_snapshot" {
+		if (method != "PUT" && method != "POST") || name == "restore_snapshot" {
 			t.Skip("the body is not JSON")
 		}
 		f := newFixture(t)
@@ -134,7 +135,8 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 			t.Errorf("status %d: %s; want 200, 201 or 204", r.Code, r.Body)
 		}
 		r.wantCommonHeaders()
-		if r.Code != 204 && name != "metrics" && name != "service_metrics" && name != "save_snapshot" && name != "openapi" {
+		if r.Code != 204 && name != "metrics" && name != "service_metrics" && name != "save_snapshot" &&
+			name != "openapi" {
 			r.wantHeader("Content-Type", api.TypeJSON)
 		}
 	})
@@ -165,13 +167,17 @@ func TestInvalidPaths(t *testing.T) {
 	for code, paths := range map[api.Code][]string{
 		api.CodeNotFound: {
 			"/ui/missing.js", "/ui/../ui.go",
-			"//", "/v1", "/v2/services", "/V1/services", "//v1/services", "/v1//services", "/v1/services/", "/v1/services//",
+			"//", "/v1", "/v2/services", "/V1/services", "//v1/services", "/v1//services", "/v1/services/",
+			"/v1/services//",
 			"/v1/./services", "/v1/x/../services", "/v1/s%65rvices", "/v1/services/a/", "/v1/services/a/instances/",
-			"/v1/services//instances/a", instance1 + "/", instance1 + "/histories", "/v1/watches", "http://other.example/v1",
+			"/v1/services//instances/a", instance1 + "/", instance1 + "/histories", "/v1/watches",
+			"http://other.example/v1",
 		},
 		api.CodeInvalidRequest: {
-			"/v1/services/..", "/v1/services/.", "/v1/services/%2e%2e", "/v1/services/.hidden", "/v1/services/..%2fcluster",
-			"/v1/services/a%2f..%2fb", "/v1/services/a%252fb", "/v1/services/a%00", "/v1/services/a%0d%0ab", "/v1/services/a%20b",
+			"/v1/services/..", "/v1/services/.", "/v1/services/%2e%2e", "/v1/services/.hidden",
+			"/v1/services/..%2fcluster",
+			"/v1/services/a%2f..%2fb", "/v1/services/a%252fb", "/v1/services/a%00", "/v1/services/a%0d%0ab",
+			"/v1/services/a%20b",
 			"/v1/services/a+b", "/v1/services/%ff", "/v1/services/gr%C3%B6%C3%9Fe", "/v1/services/a%5cb",
 			"/v1/services/a/instances/..",
 		},

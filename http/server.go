@@ -37,7 +37,8 @@ type Config struct {
 	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the client.
 	TrustedProxies []netip.Prefix
 
-	// AllowedHosts are the domain names of the API; see [allowedhost.Check]. The host:port in Advertised is allowed too.
+	// AllowedHosts are the domain names of the API; see [allowedhost.Check].
+	// The host:port in Advertised is allowed too.
 	AllowedHosts []string
 	Advertised   string
 
@@ -47,8 +48,8 @@ type Config struct {
 	// Logger receives internal errors and panics, and every request at level debug. Nil discards them.
 	Logger *slog.Logger
 
-	// Metrics is the registry for the metrics of the server, and what /metrics shows. Nil means a new one. Two servers must
-	// not share a registry.
+	// Metrics is the registry for the metrics of the server, and what /metrics shows. Nil means a new one.
+	// Two servers must not share a registry.
 	Metrics *prometheus.Registry
 }
 
@@ -104,8 +105,8 @@ func New(c Config) (*Server, error) {
 // Handler returns the API as a handler.
 func (s *Server) Handler() nethttp.Handler { return s.handler }
 
-// Serve accepts connections on l until [Server.Shutdown], and then returns nil. It closes l. It can be called for several
-// listeners at the same time.
+// Serve accepts connections on l until [Server.Shutdown], and then returns nil. It closes l. It can be called for
+// several listeners at the same time.
 func (s *Server) Serve(l net.Listener) error { return s.serve(s.handler.node.LimitConnections(l)) }
 
 func (s *Server) serve(l net.Listener) error {
@@ -162,7 +163,8 @@ func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 	}
 }
 
-// setCommonHeaders sets the headers of every response. Handlers that return a certain state, or write, set the index again.
+// setCommonHeaders sets the headers of every response.
+// Handlers that return a certain state, or write, set the index again.
 func (h *handler) setCommonHeaders(w *response) {
 	header := w.Header()
 	header.Set("Cache-Control", "no-store")
@@ -200,8 +202,8 @@ func (h *handler) observe(w *response, r *nethttp.Request) {
 	)
 }
 
-// handlePanic responds to a request whose handler has panicked. If the response has begun, it closes the connection, so that the
-// client notices that the response is incomplete.
+// handlePanic responds to a request whose handler has panicked. If the response has begun, it closes the connection, so
+// that the client notices that the response is incomplete.
 func (h *handler) handlePanic(w *response, r *nethttp.Request) {
 	cause := recover()
 	if cause == nil {
@@ -249,8 +251,8 @@ func (h *handler) serve(w *response, r *nethttp.Request, rt route, token auth.Se
 	return rt.handle(w, r)
 }
 
-// checkRequest refuses writes that a page of another site sends through a browser, requests for another cluster, and bodies
-// that are too large.
+// checkRequest refuses writes that a page of another site sends through a browser, requests for another cluster, and
+// bodies that are too large.
 func (h *handler) checkRequest(w *response, r *nethttp.Request, maxBody int64) error {
 	if err := cmp.Or(h.checkOrigin(r), h.node.CheckCluster(r.Header.Get(api.HeaderCluster))); err != nil {
 		return err

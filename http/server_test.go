@@ -39,7 +39,8 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 func TestServeReturnsErrorOfListener(t *testing.T) {
 	l := new(memnet.Network).Listen()
 	_ = l.Close()
-	if err := newFixture(t).server.Serve(l); !errors.Is(err, net.ErrClosed) || !strings.Contains(err.Error(), l.Addr().String()) {
+	if err := newFixture(t).server.Serve(l); !errors.Is(err, net.ErrClosed) ||
+		!strings.Contains(err.Error(), l.Addr().String()) {
 		t.Errorf("Serve returned %v; want net.ErrClosed with the address", err)
 	}
 }
@@ -119,7 +120,8 @@ func TestShutdownInterruptsRequestsWhenContextEnds(t *testing.T) {
 
 func TestStoppingServerIsNotReady(t *testing.T) {
 	f := newFixture(t)
-	// A client can't know whether a request was handled if its connection is closed. So the server announces that first.
+	// A client can't know whether a request was handled if its connection is closed.
+	// So the server announces that first.
 	f.get("/healthz").wantHeader("Connection", "")
 	if err := f.server.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
@@ -141,8 +143,10 @@ func TestSlowRequestTimesOut(t *testing.T) {
 	}{
 		"no request":         {"", headerTimeout},
 		"incomplete headers": {"GET /healthz HTTP/1.1\r\nHost: n\r\n", headerTimeout},
-		"incomplete body":    {"PUT " + instance1 + " HTTP/1.1\r\nHost: n\r\nContent-Length: 50\r\n\r\n{", requestTimeout},
-		"no second request":  {"GET /healthz HTTP/1.1\r\nHost: n\r\n\r\n", idleTimeout},
+		"incomplete body": {
+			"PUT " + instance1 + " HTTP/1.1\r\nHost: n\r\nContent-Length: 50\r\n\r\n{", requestTimeout,
+		},
+		"no second request": {"GET /healthz HTTP/1.1\r\nHost: n\r\n\r\n", idleTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testNetwork(t, func(t *testing.T, n *network) {
@@ -172,7 +176,8 @@ func TestClientThatDoesNotReadTimesOut(t *testing.T) {
 			conn := n.dial(request)
 			time.Sleep(requestTimeout + responseTimeout + time.Second)
 			if response, err := io.ReadAll(conn); err != nil || len(response) > 0 {
-				t.Errorf("%q: got %q (%v) after the timeout; want a closed connection without a response", request, response, err)
+				t.Errorf("%q: got %q (%v) after the timeout; want a closed connection without a response", request,
+					response, err)
 			}
 		})
 	}
@@ -262,7 +267,8 @@ func TestHandlePanic(t *testing.T) {
 func TestInternalErrorIsOnlyInLog(t *testing.T) {
 	f, log := newLoggingFixture(t, slog.LevelInfo)
 	f.node.submitErr = errors.New("open /var/lib/muster/raft.db: input/output error")
-	if p := f.call("PUT", instance1, minimalInstance).wantProblem(api.CodeInternal); strings.Contains(p.Detail, "raft.db") {
+	if p := f.call("PUT", instance1, minimalInstance).
+		wantProblem(api.CodeInternal); strings.Contains(p.Detail, "raft.db") {
 		t.Errorf("the client sees %s; want no internal detail", p.Detail)
 	}
 	wantInLog(t, log, "raft.db")
@@ -304,7 +310,9 @@ func TestPagesOfOtherSitesCannotWrite(t *testing.T) {
 	f := newFixture(t)
 	f.call("PUT", instance1, minimalInstance, "Origin: http://node.example").wantStatus(201)
 	defer f.wantNoWrite()()
-	for _, header := range []string{"Origin: https://evil.example", "Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site"} {
+	for _, header := range []string{
+		"Origin: https://evil.example", "Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site",
+	} {
 		f.call("POST", "/v1/batch", batchBody(register2), header, "Content-Type: application/x-www-form-urlencoded").
 			wantFailedWrite(api.CodeForbidden, api.NotApplied)
 		f.call("DELETE", instance1, "", header).wantProblem(api.CodeForbidden)
@@ -331,7 +339,8 @@ func TestErrorsHaveNoControlCharacters(t *testing.T) {
 		f.get("/v1/agent/service/a%1b%0a").Body.String(),
 		f.call("PUT", instance1, `{"a\u001b\n": 1}`).problem().Detail,
 		api.ParseProblem(502, []byte("\x1b")).Error(),
-		registry.NoHealthyInstances("web", 1, &registry.Instance{Reported: registry.Report{Status: registry.Unhealthy, Output: "\x1b\n"}}).Error(),
+		registry.NoHealthyInstances("web", 1,
+			&registry.Instance{Reported: registry.Report{Status: registry.Unhealthy, Output: "\x1b\n"}}).Error(),
 		registry.NoHealthyInstances("web", 1, &registry.Instance{HostFailure: "\x1b\n"}).Error(),
 	} {
 		if !strings.Contains(text, "1b") || strings.ContainsFunc(text, unicode.IsControl) {

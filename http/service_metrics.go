@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// maxMetricsAge is how old the state may be. A node that is cut off refuses the scrape, because old figures could hide an outage.
+	// maxMetricsAge is how old the state may be. A node that is cut off refuses the scrape, because old figures could
+	// hide an outage.
 	maxMetricsAge = 5 * time.Second
 
 	// removedServiceTime is how long a service is shown after it has lost its last instance, so that an alert can fire.
@@ -27,7 +28,8 @@ const (
 	sampleMemory = 400
 )
 
-// showServiceMetrics returns the instances and the recent calls of each service that the caller may read, for the whole cluster.
+// showServiceMetrics returns the instances and the recent calls of each service that the caller may read, for the whole
+// cluster.
 func (h *handler) showServiceMetrics(w *response, r *nethttp.Request) error {
 	calls, err := h.node.Calls(r.Context(), w.caller, "", callreport.RecentWindow) // waits for other nodes, so it runs outside the limit cpu
 	if err != nil {

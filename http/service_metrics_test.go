@@ -19,9 +19,11 @@ import (
 func (f *fixture) reportCallsTo(services ...string) {
 	f.Helper()
 	for _, service := range services {
-		f.call("POST", api.PathHeartbeats, fmt.Sprintf(`{"calls": [{"from": "web", "to": %q, "period": "1m", "count": 600, "failed": 150,
+		f.call("POST", api.PathHeartbeats,
+			fmt.Sprintf(`{"calls": [{"from": "web", "to": %q, "period": "1m", "count": 600, "failed": 150,
 			"latencies": [{"up_to": "1s", "count": 600}], "retries": 600,
-			"tries": [{"result": "success", "count": 450}, {"result": "5xx", "count": 750}]}]}`, service)).wantStatus(200)
+			"tries": [{"result": "success", "count": 450}, {"result": "5xx", "count": 750}]}]}`, service)).
+			wantStatus(200)
 	}
 }
 
@@ -71,7 +73,9 @@ func TestServiceMetricsFollowTheConventionsAndIncludeAllThatAreUsed(t *testing.T
 	if problems, err := promlint.New(strings.NewReader(body)).Lint(); err != nil || len(problems) > 0 {
 		t.Errorf("got %v, %v, want no problems", problems, err)
 	}
-	for _, file := range []string{"deploy/prometheus/alerts.yml", "deploy/grafana/muster.json", "docs/reference/metrics.md"} {
+	for _, file := range []string{
+		"deploy/prometheus/alerts.yml", "deploy/grafana/muster.json", "docs/reference/metrics.md",
+	} {
 		content, err := os.ReadFile("../" + file)
 		if err != nil {
 			t.Fatal(err)

@@ -27,7 +27,7 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	if err := p.err(); err != nil {
 		return err
 	}
-	c.Linearizable = c.Linearizable || !stale && c.MaxStale == nil
+	c.Linearizable = c.Linearizable || (!stale && c.MaxStale == nil)
 	backup, age, err := h.node.Backup(r.Context(), w.caller, c)
 	if err == nil || errors.Is(err, fault.ErrTooStale) {
 		w.setAge(age)
@@ -81,7 +81,8 @@ func (p *params) tokenChoice() fsm.TokenChoice {
 	return choice
 }
 
-// upload reads a large body. It times out if the client takes longer than [requestTimeout] for a piece, and ends when the server stops.
+// upload reads a large body. It times out if the client takes longer than [requestTimeout] for a piece, and ends when
+// the server stops.
 type upload struct {
 	control    *nethttp.ResponseController
 	body       io.Reader

@@ -142,7 +142,8 @@ func TestRestoreSnapshot(t *testing.T) {
 		index := f.node.State().Index()
 		r.wantHeader(api.HeaderIndex, strconv.FormatUint(index, 10))
 		f.get(instance1).wantStatus(200)
-		if got, want := decode[api.RestoreResponse](r), (api.RestoreResponse{Index: index, Instances: 2, Services: 2}); got != want {
+		if got, want := decode[api.RestoreResponse](r),
+			(api.RestoreResponse{Index: index, Instances: 2, Services: 2}); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}
@@ -190,7 +191,8 @@ func (f *fixture) snapshot() string {
 	return f.get(api.PathSnapshot).wantStatus(200).Body.String()
 }
 
-// delayNextWrite lets the next write take some time, unless its context ends. The channel then receives the cause, or nil.
+// delayNextWrite lets the next write take some time, unless its context ends.
+// The channel then receives the cause, or nil.
 func (n *testNode) delayNextWrite(d time.Duration) <-chan error {
 	ended := make(chan error, 1)
 	n.submit = func(ctx context.Context) error {
@@ -202,7 +204,8 @@ func (n *testNode) delayNextWrite(d time.Duration) <-chan error {
 	return ended
 }
 
-const uploadHeader = "PUT " + api.PathSnapshot + " HTTP/1.1\r\nHost: n\r\nConnection: close\r\nContent-Length: %d\r\n\r\n"
+const uploadHeader = "PUT " + api.PathSnapshot +
+	" HTTP/1.1\r\nHost: n\r\nConnection: close\r\nContent-Length: %d\r\n\r\n"
 
 // upload sends up to a number of bytes of a snapshot, with a pause before each.
 func (n *network) upload(bytes int, pause time.Duration) result {

@@ -28,8 +28,8 @@ func (l batchingListener) Accept() (net.Conn, error) {
 	return &batchingConn{Conn: conn, batches: l.batches}, nil
 }
 
-// batchingConn is a connection below TLS that can send several records together. Package tls makes a system call for each record of
-// 16 KiB, which costs more than the encryption.
+// batchingConn is a connection below TLS that can send several records together. Package tls makes a system call for
+// each record of 16 KiB, which costs more than the encryption.
 type batchingConn struct {
 	net.Conn
 	batches *semaphore.Weighted // of all connections
@@ -39,7 +39,8 @@ type batchingConn struct {
 }
 
 const (
-	// minBatch is the size of a body that needs a batch. A smaller response fits into the buffer of net/http, and so into one record.
+	// minBatch is the size of a body that needs a batch.
+	// A smaller response fits into the buffer of net/http, and so into one record.
 	minBatch = 3 << 10
 
 	// maxBatch is how many bytes a connection collects before it sends them.
@@ -51,8 +52,8 @@ const (
 
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// batch collects what write writes, and sends it afterwards. After an error it closes the connection, because TLS does not know that
-// records are lost. If there are too many batches, it only calls write.
+// batch collects what write writes, and sends it afterwards. After an error it closes the connection, because TLS does
+// not know that records are lost. If there are too many batches, it only calls write.
 func (c *batchingConn) batch(write func() error) error {
 	if !c.batches.TryAcquire(1) {
 		return write()

@@ -29,7 +29,8 @@ func (h *handler) authenticate(r *nethttp.Request, route string, token auth.Secr
 	return h.node.Authenticate(r.Context(), caller, sent, !isWrite(r))
 }
 
-// loggedPath returns the path of a request for the log. It omits the ID of a token, which users can confuse with the secret.
+// loggedPath returns the path of a request for the log.
+// It omits the ID of a token, which users can confuse with the secret.
 func loggedPath(r *nethttp.Request) string {
 	if strings.HasPrefix(r.URL.Path, api.PathTokens+"/") {
 		return api.PathTokens + "/{id}"

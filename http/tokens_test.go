@@ -50,34 +50,47 @@ func writes(patterns ...string) auth.Permissions { return auth.Permissions{Write
 
 var operator = auth.Permissions{Operator: true}
 
-// A route that is in none of the tables must refuse every token but an operator's. So a new route fails until it has a permission.
+// A route that is in none of the tables must refuse every token but an operator's.
+// So a new route fails until it has a permission.
 func TestEveryRouteNeedsItsPermission(t *testing.T) {
 	const readPayments, writePayments = "read on service payments", "write on service payments"
 	needs := map[string]string{
-		"discover": readPayments, "watchers": readPayments, "instance": readPayments, "history": readPayments, "watch": readPayments,
-		"calls": readPayments, "call_series": readPayments, "transitions": readPayments, "prometheus_targets": readPayments,
-		"register": writePayments, "register_as": writePayments, "deregister": writePayments, "report_health": writePayments,
-		"set_maintenance": writePayments, "heartbeat": writePayments, "heartbeats": writePayments, "batch": writePayments,
-		"policy": readPayments, "policy_tries": readPayments, "set_policy": writePayments, "delete_policy": writePayments,
-		"access": writePayments, "certificate": "identity on service payments",
+		"discover": readPayments, "watchers": readPayments, "instance": readPayments, "history": readPayments,
+		"watch": readPayments,
+		"calls": readPayments, "call_series": readPayments, "transitions": readPayments,
+		"prometheus_targets": readPayments,
+		"register":           writePayments, "register_as": writePayments, "deregister": writePayments,
+		"report_health":   writePayments,
+		"set_maintenance": writePayments, "heartbeat": writePayments, "heartbeats": writePayments,
+		"batch":  writePayments,
+		"policy": readPayments, "policy_tries": readPayments, "set_policy": writePayments,
+		"delete_policy": writePayments,
+		"access":        writePayments, "certificate": "identity on service payments",
 		"metrics": "metrics", "cluster_events": "metrics", "host_maintenance": "write on service _hosts",
 		"healthz": "nothing", "readyz": "nothing", "openapi": "nothing",
 		"me": "any token", "cluster": "any token", "self": "any token",
-		"services": "any token", "maintenance": "any token", "policies": "any token", // see TestListsShowOnlyReadableServices
+		// see TestListsShowOnlyReadableServices
+		"services": "any token", "maintenance": "any token", "policies": "any token",
 		"service_metrics": "any token",                           // see TestServiceMetricsShowOnlyReadableServices
 		"acknowledge":     "any token", "end_watch": "any token", // see node.TestOnlyItsOwnerAcknowledgesAWatch
 	}
 	// The fewest permissions that are enough, and all that are not.
 	others := writes("pay", "payments-*", "orders")
 	permissions := map[string][2]auth.Permissions{
-		readPayments:  {reads("pay*"), {Write: others.Write, Checks: true, Metrics: true}},
-		writePayments: {writes("payments"), {Read: auth.Patterns{"*"}, Write: others.Write, Checks: true, Metrics: true}},
-		"metrics":     {{Metrics: true}, {Write: auth.Patterns{"*"}, Checks: true}},
-		"operator":    {operator, {Write: auth.Patterns{"*"}, Checks: true, Metrics: true}},
-		"any token":   {reads("orders")},
+		readPayments: {reads("pay*"), {Write: others.Write, Checks: true, Metrics: true}},
+		writePayments: {
+			writes("payments"), {Read: auth.Patterns{"*"}, Write: others.Write, Checks: true, Metrics: true},
+		},
+		"metrics":   {{Metrics: true}, {Write: auth.Patterns{"*"}, Checks: true}},
+		"operator":  {operator, {Write: auth.Patterns{"*"}, Checks: true, Metrics: true}},
+		"any token": {reads("orders")},
 
-		"identity on service payments": {{Identity: auth.Patterns{"pay*"}}, {Write: auth.Patterns{"*"}, Identity: others.Write, Checks: true}},
-		"write on service _hosts":      {writes("_hosts"), {Read: auth.Patterns{"*"}, Write: auth.Patterns{"payments"}}},
+		"identity on service payments": {
+			{Identity: auth.Patterns{"pay*"}}, {Write: auth.Patterns{"*"}, Identity: others.Write, Checks: true},
+		},
+		"write on service _hosts": {
+			writes("_hosts"), {Read: auth.Patterns{"*"}, Write: auth.Patterns{"payments"}},
+		},
 	}
 	bodies := map[string]string{
 		"register": minimalInstance, "register_as": minimalInstance, "report_health": `{"status": "healthy"}`,
@@ -120,7 +133,8 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 
 			unchanged := f.wantNoWrite()
 			for _, header := range []string{
-				"Accept: */*", "Authorization: Bearer wrong", "Authorization: Bearer " + string(auth.NewSecret()), expired.header, revoked.header,
+				"Accept: */*", "Authorization: Bearer wrong", "Authorization: Bearer " + string(auth.NewSecret()),
+				expired.header, revoked.header,
 			} {
 				r := f.call(method, path, bodies[name], header)
 				r.wantFailedWrite(api.CodeUnauthorized, outcomeOf(method))
@@ -158,7 +172,8 @@ func TestPublicServicesCanOnlyBeRead(t *testing.T) {
 		case "watch": // see TestAnonymousWatchDoesNotAcknowledge
 		case "call_series":
 			f.call(method, path+"?service=payments", "").wantProblem(api.CodeUnauthorized)
-		case "healthz", "readyz", "services", "discover", "instance", "maintenance", "prometheus_targets", "openapi", "policy", "policies":
+		case "healthz", "readyz", "services", "discover", "instance", "maintenance", "prometheus_targets", "openapi",
+			"policy", "policies":
 			f.call(method, path, "").wantStatus(200)
 		default:
 			f.call(method, path, "").wantProblem(api.CodeUnauthorized)
@@ -182,9 +197,12 @@ func TestPublicOpensOnlyTheInstances(t *testing.T) {
 		n.call("POST", api.PathHeartbeats, report, owner).wantStatus(200)
 		defer n.watch("service=payments&caller=pay-hidden", owner).close()
 
-		for _, path := range []string{api.PathTransitions, api.PathMaintenances, api.PathCalls, "/v1/services/payments/watchers"} {
+		for _, path := range []string{
+			api.PathTransitions, api.PathMaintenances, api.PathCalls, "/v1/services/payments/watchers",
+		} {
 			for _, header := range []string{owner, other, "Accept: */*"} {
-				if body := n.get(path, header).Body.String(); strings.Contains(body, "pay-hidden") != (header == owner) {
+				if body := n.get(path, header).Body.String(); strings.Contains(body,
+					"pay-hidden") != (header == owner) {
 					t.Errorf("%s has %s, want pay-hidden only for the owner", path, body)
 				}
 			}
@@ -206,7 +224,8 @@ func TestChangesOfOperatorsAreAlwaysLogged(t *testing.T) {
 	f := newFixture(t, secure(), func(c *node.Config) { c.Logger = logger })
 	admin := f.token("admin", operator)
 	for range 40 {
-		created := decode[api.CreatedToken](f.call("POST", api.PathTokens, `{"name": "new", "permissions": {"metrics": true}}`, admin.header))
+		created := decode[api.CreatedToken](f.call("POST", api.PathTokens,
+			`{"name": "new", "permissions": {"metrics": true}}`, admin.header))
 		f.call("DELETE", api.PathTokens+"/"+created.ID, "", admin.header).wantStatus(200)
 		f.call("DELETE", api.PathNodes+"/n2", "", admin.header).wantStatus(200)
 	}
@@ -225,8 +244,11 @@ func TestListsShowOnlyReadableServices(t *testing.T) {
 				n.call("PUT", api.PathMaintenance(service, id), `{"enabled": true}`, admin.header).wantStatus(200)
 			}
 			n.deregister(service, "b") // Its maintenance is retained.
-			for _, pair := range []string{`"from": "shop", "to": "` + service + `"`, `"from": "` + service + `", "to": "shop"`} {
-				n.call("POST", api.PathHeartbeats, `{"calls": [{`+pair+`, "period": "1m", "count": 1}]}`, admin.header).wantStatus(200)
+			for _, pair := range []string{
+				`"from": "shop", "to": "` + service + `"`, `"from": "` + service + `", "to": "shop"`,
+			} {
+				n.call("POST", api.PathHeartbeats, `{"calls": [{`+pair+`, "period": "1m", "count": 1}]}`, admin.header).
+					wantStatus(200)
 			}
 			defer n.watch("service=payments&caller="+service, admin.header).close()
 		}
@@ -237,7 +259,8 @@ func TestListsShowOnlyReadableServices(t *testing.T) {
 			}
 		}
 		for _, path := range []string{
-			api.PathServices, api.PathMaintenances, api.PathTransitions, api.PathCalls, api.PathPolicies, "/v1/services/payments/watchers",
+			api.PathServices, api.PathMaintenances, api.PathTransitions, api.PathCalls, api.PathPolicies,
+			"/v1/services/payments/watchers",
 		} {
 			check(path, n.get(path, shop.header).wantStatus(200).Body.String())
 			if all := n.get(path, admin.header).Body.String(); !strings.Contains(all, "secret") {
@@ -251,7 +274,8 @@ func TestListsShowOnlyReadableServices(t *testing.T) {
 		start := time.Now()
 		time.AfterFunc(time.Second, func() { n.register("secret", "c") })
 		time.AfterFunc(2*time.Second, func() { n.register("payments", "c") })
-		poll := n.get(api.PathTransitions+"?index="+n.get(api.PathSelf, shop.header).Header().Get(api.HeaderIndex), shop.header)
+		poll := n.get(api.PathTransitions+"?index="+n.get(api.PathSelf, shop.header).Header().Get(api.HeaderIndex),
+			shop.header)
 		check("a long poll", poll.Body.String())
 		wantDuration(t, start, 2*time.Second)
 		synctest.Wait()
@@ -267,13 +291,18 @@ func TestItemsAreCheckedOneByOne(t *testing.T) {
 	f.register("orders", "o1")
 	shop := f.token("shop", auth.Permissions{Write: auth.Patterns{"payments", "shop"}, Read: auth.Patterns{"orders"}})
 	checker := f.token("checker", auth.Permissions{Write: auth.Patterns{"payments"}, Checks: true})
-	const withCheck = `{"register": {"service": "payments", "address": "127.0.0.1", "port": 1, "checks": [{"type": "tcp"}]}}`
+	const withCheck = `{"register": {"service": "payments", "address": "127.0.0.1", "port": 1, ` +
+		`"checks": [{"type": "tcp"}]}}`
 	unchanged := f.wantNoWrite()
 	for _, c := range []struct{ method, path, body, needs string }{
-		{"POST", api.PathBatch, batchBody(register2, `{"deregister": {"service": "orders", "id": "o1"}}`), "write on service orders"},
+		{
+			"POST", api.PathBatch, batchBody(register2, `{"deregister": {"service": "orders", "id": "o1"}}`),
+			"write on service orders",
+		},
 		{"POST", api.PathBatch, batchBody(register2, withCheck), "checks"},
 		{
-			"POST", api.PathHeartbeats, `{"instances": [{"service": "payments", "id": "payments-1"}, {"service": "orders", "id": "o1"}]}`,
+			"POST", api.PathHeartbeats,
+			`{"instances": [{"service": "payments", "id": "payments-1"}, {"service": "orders", "id": "o1"}]}`,
 			"write on service orders",
 		},
 		{"GET", api.PathWatch + "?service=payments&service=ledger", "", "read on service ledger"},
@@ -288,7 +317,9 @@ func TestItemsAreCheckedOneByOne(t *testing.T) {
 	f.call("POST", api.PathBatch, batchBody(register2, withCheck), checker.header).wantStatus(200)
 
 	var reports []string
-	for _, pair := range [][2]string{{"shop", "orders"}, {"script", "orders"}, {"orders", "payments"}, {"shop", "ledger"}} {
+	for _, pair := range [][2]string{
+		{"shop", "orders"}, {"script", "orders"}, {"orders", "payments"}, {"shop", "ledger"},
+	} {
 		reports = append(reports, `{"from": "`+pair[0]+`", "to": "`+pair[1]+`", "period": "1m", "count": 1}`)
 	}
 	f.call("POST", api.PathHeartbeats, `{"calls": [`+strings.Join(reports, ",")+`]}`, shop.header).wantStatus(200)
@@ -300,7 +331,8 @@ func TestItemsAreCheckedOneByOne(t *testing.T) {
 
 func TestRevocationAndExpiryEndWaits(t *testing.T) {
 	for _, path := range []string{
-		"/v1/watch?service=payments", "/v1/services/payments?index=2&wait=5m", "/v1/services/payments?min_index=99&wait=5m",
+		"/v1/watch?service=payments", "/v1/services/payments?index=2&wait=5m",
+		"/v1/services/payments?min_index=99&wait=5m",
 		"/v1/transitions?index=2&wait=5m",
 	} {
 		for _, end := range []string{"revoked", "expired"} {
@@ -329,7 +361,8 @@ func TestRevocationEndsAWatchThatIsNotRead(t *testing.T) {
 		defer conn.Close()
 		for _, want := range []int{1, 0} {
 			time.Sleep(time.Second)
-			if got := decode[api.WatcherList](n.get("/v1/services/payments/watchers", admin.header)).Watchers; len(got) != want {
+			if got := decode[api.WatcherList](n.get("/v1/services/payments/watchers",
+				admin.header)).Watchers; len(got) != want {
 				t.Errorf("got the watchers %+v, want %d", got, want)
 			}
 			n.propose(fsm.RevokeToken(shop.id))
@@ -370,7 +403,8 @@ func TestAnonymousWatchDoesNotAcknowledge(t *testing.T) {
 func TestIdempotencyKeysBelongToTheirClient(t *testing.T) {
 	f := newFixture(t, secure())
 	put := func(name string, permissions auth.Permissions) result {
-		return f.call("PUT", instance1, minimalInstance, "If-None-Match: *", "Idempotency-Key: k", f.token(name, permissions).header)
+		return f.call("PUT", instance1, minimalInstance, "If-None-Match: *", "Idempotency-Key: k",
+			f.token(name, permissions).header)
 	}
 	put("shop", writes("payments")).wantStatus(201)
 	put("shop", writes("payments")).wantStatus(201) // after a rotation
@@ -415,7 +449,9 @@ func TestCreateUseAndRevokeAToken(t *testing.T) {
 			t.Errorf("the secret is in %q", text)
 		}
 	}
-	for _, line := range []string{"a token was created", "a token was revoked", `"call":"save_snapshot"`, "unknown token (" + created.ID} {
+	for _, line := range []string{
+		"a token was created", "a token was revoked", `"call":"save_snapshot"`, "unknown token (" + created.ID,
+	} {
 		if !strings.Contains(log.String(), line) {
 			t.Errorf("%q is missing in the log:\n%s", line, &log)
 		}
@@ -435,7 +471,8 @@ func TestInvalidTokensAreNotCreated(t *testing.T) {
 	} {
 		f.call("POST", api.PathTokens, body, admin).wantProblem(api.CodeInvalidRequest, field)
 	}
-	newFixture(t).call("POST", api.PathTokens, `{"name": "a", "permissions": {"operator": true}}`).wantProblem(api.CodeConflict, "--tls-dir")
+	newFixture(t).call("POST", api.PathTokens, `{"name": "a", "permissions": {"operator": true}}`).
+		wantProblem(api.CodeConflict, "--tls-dir")
 }
 
 func TestRestoreAndTokens(t *testing.T) {
@@ -445,7 +482,8 @@ func TestRestoreAndTokens(t *testing.T) {
 
 	f := newFixture(t, secure())
 	present := f.token("present", operator)
-	f.call("PUT", api.PathSnapshot+"?tokens=restore", snapshot, present.header).wantProblem(api.CodeConflict, "never replaces")
+	f.call("PUT", api.PathSnapshot+"?tokens=restore", snapshot, present.header).
+		wantProblem(api.CodeConflict, "never replaces")
 	f.call("PUT", api.PathSnapshot, snapshot, present.header).wantStatus(200)
 	f.get(api.PathMe, present.header).wantStatus(200)
 	f.get(api.PathMe, saved.header).wantProblem(api.CodeUnauthorized)

@@ -15,8 +15,8 @@ import (
 // maxTracedPath limits the bytes of a path in a span. Valid paths are shorter.
 const maxTracedPath = 1 << 10
 
-// isTraced reports whether the requests of a route can have spans. Those that repeat or last as long as a client runs have none.
-// Neither have unknown paths, which may contain a secret.
+// isTraced reports whether the requests of a route can have spans. Those that repeat or last as long as a client runs
+// have none. Neither have unknown paths, which may contain a secret.
 func isTraced(route string) bool {
 	switch route {
 	case "heartbeat", "heartbeats", consul.RouteReport, "watch", "acknowledge", "end_watch", "metrics", "service_metrics",
@@ -26,9 +26,10 @@ func isTraced(route string) bool {
 	return !needsNoToken(route)
 }
 
-// startSpan returns the request with its span, if it is traced. The span has neither the query nor headers, which may have a token.
+// startSpan returns the request with its span, if it is traced.
+// The span has neither the query nor headers, which may have a token.
 func (h *handler) startSpan(w *response, r *nethttp.Request, rt route) *nethttp.Request {
-	if !h.node.Traces() || !isTraced(rt.name) || r.Method != rt.method && r.Method != nethttp.MethodHead {
+	if !h.node.Traces() || !isTraced(rt.name) || (r.Method != rt.method && r.Method != nethttp.MethodHead) {
 		return r
 	}
 	changes := isWrite(r) && rt.name != "report_health" // Applications send reports like heartbeats.

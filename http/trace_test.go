@@ -38,7 +38,10 @@ func TestWhichRequestsAreTraced(t *testing.T) {
 		{"PUT", instance1, minimalInstance, unsampled, ""},
 		{"GET", "/v1/health/service/payments?stale", "", sampled, "GET /v1/health/service/"},
 		{"GET", "/v1/services/payments", "", sampled, "GET /v1/services/{service}"},
-		{"GET", "/v1/services/payments?consistency=linearizable", "", sampled, "GET /v1/services/{service}, read index"},
+		{
+			"GET", "/v1/services/payments?consistency=linearizable", "", sampled,
+			"GET /v1/services/{service}, read index",
+		},
 		{"GET", "/v1/services/payments", "", "", ""},
 		{"PUT", instance1 + "/health", `{"status": "healthy"}`, "", ""},
 		{"POST", instance1 + "/heartbeat", "", sampled, ""},
@@ -56,8 +59,10 @@ func TestWhichRequestsAreTraced(t *testing.T) {
 		var names []string
 		for _, s := range recorder.Started() {
 			names = append(names, s.Name())
-			if continues := s.SpanContext().TraceID().String() == traceID; continues != (test.header == sampled) || s.EndTime().IsZero() {
-				t.Errorf("%v: the span %s has the trace %s and the end %s", test, s.Name(), s.SpanContext().TraceID(), s.EndTime())
+			if continues := s.SpanContext().TraceID().String() == traceID; continues != (test.header == sampled) ||
+				s.EndTime().IsZero() {
+				t.Errorf("%v: the span %s has the trace %s and the end %s", test, s.Name(), s.SpanContext().TraceID(),
+					s.EndTime())
 			}
 		}
 		if got := strings.Join(names, ", "); got != test.want {

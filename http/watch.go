@@ -77,7 +77,8 @@ func negotiateFormat(r *nethttp.Request) (string, error) {
 	return best, nil
 }
 
-// watch streams the selected services and their changes until the client closes the connection or the node ends the watch.
+// watch streams the selected services and their changes until the client closes the connection or the node ends the
+// watch.
 func (h *handler) watch(w *response, r *nethttp.Request) error {
 	req, err := h.parseWatchRequest(w, r)
 	if err != nil {
@@ -114,7 +115,8 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	return nil        // The client resumes after it, whatever the reason was.
 }
 
-// stream writes the events of one watch. A write deadline ends it if the client does not read. Writers in tests have no deadline.
+// stream writes the events of one watch. A write deadline ends it if the client does not read.
+// Writers in tests have no deadline.
 type stream struct {
 	w       *response
 	body    pieceWriter
@@ -136,8 +138,8 @@ func (s *stream) interrupt() {
 	_ = s.control.SetWriteDeadline(*s.end.Load())
 }
 
-// renewDeadline gives the client [eventTimeout] for the next piece, or up to a second less. A new deadline for each event would make
-// a change for many watches more expensive.
+// renewDeadline gives the client [eventTimeout] for the next piece, or up to a second less. A new deadline for each
+// event would make a change for many watches more expensive.
 func (s *stream) renewDeadline() {
 	if time.Since(s.renewed) < time.Second {
 		return
@@ -190,8 +192,8 @@ func (s *stream) count(kind api.EventType) {
 	s.counter.Inc()
 }
 
-// appendEventHeader appends what precedes the data of an event, and returns what follows it. The data itself is shared by
-// many streams, so it is not copied.
+// appendEventHeader appends what precedes the data of an event, and returns what follows it. The data itself is shared
+// by many streams, so it is not copied.
 func appendEventHeader(b []byte, format string, e watch.Event) (_ []byte, end string) {
 	if format == api.TypeNDJSON { // see [api.Event]
 		b = append(append(append(b, `{"event":"`...), e.Kind...), '"')

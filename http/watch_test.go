@@ -264,7 +264,8 @@ func TestInvalidWatch(t *testing.T) {
 	f.register("payments", "payments-1")
 	for query, detail := range map[string]string{
 		"": "service", "all=false": "service", "all=yes": "all", "all=true&service=a": "all", "service=": "service",
-		"service=..": "service", "service=a/../b": "service", strings.Repeat("service=a&", maxWatchedServices+1): "1000",
+		"service=..": "service", "service=a/../b": "service",
+		strings.Repeat("service=a&", maxWatchedServices+1): "1000",
 		"service=a&index=-1": "index", "service=a&index=": "index", "service=a&status=sick": "status",
 		"service=a&filter=x": "filter", "service=a&max_stale=1s": "max_stale", "service=a&wait=1s": "min_index",
 		"service=a&consistency=linearizable": "consistency", "service=a&ack=": "ack", "service=a&ack=node:x": "ack",
@@ -327,7 +328,8 @@ func TestAcknowledgingWatch(t *testing.T) {
 		start := time.Now()
 		unchanged := []operation.Operation{operation.SetMaintenance{Service: "payments", ID: "p1"}}
 		go func() {
-			_, _ = n.node.Node.Write(t.Context(), node.Caller{}, node.WriteRequest{Operations: unchanged, Drain: time.Minute})
+			_, _ = n.node.Node.Write(t.Context(), node.Caller{},
+				node.WriteRequest{Operations: unchanged, Drain: time.Minute})
 		}()
 		w.want(`bookmark 2 {"index":2,"age":"7ms","ack":true}`)
 		wantDuration(t, start, 0)
@@ -514,7 +516,8 @@ func TestWatchResumesAfterIndex(t *testing.T) {
 		n.register("payments", "p1", "p2", "p3")
 		n.deregister("payments", "p1")
 		for _, request := range [][]string{
-			{"service=payments&index=2"}, {"service=payments", "Last-Event-ID: 2"}, {"service=payments&index=1", "Last-Event-ID: 2"},
+			{"service=payments&index=2"}, {"service=payments", "Last-Event-ID: 2"},
+			{"service=payments&index=1", "Last-Event-ID: 2"},
 		} {
 			w := n.watch(request[0], request[1:]...)
 			w.want("delta 4")
@@ -532,7 +535,8 @@ func TestWatchResumesAfterIndex(t *testing.T) {
 
 func TestWatchResumesBeforeHistory(t *testing.T) {
 	testNetwork(t, func(_ *testing.T, n *network) {
-		n.node.replaceState(9, registry.Instance{Service: "payments", ID: "p1", Status: registry.Healthy, ModifyIndex: 9})
+		n.node.replaceState(9,
+			registry.Instance{Service: "payments", ID: "p1", Status: registry.Healthy, ModifyIndex: 9})
 		named, all := n.watch("service=payments&service=orders&index=3"), n.watch("all=true&index=3")
 		defer named.close()
 		defer all.close()
@@ -541,7 +545,8 @@ func TestWatchResumesBeforeHistory(t *testing.T) {
 	})
 }
 
-// A client that resumes at a node that is a little behind must neither receive old changes again nor start from scratch.
+// A client that resumes at a node that is a little behind must neither receive old changes again nor start from
+// scratch.
 func TestWatchResumesAheadOfNode(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		n.register("payments", "p1")
@@ -644,7 +649,8 @@ func TestWatchSendsTransitionsBeforeTheID(t *testing.T) {
 		resumed := n.watch("service=payments&service=orders&transitions=true&index=1")
 		defer resumed.close()
 		var list api.TransitionList
-		if err := json.Unmarshal([]byte(resumed.next().data), &list); err != nil || len(list.Transitions) != 1 || list.Transitions[0].ID != "p2" {
+		if err := json.Unmarshal([]byte(resumed.next().data), &list); err != nil || len(list.Transitions) != 1 ||
+			list.Transitions[0].ID != "p2" {
 			t.Errorf("got %+v, %v, want only the transition of p2", list, err)
 		}
 		resumed.want("delta 3")

@@ -71,7 +71,8 @@ func (h *handler) register(w *response, r *nethttp.Request, id string) error {
 	return w.writeJSON(nethttp.StatusCreated, result.Instance)
 }
 
-// setFromPath sets a field of the body from the path, if the path has it. It returns an error if the body has another value.
+// setFromPath sets a field of the body from the path, if the path has it.
+// It returns an error if the body has another value.
 func setFromPath(field string, value *string, path string) error {
 	if path != "" && *value != "" && *value != path {
 		return invalid(field, "is %q in the body, but %q in the path", *value, path)
@@ -220,8 +221,8 @@ func decodeOperation(body api.BatchOperation, again bool) (operation.Operation, 
 	return ops[0], nil
 }
 
-// addPosition adds the position to the error of a batch with a single operation, which the node omits. Errors that do not
-// concern the operation, such as a missing leader, have no position.
+// addPosition adds the position to the error of a batch with a single operation, which the node omits. Errors that do
+// not concern the operation, such as a missing leader, have no position.
 func addPosition(ops []operation.Operation, err error) error {
 	if len(ops) != 1 {
 		return err

@@ -43,7 +43,8 @@ func TestRegister(t *testing.T) {
 	}
 	i := f.put("payments", "payments-1", `{"address": "10.0.0.8", "port": 8080, "metadata": {"q": "a<b & c>d"}}`)
 	if i.ModifyIndex != 3 || i.CreateIndex != 1 {
-		t.Errorf("after a change, modify_index is %d and create_index is %d; want 3 and 1", i.ModifyIndex, i.CreateIndex)
+		t.Errorf("after a change, modify_index is %d and create_index is %d; want 3 and 1", i.ModifyIndex,
+			i.CreateIndex)
 	}
 	if body := f.get(instance1).Body.String(); !strings.Contains(body, `"a<b & c>d"`) {
 		t.Errorf("HTML is escaped in %s; want the text as it was sent", body)
@@ -71,7 +72,10 @@ func TestWritesNameTheirClient(t *testing.T) {
 	for _, request := range [][3]string{
 		{"PUT", instance1, `{"address": "10.0.0.7", "port": 81}`},
 		{"PUT", instance1 + "/health", `{"status": "unhealthy"}`},
-		{"POST", api.PathBatch, `{"operations": [{"health": {"service": "payments", "id": "payments-1", "status": "unknown"}}]}`},
+		{
+			"POST", api.PathBatch,
+			`{"operations": [{"health": {"service": "payments", "id": "payments-1", "status": "unknown"}}]}`,
+		},
 		{"PUT", instance1 + "/maintenance", `{"enabled": true}`},
 		{"DELETE", instance1, ""},
 		{"PUT", api.PathSnapshot, snapshot},
@@ -173,15 +177,19 @@ func TestReportHealth(t *testing.T) {
 	}
 	f.get("/v1/services/payments").wantStatus(200).wantBody(`{"index":2,"service":"payments","instances":[]}`)
 
-	f.put("payments", "payments-1", `{"address": "10.0.0.7", "port": 80, "checks": [{"type": "http"}, {"type": "tcp"}]}`)
-	i := decode[registry.Instance](f.call("PUT", instance1+"/health", `{"check": "tcp", "status": "healthy"}`).wantStatus(200))
+	f.put("payments", "payments-1",
+		`{"address": "10.0.0.7", "port": 80, "checks": [{"type": "http"}, {"type": "tcp"}]}`)
+	i := decode[registry.Instance](f.call("PUT", instance1+"/health", `{"check": "tcp", "status": "healthy"}`).
+		wantStatus(200))
 	if i.Checks[0].Status != registry.Unknown || i.Checks[1].Status != registry.Healthy {
 		t.Errorf("the checks are %q and %q; want unknown and healthy", i.Checks[0].Status, i.Checks[1].Status)
 	}
 
 	defer f.wantNoWrite()()
-	f.call("PUT", instance1+"/health", `{"check": "grpc", "status": "healthy"}`).wantProblem(api.CodeCheckNotFound, "grpc")
-	f.call("PUT", "/v1/services/payments/instances/other/health", `{"status": "healthy"}`).wantProblem(api.CodeInstanceNotFound)
+	f.call("PUT", instance1+"/health", `{"check": "grpc", "status": "healthy"}`).
+		wantProblem(api.CodeCheckNotFound, "grpc")
+	f.call("PUT", "/v1/services/payments/instances/other/health", `{"status": "healthy"}`).
+		wantProblem(api.CodeInstanceNotFound)
 	for _, body := range []string{`{}`, `{"status": "passing"}`, `{"status": "warning"}`, `{"status": null}`} {
 		f.call("PUT", instance1+"/health", body).wantProblem(api.CodeInvalidRequest, "status")
 	}
@@ -255,10 +263,14 @@ func TestFailedBatchChangesNothingAndHasPosition(t *testing.T) {
 		code      api.Code
 		detail    string
 	}{
-		"unknown instance": {`{"deregister": {"service": "payments", "id": "other"}}`, api.CodeInstanceNotFound, "other"},
+		"unknown instance": {
+			`{"deregister": {"service": "payments", "id": "other"}}`, api.CodeInstanceNotFound, "other",
+		},
 		"unknown check": {`{"health": {"service": "payments", "id": "payments-1", "check": "c", "status": "healthy"}}`,
 			api.CodeCheckNotFound, "c"},
-		"invalid instance":  {`{"register": {"service": "a", "id": "a", "address": "10.0.0.8"}}`, api.CodeInvalidRequest, "port"},
+		"invalid instance": {
+			`{"register": {"service": "a", "id": "a", "address": "10.0.0.8"}}`, api.CodeInvalidRequest, "port",
+		},
 		"unknown field":     {`{"register": {"service": "payments", "prot": 80}}`, api.CodeInvalidRequest, "prot"},
 		"unknown operation": {`{"maintain": {}}`, api.CodeInvalidRequest, "maintain"},
 		"wrong type":        {`{"register": {"port": "80"}}`, api.CodeInvalidRequest, "port"},
@@ -325,7 +337,8 @@ func TestHeartbeat(t *testing.T) {
 func TestHeartbeats(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "payments-1", "payments-2")
-	digest := f.call("PUT", instance1, `{"address": "10.0.0.7", "port": 80}`).wantStatus(200).Header().Get(api.HeaderDigest)
+	digest := f.call("PUT", instance1, `{"address": "10.0.0.7", "port": 80}`).wantStatus(200).Header().
+		Get(api.HeaderDigest)
 	f.call("POST", "/v1/heartbeats", fmt.Sprintf(`{"instances": [
 		{"service": "payments", "id": "payments-1", "digest": %q},
 		{"service": "payments", "id": "payments-2", "digest": "other"},
@@ -345,7 +358,8 @@ func TestHeartbeats(t *testing.T) {
 		`{"instances": [{"service": "a"}]}`: "instances[0].id",
 		`{"instances": [{"id": "a"}]}`:      "instances[0].service",
 		`{"instances": [], "ttl": "15s"}`:   "ttl",
-		`{"instances": [{"service": "a", "id": "b", "digest": "` + strings.Repeat("f", 65) + `"}]}`: "instances[0].digest",
+		`{"instances": [{"service": "a", "id": "b", "digest": "` + strings.Repeat("f", 65) +
+			`"}]}`: "instances[0].digest",
 		string(tooMany): "instances",
 	} {
 		f.call("POST", "/v1/heartbeats", body).wantProblem(api.CodeInvalidRequest, detail)
@@ -403,7 +417,8 @@ func TestWriteTimeout(t *testing.T) {
 	}
 }
 
-// openGateway opens an acknowledging watch of the service payments that acknowledges nothing by itself. It returns its id.
+// openGateway opens an acknowledging watch of the service payments that acknowledges nothing by itself.
+// It returns its id.
 func (f *fixture) openGateway() string {
 	f.Helper()
 	request := node.WatchRequest{Selection: watch.Selection{Services: []string{"payments"}}, Ack: "gateway"}
@@ -539,8 +554,10 @@ func TestCallReports(t *testing.T) {
 		f.call("POST", api.PathHeartbeats, body).wantProblem(api.CodeInvalidRequest, bad.detail)
 	}
 	f.node.submitErr = fault.ErrNoLeader
-	f.call("POST", api.PathHeartbeats, `{"instances": [{"service": "a", "id": "b"}], `+calls+"}").wantProblem(api.CodeNoLeader)
-	f.call("POST", api.PathHeartbeats, "{"+calls+"}").wantBody(`{"renewed":0,"missing":[],"differs":[],"next_report":"5s"}`)
+	f.call("POST", api.PathHeartbeats, `{"instances": [{"service": "a", "id": "b"}], `+calls+"}").
+		wantProblem(api.CodeNoLeader)
+	f.call("POST", api.PathHeartbeats, "{"+calls+"}").
+		wantBody(`{"renewed":0,"missing":[],"differs":[],"next_report":"5s"}`)
 
 	const (
 		stats   = `"rate":12.5,"failed":0.02,"retries":0.2,"p99":"390ms"`
@@ -555,7 +572,8 @@ func TestCallReports(t *testing.T) {
 		"?service=web":                {"5m0s", pair, ""},
 		"?service=orders&window=1s":   {"25s", "", ""},
 	} {
-		f.get(api.PathCalls + query).wantBody(fmt.Sprintf(`{"window":%q,"calls":[%s],"services":[%s],"missing_nodes":[]}`, want...))
+		f.get(api.PathCalls + query).
+			wantBody(fmt.Sprintf(`{"window":%q,"calls":[%s],"services":[%s],"missing_nodes":[]}`, want...))
 	}
 	f.get(api.PathCalls+"?window=6m").wantProblem(api.CodeInvalidRequest, "at most 5m")
 }
@@ -565,7 +583,8 @@ func TestTotalsOfCallsNeedOnlyTheCalledService(t *testing.T) {
 	f.call("POST", api.PathHeartbeats, `{"calls": [{"from": "secret", "to": "payments", "period": "10s", "count": 50},
 		{"from": "payments", "to": "secret", "period": "10s", "count": 50}, {"from": "secret", "to": "public", "period": "10s", "count": 50}]}`,
 		f.token("admin", operator).header).wantStatus(200)
-	got := decode[api.CallList](f.get(api.PathCalls, f.token("team", auth.Permissions{Read: auth.Patterns{"payments"}}).header))
+	got := decode[api.CallList](f.get(api.PathCalls,
+		f.token("team", auth.Permissions{Read: auth.Patterns{"payments"}}).header))
 	if len(got.Calls) != 0 || len(got.Services) != 1 || got.Services[0].Service != "payments" {
 		t.Errorf("got %+v, want only the totals of payments", got)
 	}
@@ -575,8 +594,10 @@ func BenchmarkRegister(b *testing.B) {
 	f := newFixture(b)
 	b.ReportAllocs()
 	for b.Loop() {
-		r := httptest.NewRequest("PUT", "/v1/services/payments/instances/p1", strings.NewReader(`{"address":"10.0.0.7","port":80}`))
-		r.Header.Set("Traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01") // Tracing is off, so the node ignores it.
+		r := httptest.NewRequest("PUT", "/v1/services/payments/instances/p1",
+			strings.NewReader(`{"address":"10.0.0.7","port":80}`))
+		// Tracing is off, so the node ignores it.
+		r.Header.Set("Traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
 		w := httptest.NewRecorder()
 		if f.server.Handler().ServeHTTP(w, r); w.Code >= 300 {
 			b.Fatalf("got %d %s, want success", w.Code, w.Body)
@@ -587,16 +608,21 @@ func BenchmarkRegister(b *testing.B) {
 func TestCallSeries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, secure())
-		admin, shop := f.token("admin", operator).header, f.token("shop", auth.Permissions{Read: auth.Patterns{"payments", "web"}}).header
+		admin, shop := f.token("admin", operator).header,
+			f.token("shop", auth.Permissions{Read: auth.Patterns{"payments", "web"}}).header
 		time.Sleep(time.Until(time.Date(2000, 1, 1, 1, 0, 10, 0, time.UTC)))
-		f.call("POST", api.PathHeartbeats, `{"calls": [{"from": "web", "to": "payments", "period": "10s", "count": 50, "failed": 1},
+		f.call("POST", api.PathHeartbeats,
+			`{"calls": [{"from": "web", "to": "payments", "period": "10s", "count": 50, "failed": 1},
 			{"from": "secret", "to": "payments", "period": "10s", "count": 50}]}`, admin).wantStatus(200)
 		time.Sleep(time.Minute)
-		f.get(api.PathCallSeries+"?service=payments&service=web", shop).wantBody(`{"step":"10s","services":{"payments":` +
-			`[{"time":"2000-01-01T01:00:00Z","count":50,"rate":5,"failed":0.02,"p99":"0s"}],"web":[]},"missing_nodes":[]}`)
+		f.get(api.PathCallSeries+"?service=payments&service=web", shop).
+			wantBody(`{"step":"10s","services":{"payments":` +
+				`[{"time":"2000-01-01T01:00:00Z","count":50,"rate":5,"failed":0.02,"p99":"0s"}],"web":[]},` +
+				`"missing_nodes":[]}`)
 		f.get(api.PathCallSeries+"?service=payments&service=secret", shop).wantProblem(api.CodeForbidden)
 		f.get(api.PathCallSeries, shop).wantProblem(api.CodeInvalidRequest, "1 to 30 times")
-		f.get(api.PathCallSeries+"?"+strings.Repeat("service=web&", 31), shop).wantProblem(api.CodeInvalidRequest, "not 31")
+		f.get(api.PathCallSeries+"?"+strings.Repeat("service=web&", 31), shop).
+			wantProblem(api.CodeInvalidRequest, "not 31")
 		f.get(api.PathCallSeries+"?service=web+secret", admin).wantProblem(api.CodeInvalidRequest, "not a valid name")
 	})
 }

@@ -36,8 +36,8 @@ const (
 	latencyLifetime = 10 * time.Second
 )
 
-// adaptive first draws an endpoint by weight, so that a weight is a share of the calls. Then it compares that endpoint with others of
-// the same weight, and chooses the one with the lowest cost.
+// adaptive first draws an endpoint by weight, so that a weight is a share of the calls. Then it compares that endpoint
+// with others of the same weight, and chooses the one with the lowest cost.
 type adaptive struct {
 	shares
 	byWeight map[float64][]*endpoint
@@ -86,8 +86,8 @@ func (e *endpoint) cost(now time.Duration, stream bool) float64 {
 		return unknownLatency * load
 	}
 	latency, success, idle := max(e.latency, minLatency), e.success, now-e.measuredAt
-	// Latencies are measured when calls end, so an instance that hangs would keep its good latency and attract all clients. The longer
-	// the wait, the less likely is a response.
+	// Latencies are measured when calls end, so an instance that hangs would keep its good latency and attract all
+	// clients. The longer the wait, the less likely is a response.
 	if ratio := (now - e.waitingSince).Seconds() / latency; waits && ratio > 1 {
 		latency *= ratio * ratio * ratio
 	}
@@ -105,8 +105,9 @@ func (e *endpoint) cost(now time.Duration, stream bool) float64 {
 	return latency * load / max(success*success, minSuccessFactor)
 }
 
-// failureLifetime returns the time in which the failures of an endpoint without calls lose two thirds of their weight. Each try at a
-// failing endpoint costs a call, so the time grows with consecutive failures. With the maximum, the next try follows after 35 s at the latest.
+// failureLifetime returns the time in which the failures of an endpoint without calls lose two thirds of their weight.
+// Each try at a failing endpoint costs a call, so the time grows with consecutive failures. With the maximum, the next
+// try follows after 35 s at the latest.
 func failureLifetime(consecutiveFailures int) time.Duration {
 	switch consecutiveFailures {
 	case 0:

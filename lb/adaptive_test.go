@@ -15,8 +15,8 @@ func always(d time.Duration) func(string) time.Duration {
 	return func(string) time.Duration { return d }
 }
 
-// callWithBadInstance makes calls of 10 ms. Those to one instance end immediately with the given outcome. It returns their
-// number.
+// callWithBadInstance makes calls of 10 ms. Those to one instance end immediately with the given outcome.
+// It returns their number.
 func callWithBadInstance(t *testing.T, s *lb.Service, calls int, bad string, outcome lb.Outcome) (n int) {
 	t.Helper()
 	for range calls {
@@ -68,7 +68,8 @@ func TestFailuresReduceSuccessRate(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newService(t, "adaptive", instances(5))
 			callUntil(t, s, time.Now().Add(2*time.Second), always(10*time.Millisecond))
-			if e := endpoints(s)["i0003"]; e.Latency < 9*time.Millisecond || e.Latency > 11*time.Millisecond || e.SuccessRate != 1 {
+			if e := endpoints(s)["i0003"]; e.Latency < 9*time.Millisecond || e.Latency > 11*time.Millisecond ||
+				e.SuccessRate != 1 {
 				t.Fatalf("%s: before, %+v, want a latency of 10 ms and no failures", name, e)
 			}
 			if n := callWithBadInstance(t, s, 1000, "i0003", failure); n < 2 || n > 20 {
@@ -96,7 +97,8 @@ func TestManyFailuresInShortTimeAreNoticed(t *testing.T) {
 	})
 }
 
-// TestRejectionIsNotAFailure: an overloaded instance gets fewer calls, but is neither ejected nor disabled by its breaker.
+// TestRejectionIsNotAFailure: an overloaded instance gets fewer calls, but is neither ejected nor disabled by its
+// breaker.
 func TestRejectionIsNotAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := breaker.Config{ConsecutiveFailures: 3}

@@ -37,8 +37,8 @@ type Balancer struct {
 }
 
 // New returns a balancer that uses a strategy of [Strategies]. An unknown strategy or an invalid option returns an
-// error that matches [ErrInvalid]. The balancer starts to watch a service when the service is first used. Without a source, it gets the
-// instances from [Service.SetSnapshot].
+// error that matches [ErrInvalid]. The balancer starts to watch a service when the service is first used. Without a
+// source, it gets the instances from [Service.SetSnapshot].
 func New(strategy string, source Source, opts ...Option) (*Balancer, error) {
 	chosen, err := strategyByName(strategy)
 	if err != nil {
@@ -61,8 +61,8 @@ func (b *Balancer) Service(name string) *Service { return &Service{b, registry.F
 // Filter returns the filter of [WithFilter], or nil.
 func (b *Balancer) Filter() *registry.Filter { return b.options.compiledFilter }
 
-// SelectInstance chooses an instance without counting a call or using a probe of a circuit breaker. Its errors are those
-// of [Service.Acquire].
+// SelectInstance chooses an instance without counting a call or using a probe of a circuit breaker. Its errors are
+// those of [Service.Acquire].
 func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry.Instance, error) {
 	c, err := b.candidatesOf(ctx, registry.FoldName(service))
 	if err != nil {
@@ -127,7 +127,9 @@ func (s *session) addEvent(e Event) {
 
 // Query holds the options of one call. The zero value has none.
 type Query struct {
-	Key    string // such as a user ID; determines the version in a split, and the instance with the strategy "rendezvous"; can be empty
+	// such as a user ID; determines the version in a split, and the instance with the strategy "rendezvous"; can be
+	// empty
+	Key    string
 	Tried  *Tried // instances that must not be chosen; can be nil
 	Zone   string // the preferred zone; empty means the zone of [WithZone]
 	Filter string // limits the call to the instances that match, see [WithFilter]; use only a few different ones
@@ -136,10 +138,12 @@ type Query struct {
 	Dial   bool   // the stream is a connection that is being opened: it is successful only after [Call.ResponseStarted]
 
 	// Route names what is called, such as a method and a path. One broken route can open the circuit breakers of all
-	// instances. So if no breaker admits a call with a route, the call still gets an instance where it is not known to fail.
+	// instances. So if no breaker admits a call with a route, the call still gets an instance where it is not known to
+	// fail.
 	Route string
 
-	// Header has the headers of the request, for the sticky value and the pin header of a [registry.Policy]. It can be nil.
+	// Header has the headers of the request, for the sticky value and the pin header of a [registry.Policy].
+	// It can be nil.
 	Header http.Header
 }
 
@@ -207,7 +211,8 @@ func (c *candidates) noCandidate(rejection error) error {
 	source, service := c.session.balancer.source, c.session.name
 	switch {
 	case rejection != nil:
-		return AddCacheError(fmt.Errorf("no instance of service %q accepts calls: %w", service, rejection), source, service)
+		return AddCacheError(fmt.Errorf("no instance of service %q accepts calls: %w", service, rejection),
+			source, service)
 	case c.ejected > 0:
 		return fmt.Errorf("%w: service %q, except for %d that are ejected", ErrAllTried, service, c.ejected)
 	default:

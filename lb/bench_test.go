@@ -11,7 +11,8 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
-// BenchmarkAcquire measures a choice and the end of the call. On a machine with other work, cpu-ns/op tells more than ns/op.
+// BenchmarkAcquire measures a choice and the end of the call.
+// On a machine with other work, cpu-ns/op tells more than ns/op.
 func BenchmarkAcquire(b *testing.B) {
 	for _, strategy := range lb.Strategies() {
 		for _, n := range []int{10, 100, 1000} {

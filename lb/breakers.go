@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/breaker"
 )
 
-// maxServerErrors limits the errors in a row of an endpoint with a closed circuit breaker. Then calls prefer one with an open breaker.
+// maxServerErrors limits the errors in a row of an endpoint with a closed circuit breaker.
+// Then calls prefer one with an open breaker.
 const maxServerErrors = 10
 
 // acquire begins a call. The error is [ErrAllTried], or that of a circuit breaker.
@@ -31,7 +32,8 @@ func (v *view) acquire(ctx context.Context, q *Query, now time.Duration) (Call, 
 		if e.breaker == nil {
 			return e.newCall(q, now, breaker.Permit{}), nil
 		}
-		if e.measured().consecutiveFailures >= maxServerErrors { // Its breaker ignores these errors, but an open one may work.
+		// Its breaker ignores these errors, but an open one may work.
+		if e.measured().consecutiveFailures >= maxServerErrors {
 			if other := v.lastResort(ctx, q); other != nil {
 				return other.newCall(q, now, breaker.Permit{}), nil
 			}
@@ -85,7 +87,9 @@ func (s *session) breakerChanged(e *endpoint, event breaker.Event) {
 	if s.endpoints[e.id] != e {
 		return
 	}
-	s.addEvent(Event{Kind: EventBreaker, Instance: e.id, Reason: event.To.String(), For: event.OpenFor, Cause: event.Cause})
+	s.addEvent(Event{
+		Kind: EventBreaker, Instance: e.id, Reason: event.To.String(), For: event.OpenFor, Cause: event.Cause,
+	})
 	s.wakeMaintenance()
 }
 
@@ -103,7 +107,8 @@ const (
 	// maxFailedRoutes is how many different routes must fail in a row until all routes of an instance count as failing.
 	maxFailedRoutes = 32
 
-	// failureMemory is how long failed routes are remembered. Probes can't replace that: a broken route may get all of them.
+	// failureMemory is how long failed routes are remembered.
+	// Probes can't replace that: a broken route may get all of them.
 	failureMemory = 30 * time.Second
 
 	// forever is a time that never passes, such as that of a call without a deadline.
@@ -122,7 +127,8 @@ type failedCalls struct {
 	limit time.Duration // a call with at most this much time fails
 }
 
-// recordFailure records a failed call. If only its deadline has expired, a call with more time may succeed. The caller must hold e.mu.
+// recordFailure records a failed call. If only its deadline has expired, a call with more time may succeed.
+// The caller must hold e.mu.
 func (e *endpoint) recordFailure(route string, expired bool, waited time.Duration) {
 	limit := forever
 	if expired {

@@ -16,7 +16,8 @@ import (
 func TestOpenBreakerIsAvoidedAndHalfOpenBreakerProbed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, strategy := range lb.Strategies() {
-			s := newService(t, strategy, instances(6), lb.WithBreaker(breaker.Config{ConsecutiveFailures: 3, OpenFor: time.Minute}))
+			s := newService(t, strategy, instances(6),
+				lb.WithBreaker(breaker.Config{ConsecutiveFailures: 3, OpenFor: time.Minute}))
 			for failures := 0; failures < 3; {
 				call := acquire(t, s)
 				time.Sleep(10 * time.Millisecond)
@@ -55,7 +56,8 @@ func TestOpenBreakerIsAvoidedAndHalfOpenBreakerProbed(t *testing.T) {
 // TestProbeThatNeverEnds: the instance must be probed again after some time.
 func TestProbeThatNeverEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newService(t, "adaptive", instances(3), lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1, OpenFor: time.Minute}))
+		s := newService(t, "adaptive", instances(3),
+			lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1, OpenFor: time.Minute}))
 		first := acquire(t, s)
 		id := first.Instance().ID
 		first.Done(lb.Outcome{Err: errDown})
@@ -111,7 +113,8 @@ func TestOpenBreakersRejectOnlyWhatHasFailed(t *testing.T) {
 	for name, steps := range map[string][]calls{
 		"one broken route": {{"/rates", long, lb.Failure, true}, {"/charge", long, lb.Success, false}},
 		"two broken routes": {
-			{"/rates", long, lb.Failure, true}, {"/export", long, lb.Failure, true}, {"/charge", long, lb.Success, false},
+			{"/rates", long, lb.Failure, true}, {"/export", long, lb.Failure, true},
+			{"/charge", long, lb.Success, false},
 		},
 		"all routes":         {{"*", long, lb.Failure, true}, {"/charge", long, lb.Success, true}},
 		"without a route":    {{"", long, lb.Failure, true}, {"", long, lb.Success, true}},
@@ -119,7 +122,8 @@ func TestOpenBreakersRejectOnlyWhatHasFailed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newService(t, "round-robin", instances(2), lb.WithBreaker(breaker.Config{ConsecutiveFailures: 3, OpenFor: time.Hour}))
+				s := newService(t, "round-robin", instances(2),
+					lb.WithBreaker(breaker.Config{ConsecutiveFailures: 3, OpenFor: time.Hour}))
 				for _, step := range steps {
 					var err error
 					for n := range 100 {
@@ -143,7 +147,8 @@ func TestInstanceThatWorksRejectsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "round-robin", instances(1), lb.WithBreaker(breaker.DefaultConfig()))
 		for n := range 100 {
-			if err := callRoute(t, s, "/", time.Minute, []lb.Result{lb.Failure, lb.Failure, lb.Success}[n%3]); err != nil {
+			if err := callRoute(t, s, "/", time.Minute,
+				[]lb.Result{lb.Failure, lb.Failure, lb.Success}[n%3]); err != nil {
 				t.Fatalf("call %d: %v", n, err)
 			}
 		}
@@ -178,14 +183,16 @@ func TestShortDeadlinesOnAllRoutesBlockNoLongOne(t *testing.T) {
 			calls.Go(func() { _ = callRoute(t, s, strconv.Itoa(n), time.Second, lb.Expired) })
 		}
 		calls.Wait()
-		short, long := callRoute(t, s, "/new", time.Second, lb.Expired), callRoute(t, s, "/new", time.Minute, lb.Success)
+		short, long := callRoute(t, s, "/new", time.Second, lb.Expired),
+			callRoute(t, s, "/new", time.Minute, lb.Success)
 		if !errors.Is(short, breaker.ErrOpen) || long != nil {
 			t.Errorf("got %v and %v, want an open breaker only for the short deadline", short, long)
 		}
 	})
 }
 
-// TestBadInstanceDoesNotGetAllCalls: a broken route opens the breakers of the good instances, and that of the bad one stays closed.
+// TestBadInstanceDoesNotGetAllCalls: a broken route opens the breakers of the good instances, and that of the bad one
+// stays closed.
 func TestBadInstanceDoesNotGetAllCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "round-robin", instances(3), lb.WithBreaker(breaker.DefaultConfig()))

@@ -132,14 +132,17 @@ func (s *session) newSelection(key viewKey) *selection {
 			return &selection{err: err}
 		}
 	}
-	matching := slices.DeleteFunc(slices.Clone(s.healthy), func(e *endpoint) bool { return !only.match(e.instance.Load()) })
+	matching := slices.DeleteFunc(slices.Clone(s.healthy), func(e *endpoint) bool {
+		return !only.match(e.instance.Load())
+	})
 	if len(matching) == 0 {
 		return &selection{err: s.noHealthyInstances(only)}
 	}
 	return s.divide(key, matching)
 }
 
-// newView returns the view of the subset of a group. Without instances in the zone, there is no preference. The caller must hold s.mu.
+// newView returns the view of the subset of a group. Without instances in the zone, there is no preference.
+// The caller must hold s.mu.
 func (s *session) newView(key viewKey, group string, ranked []*endpoint) *view {
 	endpoints := s.subset(ranked)
 	remaining := slices.DeleteFunc(slices.Clone(endpoints), func(e *endpoint) bool { return e.ejected })
@@ -162,9 +165,13 @@ func (s *session) newView(key viewKey, group string, ranked []*endpoint) *view {
 		}
 	}
 	if zone == "" || len(near) == 0 || len(far) == 0 {
-		return &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group}, endpoints)}
+		return &view{
+			all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group}, endpoints),
+		}
 	}
-	v := &view{all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone}, near)}
+	v := &view{
+		all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone}, near),
+	}
 	v.far = new(s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone, elsewhere: true}, far))
 	// Assume that each zone makes as many calls as the others.
 	v.stay = nearWeight / totalWeight * float64(len(zones)) * maxOverload

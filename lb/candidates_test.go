@@ -33,7 +33,8 @@ func TestCallsLeaveSmallZone(t *testing.T) {
 			}
 		}
 		if share := float64(stayed) / 20000; math.Abs(share-c.want) > 0.02 {
-			t.Errorf("%d instances in the zone and %d elsewhere: %.2f of the calls stay, want %.2f", c.near, c.far, share, c.want)
+			t.Errorf("%d instances in the zone and %d elsewhere: %.2f of the calls stay, want %.2f", c.near, c.far,
+				share, c.want)
 		}
 	}
 }
@@ -105,8 +106,10 @@ func TestFilterOfACallHasItsOwnSubset(t *testing.T) {
 					if err != nil {
 						t.Fatalf("%s, %s: %v", strategy, filter, err)
 					}
-					if e := endpoints(s)[call.Instance().ID]; want[e.ID] == 0 || e.State != lb.Ready || e.Weight != 100 {
-						t.Fatalf("%s, %s: chose %+v, want a ready instance of %v with its weight", strategy, filter, e, want)
+					if e := endpoints(s)[call.Instance().ID]; want[e.ID] == 0 || e.State != lb.Ready ||
+						e.Weight != 100 {
+						t.Fatalf("%s, %s: chose %+v, want a ready instance of %v with its weight", strategy,
+							filter, e, want)
 					}
 					call.Done(lb.Outcome{})
 				}
@@ -121,7 +124,8 @@ func TestFilterOfACallHasItsOwnSubset(t *testing.T) {
 
 func TestInstanceInTheSubsetOfAFilterIsEjected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newService(t, "round-robin", instances(30), lb.WithSubset(2, "me"), lb.WithEjection(lb.Ejection{ConsecutiveFailures: 3}))
+		s := newService(t, "round-robin", instances(30), lb.WithSubset(2, "me"),
+			lb.WithEjection(lb.Ejection{ConsecutiveFailures: 3}))
 		acquire(t, s)
 		outside := slices.DeleteFunc(s.Endpoints(), func(e lb.Endpoint) bool { return e.State != lb.NotInSubset })
 		bad, good := outside[0].ID, outside[1].ID

@@ -72,7 +72,8 @@ func TestEjectionLimit(t *testing.T) {
 			want  int
 		}{1: {1, 0}, 2: {1, 1}, 5: {0.1, 1}, 20: {0.1, 2}, 10: {0.5, 5}} {
 			s := newService(t, "random", instances(n), lb.WithEjection(lb.Ejection{MaxShare: c.share}))
-			for _, i := range instances(n) { // One after the other, because ejections are for those that do worse than the others.
+			// One after the other, because ejections are for those that do worse than the others.
+			for _, i := range instances(n) {
 				failCalls(t, s, i.ID, 5)
 			}
 			ejected := 0
@@ -90,7 +91,8 @@ func TestEjectionLimit(t *testing.T) {
 
 func TestEjectedInstanceIsUsedIfAllOtherBreakersAreOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newService(t, "round-robin", instances(2), lb.WithEjection(lb.Ejection{}), lb.WithBreaker(breaker.DefaultConfig()))
+		s := newService(t, "round-robin", instances(2), lb.WithEjection(lb.Ejection{}),
+			lb.WithBreaker(breaker.DefaultConfig()))
 		failCalls(t, s, "i0000", 5)
 		failCalls(t, s, "i0001", 10)
 		if n := countCalls(t, s, 10)["i0000"]; n != 10 {

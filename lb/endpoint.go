@@ -84,7 +84,9 @@ type endpoint struct {
 
 func (s *session) newEndpoint(id string) *endpoint {
 	e := &endpoint{session: s, id: id}
-	e.measurements = measurements{success: 1, calls: window.New(comparisonWindow), failures: window.New(comparisonWindow)}
+	e.measurements = measurements{
+		success: 1, calls: window.New(comparisonWindow), failures: window.New(comparisonWindow),
+	}
 	if s.options.breaker == nil {
 		return e
 	}
@@ -142,8 +144,9 @@ type inFlight struct {
 	waiting atomic.Int64 // those of them that wait for a response; streams do not
 }
 
-// load returns how many calls count for the choice of an endpoint. A call counts while it waits. Open streams are usually idle: if they
-// counted, a new instance would get nearly all calls. They count only for the choice of another stream, so that streams are spread evenly.
+// load returns how many calls count for the choice of an endpoint. A call counts while it waits. Open streams are
+// usually idle: if they counted, a new instance would get nearly all calls. They count only for the choice of another
+// stream, so that streams are spread evenly.
 func (f *inFlight) load(stream bool) int64 {
 	if stream {
 		return f.calls.Load()
@@ -155,8 +158,8 @@ const (
 	// decayTime is the time in which a sample loses two thirds of its weight in the moving averages.
 	decayTime = time.Second
 
-	// minFailureWeight is the weight of a failure in the success rate, even if the last call ended just before. Otherwise
-	// an instance that fails thousands of calls per second would be noticed only after thousands of failures.
+	// minFailureWeight is the weight of a failure in the success rate, even if the last call ended just before.
+	// Otherwise an instance that fails thousands of calls per second would be noticed only after thousands of failures.
 	minFailureWeight = 0.1
 
 	// unmeasured is the latency of a call whose duration says nothing about the instance.

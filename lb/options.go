@@ -56,9 +56,9 @@ func WithBreaker(c breaker.Config) Option { return func(o *options) { o.breaker 
 // service.
 func WithOnChange(f func(Event)) Option { return func(o *options) { o.onChange = f } }
 
-// WithOnInstances sets a function for callers that keep connections. It receives the instances of a service just before the balancer uses
-// them; only the discoverable ones get calls. When the service is idle or the balancer closes, inUse is false. The function must not block,
-// change the instances, or call the balancer.
+// WithOnInstances sets a function for callers that keep connections. It receives the instances of a service just before
+// the balancer uses them; only the discoverable ones get calls. When the service is idle or the balancer closes, inUse
+// is false. The function must not block, change the instances, or call the balancer.
 func WithOnInstances(f func(service string, instances []registry.Instance, inUse bool)) Option {
 	return func(o *options) { o.onInstances = f }
 }

@@ -12,25 +12,29 @@ import (
 // Result is what a call says about its instance.
 type Result int8
 
-// The results. A call without a response is not always the fault of the instance: its caller may have had no time, or the
-// request may be one that takes long everywhere. So [TimedOut] and [Expired] count as [ServerError] if the instance has
-// responded to another call in the meantime, and otherwise as [Failure].
+// The results. A call without a response is not always the fault of the instance: its caller may have had no time, or
+// the request may be one that takes long everywhere. So [TimedOut] and [Expired] count as [ServerError] if the instance
+// has responded to another call in the meantime, and otherwise as [Failure].
 const (
-	ByError     Result = iota // the classifier of the circuit breaker decides by the error; by default [breaker.Classify]
-	Success                   // the instance works
-	Failure                   // the instance failed
-	Rejected                  // the instance works but is overloaded; it gets fewer calls, but is not ejected
-	Neutral                   // the call says nothing about the instance, for example because it was canceled
-	ServerError               // the instance works but had an error, such as status 500; with more errors than others, it gets fewer calls
-	TimedOut                  // the instance did not respond within the timeout for calls to this service
-	Expired                   // the deadline of the caller passed; neutral if the instance had less than [FairTime]
+	// the classifier of the circuit breaker decides by the error; by default [breaker.Classify]
+	ByError  Result = iota
+	Success         // the instance works
+	Failure         // the instance failed
+	Rejected        // the instance works but is overloaded; it gets fewer calls, but is not ejected
+	Neutral         // the call says nothing about the instance, for example because it was canceled
+	// the instance works but had an error, such as status 500; with more errors than others, it gets fewer calls
+	ServerError
+	TimedOut // the instance did not respond within the timeout for calls to this service
+	Expired  // the deadline of the caller passed; neutral if the instance had less than [FairTime]
 )
 
-// FairTime is how long an instance must have had for a call until the lack of a response says something about it. A call
-// whose deadline was shorter does not count. A stream that has run for this time is successful, whatever comes later.
+// FairTime is how long an instance must have had for a call until the lack of a response says something about it. A
+// call whose deadline was shorter does not count. A stream that has run for this time is successful, whatever comes
+// later.
 const FairTime = time.Second
 
-// minConnectTime is how long a caller must have waited for a connection, so that giving up counts as a failed connection.
+// minConnectTime is how long a caller must have waited for a connection, so that giving up counts as a failed
+// connection.
 const minConnectTime = 250 * time.Millisecond
 
 // Outcome describes the result of a call.
@@ -38,8 +42,8 @@ type Outcome struct {
 	Err    error // also the reason that later errors name if the circuit breaker opens
 	Result Result
 
-	// NoConnection says that the call got no connection. It need not be set if Err is the error of a [net.Dialer]. An instance that is
-	// kept despite its expired lease gets no more calls after that.
+	// NoConnection says that the call got no connection. It need not be set if Err is the error of a [net.Dialer]. An
+	// instance that is kept despite its expired lease gets no more calls after that.
 	NoConnection bool
 }
 
@@ -109,8 +113,9 @@ func (c *Call) ResponseStarted(o Outcome) {
 	}
 }
 
-// Done ends the call. Only the first Done has an effect. After [Call.ResponseStarted], the outcome is that of the rest of
-// the response: failures count as [ServerError]. After two of them, so does each response, until one ends with [Success].
+// Done ends the call. Only the first Done has an effect. After [Call.ResponseStarted], the outcome is that of the rest
+// of the response: failures count as [ServerError]. After two of them, so does each response, until one ends with
+// [Success].
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return
@@ -135,7 +140,8 @@ func (c *Call) count(o *Outcome) {
 	}
 	r := c.measure(o, o.result(s.options.classify))
 	op, isNetwork := errors.AsType[*net.OpError](o.Err)
-	if (o.NoConnection || isNetwork && op.Op == "dial") && (r == Failure || s.balancer.now()-c.start >= minConnectTime) {
+	if (o.NoConnection || (isNetwork && op.Op == "dial")) &&
+		(r == Failure || s.balancer.now()-c.start >= minConnectTime) {
 		s.connectionFailed(e)
 	}
 	switch r {
@@ -183,7 +189,8 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	return r
 }
 
-// classifyTimeout decides what a call that got no response in time says about the endpoint. The caller must hold the endpoint's lock.
+// classifyTimeout decides what a call that got no response in time says about the endpoint.
+// The caller must hold the endpoint's lock.
 func (c *Call) classifyTimeout(r Result, latency time.Duration) Result {
 	switch {
 	case r == Expired && latency < FairTime: // This includes streams, which last as long as the caller wants.

@@ -73,7 +73,8 @@ func TestErrorsEverywhereEjectNothing(t *testing.T) {
 					call.Done(lb.Outcome{})
 				}
 			}
-			if ejected := strings.Count(log.String(), "ejected"); ejected > 1 { // Chance can eject one before much is known.
+			// Chance can eject one before much is known.
+			if ejected := strings.Count(log.String(), "ejected"); ejected > 1 {
 				t.Errorf("%s: %s, want at most one ejection", strategy, &log)
 			}
 			for _, i := range instances(3) {
@@ -123,7 +124,7 @@ func TestCallsWithoutResponse(t *testing.T) {
 					}
 					synctest.Wait()
 					e := endpoints(s)["i0000"]
-					if e.State != c.state || strategy == "adaptive" && (e.SuccessRate == 1) != c.good {
+					if e.State != c.state || (strategy == "adaptive" && (e.SuccessRate == 1) != c.good) {
 						t.Errorf("got %+v, want the state %s; without failures: %t", e, c.state, c.good)
 					}
 				})
@@ -132,7 +133,8 @@ func TestCallsWithoutResponse(t *testing.T) {
 	}
 }
 
-// TestHangingDialClosesNoBreaker: a stream that has run for a second is successful, but not if it waits for its connection.
+// TestHangingDialClosesNoBreaker: a stream that has run for a second is successful, but not if it waits for its
+// connection.
 func TestHangingDialClosesNoBreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "least-connections", instances(1), sensitiveBreaker())
@@ -227,7 +229,8 @@ func TestIdleStreamsAreNoLoad(t *testing.T) {
 				}
 			}
 			if streams < 25 { // An even share would be 13.
-				t.Errorf("%s: only %d of 40 streams went to the instance that had none, want at least 25", strategy, streams)
+				t.Errorf("%s: only %d of 40 streams went to the instance that had none, want at least 25",
+					strategy, streams)
 			}
 		})
 	}

@@ -46,7 +46,8 @@ func TestFirstCallWaitsForSource(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if _, err := b.SelectInstance(ctx, "payments"); !errors.Is(err, refused) || !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := b.SelectInstance(ctx, "payments"); !errors.Is(err, refused) ||
+			!errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("with a deadline: %v, want the deadline and the error of the source", err)
 		}
 		ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
@@ -298,7 +299,8 @@ func TestDoneCountsOnce(t *testing.T) {
 	}
 }
 
-// TestConcurrentUse uses all features in 1,000 goroutines while the instances change. It is meant for the race detector.
+// TestConcurrentUse uses all features in 1,000 goroutines while the instances change.
+// It is meant for the race detector.
 func TestConcurrentUse(t *testing.T) {
 	for _, strategy := range lb.Strategies() {
 		t.Run(strategy, func(t *testing.T) {
@@ -333,7 +335,8 @@ func TestConcurrentUse(t *testing.T) {
 				random := testutil.ForkRand(seeds)
 				wg.Go(func() {
 					for time.Now().Before(end) {
-						if err := useBalancer(t, b, n, random); err != nil && !errors.Is(err, breaker.ErrOpen) && !errors.Is(err, lb.ErrAllTried) {
+						if err := useBalancer(t, b, n, random); err != nil && !errors.Is(err, breaker.ErrOpen) &&
+							!errors.Is(err, lb.ErrAllTried) {
 							t.Errorf("got %v, want nil, ErrOpen or ErrAllTried", err)
 						}
 					}

@@ -42,13 +42,15 @@ type session struct {
 	keeper    expired.Keeper
 	endpoints map[string]*endpoint // all registered instances by ID
 	healthy   []*endpoint          // ranked for the subset, if there is one
-	members   []*endpoint          // the subsets of all groups, also for the filters that calls have used since the last change
-	emptyErr  error                // why there are no members
+	// the subsets of all groups, also for the filters that calls have used since the last change
+	members   []*endpoint
+	emptyErr  error // why there are no members
 	rotations map[poolKey]*rotation
 	events    []Event // for the maintenance loop to deliver
 }
 
-// candidatesOf returns the candidates for a call. If the service is not in use, it starts a session and waits until the instances are known.
+// candidatesOf returns the candidates for a call.
+// If the service is not in use, it starts a session and waits until the instances are known.
 func (b *Balancer) candidatesOf(ctx context.Context, service string) (*candidates, error) {
 	for {
 		s, err := b.sessionOf(service)
@@ -136,7 +138,8 @@ func (s *session) awaitInstances(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return fmt.Errorf("the instances of service %q are not known yet: %w", s.name, errors.Join(context.Cause(ctx), s.err))
+	return fmt.Errorf("the instances of service %q are not known yet: %w", s.name,
+		errors.Join(context.Cause(ctx), s.err))
 }
 
 // follow applies the changes that the source reports, until the session ends.
@@ -178,8 +181,8 @@ func (s *session) connectionFailed(e *endpoint) {
 }
 
 // setInstances replaces the instances of the service. If there are none, calls fail with emptyErr or an error that
-// describes why. A [Snapshotter] is asked for the instances, because those of the watch may be older than those that a call
-// has fetched. The caller must hold s.mu.
+// describes why. A [Snapshotter] is asked for the instances, because those of the watch may be older than those that a
+// call has fetched. The caller must hold s.mu.
 func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
 	if s.ctx.Err() != nil {
 		return
@@ -190,7 +193,9 @@ func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
 		}
 	}
 	s.instances = instances
-	instances = s.keeper.Apply(instances, func(id string) bool { return s.endpoints[id] == nil || s.endpoints[id].measured().unreachable })
+	instances = s.keeper.Apply(instances, func(id string) bool {
+		return s.endpoints[id] == nil || s.endpoints[id].measured().unreachable
+	})
 	instances = s.policy.AccessRules().Callable(instances)
 	s.options.onInstances(s.name, instances, true)
 	s.setEndpoints(instances)
@@ -251,8 +256,8 @@ func (s *session) noHealthyInstances(only selector) error {
 	return registry.NoHealthyInstances(s.name, matching, example)
 }
 
-// maintain does what is due by time or because of failed calls: it updates ejections and the pools of circuit breakers, and ends the
-// session if the service is idle. It also delivers the events, so that calls do not wait for that.
+// maintain does what is due by time or because of failed calls: it updates ejections and the pools of circuit breakers,
+// and ends the session if the service is idle. It also delivers the events, so that calls do not wait for that.
 func (s *session) maintain() {
 	defer s.end()
 	idleCheck := time.Tick(idleTimeout)
@@ -267,9 +272,11 @@ func (s *session) maintain() {
 			if !s.used.Swap(false) && s.balancer.source != nil {
 				return
 			}
-			s.mu.Lock() // Filters, tags, versions and zones may be ever new. Those that are in use start again at a random instance.
+			// Filters, tags, versions and zones may be ever new.
+			// Those that are in use start again at a random instance.
+			s.mu.Lock()
 			maps.DeleteFunc(s.rotations, func(p poolKey, _ *rotation) bool {
-				return p.filter != "" || p.tag != "" || p.group != "" || p.zone != "" && p.zone != s.options.zone
+				return p.filter != "" || p.tag != "" || p.group != "" || (p.zone != "" && p.zone != s.options.zone)
 			})
 			s.mu.Unlock()
 		}

@@ -13,8 +13,8 @@ import (
 )
 
 // simulation is a model of clients that choose among servers, each with its own measurements. The servers have a queue
-// and eight workers, and get 70% of the load that they can handle. Arrivals and service times depend on a fixed seed, but
-// the strategies draw their own random numbers, so results differ slightly between runs.
+// and eight workers, and get 70% of the load that they can handle. Arrivals and service times depend on a fixed seed,
+// but the strategies draw their own random numbers, so results differ slightly between runs.
 type simulation struct {
 	random  *rand.Rand
 	clients []*lb.Service
@@ -145,8 +145,8 @@ func (s *simulation) call(t *testing.T, client *lb.Service) {
 
 func (s *simulation) p99() time.Duration { return s.latencies[int(0.99*float64(len(s.latencies)-1))] }
 
-// TestAdaptiveFollowsChangingLatencies makes each server three times slower for a fifth of the time. The 99th percentile
-// must be at most 90% of that of least-connections.
+// TestAdaptiveFollowsChangingLatencies makes each server three times slower for a fifth of the time. The 99th
+// percentile must be at most 90% of that of least-connections.
 func TestAdaptiveFollowsChangingLatencies(t *testing.T) {
 	setUp := func(s *simulation) {
 		for _, server := range s.servers {
@@ -160,7 +160,8 @@ func TestAdaptiveFollowsChangingLatencies(t *testing.T) {
 		}
 	}
 	const duration = 9 * time.Second
-	other, adaptive := simulate(t, "least-connections", duration, setUp).p99(), simulate(t, "adaptive", duration, setUp).p99()
+	other, adaptive := simulate(t, "least-connections", duration, setUp).
+		p99(), simulate(t, "adaptive", duration, setUp).p99()
 	t.Logf("p99 of least-connections: %v, of adaptive: %v", other, adaptive)
 	if adaptive > other*9/10 {
 		t.Error("p99 of adaptive is too high")

@@ -53,12 +53,15 @@ func TestSourceThatOverridesOnlyDiscover(t *testing.T) {
 func TestFilter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, strategy := range lb.Strategies() {
-			for name, opts := range map[string][]lb.Option{"": nil, " with breakers": {lb.WithBreaker(breaker.DefaultConfig())}} {
+			for name, opts := range map[string][]lb.Option{
+				"": nil, " with breakers": {lb.WithBreaker(breaker.DefaultConfig())},
+			} {
 				reg := newRegistry(t, "a1")
 				register(t, reg, "a2", withTag("v2"))
 				register(t, reg, "b1", withZone("eu-1"))
 				register(t, reg, "b2", withZone("eu-1"), withTag("v2"))
-				byClient := newBalancer(t, strategy, lb.Local(reg), append(opts, lb.WithFilter(`"v2" in tags`))...).Service("payments")
+				byClient := newBalancer(t, strategy, lb.Local(reg), append(opts, lb.WithFilter(`"v2" in tags`))...).
+					Service("payments")
 				byCall := newBalancer(t, strategy, lb.Local(reg), opts...).Service("payments")
 				for _, c := range []struct {
 					service *lb.Service
@@ -96,7 +99,9 @@ func TestFilterErrors(t *testing.T) {
 		t.Errorf("invalid filter of a balancer: %v, want %v", err, lb.ErrInvalid)
 	}
 	s := newService(t, "random", instances(3))
-	for filter, want := range map[string]error{"tags ==": registry.ErrInvalid, `"v2" in tags`: registry.ErrNoHealthyInstances} {
+	for filter, want := range map[string]error{
+		"tags ==": registry.ErrInvalid, `"v2" in tags`: registry.ErrNoHealthyInstances,
+	} {
 		if _, err := s.Acquire(t.Context(), lb.Query{Filter: filter}); !errors.Is(err, want) {
 			t.Errorf("call with the filter %s: got %v, want %v", filter, err, want)
 		}
@@ -131,7 +136,8 @@ type emptiedWatcher struct{ lb.Source }
 func (w emptiedWatcher) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	return func(yield func(registry.Snapshot, error) bool) {
 		instances, err := w.Discover(ctx, service)
-		if snapshot := (registry.Snapshot{Instances: instances}); yield(snapshot, err) && yield(snapshot, registry.ErrNoHealthyInstances) {
+		if snapshot := (registry.Snapshot{Instances: instances}); yield(snapshot, err) &&
+			yield(snapshot, registry.ErrNoHealthyInstances) {
 			<-ctx.Done()
 		}
 	}
@@ -168,7 +174,8 @@ func TestLocalChangeIsSeenAtOnce(t *testing.T) {
 		check(err, "", registry.ErrServiceNotFound)
 		_, err = reg.Register(instance("a"))
 		check(err, "a", nil)
-		check(reg.ReportHealth("payments", "a", "", registry.Report{Status: registry.Unhealthy}), "", registry.ErrNoHealthyInstances)
+		check(reg.ReportHealth("payments", "a", "", registry.Report{Status: registry.Unhealthy}), "",
+			registry.ErrNoHealthyInstances)
 		check(reg.ReportHealth("payments", "a", "", registry.Report{Status: registry.Healthy}), "a", nil)
 		check(reg.Deregister("payments", "a"), "", registry.ErrServiceNotFound)
 	}
@@ -238,7 +245,8 @@ func TestExpiredInstanceIsDroppedOnlyAfterAFailedConnection(t *testing.T) {
 			call := acquire(t, s)
 			time.Sleep(c.waited)
 			call.Done(c.outcome)
-			if _, err := s.Acquire(t.Context(), lb.Query{}); errors.Is(err, registry.ErrNoHealthyInstances) != c.dropped {
+			if _, err := s.Acquire(t.Context(), lb.Query{}); errors.Is(err,
+				registry.ErrNoHealthyInstances) != c.dropped {
 				t.Errorf("%s: the next call has the error %v; want dropped: %v", name, err, c.dropped)
 			}
 		})

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// This file applies the split and the pin header of a [registry.Policy]. A call first gets a group, and then an instance of it. So the
-// strategy, weights and zones can't move calls between versions.
+// This file applies the split and the pin header of a [registry.Policy]. A call first gets a group, and then an
+// instance of it. So the strategy, weights and zones can't move calls between versions.
 
 // selection holds the candidates that match the filter and the tag of a query.
 type selection struct {
@@ -33,7 +33,8 @@ type group struct {
 	hash  uint64 // of the service and the group
 }
 
-// restGroup names the group of the versions that a split does not list. No version has this name, because it is not printable.
+// restGroup names the group of the versions that a split does not list.
+// No version has this name, because it is not printable.
 const restGroup = "\x00rest"
 
 // divide groups healthy endpoints as the policy says. The caller must hold s.mu.
@@ -64,7 +65,8 @@ func (s *session) groupsWithShares(key viewKey, endpoints []*endpoint) (groups [
 	}
 	for name, members := range groupBy(endpoints, groupOf) {
 		if share := split.Share(name); share > 0 {
-			groups = append(groups, group{s.newView(key, "group "+name, members), share, rendezvous.Hash(s.name + "\x00" + name)})
+			groups = append(groups,
+				group{s.newView(key, "group "+name, members), share, rendezvous.Hash(s.name + "\x00" + name)})
 		}
 	}
 	return groups
@@ -82,7 +84,8 @@ func groupBy(endpoints []*endpoint, nameOf func(*registry.Instance) string) map[
 // acquire begins a call at the version that it is pinned to, or else as the split says.
 func (c *candidates) acquire(ctx context.Context, selected *selection, q *Query, now time.Duration) (Call, error) {
 	if pinned := selected.pinnedView(q.Header); pinned != nil {
-		// Somebody who tests a version must see its errors. So the call goes elsewhere only if the version is not running.
+		// Somebody who tests a version must see its errors.
+		// So the call goes elsewhere only if the version is not running.
 		call, err := c.acquireAmong(ctx, []group{{view: pinned}}, q, now)
 		if err == nil || slices.ContainsFunc(pinned.all, func(e *endpoint) bool { return !e.measured().unreachable }) {
 			call.pinned = true
@@ -134,13 +137,14 @@ func (s *selection) groupsFor(q *Query) []group {
 	}
 	groups := slices.Clone(s.groups)
 	slices.SortFunc(groups, func(a, b group) int {
-		return cmp.Or(cmp.Compare(a.countTried(q.Tried), b.countTried(q.Tried)), cmp.Compare(b.score(user), a.score(user)))
+		return cmp.Or(cmp.Compare(a.countTried(q.Tried), b.countTried(q.Tried)),
+			cmp.Compare(b.score(user), a.score(user)))
 	})
 	return groups
 }
 
-// score is weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted distributed hash tables", 2005). A group has the highest
-// score for its share of the users. It keeps them if its share grows, and if another group is empty.
+// score is weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted distributed hash tables", 2005). A group
+// has the highest score for its share of the users. It keeps them if its share grows, and if another group is empty.
 //
 // Callers of all releases must agree, so do not change the result.
 func (g group) score(user uint64) float64 {

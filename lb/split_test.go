@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// versioned returns a registry with a policy. The first letter of an ID is the version, the zone and the tag of the instance.
+// versioned returns a registry with a policy. The first letter of an ID is the version, the zone and the tag of the
+// instance.
 func versioned(t *testing.T, p registry.Policy, ids ...string) *registry.Registry {
 	t.Helper()
 	reg := registry.New()
@@ -71,7 +72,8 @@ func TestShareDependsOnNeitherStrategyNorSpeed(t *testing.T) {
 		for _, canary := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) {
 				reg := versioned(t, registry.Policy{Split: registry.Split{"b": 5}}, "a1", "a2", "a3", "b1", "b2")
-				s := newBalancer(t, strategy, lb.Local(reg), lb.WithBreaker(breaker.DefaultConfig())).Service("payments")
+				s := newBalancer(t, strategy, lb.Local(reg), lb.WithBreaker(breaker.DefaultConfig())).
+					Service("payments")
 				latencies, calls := map[string]time.Duration{"a": 10 * time.Millisecond, "b": canary}, map[string]int{}
 				for range 20_000 {
 					call := acquire(t, s)
@@ -95,22 +97,31 @@ func TestShares(t *testing.T) {
 		query       lb.Query
 		options     []lb.Option
 	}{
-		"the others share the rest":  {split: split{"b": 20}, want: split{"a": 40, "b": 20, "c": 40}},
-		"several versions":           {split: split{"b": 20, "c": 70}, want: split{"a": 10, "b": 20, "c": 70}},
-		"an empty group":             {split: split{"x": 60, "b": 10, "c": 10}, want: split{"a": 50, "b": 25, "c": 25}},
-		"an empty rest":              {split: split{"a": 1, "b": 3, "c": 0}, want: split{"a": 25, "b": 75}},
-		"nothing is left":            {split: split{"b": 100}, want: split{"b": 100}},
-		"only shares of 0":           {split: split{"x": 100}, want: split{"a": 33, "b": 33, "c": 33}},
-		"a zone":                     {split: split{"b": 20, "c": 0}, want: split{"a": 80, "b": 20}, query: lb.Query{Zone: "b"}},
-		"a subset":                   {split: split{"b": 20, "c": 0}, want: split{"a": 80, "b": 20}, options: []lb.Option{lb.WithSubset(1, "x")}},
-		"a filter":                   {split: split{"b": 20}, want: split{"b": 20, "c": 80}, query: lb.Query{Filter: `zone != "a"`}},
-		"a tag with a share of 0":    {split: split{"b": 0}, want: split{"b": 100}, query: lb.Query{Tag: "b"}},
-		"a pin with a share of 0":    {split: split{"b": 0}, want: split{"b": 100}, query: pin("b")},
-		"a pin without a split":      {want: split{"c": 100}, query: pin("c")},
-		"a pin without instances":    {split: split{"b": 0}, want: split{"a": 50, "c": 50}, query: pin("x")},
-		"a pin that a filter denies": {want: split{"a": 100}, query: pin("b"), options: []lb.Option{lb.WithFilter(`zone == "a"`)}},
+		"the others share the rest": {split: split{"b": 20}, want: split{"a": 40, "b": 20, "c": 40}},
+		"several versions":          {split: split{"b": 20, "c": 70}, want: split{"a": 10, "b": 20, "c": 70}},
+		"an empty group":            {split: split{"x": 60, "b": 10, "c": 10}, want: split{"a": 50, "b": 25, "c": 25}},
+		"an empty rest":             {split: split{"a": 1, "b": 3, "c": 0}, want: split{"a": 25, "b": 75}},
+		"nothing is left":           {split: split{"b": 100}, want: split{"b": 100}},
+		"only shares of 0":          {split: split{"x": 100}, want: split{"a": 33, "b": 33, "c": 33}},
+		"a zone": {
+			split: split{"b": 20, "c": 0}, want: split{"a": 80, "b": 20}, query: lb.Query{Zone: "b"},
+		},
+		"a subset": {
+			split: split{"b": 20, "c": 0}, want: split{"a": 80, "b": 20}, options: []lb.Option{lb.WithSubset(1, "x")},
+		},
+		"a filter": {
+			split: split{"b": 20}, want: split{"b": 20, "c": 80}, query: lb.Query{Filter: `zone != "a"`},
+		},
+		"a tag with a share of 0": {split: split{"b": 0}, want: split{"b": 100}, query: lb.Query{Tag: "b"}},
+		"a pin with a share of 0": {split: split{"b": 0}, want: split{"b": 100}, query: pin("b")},
+		"a pin without a split":   {want: split{"c": 100}, query: pin("c")},
+		"a pin without instances": {split: split{"b": 0}, want: split{"a": 50, "c": 50}, query: pin("x")},
+		"a pin that a filter denies": {
+			want: split{"a": 100}, query: pin("b"), options: []lb.Option{lb.WithFilter(`zone == "a"`)},
+		},
 	} {
-		s := payments(t, versioned(t, registry.Policy{Split: test.split, PinHeader: "pin"}, "a1", "b1", "c1"), test.options...)
+		s := payments(t, versioned(t, registry.Policy{Split: test.split, PinHeader: "pin"}, "a1", "b1", "c1"),
+			test.options...)
 		got := split{}
 		for range 4000 {
 			got[versionFor(t, s, test.query)] += 100.0 / 4000
@@ -124,7 +135,8 @@ func TestShares(t *testing.T) {
 func TestRetryPrefersAnotherGroup(t *testing.T) {
 	s := payments(t, versioned(t, registry.Policy{Split: registry.Split{"b": 5, "c": 0}}, "a1", "a2", "b1", "b2", "c1"))
 	for range 100 {
-		if got := triedVersions(t, s, lb.Query{}, lb.Outcome{}); len(got) != 4 || got[0] == got[1] || strings.Contains(got, "c") {
+		if got := triedVersions(t, s, lb.Query{}, lb.Outcome{}); len(got) != 4 || got[0] == got[1] ||
+			strings.Contains(got, "c") {
 			t.Fatalf("the tries went to %q, want a and b in turn", got)
 		}
 	}
@@ -163,7 +175,8 @@ func TestOpenBreakersPassOnAShare(t *testing.T) {
 }
 
 func TestStickyUsersKeepTheirVersion(t *testing.T) {
-	regA, regB := versioned(t, registry.Policy{}, "a1", "b1", "c1"), versioned(t, registry.Policy{}, "a7", "a8", "b9", "c9")
+	regA, regB := versioned(t, registry.Policy{}, "a1", "b1", "c1"),
+		versioned(t, registry.Policy{}, "a7", "a8", "b9", "c9")
 	byHeader, byCookie := payments(t, regA), newBalancer(t, "adaptive", lb.Local(regB)).Service("payments")
 	onCanary := map[string]bool{}
 	// The numbers of users are exact, because callers of different releases must agree.
@@ -174,7 +187,8 @@ func TestStickyUsersKeepTheirVersion(t *testing.T) {
 		for n := range 2000 {
 			user := strconv.Itoa(n)
 			version := versionFor(t, byHeader, lb.Query{Header: http.Header{"X-User": {user}}})
-			if version != versionFor(t, byCookie, lb.Query{Header: http.Header{"Cookie": {"theme=dark; session=" + user}}}) ||
+			if version != versionFor(t, byCookie,
+				lb.Query{Header: http.Header{"Cookie": {"theme=dark; session=" + user}}}) ||
 				version != versionFor(t, byHeader, lb.Query{Key: user, Header: http.Header{"X-User": {"other"}}}) {
 				t.Fatalf("the callers disagree about user %s", user)
 			}

@@ -27,8 +27,8 @@ var strategies = []strategy{
 	{"rendezvous", newRendezvous},
 }
 
-// picker is a strategy for one list of endpoints. It is safe for concurrent use. If the call has tried endpoints, its method
-// can return one of them or nil, even if there are others.
+// picker is a strategy for one list of endpoints. It is safe for concurrent use. If the call has tried endpoints, its
+// method can return one of them or nil, even if there are others.
 type picker interface {
 	pick(q Query, now time.Duration) *endpoint
 }
@@ -88,8 +88,8 @@ func (r *roundRobin) pick(_ Query, _ time.Duration) *endpoint {
 	return e
 }
 
-// weighted is a smooth weighted round robin. Each call moves a point on by the golden ratio. This sequence spreads evenly over the
-// shares, however short it is.
+// weighted is a smooth weighted round robin. Each call moves a point on by the golden ratio. This sequence spreads
+// evenly over the shares, however short it is.
 type weighted struct {
 	*rotation
 	shares
@@ -115,9 +115,9 @@ func (r random) pick(_ Query, _ time.Duration) *endpoint {
 	return r[rand.IntN(len(r))]
 }
 
-// sample fills a buffer with different endpoints, or returns all if there are fewer. It begins with the one at the index first. The
-// rest of the list is divided into equal parts, and one endpoint is drawn from each. So a sample spreads over a long list: neighbors
-// often fail together, for example during a rollout.
+// sample fills a buffer with different endpoints, or returns all if there are fewer. It begins with the one at the
+// index first. The rest of the list is divided into equal parts, and one endpoint is drawn from each. So a sample
+// spreads over a long list: neighbors often fail together, for example during a rollout.
 func sample(buffer, endpoints []*endpoint, first int) []*endpoint {
 	size := min(len(buffer), len(endpoints))
 	buffer[0] = endpoints[first]
@@ -133,8 +133,8 @@ const leastConnectionsSample = 16
 
 // leastConnections chooses the endpoint with the fewest calls in flight in proportion to its weight.
 //
-// The first endpoint of a sample is drawn by weight, and chosen if others are equally loaded. So weights have an effect even if there are
-// no calls in flight.
+// The first endpoint of a sample is drawn by weight, and chosen if others are equally loaded. So weights have an effect
+// even if there are no calls in flight.
 type leastConnections struct{ shares }
 
 func newLeastConnections(_ *session, _ poolKey, endpoints []*endpoint) picker {
@@ -183,10 +183,10 @@ func (r *rendezvousHashing) pick(q Query, _ time.Duration) *endpoint {
 	bestHasRoom := false
 	for i, e := range r.endpoints {
 		score := rendezvous.Score(hash, r.hashes[i])
-		if bestHasRoom && score < bestScore || q.Tried.Has(e.id) {
+		if (bestHasRoom && score < bestScore) || q.Tried.Has(e.id) {
 			continue
 		}
-		if hasRoom := e.inFlight.load(q.Stream) < limit; hasRoom || !bestHasRoom && score >= bestScore {
+		if hasRoom := e.inFlight.load(q.Stream) < limit; hasRoom || (!bestHasRoom && score >= bestScore) {
 			best, bestScore, bestHasRoom = e, score, hasRoom
 		}
 	}

@@ -65,8 +65,8 @@ func TestRetryUsesAnotherInstance(t *testing.T) {
 	}
 }
 
-// TestInstanceWithRunningCallIsAvoided: in grpc-java, both choices could be the same instance, so that a hanging one kept
-// its share (grpc-java #12237).
+// TestInstanceWithRunningCallIsAvoided: in grpc-java, both choices could be the same instance, so that a hanging one
+// kept its share (grpc-java #12237).
 func TestInstanceWithRunningCallIsAvoided(t *testing.T) {
 	for _, strategy := range []string{"least-connections", "adaptive"} {
 		s := newService(t, strategy, instances(2))
@@ -84,7 +84,8 @@ func TestNewInstanceIsNotOverloaded(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				reg := newRegistry(t, "a", "b", "c", "d")
 				s := newBalancer(t, strategy, lb.Local(reg)).Service("payments")
-				callUntil(t, s, time.Now().Add(200*time.Millisecond), func(string) time.Duration { return time.Millisecond })
+				callUntil(t, s, time.Now().Add(200*time.Millisecond),
+					func(string) time.Duration { return time.Millisecond })
 				register(t, reg, "new")
 				synctest.Wait()
 				for range 100 {

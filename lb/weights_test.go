@@ -121,11 +121,13 @@ func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
 					return works(n)
 				})
 				if ratio := got[1] / got[2]; got[0] > c.most || ratio < 2.5 || ratio > 3.5 {
-					t.Errorf("%s, %d callers: got %.1f, want at most %v%% for the first, and 3 to 1 for the others", name, callers, got, c.most)
+					t.Errorf("%s, %d callers: got %.1f, want at most %v%% for the first, and 3 to 1 for the others",
+						name, callers, got, c.most)
 				}
 				callUntil(t, s, time.Now().Add(time.Minute), always(10*time.Millisecond))
 				if got := percentages(t, s, callers, works); got[0] < 99 {
-					t.Errorf("%s, %d callers: got %.1f after the recovery, want nearly all for the first", name, callers, got)
+					t.Errorf("%s, %d callers: got %.1f after the recovery, want nearly all for the first", name,
+						callers, got)
 				}
 			})
 		}

@@ -21,14 +21,15 @@ const (
 // handshakeTimeout limits a handshake with its status byte.
 const handshakeTimeout = 10 * time.Second
 
-// Conn is a connection between services, with or without TLS. It hides TLS, so that net/http and gRPC treat it like a plain one. It has no
-// method SyscallConn, with which libraries would read around TLS.
+// Conn is a connection between services, with or without TLS. It hides TLS, so that net/http and gRPC treat it like a
+// plain one. It has no method SyscallConn, with which libraries would read around TLS.
 type Conn struct {
 	net.Conn          // with TLS, or else the same as raw
 	raw      net.Conn // the socket
 
-	// closeNotify says whether the end is announced with an alert of TLS, as other software expects. With muster/1 it is not, because an alert
-	// that the peer does not read turns its close into a reset, which can cut off its last response. crypto/tls requires none.
+	// closeNotify says whether the end is announced with an alert of TLS, as other software expects. With muster/1 it
+	// is not, because an alert that the peer does not read turns its close into a reset, which can cut off its last
+	// response. crypto/tls requires none.
 	closeNotify atomic.Bool
 }
 

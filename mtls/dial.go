@@ -23,14 +23,16 @@ func Refusal(caller, service string) error {
 	return fmt.Errorf("%w: %s may not call %s; see 'muster access %[3]s'", ErrRefused, cmp.Or(caller, "a caller without an identity"), service)
 }
 
-// The protocols that a caller offers besides muster/1. A server such as nginx refuses a handshake that has none which it knows.
+// The protocols that a caller offers besides muster/1.
+// A server such as nginx refuses a handshake that has none which it knows.
 const (
 	HTTP1 = "http/1.1"
 	HTTP2 = "h2"
 )
 
-// Secure starts mutual TLS on a new connection to an instance of a service. inner is [HTTP1] or [HTTP2]. After an error, the connection
-// is closed, and the application has not seen it. The error can be an [ErrRefused] or an [ErrNoCertificate].
+// Secure starts mutual TLS on a new connection to an instance of a service. inner is [HTTP1] or [HTTP2]. After an
+// error, the connection is closed, and the application has not seen it. The error can be an [ErrRefused] or an
+// [ErrNoCertificate].
 func (id *Identity) Secure(ctx context.Context, raw net.Conn, service, inner string) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -86,7 +88,8 @@ func (id *Identity) handshake(ctx context.Context, c *Conn, service, inner strin
 	}
 }
 
-// Wrapper is a connection that looks at the HTTP which it carries, as those of the proxy do. So TLS must lie beneath it.
+// Wrapper is a connection that looks at the HTTP which it carries, as those of the proxy do.
+// So TLS must lie beneath it.
 type Wrapper interface {
 	// Unwrap returns the socket, and a function that puts a new wrapper around another connection.
 	Unwrap() (raw net.Conn, wrap func(net.Conn) net.Conn)

@@ -21,14 +21,15 @@ import (
 )
 
 const (
-	// renewInterval is far shorter than the lifetime of a certificate. So new CAs arrive soon, and nearly the whole lifetime is left when
-	// the registry goes down.
+	// renewInterval is far shorter than the lifetime of a certificate. So new CAs arrive soon, and nearly the whole
+	// lifetime is left when the registry goes down.
 	renewInterval = 10 * time.Minute
 
 	// The average delays after a failed renewal.
 	minRetryDelay, maxRetryDelay = 200 * time.Millisecond, 10 * time.Second
 
-	// Anybody can send a certificate of an unknown CA. So that causes only a few renewals at once, and then one in each interval.
+	// Anybody can send a certificate of an unknown CA.
+	// So that causes only a few renewals at once, and then one in each interval.
 	earlyRenewals, earlyRenewalInterval = 3, 10 * time.Second
 
 	// earlyRenewalWait is how long a handshake waits for such a renewal.
@@ -92,8 +93,8 @@ func (id *Identity) Name() string {
 // State returns the current state.
 func (id *Identity) State() *State { return id.state.Load() }
 
-// Generation grows when the issuer changes, or a CA is removed. Callers must then move to new connections, because servers will close the old
-// ones. It is 0 if id is nil.
+// Generation grows when the issuer changes, or a CA is removed. Callers must then move to new connections, because
+// servers will close the old ones. It is 0 if id is nil.
 func (id *Identity) Generation() int {
 	if id == nil {
 		return 0
@@ -107,7 +108,7 @@ func (id *Identity) Certificates(ctx context.Context) iter.Seq[*auth.ServiceCert
 		var last *auth.ServiceCertificate
 		for {
 			s := id.State()
-			if s.Certificate != last && !yield(s.Certificate) || !concurrent.Receive(ctx, s.replaced) {
+			if (s.Certificate != last && !yield(s.Certificate)) || !concurrent.Receive(ctx, s.replaced) {
 				return
 			}
 			last = s.Certificate
@@ -115,8 +116,8 @@ func (id *Identity) Certificates(ctx context.Context) iter.Seq[*auth.ServiceCert
 	}
 }
 
-// Await returns nil if there is a valid certificate. If there is none and no request has failed yet, it waits for the result of the next
-// one. The error is an [ErrNoCertificate].
+// Await returns nil if there is a valid certificate. If there is none and no request has failed yet, it waits for the
+// result of the next one. The error is an [ErrNoCertificate].
 func (id *Identity) Await(ctx context.Context) error {
 	for {
 		s := id.State()
@@ -134,8 +135,8 @@ func (id *Identity) Await(ctx context.Context) error {
 
 // KeepRenewed gets a certificate now, and renews it until ctx ends. Only one goroutine may call it.
 //
-// renew may return a certificate together with an error, for example if it could not save it. The certificate is used then, and the
-// renewal is retried.
+// renew may return a certificate together with an error, for example if it could not save it. The certificate is used
+// then, and the renewal is retried.
 func (id *Identity) KeepRenewed(ctx context.Context, renew func(context.Context) (*auth.ServiceCertificate, error), log *slog.Logger) {
 	retries := backoff.New(minRetryDelay, maxRetryDelay)
 	var loggedAt time.Time
@@ -201,7 +202,8 @@ func (id *Identity) renewEarly(s *State) bool {
 	return s.renewing.Load()
 }
 
-// verify returns the other side of a handshake. If its CA is unknown, the nodes may have a new one, so verify renews the identity first.
+// verify returns the other side of a handshake.
+// If its CA is unknown, the nodes may have a new one, so verify renews the identity first.
 func (id *Identity) verify(ctx context.Context, sent []*x509.Certificate, usage x509.ExtKeyUsage) (auth.Peer, error) {
 	s := id.State()
 	peer, err := s.Certificate.Verify(sent, usage)
@@ -224,7 +226,8 @@ func (id *Identity) handshakeFailed(err error) {
 	}
 }
 
-// Holder gives an identity to the type that embeds it, and adds nothing to the public API of that type. The client of the SDK embeds it.
+// Holder gives an identity to the type that embeds it, and adds nothing to the public API of that type.
+// The client of the SDK embeds it.
 type Holder struct{ id *Identity }
 
 // Hold returns a holder. id may be nil.

@@ -34,7 +34,9 @@ func keepRenewed(t *testing.T, pki string) *renewed {
 		}
 		return testutil.ServiceCertificate(t, pki, "shop"), nil
 	}
-	t.Cleanup(concurrent.Start(t.Context(), func(ctx context.Context) { r.KeepRenewed(ctx, renew, slog.New(slog.NewTextHandler(&r.log, nil))) }))
+	t.Cleanup(concurrent.Start(t.Context(), func(ctx context.Context) {
+		r.KeepRenewed(ctx, renew, slog.New(slog.NewTextHandler(&r.log, nil)))
+	}))
 	must(t, r.Await(t.Context()))
 	return r
 }

@@ -20,13 +20,16 @@ import (
 )
 
 const (
-	// plainAfter is the silence after which a connection counts as plain. In protocols such as SMTP, the server speaks first.
+	// plainAfter is the silence after which a connection counts as plain.
+	// In protocols such as SMTP, the server speaks first.
 	plainAfter = 250 * time.Millisecond
 
-	// refuseAfter takes its place if plain connections are refused. Nobody waits for a greeting then, and a lost packet gets more time.
+	// refuseAfter takes its place if plain connections are refused.
+	// Nobody waits for a greeting then, and a lost packet gets more time.
 	refuseAfter = 2 * time.Second
 
-	// startBytes is the size of the first read. One byte would do, but careless applications expect a whole request from their first read.
+	// startBytes is the size of the first read. One byte would do, but careless applications expect a whole request
+	// from their first read.
 	startBytes = 4 << 10
 
 	// maxHandshakeBytes limits what a caller sends before it is known. The SDK sends about 2 KiB.
@@ -79,7 +82,8 @@ func (c *Incoming) open(ctx context.Context) error {
 	return nil
 }
 
-// awaitClose gives a refused caller a moment to read the TLS alert. A close with unread data is a reset, which can overtake the alert.
+// awaitClose gives a refused caller a moment to read the TLS alert.
+// A close with unread data is a reset, which can overtake the alert.
 func (c *Incoming) awaitClose() {
 	_ = c.raw.SetReadDeadline(time.Now().Add(plainAfter))
 	_, _ = io.CopyN(io.Discard, c.raw, maxHandshakeBytes)
@@ -110,14 +114,16 @@ func (c *Incoming) handshake(ctx context.Context, peeked *peekedConn) error {
 		VerifyConnection: func(s tls.ConnectionState) (err error) {
 			c.peer, err = c.server.id.verify(ctx, s.PeerCertificates, x509.ExtKeyUsageClientAuth)
 			if err == nil && s.NegotiatedProtocol != protocol && c.server.refuses(c.peer) {
-				// Only an error at this point becomes an alert. The caller has not proved its key yet, so the report may get a wrong name.
+				// Only an error at this point becomes an alert.
+				// The caller has not proved its key yet, so the report may get a wrong name.
 				return c.server.admit(c)
 			}
 			return err
 		},
 	}
 	secure := tls.Server(peeked, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		// The listener does not know what the application speaks. HTTP/1 is likely if the caller has a choice. gRPC offers only h2, and needs it.
+		// The listener does not know what the application speaks. HTTP/1 is likely if the caller has a choice. gRPC
+		// offers only h2, and needs it.
 		config.NextProtos = slices.Concat([]string{protocol, HTTP1, HTTP2}, hello.SupportedProtos[:min(1, len(hello.SupportedProtos))])
 		return config, nil
 	}})

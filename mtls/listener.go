@@ -12,12 +12,13 @@ const (
 	// maxPending limits the connections that the application has not accepted yet. Further ones wait in the kernel.
 	maxPending = 1024
 
-	// slowHandshake is after how long a handshake is ended if that limit is reached. Otherwise a few idle connections could keep all others out.
+	// slowHandshake is after how long a handshake is ended if that limit is reached.
+	// Otherwise a few idle connections could keep all others out.
 	slowHandshake = 2 * plainAfter
 )
 
-// Listener accepts callers with and without TLS on one port. Handshakes run in the background, so a slow one delays no other. Its methods
-// are safe for concurrent use.
+// Listener accepts callers with and without TLS on one port. Handshakes run in the background, so a slow one delays no
+// other. Its methods are safe for concurrent use.
 type Listener struct {
 	inner  net.Listener
 	server *Server

@@ -133,20 +133,26 @@ func TestRefusedCallers(t *testing.T) {
 	oldTLS := otherClient(valid)
 	oldTLS.MaxVersion = tls.VersionTLS12
 	for name, config := range map[string]*tls.Config{
-		"no certificate":           {InsecureSkipVerify: true},
-		"another name":             otherClient(p.withURIs(shop + "s")),
-		"expired":                  otherClient(p.forge(func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })),
-		"CA of another cluster":    otherClient(testutil.ServiceCertificate(t, testutil.NewPKI(t), "shop").Pair),
-		"name of another cluster":  otherClient(p.withURIs("spiffe://staging/service/shop")),
-		"a node":                   otherClient(p.load("n1/tls")),
-		"an operator":              otherClient(p.load("operator/tls")),
-		"two names":                otherClient(p.withURIs(shop, shop+"s")),
-		"encoded name":             otherClient(p.withURIs("spiffe://muster/service/%73hop")),
-		"another scheme":           otherClient(p.withURIs("https://muster/service/shop")),
-		"only the DNS name":        otherClient(p.withURIs()),
-		"a CA":                     otherClient(p.forge(func(c *x509.Certificate) { c.IsCA = true })),
-		"only for servers":         otherClient(p.forge(func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] })),
-		"certificate without key":  otherClient(tls.Certificate{Certificate: valid.Certificate, PrivateKey: p.withURIs(shop).PrivateKey}),
+		"no certificate": {InsecureSkipVerify: true},
+		"another name":   otherClient(p.withURIs(shop + "s")),
+		"expired": otherClient(p.forge(func(c *x509.Certificate) {
+			c.NotAfter = time.Now().Add(-time.Minute)
+		})),
+		"CA of another cluster":   otherClient(testutil.ServiceCertificate(t, testutil.NewPKI(t), "shop").Pair),
+		"name of another cluster": otherClient(p.withURIs("spiffe://staging/service/shop")),
+		"a node":                  otherClient(p.load("n1/tls")),
+		"an operator":             otherClient(p.load("operator/tls")),
+		"two names":               otherClient(p.withURIs(shop, shop+"s")),
+		"encoded name":            otherClient(p.withURIs("spiffe://muster/service/%73hop")),
+		"another scheme":          otherClient(p.withURIs("https://muster/service/shop")),
+		"only the DNS name":       otherClient(p.withURIs()),
+		"a CA":                    otherClient(p.forge(func(c *x509.Certificate) { c.IsCA = true })),
+		"only for servers": otherClient(p.forge(func(c *x509.Certificate) {
+			c.ExtKeyUsage = c.ExtKeyUsage[:1]
+		})),
+		"certificate without key": otherClient(tls.Certificate{
+			Certificate: valid.Certificate, PrivateKey: p.withURIs(shop).PrivateKey,
+		}),
 		"TLS 1.2 with a valid one": oldTLS,
 	} {
 		if err := ping(tls.Client(p.dial(), config)); !auth.IsTLSError(err) {
@@ -159,7 +165,8 @@ func TestRefusedCallers(t *testing.T) {
 	if _, err := p.dialAs("billing"); !errors.Is(err, ErrRefused) {
 		t.Errorf("with the status byte: got %v, want %v", err, ErrRefused)
 	}
-	valid.Certificate = append(valid.Certificate, p.forge(func(c *x509.Certificate) { c.SubjectKeyId = make([]byte, 2*maxHandshakeBytes) }).Certificate...)
+	valid.Certificate = append(valid.Certificate,
+		p.forge(func(c *x509.Certificate) { c.SubjectKeyId = make([]byte, 2*maxHandshakeBytes) }).Certificate...)
 	if ping(tls.Client(p.dial(), otherClient(valid))) == nil {
 		t.Error("a very large handshake was accepted")
 	}
@@ -178,7 +185,8 @@ func TestOtherClientsGetTheirProtocol(t *testing.T) {
 		conn := tls.Client(p.dial(), otherClient(p.withURIs("spiffe://muster/service/shop"), offered...))
 		_, _ = conn.Write([]byte("hello"))
 		must(t, conn.CloseWrite())
-		if got, err := io.ReadAll(conn); err != nil || string(got) != "hello" || conn.ConnectionState().NegotiatedProtocol != want {
+		if got, err := io.ReadAll(conn); err != nil || string(got) != "hello" ||
+			conn.ConnectionState().NegotiatedProtocol != want {
 			t.Errorf("with %q: got %q and %v over %q", offered, got, err, conn.ConnectionState().NegotiatedProtocol)
 		}
 	}
@@ -300,7 +308,8 @@ func TestCallersAreForgotten(t *testing.T) {
 			_ = s.admit(&Incoming{peer: verifiedAs(t, s, fmt.Sprint("refused-", n))})
 			time.Sleep(time.Second)
 		}
-		if r := s.Report(); len(r.Callers) != api.MaxCallers || time.Duration(r.Period) != (api.MaxCallers+1)*time.Second {
+		if r := s.Report(); len(r.Callers) != api.MaxCallers ||
+			time.Duration(r.Period) != (api.MaxCallers+1)*time.Second {
 			t.Errorf("%d callers of the last %s", len(r.Callers), r.Period)
 		}
 		must(t, s.admit(&Incoming{peer: verifiedAs(t, s, "shop")}))
@@ -329,11 +338,15 @@ type recordedConn struct {
 func (c *recordedConn) Read(p []byte) (int, error)  { return c.sends.Read(p) }
 func (c *recordedConn) Write(p []byte) (int, error) { return c.received.Write(p) }
 
-// Without a key, no data are admitted if the rules are enforced. Otherwise all that is not TLS arrives unchanged, without an identity.
+// Without a key, no data are admitted if the rules are enforced.
+// Otherwise all that is not TLS arrives unchanged, without an identity.
 func FuzzListener(f *testing.F) {
-	server := NewServer(FixedIdentity(testutil.ServiceCertificate(f, testutil.NewPKI(f), "payments")), nil, slog.New(slog.DiscardHandler))
+	server := NewServer(FixedIdentity(testutil.ServiceCertificate(f, testutil.NewPKI(f), "payments")), nil,
+		slog.New(slog.DiscardHandler))
 	hello := &recordedConn{sends: new(bytes.Buffer)}
-	_ = tls.Client(hello, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}, CurvePreferences: []tls.CurveID{tls.X25519}}).Handshake()
+	_ = tls.Client(hello, &tls.Config{
+		InsecureSkipVerify: true, NextProtos: []string{protocol}, CurvePreferences: []tls.CurveID{tls.X25519},
+	}).Handshake()
 	for _, data := range [][]byte{nil, tlsStart, hello.received.Bytes(), bytes.Repeat([]byte("GET /"), startBytes/4)} {
 		f.Add(data, false)
 		f.Add(data, true)

@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Server decides who may call a service, and remembers who has. All listeners of a process share it. It also controls the connections of
-// listeners that are closed. Its methods are safe for concurrent use.
+// Server decides who may call a service, and remembers who has. All listeners of a process share it. It also controls
+// the connections of listeners that are closed. Its methods are safe for concurrent use.
 type Server struct {
 	id        *Identity
 	log       *slog.Logger
@@ -33,8 +33,8 @@ type Server struct {
 	since   time.Time                    // No caller after this time was forgotten.
 }
 
-// NewServer returns a server that accepts nothing until it has its rules. It notifies newCaller, which may be nil, of callers that are not in
-// its last report.
+// NewServer returns a server that accepts nothing until it has its rules. It notifies newCaller, which may be nil, of
+// callers that are not in its last report.
 func NewServer(id *Identity, newCaller chan<- struct{}, log *slog.Logger) *Server {
 	return &Server{
 		id: id, log: ratelog.New(log), newCaller: newCaller, hasRules: make(chan struct{}),
@@ -132,7 +132,8 @@ func (s *Server) remove(c *Incoming) {
 	}
 }
 
-// remember records that the caller of a connection is there now. If there are too many, it forgets the oldest. The caller must hold s.mu.
+// remember records that the caller of a connection is there now. If there are too many, it forgets the oldest.
+// The caller must hold s.mu.
 func (s *Server) remember(c *Incoming) {
 	if caller, ok := c.caller(); ok {
 		s.callers[caller] = time.Now()

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Admin describes and changes the members of the cluster, for the methods of [Node] with the same names. All methods must be safe
-// for concurrent use.
+// Admin describes and changes the members of the cluster, for the methods of [Node] with the same names. All methods
+// must be safe for concurrent use.
 type Admin interface {
 	Cluster(ctx context.Context) api.Cluster
 	Diagnose(ctx context.Context) api.Diagnosis
@@ -23,7 +23,8 @@ type Admin interface {
 	TransferLeadership(ctx context.Context, to string) (leader string, err error)
 	RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error)
 
-	// Nodes returns the nodes, sorted by name, with what this node knows without asking. Only the leader has a known state.
+	// Nodes returns the nodes, sorted by name, with what this node knows without asking.
+	// Only the leader has a known state.
 	Nodes() []api.Node
 
 	// Events returns the events that this node has seen, the oldest first.
@@ -52,8 +53,8 @@ func (n *Node) Self() api.Self {
 	}
 }
 
-// SelfOf is [Node.Self] of the node with a name or Raft ID, or of this node for "". The error is [fault.ErrNodeNotFound], or
-// [fault.ErrTimeout] if the node does not respond.
+// SelfOf is [Node.Self] of the node with a name or Raft ID, or of this node for "". The error is
+// [fault.ErrNodeNotFound], or [fault.ErrTimeout] if the node does not respond.
 func (n *Node) SelfOf(ctx context.Context, caller Caller, node string) (api.Self, error) {
 	if err := n.authorizeAny(caller); err != nil {
 		return api.Self{}, err
@@ -77,7 +78,8 @@ func (n *Node) Cluster(ctx context.Context, caller Caller) (api.Cluster, error) 
 	return cluster, nil
 }
 
-// Addresses returns the addresses of all nodes. Unlike [Node.Cluster] it asks no other node, so every client can call it regularly.
+// Addresses returns the addresses of all nodes.
+// Unlike [Node.Cluster] it asks no other node, so every client can call it regularly.
 func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses, error) {
 	if err := n.authorizeAny(caller); err != nil {
 		return api.ClusterAddresses{}, err
@@ -89,8 +91,8 @@ func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses
 	return addresses, nil
 }
 
-// NameServers returns the IP addresses at which this node and the other live nodes serve DNS. It needs no permission, because
-// resolvers have no token.
+// NameServers returns the IP addresses at which this node and the other live nodes serve DNS. It needs no permission,
+// because resolvers have no token.
 func (n *Node) NameServers() (addresses []string) {
 	for _, m := range n.members().all {
 		listener, err := netip.ParseAddrPort(m.DNS)
@@ -108,15 +110,15 @@ func (n *Node) NameServers() (addresses []string) {
 	return slices.Compact(addresses)
 }
 
-// ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of the period
-// open, and the limit 0 means all events. They are those that this node has seen since its start.
+// ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of
+// the period open, and the limit 0 means all events. They are those that this node has seen since its start.
 func (n *Node) ClusterEvents(_ context.Context, caller Caller, since, until time.Time, limit int) ([]api.ClusterEvent, error) {
 	if err := n.authorize(caller, auth.Metrics, ""); err != nil {
 		return nil, err
 	}
 	events := []api.ClusterEvent{}
 	for _, event := range slices.Backward(n.config.Admin.Events()) {
-		if event.Time.Before(since) || limit > 0 && len(events) == limit {
+		if event.Time.Before(since) || (limit > 0 && len(events) == limit) {
 			break
 		}
 		if until.IsZero() || !event.Time.After(until) {
@@ -126,8 +128,8 @@ func (n *Node) ClusterEvents(_ context.Context, caller Caller, since, until time
 	return events, nil
 }
 
-// Diagnose makes a node measure its disk and contact the other nodes. It may take some seconds, and needs no leader. The parameter
-// node and the errors are those of [Node.SelfOf].
+// Diagnose makes a node measure its disk and contact the other nodes. It may take some seconds, and needs no leader.
+// The parameter node and the errors are those of [Node.SelfOf].
 func (n *Node) Diagnose(ctx context.Context, caller Caller, node string) (api.Diagnosis, error) {
 	if err := n.authorize(caller, auth.Operator, ""); err != nil {
 		return api.Diagnosis{}, err
@@ -135,8 +137,8 @@ func (n *Node) Diagnose(ctx context.Context, caller Caller, node string) (api.Di
 	return callDiagnose.Send(ctx, n.relayTo(n.raftIDOf(node), diagnosisTimeout), rpc.None{})
 }
 
-// InitCluster forms a new cluster of the nodes that wait for one. Without force, it returns [fault.ErrConflict] if they have seen
-// another cluster.
+// InitCluster forms a new cluster of the nodes that wait for one.
+// Without force, it returns [fault.ErrConflict] if they have seen another cluster.
 func (n *Node) InitCluster(ctx context.Context, caller Caller, force bool) (api.InitClusterResponse, error) {
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return api.InitClusterResponse{}, err
@@ -148,8 +150,8 @@ func (n *Node) InitCluster(ctx context.Context, caller Caller, force bool) (api.
 	})
 }
 
-// TransferLeadership transfers leadership to the node with a name or Raft ID, or to any node if to is empty. It returns the name
-// of the new leader.
+// TransferLeadership transfers leadership to the node with a name or Raft ID, or to any node if to is empty. It returns
+// the name of the new leader.
 func (n *Node) TransferLeadership(ctx context.Context, caller Caller, to string) (leader string, err error) {
 	if err := cmp.Or(n.authorizeOperator(ctx, caller), n.peers.Removed()); err != nil {
 		return "", err
@@ -159,8 +161,8 @@ func (n *Node) TransferLeadership(ctx context.Context, caller Caller, to string)
 	return leader, err
 }
 
-// RemoveNode removes the node with a name or Raft ID from the cluster. Without force, it returns [fault.ErrConflict] if the
-// cluster would lose its quorum.
+// RemoveNode removes the node with a name or Raft ID from the cluster. Without force, it returns [fault.ErrConflict] if
+// the cluster would lose its quorum.
 func (n *Node) RemoveNode(ctx context.Context, caller Caller, node string, force bool) (api.RemoveNodeResponse, error) {
 	if err := cmp.Or(n.authorizeOperator(ctx, caller), n.peers.Removed()); err != nil {
 		return api.RemoveNodeResponse{}, err

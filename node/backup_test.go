@@ -36,8 +36,9 @@ func TestRestoreRejectsInvalidSnapshot(t *testing.T) {
 	flipped[len(flipped)/2] ^= 1
 	n := newCluster(t).leader.Node
 	for name, body := range map[string][]byte{
-		"empty": nil, "flipped bit": flipped, "truncated": valid[:len(valid)-1], "too long": append(bytes.Clone(valid), 0),
-		"text": []byte("no snapshot"),
+		"empty": nil, "flipped bit": flipped, "truncated": valid[:len(valid)-1],
+		"too long": append(bytes.Clone(valid), 0),
+		"text":     []byte("no snapshot"),
 	} {
 		_, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(body))
 		if !errors.Is(err, registry.ErrInvalid) || !strings.Contains(err.Error(), "not a complete snapshot") {
@@ -57,7 +58,8 @@ func TestOneRestoreAtATime(t *testing.T) {
 	if _, err := client.Write([]byte("the beginning")); err != nil { // returns when Restore reads it
 		t.Fatal(err)
 	}
-	if _, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(nil)); !errors.Is(err, fault.ErrConflict) {
+	if _, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(nil)); !errors.Is(err,
+		fault.ErrConflict) {
 		t.Errorf("the second restore returned %v, want a conflict", err)
 	}
 	if err := client.Close(); err != nil {
@@ -66,7 +68,8 @@ func TestOneRestoreAtATime(t *testing.T) {
 	if err := <-done; !errors.Is(err, registry.ErrInvalid) {
 		t.Errorf("the first restore returned %v, want an invalid request", err)
 	}
-	if _, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(nil)); errors.Is(err, fault.ErrConflict) {
+	if _, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(nil)); errors.Is(err,
+		fault.ErrConflict) {
 		t.Errorf("a later restore returned %v, want no conflict", err)
 	}
 }

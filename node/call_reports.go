@@ -13,16 +13,18 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// mayReport reports whether a caller may read the service that was called, and does not report in the name of another service. Other
-// reports are dropped: a refusal would also cost the leases and the other reports of the request.
+// mayReport reports whether a caller may read the service that was called, and does not report in the name of another
+// service. Other reports are dropped: a refusal would also cost the leases and the other reports of the request.
 func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
 	return n.allows(caller, auth.Read, r.To) && (n.allows(caller, auth.Write, r.From) || n.state().Service(r.From) == nil)
 }
 
-// Calls returns the calls from and to a service that clients have reported to any node, or all calls if the name is empty. The window is
-// at most [callreport.Window], and is extended if clients report too rarely for it. Calls needs neither a leader nor a recent state.
+// Calls returns the calls from and to a service that clients have reported to any node, or all calls if the name is
+// empty. The window is at most [callreport.Window], and is extended if clients report too rarely for it. Calls needs
+// neither a leader nor a recent state.
 //
-// It shows only the pairs that [Node.maySeeCall] allows. The totals of a service name no caller, so they need only the permission to read it.
+// It shows only the pairs that [Node.maySeeCall] allows.
+// The totals of a service name no caller, so they need only the permission to read it.
 func (n *Node) Calls(ctx context.Context, caller Caller, service string, window time.Duration) (api.CallList, error) {
 	if err := cmp.Or(n.authorizeFilter(caller, service), n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.CallList{}, err
@@ -43,8 +45,8 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 	return list, nil
 }
 
-// CallSeries returns the calls to each of 1 to [calls.MaxSeries] services over time. Like [Node.Calls], it counts a call only
-// if the caller may see it, and needs neither a leader nor the state.
+// CallSeries returns the calls to each of 1 to [calls.MaxSeries] services over time. Like [Node.Calls], it counts a
+// call only if the caller may see it, and needs neither a leader nor the state.
 func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string) (api.CallSeries, error) {
 	if len(services) == 0 || len(services) > calls.MaxSeries {
 		return api.CallSeries{}, invalid(api.ParamService, "must be given 1 to %d times, not %d", calls.MaxSeries, len(services))
@@ -63,7 +65,8 @@ func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string)
 	return n.traffic.Series(ctx, services, func(from, to string) bool { return n.maySeeCall(caller, from, to) })
 }
 
-// TryCounters returns the tries that callers have reported under one policy of a service. Like [Node.Calls], it needs no leader.
+// TryCounters returns the tries that callers have reported under one policy of a service.
+// Like [Node.Calls], it needs no leader.
 func (n *Node) TryCounters(ctx context.Context, caller Caller, service string, policy uint64) (api.TryCounters, error) {
 	if err := cmp.Or(n.authorize(caller.withoutPublic(), auth.Read, service), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.TryCounters{}, err

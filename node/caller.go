@@ -47,8 +47,9 @@ type Credentials struct {
 	Chain []*x509.Certificate // of a client certificate, whose key TLS has checked
 }
 
-// Authenticate returns the caller with the identity that its credentials prove. A front end calls it before it decodes a request.
-// It passes whether the request only reads, because anonymous callers may do nothing else. An insecure cluster ignores credentials.
+// Authenticate returns the caller with the identity that its credentials prove. A front end calls it before it decodes
+// a request. It passes whether the request only reads, because anonymous callers may do nothing else. An insecure
+// cluster ignores credentials.
 //
 // The error is [api.ErrUnauthorized], or one of package fault if this node can't tell now whether a token exists.
 func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, readOnly bool) (_ Caller, err error) {
@@ -82,7 +83,8 @@ var (
 	errUnknownToken = fmt.Errorf("%w: the token is wrong, or it was revoked; ask an operator for a new one", api.ErrUnauthorized)
 )
 
-// findToken returns the token with an ID and a hash. Before it refuses, it catches up: the token may have just been created.
+// findToken returns the token with an ID and a hash.
+// Before it refuses, it catches up: the token may have just been created.
 func (n *Node) findToken(ctx context.Context, id string, hash auth.Hash) (*auth.Token, error) {
 	find := func() *auth.Token {
 		if token := n.machine.Tokens().Get(id); token != nil && token.Hash.Equal(hash) {
@@ -117,8 +119,8 @@ const (
 	catchUpTimeout = time.Second
 )
 
-// catchUp waits until this node has applied every write that was acknowledged before. All callers of one interval share the round
-// at its end. So a flood of wrong tokens neither loads the leader, nor delays a new token.
+// catchUp waits until this node has applied every write that was acknowledged before. All callers of one interval share
+// the round at its end. So a flood of wrong tokens neither loads the leader, nor delays a new token.
 func (n *Node) catchUp(ctx context.Context) error {
 	if err := n.log.FollowError(); err != nil {
 		return err
@@ -138,8 +140,8 @@ func (n *Node) catchUp(ctx context.Context) error {
 	}
 }
 
-// checkCredentials returns an [api.ErrUnauthorized] if the token or the certificate of a caller is no longer valid. To send nothing
-// that was written after a revocation, call it after the state was read.
+// checkCredentials returns an [api.ErrUnauthorized] if the token or the certificate of a caller is no longer valid. To
+// send nothing that was written after a revocation, call it after the state was read.
 func (n *Node) checkCredentials(c Caller) error {
 	switch {
 	case c.token != nil && n.machine.Tokens().Get(c.tokenID) == nil:
@@ -161,8 +163,8 @@ func errExpired(token *auth.Token) error {
 
 func (c Caller) isAnonymous() bool { return c.token == nil && c.chain == nil }
 
-// owner returns to whom the caller's idempotency keys and watches belong, or "" if it is anonymous. It stays the same when a client
-// gets a new token with the same name.
+// owner returns to whom the caller's idempotency keys and watches belong, or "" if it is anonymous. It stays the same
+// when a client gets a new token with the same name.
 func (c Caller) owner() string {
 	switch {
 	case c.token != nil:

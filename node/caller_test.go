@@ -87,7 +87,8 @@ func TestNodeCatchesUpBeforeItRefusesAToken(t *testing.T) {
 		callerAt(t, c.follower, c.newToken(t, "web"))
 		flood.Wait()
 		if n, lines := rounds.Load(), strings.Count(log.String(), "refused"); n > 41 || lines < 30 || lines > 32 {
-			t.Errorf("2,000 wrong tokens in 2 s have caused %d rounds and %d lines, want 20 rounds a second and about 31 lines", n, lines)
+			t.Errorf("2,000 wrong tokens in 2 s have caused %d rounds and %d lines, want 20 rounds a second and "+
+				"about 31 lines", n, lines)
 		}
 
 		c.follower.Pause()
@@ -129,7 +130,8 @@ func TestNodeThatIsBehindRelaysNothingForARevokedToken(t *testing.T) {
 			}
 			time.Sleep(1001 * time.Millisecond)
 			time.AfterFunc(time.Second, c.follower.Resume)
-			if err := change(c.follower.Node, t.Context(), callerAt(t, c.follower, secret)); !errors.Is(err, api.ErrUnauthorized) {
+			if err := change(c.follower.Node, t.Context(), callerAt(t, c.follower, secret)); !errors.Is(err,
+				api.ErrUnauthorized) {
 				t.Errorf("a %s: %v, want ErrUnauthorized", name, err)
 			}
 		})
@@ -162,7 +164,9 @@ func TestOnlyItsOwnerAcknowledgesAWatch(t *testing.T) {
 		other, successor := c.newToken(t, "other"), c.newToken(t, "shop")
 		for _, m := range []*memlog.Member{c.leader, c.follower} {
 			caller := callerAt(t, m, other)
-			for _, err := range []error{m.Node.Acknowledge(t.Context(), caller, id, 1), m.Node.EndWatch(t.Context(), caller, id)} {
+			for _, err := range []error{
+				m.Node.Acknowledge(t.Context(), caller, id, 1), m.Node.EndWatch(t.Context(), caller, id),
+			} {
 				if !errors.Is(err, api.ErrForbidden) {
 					t.Errorf("another token at %s: %v, want ErrForbidden", m.RaftID(), err)
 				}
@@ -203,7 +207,8 @@ func TestZeroCallerHasNoPermissions(t *testing.T) {
 	view := read(t, c.leader, node.Consistency{})
 	_, readErr := view.Service("web")
 	_, writeErr := c.leader.Node.Write(t.Context(), node.Caller{}, request)
-	if !errors.Is(readErr, api.ErrUnauthorized) || !errors.Is(writeErr, api.ErrUnauthorized) || len(slices.Collect(view.Services())) > 0 {
+	if !errors.Is(readErr, api.ErrUnauthorized) || !errors.Is(writeErr, api.ErrUnauthorized) ||
+		len(slices.Collect(view.Services())) > 0 {
 		t.Errorf("got %v and %v, want ErrUnauthorized and no services", readErr, writeErr)
 	}
 }

@@ -10,8 +10,8 @@ import (
 
 const resolveTimeout = 8 * time.Second // A resolver usually asks its second name server after 5 s.
 
-// ResolveCheckName returns the first of the addresses that the host name in a check resolves to, or "". It returns an error
-// if the caller may not register checks: such a caller must not make this node send queries to name servers.
+// ResolveCheckName returns the first of the addresses that the host name in a check resolves to, or "". It returns an
+// error if the caller may not register checks: such a caller must not make this node send queries to name servers.
 func (n *Node) ResolveCheckName(ctx context.Context, c Caller, name string, addresses ...string) (string, error) {
 	if err := n.authorize(c, auth.Checks, ""); err != nil {
 		return "", err
@@ -20,7 +20,7 @@ func (n *Node) ResolveCheckName(ctx context.Context, c Caller, name string, addr
 	defer cancel()
 	for _, address := range addresses {
 		// On Debian, the name of a machine resolves to 127.0.1.1 on the machine itself.
-		if probe.SameMachine(ctx, nil, name, address) || address == "127.0.0.1" && probe.SameMachine(ctx, nil, name, "127.0.1.1") {
+		if probe.SameMachine(ctx, nil, name, address) || (address == "127.0.0.1" && probe.SameMachine(ctx, nil, name, "127.0.1.1")) {
 			return address, nil
 		}
 	}

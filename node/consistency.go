@@ -47,8 +47,8 @@ func (n *Node) Read(ctx context.Context, caller Caller, c Consistency) (View, er
 	return n.view(caller, c, confirmedAt)
 }
 
-// CheckCluster returns an error if a request is meant for another cluster than this node's; "" means any. A node without a
-// cluster refuses too: it may join another one before it responds.
+// CheckCluster returns an error if a request is meant for another cluster than this node's; "" means any. A node
+// without a cluster refuses too: it may join another one before it responds.
 func (n *Node) CheckCluster(expected string) error {
 	switch ours := n.ClusterID(); {
 	case expected == "" || expected == ours:
@@ -114,7 +114,8 @@ func (n *Node) waitForConsistency(ctx context.Context, caller Caller, c Consiste
 	return confirmedAt, err
 }
 
-// tryCatchUp waits until this node has applied what the leader has, but not for long. It has no error, because a view tells its age.
+// tryCatchUp waits until this node has applied what the leader has, but not for long.
+// It has no error, because a view tells its age.
 func (n *Node) tryCatchUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaderContactWait)
 	defer cancel()
@@ -161,8 +162,8 @@ func (n *Node) waitForReadIndex(ctx context.Context) (err error) {
 	})
 }
 
-// waitForIndex waits until this node has applied an index or the shutdown begins. It returns the error of onTimeout after the
-// timeout.
+// waitForIndex waits until this node has applied an index or the shutdown begins.
+// It returns the error of onTimeout after the timeout.
 func (n *Node) waitForIndex(ctx context.Context, index uint64, timeout time.Duration, onTimeout func() error) (err error) {
 	if n.Applied() >= index {
 		return nil
@@ -183,7 +184,8 @@ func (n *Node) waitForIndex(ctx context.Context, index uint64, timeout time.Dura
 	}
 }
 
-// awaitOwnWrite waits briefly until this node has applied a write. It has no error, because the write is committed in any case.
+// awaitOwnWrite waits briefly until this node has applied a write.
+// It has no error, because the write is committed in any case.
 func (n *Node) awaitOwnWrite(ctx context.Context, index uint64) {
 	_ = n.waitForIndex(ctx, index, leaderContactWait, func() error { return nil })
 }

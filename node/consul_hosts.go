@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// Host is a machine with instances, which Consul calls a node. Muster has no agents, so a host is the source address of a call,
-// or a name that a client of Consul's catalog has chosen. See decision 26.
+// Host is a machine with instances, which Consul calls a node. Muster has no agents, so a host is the source address of
+// a call, or a name that a client of Consul's catalog has chosen. See decision 26.
 type Host struct {
 	Key     string // as in [registry.Consul.Host]
 	Name    string // that of the member, or else the key
@@ -48,8 +48,8 @@ func (v View) Hosts() Hosts {
 	return h
 }
 
-// Version identifies the members and the outputs of the hosts' checks. Together with the version of a service it decides what
-// [Hosts.Of] returns for its instances.
+// Version identifies the members and the outputs of the hosts' checks. Together with the version of a service it
+// decides what [Hosts.Of] returns for its instances.
 func (h Hosts) Version() uint64 { return h.members.version + h.view.state.HostOutputs() }
 
 // Of returns the host of an instance that the caller has read. Records apply only to instances of Consul's API.
@@ -84,8 +84,9 @@ func (h Hosts) describe(key string, record *registry.Instance) Host {
 // OfCaller returns the host from which the caller has sent its request.
 func (h Hosts) OfCaller() Host { return h.withKey(h.members.keyOf(h.view.caller)) }
 
-// keyOf returns the key of a caller's host. A call from 127.0.0.1 or ::1 comes from the machine of this node. If this node has an
-// address in 127.0.0.0/8, all nodes run on this machine, and must name the same host although their addresses may differ.
+// keyOf returns the key of a caller's host. A call from 127.0.0.1 or ::1 comes from the machine of this node. If this
+// node has an address in 127.0.0.0/8, all nodes run on this machine, and must name the same host although their
+// addresses may differ.
 func (l *memberList) keyOf(caller Caller) string {
 	switch key := canonicalHost(caller.Address); {
 	case key != "127.0.0.1" && key != "::1":
@@ -103,9 +104,11 @@ func (n *Node) HostOf(caller Caller) (Host, error) {
 	return Hosts{members: members}.describe(members.keyOf(caller), nil), n.authorizeAny(caller)
 }
 
-// Named returns the host with a name in any case. It may not exist, or be hidden from the caller: use [Hosts.Visible] for reads.
+// Named returns the host with a name in any case.
+// It may not exist, or be hidden from the caller: use [Hosts.Visible] for reads.
 //
-// The name of a member always means the member. A host that had the name before the member joined has a dot at its end from then on.
+// The name of a member always means the member.
+// A host that had the name before the member joined has a dot at its end from then on.
 func (h Hosts) Named(name string) Host {
 	host := h.withKey(canonicalHost(name))
 	if m := h.members.named(host.Key); m != nil && (host.Record == nil || !strings.HasSuffix(name, ".")) {
@@ -114,10 +117,11 @@ func (h Hosts) Named(name string) Host {
 	return host
 }
 
-// Visible returns what the caller may see of a host, and whether the host exists for it. That needs the permission to read all hosts,
-// or a readable instance of Consul's API on the host. A native instance is not enough, because it can have any address.
+// Visible returns what the caller may see of a host, and whether the host exists for it. That needs the permission to
+// read all hosts, or a readable instance of Consul's API on the host. A native instance is not enough, because it can
+// have any address.
 func (h Hosts) Visible(host Host) (_ Host, exists bool) {
-	if (host.Member != nil || host.Record != nil) && h.maySeeAll() || host.Member != nil && h.view.mayRead(MembersService) {
+	if ((host.Member != nil || host.Record != nil) && h.maySeeAll()) || (host.Member != nil && h.view.mayRead(MembersService)) {
 		return host, true
 	}
 	for range h.Instances(host) {
@@ -130,7 +134,8 @@ func (h Hosts) maySeeAll() bool {
 	return h.view.node.allows(h.view.caller, auth.Read, registry.HostService)
 }
 
-// MembersAndRecords returns the members and the hosts with a record, if the caller may read all hosts. Other hosts exist through instances.
+// MembersAndRecords returns the members and the hosts with a record, if the caller may read all hosts.
+// Other hosts exist through instances.
 func (h Hosts) MembersAndRecords() (hosts []Host) {
 	if !h.maySeeAll() {
 		return nil
@@ -148,8 +153,8 @@ func (h Hosts) MembersAndRecords() (hosts []Host) {
 	return hosts
 }
 
-// InService yields the instances of a service, if the caller may read it. For [MembersService], it also yields one for each member
-// that is alive.
+// InService yields the instances of a service, if the caller may read it.
+// For [MembersService], it also yields one for each member that is alive.
 func (h Hosts) InService(name string) iter.Seq[*registry.Instance] {
 	var services []*catalog.Service
 	if s := h.view.state.Service(name); s != nil && h.view.mayRead(name) {
@@ -228,8 +233,8 @@ func (h Hosts) AgentInstance(id string) (*registry.Instance, error) {
 	return nil, nil
 }
 
-// AgentCheck is like [Hosts.AgentInstance] for the ID of a check that the caller wants to change. The result may be the record of
-// the caller's host.
+// AgentCheck is like [Hosts.AgentInstance] for the ID of a check that the caller wants to change. The result may be the
+// record of the caller's host.
 func (h Hosts) AgentCheck(id string) (*registry.Instance, error) {
 	for i := range h.view.state.WithCheck(id, h.OfCaller().Key) {
 		return i, h.view.authorizeFound(auth.Write, i.Service)

@@ -23,7 +23,8 @@ type MemberHost struct {
 	Address string // without a port
 	Alive   bool   // it responds to this node
 
-	// HostKey is the address. If several nodes have the same one, it belongs to the first, and the others have their names.
+	// HostKey is the address. If several nodes have the same one, it belongs to the first, and the others have their
+	// names.
 	HostKey string
 }
 
@@ -70,7 +71,8 @@ func (n *Node) readMembers() *memberList {
 	return list
 }
 
-// membersIndex returns an index after which the members have not changed. No log entry marks such a change, so it counts for the next one.
+// membersIndex returns an index after which the members have not changed.
+// No log entry marks such a change, so it counts for the next one.
 func (v View) membersIndex() uint64 { return min(v.node.members().index, v.Index()) }
 
 func (l *memberList) find(key string) *MemberHost {
@@ -88,8 +90,8 @@ func (l *memberList) named(key string) *MemberHost {
 	return nil
 }
 
-// Members returns the nodes of the cluster, sorted by name. It asks no other node, and needs neither a leader nor the state. Do not
-// change the result.
+// Members returns the nodes of the cluster, sorted by name. It asks no other node, and needs neither a leader nor the
+// state. Do not change the result.
 func (n *Node) Members(caller Caller) ([]MemberHost, error) {
 	if err := n.authorizeAny(caller); err != nil {
 		return nil, err

@@ -11,10 +11,12 @@ import (
 	"github.com/musterhq/muster/registry/consulhost"
 )
 
-// Services of different tenants can share a host of Consul's API. These rules keep a tenant from changing or learning anything about
-// another one through the host. TestTenantsAreApart in package http/consul checks them with random calls.
+// Services of different tenants can share a host of Consul's API. These rules keep a tenant from changing or learning
+// anything about another one through the host. TestTenantsAreApart in package http/consul checks them with random
+// calls.
 
-// authorizeFound is like [Node.authorize] for a service that the caller has not named. The error does not reveal a hidden name.
+// authorizeFound is like [Node.authorize] for a service that the caller has not named.
+// The error does not reveal a hidden name.
 func (v View) authorizeFound(permission auth.Permission, service string) error {
 	if service == registry.HostService || v.mayRead(service) {
 		return v.node.authorize(v.caller, permission, service)
@@ -41,8 +43,9 @@ func (e *Edit) authorize(d *draft, changes bool) error {
 // isMachine reports whether applications can register from a host. Other hosts are only names in the catalog.
 func (h Host) isMachine() bool { return h.Member != nil || !consulhost.IsNamed(h.Key) }
 
-// authorizeRecord checks a change of a host. Checks, and the record of a machine, also apply to instances that others register later.
-// So they need the permission for all hosts. A client that may write all services on a named host may change its description.
+// authorizeRecord checks a change of a host. Checks, and the record of a machine, also apply to instances that others
+// register later. So they need the permission for all hosts. A client that may write all services on a named host may
+// change its description.
 func (e *Edit) authorizeRecord(d *draft, host Host) error {
 	v, old := e.Hosts.view, cmp.Or(d.old, d.next)
 	mayWriteHosts := v.node.allows(v.caller, auth.Write, registry.HostService)
@@ -61,15 +64,15 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 	return v.node.authorizeChecks(v.caller, &registry.Instance{Checks: old.Checks}) // They go to the new address.
 }
 
-// authorizeNewInstance checks a new instance on another host than the caller's. On a machine, it would take an ID from the applications
-// there. It also makes its host visible, which must reveal nothing: the caller sees the host already, or the call itself sets
-// the host's address and metadata, and the host has no checks.
+// authorizeNewInstance checks a new instance on another host than the caller's. On a machine, it would take an ID from
+// the applications there. It also makes its host visible, which must reveal nothing: the caller sees the host already,
+// or the call itself sets the host's address and metadata, and the host has no checks.
 func (e *Edit) authorizeNewInstance(host Host) error {
 	if host.isMachine() {
 		return e.Hosts.view.authorizeFound(auth.Write, registry.HostService)
 	}
 	described := slices.ContainsFunc(e.drafts, func(d *draft) bool { return d.next != nil && d.next.Service == registry.HostService })
-	if _, visible := e.Hosts.Visible(host); visible || host.Record == nil || described && len(host.Record.Checks) == 0 {
+	if _, visible := e.Hosts.Visible(host); visible || host.Record == nil || (described && len(host.Record.Checks) == 0) {
 		return nil
 	}
 	return e.Hosts.view.authorizeFound(auth.Read, registry.HostService)

@@ -16,11 +16,12 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// maxEditTries limits how often an edit begins again. A try fails only if another write to one of its instances succeeds.
+// maxEditTries limits how often an edit begins again.
+// A try fails only if another write to one of its instances succeeds.
 const maxEditTries = 2 * registry.MaxChecks
 
-// Edit collects the changes of one call to Consul's API. These calls change parts of instances, and name them by IDs that only the
-// state can resolve. Its methods take instances that [Edit.Hosts] has returned.
+// Edit collects the changes of one call to Consul's API. These calls change parts of instances, and name them by IDs
+// that only the state can resolve. Its methods take instances that [Edit.Hosts] has returned.
 type Edit struct {
 	Hosts Hosts
 
@@ -36,8 +37,9 @@ type draft struct {
 	putChecks []registry.Check // that the call adds or replaces
 }
 
-// Edit calls change with a state that has all acknowledged writes, and commits its changes as [Node.Write] does. If another write
-// changes one of the instances in between, Edit calls it again. Afterwards, this node shows the changes unless it is far behind.
+// Edit calls change with a state that has all acknowledged writes, and commits its changes as [Node.Write] does. If
+// another write changes one of the instances in between, Edit calls it again. Afterwards, this node shows the changes
+// unless it is far behind.
 func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error) error {
 	for range maxEditTries {
 		view, err := n.readBeforeWrite(ctx, caller)
@@ -145,8 +147,8 @@ func (e *Edit) draftOf(service, id string) *draft {
 	return d
 }
 
-// Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the instance that has Consul's ID
-// on the same host, even one of another service. With keepChecks, checks stay that it does not name.
+// Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the instance that has
+// Consul's ID on the same host, even one of another service. With keepChecks, checks stay that it does not name.
 func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 	if i = i.Normalize(); i.Service == registry.HostService {
 		return invalid("service", "%q is reserved for the records of hosts", i.Service)
@@ -200,7 +202,8 @@ func (e *Edit) Instance(host Host, id string) *registry.Instance {
 	return nil
 }
 
-// PutCheck adds a check to an instance or to the record of a host. It replaces the check with the same name on this host.
+// PutCheck adds a check to an instance or to the record of a host.
+// It replaces the check with the same name on this host.
 func (e *Edit) PutCheck(i *registry.Instance, c registry.Check) {
 	for other := range e.Hosts.view.state.WithCheck(c.Name, consulhost.Of(i)) {
 		if other.Service != i.Service || other.ID != i.ID {
@@ -242,7 +245,8 @@ func (e *Edit) Record(host Host) *registry.Instance {
 	return d.next
 }
 
-// SetRecord sets what a client of the catalog says about a host, and returns the host. A member keeps its own description.
+// SetRecord sets what a client of the catalog says about a host, and returns the host.
+// A member keeps its own description.
 func (e *Edit) SetRecord(host Host, address string, metadata map[string]string, details string) (Host, error) {
 	if host.Member != nil {
 		return host, nil
@@ -265,10 +269,12 @@ func (e *Edit) RemoveHost(host Host) {
 	e.drafts = append(e.drafts, &draft{old: host.Record})
 }
 
-// ReportCheck reports the status of the TTL check that the caller means with one of Consul's IDs; see [Hosts.AgentCheck]. The error is
-// [registry.ErrCheckNotFound] if there is no such check, and [fault.ErrConflict] if it has no TTL.
+// ReportCheck reports the status of the TTL check that the caller means with one of Consul's IDs; see
+// [Hosts.AgentCheck]. The error is [registry.ErrCheckNotFound] if there is no such check, and [fault.ErrConflict] if it
+// has no TTL.
 func (n *Node) ReportCheck(ctx context.Context, caller Caller, id string, report registry.Report) error {
-	// Nearly every report finds its check in the state of this node. The others may follow a write that it has not applied yet.
+	// Nearly every report finds its check in the state of this node.
+	// The others may follow a write that it has not applied yet.
 	hosts := View{state: n.state(), node: n, caller: caller}.Hosts()
 	if i, err := hosts.AgentCheck(id); err == nil && i != nil && i.Check(id).TTL > 0 {
 		if err := n.writeAndApply(ctx, caller, reportOn(i, id, report)); !isOutdated(err) {

@@ -24,22 +24,28 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// FuzzPeerCall sends a message to the leader as the request of a call between nodes, and as the response to its own calls with this
-// name. Nothing may panic or hang, and the state must stay valid. The clock, the network and the health checks are simulated.
+// FuzzPeerCall sends a message to the leader as the request of a call between nodes, and as the response to its own
+// calls with this name. Nothing may panic or hang, and the state must stay valid. The clock, the network and the health
+// checks are simulated.
 func FuzzPeerCall(f *testing.F) {
 	seeds := map[string][]string{
 		"lease-renew": {
-			`{"via": "n2", "node": "n2", "heartbeats": [{"service": "web", "id": "a"}, {"service": "web", "id": "b"}]}`, `"AQ=="`,
+			`{"via": "n2", "node": "n2", "heartbeats": [{"service": "web", "id": "a"}, {"service": "web", "id": "b"}]}`,
+			`"AQ=="`,
 		},
 		"lease-ping": {""},
 		"lease-transfer": {
-			`{"term": 3, "offset": 0}`, `[{"Lease": {"Service": "web", "ID": "a", "Index": 1}, "Age": 1000000000, "Via": "n2"}]`,
+			`{"term": 3, "offset": 0}`,
+			`[{"Lease": {"Service": "web", "ID": "a", "Index": 1}, "Age": 1000000000, "Via": "n2"}]`,
 		},
 		"drain-progress": {
-			`{"service": "web", "index": 1, "wait": 1000, "names": ["w"]}`, `{"acknowledged": 1, "pending": ["v"], "lost": ["w"]}`,
+			`{"service": "web", "index": 1, "wait": 1000, "names": ["w"]}`,
+			`{"acknowledged": 1, "pending": ["v"], "lost": ["w"]}`,
 		},
 		"traffic-calls": {
-			`"web"`, `[{"from": "a", "to": "web", "period": "8s", "count": 3, "failed": 1, "latencies": [{"up_to": "5ms", "count": 3}]}]`,
+			`"web"`,
+			`[{"from": "a", "to": "web", "period": "8s", "count": 3, "failed": 1, "latencies": [{"up_to": "5ms", ` +
+				`"count": 3}]}]`,
 		},
 		"traffic-series": {`"web db"`, `[{"from": "a", "to": "web", "now": "2000-01-01T00:01:00Z", "pending": 1000,
 			"slots": [{"count": 3, "failed": 1, "latencies": [3], "begin": "2000-01-01T00:00:00Z", "end": "2000-01-01T00:00:10Z"}]}]`},

@@ -16,9 +16,9 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// Heartbeat renews leases through the leader, and stores the call reports of the request. After an error some leases may have been
-// renewed. Retrying the request is harmless. If the caller may not write one of the services, nothing is renewed, and the error is
-// an [operation.Error] with the position of that heartbeat.
+// Heartbeat renews leases through the leader, and stores the call reports of the request. After an error some leases
+// may have been renewed. Retrying the request is harmless. If the caller may not write one of the services, nothing is
+// renewed, and the error is an [operation.Error] with the position of that heartbeat.
 func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequest) (api.HeartbeatResponse, error) {
 	response := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
 	err := cmp.Or(n.authorizeHeartbeats(caller, r.Instances), validateHeartbeats(r))
@@ -40,7 +40,8 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	return response, nil
 }
 
-// authorizeHeartbeats checks the permission for each heartbeat, and the credentials once: a request can have 10,000 heartbeats.
+// authorizeHeartbeats checks the permission for each heartbeat, and the credentials once: a request can have 10,000
+// heartbeats.
 func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) error {
 	for position, h := range heartbeats {
 		if !n.allows(caller, auth.Write, h.Service) {
@@ -50,8 +51,8 @@ func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) er
 	return n.authorizeAny(caller)
 }
 
-// HeartbeatOne renews the lease of one instance. Unlike [Node.Heartbeat], it returns an error of package registry if the instance
-// is missing or superseded.
+// HeartbeatOne renews the lease of one instance. Unlike [Node.Heartbeat], it returns an error of package registry if
+// the instance is missing or superseded.
 func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat) error {
 	if err := cmp.Or(n.authorize(caller, auth.Write, h.Service), validateHeartbeat(h)); err != nil {
 		return err
@@ -84,8 +85,8 @@ func (n *Node) renew(ctx context.Context, caller Caller, heartbeats []api.Heartb
 	return response, err
 }
 
-// renewCheck sends a write as a heartbeat if it only repeats the result of a TTL check. Unless it returns true or an error, the write
-// must be committed.
+// renewCheck sends a write as a heartbeat if it only repeats the result of a TTL check. Unless it returns true or an
+// error, the write must be committed.
 func (n *Node) renewCheck(ctx context.Context, caller Caller, w fsm.Write) (result WriteResult, renewed bool, err error) {
 	report, ok := w.Operations[0].(operation.ReportHealth)
 	if !ok || report.Check == "" || len(w.Operations) > 1 || w.Key != "" {
@@ -110,7 +111,7 @@ func (n *Node) renewCheck(ctx context.Context, caller Caller, w fsm.Write) (resu
 }
 
 func validateHeartbeats(r api.HeartbeatRequest) error {
-	if count := len(r.Instances); count == 0 && len(r.Calls) == 0 && r.Listener == nil || count > api.MaxHeartbeats {
+	if count := len(r.Instances); (count == 0 && len(r.Calls) == 0 && r.Listener == nil) || count > api.MaxHeartbeats {
 		return invalid("instances", "must have 1 to %d elements, not %d", api.MaxHeartbeats, count)
 	}
 	for position, h := range r.Instances {

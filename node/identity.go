@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// IssueCertificate signs a certificate for a service. It needs no leader, and writes nothing. The error is [fault.ErrConflict] if this
-// node can't sign.
+// IssueCertificate signs a certificate for a service. It needs no leader, and writes nothing. The error is
+// [fault.ErrConflict] if this node can't sign.
 func (n *Node) IssueCertificate(ctx context.Context, caller Caller, r api.CertificateRequest) (issued auth.IssuedCertificate, err error) {
 	if n.config.Access == nil || n.config.Access.SignService == nil {
 		return issued, fmt.Errorf("%w: identities need a secure cluster: start its nodes with --tls-dir, or try 'muster dev --secure'", fault.ErrConflict)
@@ -44,8 +44,8 @@ func (n *Node) reportListener(caller Caller, r api.ListenerReport) {
 	}
 }
 
-// ServiceAccess returns the access rules of a service in a view, and who has connected to its instances. That shows the names and addresses
-// of other clients, so it needs the permission to write the service.
+// ServiceAccess returns the access rules of a service in a view, and who has connected to its instances. That shows the
+// names and addresses of other clients, so it needs the permission to write the service.
 func (n *Node) ServiceAccess(ctx context.Context, caller Caller, v View, service string) (api.ServiceAccess, error) {
 	if err := cmp.Or(n.authorize(caller, auth.Write, service), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.ServiceAccess{}, err

@@ -14,8 +14,8 @@ import (
 // defaultTransitions is the limit of a query that has none.
 const defaultTransitions = 1_000
 
-// History returns the transitions of an instance, the newest first. They are kept for some time after the instance was removed.
-// After that, the error is [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
+// History returns the transitions of an instance, the newest first. They are kept for some time after the instance was
+// removed. After that, the error is [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
 func (v View) History(service, id string) ([]api.Transition, error) {
 	v.caller = v.caller.withoutPublic()
 	if err := v.authorize(service); err != nil {

@@ -24,13 +24,15 @@ const (
 	// maxFilterTime is how long a filter may run for one response.
 	maxFilterTime = 5 * time.Second
 
-	// smallRequest is how many bytes of each request are exempt from the quota. The connection limit already accounts for them.
+	// smallRequest is how many bytes of each request are exempt from the quota.
+	// The connection limit already accounts for them.
 	smallRequest = 4 << 10
 
 	// reportMemory is the memory reserved for a request that collects reports from all nodes.
 	reportMemory = 1 << 20
 
-	// decodedSize is the memory used per received byte. A request is decoded, copied, and encoded for the log and the response.
+	// decodedSize is the memory used per received byte.
+	// A request is decoded, copied, and encoded for the log and the response.
 	decodedSize = 4
 
 	// writeBytes limits the memory of one client's in-flight writes. It fits the largest batch, or more
@@ -117,18 +119,19 @@ func (l *limits) metrics() []prometheus.Collector {
 	return metrics
 }
 
-// LimitConnections returns a listener that closes connections if the node has too many. Each connection is a [*quota.Conn]. The front end
-// (the HTTP or DNS server) must report idle connections with [quota.Conn.SetIdle].
+// LimitConnections returns a listener that closes connections if the node has too many. Each connection is a
+// [*quota.Conn]. The front end (the HTTP or DNS server) must report idle connections with [quota.Conn.SetIdle].
 func (n *Node) LimitConnections(l net.Listener) net.Listener { return n.limits.connections.Limit(l) }
 
 // CountSlowClient counts a request that a front end has ended because its client sent or read too slowly.
 func (n *Node) CountSlowClient() { n.limits.slowClients.Add(1) }
 
-// Admit reserves memory for an authenticated caller's request. bytes is the received or expected request size. Heartbeats
-// have limits of their own. The front end must call [Caller.Release] after it has sent the response, even after an error.
+// Admit reserves memory for an authenticated caller's request. bytes is the received or expected request size.
+// Heartbeats have limits of their own. The front end must call [Caller.Release] after it has sent the response, even
+// after an error.
 //
-// The error is [api.ErrRateLimited] if the caller uses too much, and [fault.ErrOverloaded] if other clients do. All methods that take a
-// Caller can return these errors.
+// The error is [api.ErrRateLimited] if the caller uses too much, and [fault.ErrOverloaded] if other clients do. All
+// methods that take a Caller can return these errors.
 func (n *Node) Admit(c Caller, bytes int, heartbeats bool) (Caller, error) {
 	c.requestMemory, c.heartbeats = bytes*decodedSize, heartbeats
 	c.memory = new(n.limits.of(c).memory.NewReservation(c.account()))
@@ -140,8 +143,9 @@ func (c Caller) account() quota.Client {
 	return quota.Client{Address: c.Address, Credential: cmp.Or(c.tokenID, c.operator)}
 }
 
-// Reserve charges memory to the caller until the request ends, such as an unsent response. If other requests may reserve the same memory,
-// shared is a pointer to that memory. Otherwise shared is nil. A caller that was not admitted has no limit.
+// Reserve charges memory to the caller until the request ends, such as an unsent response. If other requests may
+// reserve the same memory, shared is a pointer to that memory. Otherwise shared is nil. A caller that was not admitted
+// has no limit.
 func (c Caller) Reserve(shared any, bytes int) error {
 	if c.memory == nil {
 		return nil
@@ -156,9 +160,9 @@ func (c Caller) Release() {
 	}
 }
 
-// Compute waits in the caller's queue for the CPUs and calls work. Use it for work whose cost depends on client input, such as a
-// large body or a filter. The work must not block on the client. It must pass its context to filters: the context ends with the
-// request, or after 5 s.
+// Compute waits in the caller's queue for the CPUs and calls work. Use it for work whose cost depends on client input,
+// such as a large body or a filter. The work must not block on the client. It must pass its context to filters: the
+// context ends with the request, or after 5 s.
 func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context) error) error {
 	return n.compute(ctx, c, n.limits.of(c).maxWait, work)
 }

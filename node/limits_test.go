@@ -49,7 +49,8 @@ func TestSlowFiltersDelayOnlyTheirClient(t *testing.T) {
 			{"the same client", greedy, 4 * time.Second},
 		} {
 			start := time.Now()
-			if _, err := n.CompileFilter(t.Context(), c.caller, "port == 80"); err != nil || time.Since(start) != c.wait {
+			if _, err := n.CompileFilter(t.Context(), c.caller, "port == 80"); err != nil ||
+				time.Since(start) != c.wait {
 				t.Errorf("%s: %v after %s, want success after %s", c.name, err, time.Since(start), c.wait)
 			}
 		}
@@ -85,7 +86,8 @@ func TestFullRegistryRefusesOnlyGrowth(t *testing.T) {
 		}
 		for _, m := range []*memlog.Member{leader, follower} {
 			for _, op := range []operation.Operation{register(count, "a"), register(0, strings.Repeat("a", 500))} {
-				if err := try(m, op); !errors.Is(err, fault.ErrOverloaded) || !strings.Contains(err.Error(), "limit state") {
+				if err := try(m, op); !errors.Is(err, fault.ErrOverloaded) ||
+					!strings.Contains(err.Error(), "limit state") {
 					t.Errorf("growth at %s: %v, want the limit state", m.Node.Name(), err)
 				}
 			}

@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/registry/consulhost"
 )
 
-// SetHostMaintenance starts or ends the maintenance of a host, which is an address, a name, or "" for the caller's host. It covers all
-// instances on the host or at its address, also later ones. Then it waits up to drain for their callers; see [WriteRequest.Drain].
-// It has the errors of [Node.Write], and may be repeated.
+// SetHostMaintenance starts or ends the maintenance of a host, which is an address, a name, or "" for the caller's
+// host. It covers all instances on the host or at its address, also later ones. Then it waits up to drain for their
+// callers; see [WriteRequest.Drain]. It has the errors of [Node.Write], and may be repeated.
 func (n *Node) SetHostMaintenance(
 	ctx context.Context, caller Caller, name string, m registry.Maintenance, drain time.Duration,
 ) (result api.HostMaintenanceResponse, err error) {
@@ -69,7 +69,8 @@ func (e *Edit) setHostMaintenance(host Host, m registry.Maintenance) {
 	}
 }
 
-// Maintenances returns all instances in maintenance, including deregistered ones, and the hosts if the caller may read all.
+// Maintenances returns all instances in maintenance, including deregistered ones, and the hosts if the caller may read
+// all.
 func (v View) Maintenances() api.MaintenanceList {
 	all := []api.MaintenanceEntry{}
 	for s := range v.Services() {

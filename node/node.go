@@ -57,11 +57,11 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Node serves the callers of one node. All methods are safe for concurrent use. Errors that [api.ErrorCode] knows are meant
-// for the caller. A front end logs other errors, and does not show them.
+// Node serves the callers of one node. All methods are safe for concurrent use. Errors that [api.ErrorCode] knows are
+// meant for the caller. A front end logs other errors, and does not show them.
 //
-// Each method with a [Caller] checks the caller's permissions. It may return [api.ErrUnauthorized] and [api.ErrForbidden] besides the
-// errors that it names.
+// Each method with a [Caller] checks the caller's permissions. It may return [api.ErrUnauthorized] and
+// [api.ErrForbidden] besides the errors that it names.
 type Node struct {
 	config  Config
 	machine *fsm.Machine
@@ -121,8 +121,8 @@ func New(c Config) *Node {
 	return n
 }
 
-// Run forwards heartbeats. While this node is the leader, it expires leases and aborts restores that have stalled. It returns when
-// ctx has ended.
+// Run forwards heartbeats. While this node is the leader, it expires leases and aborts restores that have stalled. It
+// returns when ctx has ended.
 func (n *Node) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	running.Go(func() { n.leases.Run(ctx) })
@@ -156,8 +156,8 @@ func invalid(field, format string, args ...any) error {
 	return &registry.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
 }
 
-// Log is the replicated log as one node sees it. It applies committed entries to the node's state machine. All methods must be
-// safe for concurrent use.
+// Log is the replicated log as one node sees it. It applies committed entries to the node's state machine. All methods
+// must be safe for concurrent use.
 type Log interface {
 	// Propose commits a valid command through the leader. After an error the command was not applied, unless
 	// [fault.IsUnknown] reports true.
@@ -166,13 +166,16 @@ type Log interface {
 	// ProposeAsLeader is like Propose, but returns [fault.ErrNotLeader] if this node is not the leader.
 	ProposeAsLeader(ctx context.Context, command fsm.Command) (fsm.Result, error)
 
-	// ReadIndex returns an index that includes every write that was acknowledged before the call. A quorum has confirmed it.
+	// ReadIndex returns an index that includes every write that was acknowledged before the call.
+	// A quorum has confirmed it.
 	ReadIndex(ctx context.Context) (uint64, error)
 
-	// LeaderIndex is like ReadIndex without the quorum. A leader that does not know yet that it was replaced can return an old index.
+	// LeaderIndex is like ReadIndex without the quorum.
+	// A leader that does not know yet that it was replaced can return an old index.
 	LeaderIndex(ctx context.Context) (uint64, error)
 
-	// MaxCommitIndex returns an index that no committed entry had exceeded when the call began. A quorum has confirmed it.
+	// MaxCommitIndex returns an index that no committed entry had exceeded when the call began.
+	// A quorum has confirmed it.
 	MaxCommitIndex(ctx context.Context) (uint64, error)
 
 	// Age returns how old the state may be. The age is unknown until the node has caught up after its start.
@@ -195,8 +198,8 @@ type Log interface {
 	Elected() <-chan struct{}
 }
 
-// Peers names the nodes of the cluster and carries the calls between them that are not in the log, such as heartbeats. All
-// methods must be safe for concurrent use.
+// Peers names the nodes of the cluster and carries the calls between them that are not in the log, such as heartbeats.
+// All methods must be safe for concurrent use.
 type Peers interface {
 	// ClusterID returns the ID of the cluster, or "" if this node has not joined one.
 	ClusterID() string
@@ -220,6 +223,7 @@ type Peers interface {
 	rpc.Server
 	rpc.Caller
 
-	// CallLeaderIdempotent calls a handler of the leader. It tries again until the leader has responded, so the handler may run again.
+	// CallLeaderIdempotent calls a handler of the leader.
+	// It tries again until the leader has responded, so the handler may run again.
 	CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error)
 }

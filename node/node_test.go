@@ -36,7 +36,9 @@ func newCluster(t *testing.T) cluster {
 const ttl = 3 * time.Second
 
 func registration(id string) operation.Operation {
-	i := registry.Instance{Service: "web", ID: id, Address: "127.0.0.1", Port: 80, Lease: &registry.Lease{TTL: registry.Duration(ttl)}}
+	i := registry.Instance{
+		Service: "web", ID: id, Address: "127.0.0.1", Port: 80, Lease: &registry.Lease{TTL: registry.Duration(ttl)},
+	}
 	return operation.Register{Instance: i}
 }
 
@@ -65,8 +67,10 @@ func TestReadsOfAFollowerThatIsBehind(t *testing.T) {
 			c.follower.Pause()
 			write(t, c.follower, 0, registration("a"))
 			time.Sleep(time.Second)
-			if view := read(t, c.follower, node.Consistency{}); len(slices.Collect(view.Services())) != 0 || view.Age != time.Second {
-				t.Errorf("a local read has %d services and the age %s, want 0 and 1s", len(slices.Collect(view.Services())), view.Age)
+			if view := read(t, c.follower, node.Consistency{}); len(slices.Collect(view.Services())) != 0 ||
+				view.Age != time.Second {
+				t.Errorf("a local read has %d services and the age %s, want 0 and 1s",
+					len(slices.Collect(view.Services())), view.Age)
 			}
 			time.AfterFunc(time.Second, c.follower.Resume)
 			if view := read(t, c.follower, consistency); len(slices.Collect(view.Services())) != 1 {
@@ -81,7 +85,9 @@ func TestFollowerThatIsBehindLogsAChangeOfAccessRules(t *testing.T) {
 		c, log := newCluster(t), new(testutil.LogBuffer)
 		behind := c.Join("n3", "", func(c *node.Config) { c.Logger = slog.New(slog.NewTextHandler(log, nil)) })
 		allow := func(m *memlog.Member, caller string) {
-			change := fsm.PolicyChange{Policy: registry.Policy{Service: "web", Access: &registry.Access{Allow: []string{caller}}}}
+			change := fsm.PolicyChange{
+				Policy: registry.Policy{Service: "web", Access: &registry.Access{Allow: []string{caller}}},
+			}
 			if _, _, err := m.Node.ChangePolicy(t.Context(), node.Caller{}, change, 0); err != nil {
 				t.Fatal(err)
 			}
@@ -132,9 +138,11 @@ func TestInvalidWritesDoNotReachTheLog(t *testing.T) {
 		"invalid operation":   {Operations: []operation.Operation{a, registration("a b")}},
 		"same instance twice": {Operations: []operation.Operation{a, a}},
 		"same default id":     {Operations: []operation.Operation{registration(""), registration("127.0.0.1:80")}},
-		"long key":            {Operations: []operation.Operation{a}, Key: strings.Repeat("k", api.MaxIdempotencyKey+1)},
-		"long drain":          {Operations: []operation.Operation{a}, Drain: api.MaxDrain + 1},
-		"drain of a batch":    {Operations: []operation.Operation{a, b}, Drain: time.Second},
+		"long key": {
+			Operations: []operation.Operation{a}, Key: strings.Repeat("k", api.MaxIdempotencyKey+1),
+		},
+		"long drain":       {Operations: []operation.Operation{a}, Drain: api.MaxDrain + 1},
+		"drain of a batch": {Operations: []operation.Operation{a, b}, Drain: time.Second},
 	} {
 		if _, err := c.follower.Node.Write(t.Context(), node.Caller{}, request); !errors.Is(err, registry.ErrInvalid) {
 			t.Errorf("%s: got %v, want an invalid request", name, err)
@@ -166,17 +174,20 @@ func TestLeaseLastsWhileHeartbeatsArriveAtAnyLeader(t *testing.T) {
 		for _, leader := range []*memlog.Member{c.leader, c.follower, c.leader} {
 			time.Sleep(ttl - time.Second)
 			c.SetLeader(leader)
-			if err := c.follower.Node.HeartbeatOne(t.Context(), node.Caller{}, api.Heartbeat{Service: "web", ID: "a"}); err != nil {
+			if err := c.follower.Node.HeartbeatOne(t.Context(), node.Caller{},
+				api.Heartbeat{Service: "web", ID: "a"}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		last := time.Now()
-		view, err := c.follower.Node.Wait(t.Context(), node.Caller{}, node.Consistency{}, node.Poll{After: 1, Timeout: time.Minute})
+		view, err := c.follower.Node.Wait(t.Context(), node.Caller{}, node.Consistency{},
+			node.Poll{After: 1, Timeout: time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if i, _ := view.Instance("web", "a"); !i.Expired || time.Since(last) < ttl {
-			t.Errorf("expired = %t after %s without a heartbeat, want the expiry after %s", i.Expired, time.Since(last), ttl)
+			t.Errorf("expired = %t after %s without a heartbeat, want the expiry after %s", i.Expired,
+				time.Since(last), ttl)
 		}
 	})
 }
@@ -190,7 +201,8 @@ func TestDrainWaitsForAWatchOnAnotherNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer w.Close()
-		if got := write(t, c.leader, time.Second, registration("a")).Drain.Unconfirmed; !slices.Equal(got, []string{"gateway"}) {
+		if got := write(t, c.leader, time.Second, registration("a")).Drain.Unconfirmed; !slices.Equal(got,
+			[]string{"gateway"}) {
 			t.Errorf("unconfirmed: %q, want gateway", got)
 		}
 	})

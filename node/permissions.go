@@ -35,22 +35,22 @@ type Access struct {
 func (n *Node) allows(c Caller, permission auth.Permission, service string) bool {
 	access := n.config.Access
 	return access == nil || c.chain != nil ||
-		c.token != nil && c.token.Permissions.Allows(permission, service) ||
-		permission == auth.Read && !c.ignorePublic && service != registry.HostService && access.Public.Match(service)
+		(c.token != nil && c.token.Permissions.Allows(permission, service)) ||
+		(permission == auth.Read && !c.ignorePublic && service != registry.HostService && access.Public.Match(service))
 }
 
-// withoutPublic returns the caller with only its own permissions. [Access.Public] opens the instances of a service, but not its history,
-// callers and watchers, which have the names and addresses of other clients.
+// withoutPublic returns the caller with only its own permissions. [Access.Public] opens the instances of a service, but
+// not its history, callers and watchers, which have the names and addresses of other clients.
 func (c Caller) withoutPublic() Caller {
 	c.ignorePublic = true
 	return c
 }
 
-// maySeeCall reports whether a caller may know that an application calls or watches a service. It must be able to read both, and one of
-// them with its own permissions.
+// maySeeCall reports whether a caller may know that an application calls or watches a service. It must be able to read
+// both, and one of them with its own permissions.
 func (n *Node) maySeeCall(c Caller, from, to string) bool {
 	own := c.withoutPublic()
-	return n.mayList(own, from) && n.mayList(c, to) || n.mayList(c, from) && n.mayList(own, to)
+	return (n.mayList(own, from) && n.mayList(c, to)) || (n.mayList(c, from) && n.mayList(own, to))
 }
 
 // readable returns a function that reports whether a caller may read a service. Lists show no other services, and never
@@ -63,8 +63,9 @@ func (n *Node) mayList(c Caller, service string) bool {
 	return service != registry.HostService && n.allows(c, auth.Read, service)
 }
 
-// authorize returns nil if a caller has a permission. The service is "" for permissions without one. Otherwise the error names the
-// permission. It is an [api.ErrForbidden], or an [api.ErrUnauthorized] for a caller without valid credentials.
+// authorize returns nil if a caller has a permission. The service is "" for permissions without one. Otherwise the
+// error names the permission. It is an [api.ErrForbidden], or an [api.ErrUnauthorized] for a caller without valid
+// credentials.
 func (n *Node) authorize(c Caller, permission auth.Permission, service string) error {
 	if err := n.checkCredentials(c); err != nil {
 		return n.refuse(c, err)
@@ -84,7 +85,8 @@ func (n *Node) authorize(c Caller, permission auth.Permission, service string) e
 	return n.refuse(c, refusal)
 }
 
-// authorizeFilter is [Node.authorize] for a list that may be limited to one service. The full list, "", needs no permission.
+// authorizeFilter is [Node.authorize] for a list that may be limited to one service.
+// The full list, "", needs no permission.
 func (n *Node) authorizeFilter(c Caller, service string) error {
 	if service == "" {
 		return nil
@@ -114,8 +116,8 @@ func (n *Node) authorizeOperator(ctx context.Context, c Caller) error {
 // maxTokenAge is how old the state of a node may be when it lets a token change something.
 const maxTokenAge = time.Second
 
-// confirmToken must precede each change. If the state of this node is old, it catches up and checks the token again. Otherwise a
-// node that was down or cut off would pass the writes of a revoked token on to the leader.
+// confirmToken must precede each change. If the state of this node is old, it catches up and checks the token again.
+// Otherwise a node that was down or cut off would pass the writes of a revoked token on to the leader.
 func (n *Node) confirmToken(ctx context.Context, c Caller) error {
 	if c.token == nil {
 		return nil
@@ -144,8 +146,8 @@ func (n *Node) logChange(c Caller, err error, message string, args ...any) {
 	audit.Log(n.config.Logger, slog.LevelInfo, err, message, args...)
 }
 
-// Me tells a caller its name and what it may do, including what other permissions imply. In an insecure cluster, every caller may do
-// everything.
+// Me tells a caller its name and what it may do, including what other permissions imply.
+// In an insecure cluster, every caller may do everything.
 func (n *Node) Me(_ context.Context, c Caller) (api.Me, error) {
 	if err := n.authorizeAny(c); err != nil {
 		return api.Me{}, err

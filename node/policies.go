@@ -36,8 +36,8 @@ func (v View) Policies() api.PolicyList {
 	return list
 }
 
-// ChangePolicy sets or deletes a policy, and returns the index of the change. The key, the drain and the errors are those of [Node.Write].
-// Unless the caller is an operator, the access rules stay as they are.
+// ChangePolicy sets or deletes a policy, and returns the index of the change. The key, the drain and the errors are
+// those of [Node.Write]. Unless the caller is an operator, the access rules stay as they are.
 func (n *Node) ChangePolicy(ctx context.Context, caller Caller, c fsm.PolicyChange, drain time.Duration) (api.PolicyResponse, uint64, error) {
 	limits := WriteRequest{Key: c.Key, Drain: drain}
 	c.Policy, c.Key, c.By = c.Policy.Normalize(), caller.ownKey(c.Key), caller.client()
@@ -76,8 +76,9 @@ func (n *Node) ChangePolicy(ctx context.Context, caller Caller, c fsm.PolicyChan
 	return response, result.Index, nil
 }
 
-// withoutSplit yields the instances of a service for clients that can't split their calls: those of DNS and of Consul's API. Instances with
-// a share of 0 are in maintenance there, unless the service has no other healthy ones. So a rollback reaches these clients too.
+// withoutSplit yields the instances of a service for clients that can't split their calls: those of DNS and of Consul's
+// API. Instances with a share of 0 are in maintenance there, unless the service has no other healthy ones. So a
+// rollback reaches these clients too.
 func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	policy := s.Policy()
 	if policy == nil || !hasHealthyShare(s, policy.Split) {

@@ -9,12 +9,13 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// Ready returns nil if an orchestrator may stop the next node: this one has a valid certificate, knows a leader, has received
-// everything that it had missed at its start, and votes unless it is a read replica. Otherwise the error says what is missing. Reads
-// and writes do not wait for the vote.
+// Ready returns nil if an orchestrator may stop the next node: this one has a valid certificate, knows a leader, has
+// received everything that it had missed at its start, and votes unless it is a read replica. Otherwise the error says
+// what is missing. Reads and writes do not wait for the vote.
 func (n *Node) Ready() error { return n.ready(n.log.FollowError()) }
 
-// ReadyWithoutLeader is like [Node.Ready], but a node that was ready stays so while it finds no leader. It still serves reads then.
+// ReadyWithoutLeader is like [Node.Ready], but a node that was ready stays so while it finds no leader.
+// It still serves reads then.
 func (n *Node) ReadyWithoutLeader() error {
 	if _, caughtUp := n.log.Age(); !caughtUp {
 		return n.Ready()
@@ -54,8 +55,8 @@ func (n *Node) usable() error { return cmp.Or(n.peers.Removed(), n.machine.Healt
 // ErrShuttingDown is the error of calls that [Node.BeginShutdown] has ended.
 var ErrShuttingDown = fmt.Errorf("%w: the node is stopping; ask another one", fault.ErrNotReady)
 
-// BeginShutdown makes the node not ready, and ends all calls that may take long: watches, waiting reads, drains and restores.
-// Other calls still work, so that front ends can finish their requests.
+// BeginShutdown makes the node not ready, and ends all calls that may take long: watches, waiting reads, drains and
+// restores. Other calls still work, so that front ends can finish their requests.
 func (n *Node) BeginShutdown() { n.beginShutdown() }
 
 // ShuttingDown reports whether [Node.BeginShutdown] was called.

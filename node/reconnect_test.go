@@ -40,7 +40,8 @@ func TestNewLeaderWaitsWhileClientsReconnect(t *testing.T) {
 				for second := 1; second <= test.expiry+1; second++ {
 					time.Sleep(time.Second)
 					for n := 0; n < test.perSecond && second <= test.seconds; n++ {
-						go pipes.DialContext(t.Context(), "tcp", listener.Addr().String()) //nolint:errcheck // After an error, Accept blocks.
+						//nolint:errcheck // After an error, Accept blocks.
+						go pipes.DialContext(t.Context(), "tcp", listener.Addr().String())
 						if conn, err := listener.Accept(); err == nil && test.closed {
 							_ = conn.Close()
 						}
@@ -62,7 +63,8 @@ func newLeaderWithLease(t *testing.T) *memlog.Member {
 	leader := log.Join("n1", "")
 	i := registry.Instance{Service: "web", ID: "a", Address: "127.0.0.1", Port: 80}
 	i.Lease = &registry.Lease{TTL: registry.Duration(15 * time.Second)}
-	if _, err := leader.Propose(t.Context(), fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i}}}); err != nil {
+	if _, err := leader.Propose(t.Context(),
+		fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i}}}); err != nil {
 		t.Fatal(err)
 	}
 	log.SetLeader(leader)

@@ -11,7 +11,8 @@ import (
 	"github.com/musterhq/muster/cluster/rpc"
 )
 
-// Calls that only one node can handle. A load balancer may send the request to any node, so it names its node, and the others relay it.
+// Calls that only one node can handle. A load balancer may send the request to any node, so it names its node, and the
+// others relay it.
 const (
 	callSelf     rpc.Method[rpc.None, api.Self]      = "node-self"
 	callDiagnose rpc.Method[rpc.None, api.Diagnosis] = "node-diagnose"
@@ -24,8 +25,8 @@ const (
 	diagnosisTimeout = 5 * time.Second
 )
 
-// relayTo returns a sender to the node with a Raft ID. Its error is that of the handler, [fault.ErrNodeNotFound] if the node is not a
-// member, or [fault.ErrTimeout] if it does not respond.
+// relayTo returns a sender to the node with a Raft ID. Its error is that of the handler, [fault.ErrNodeNotFound] if the
+// node is not a member, or [fault.ErrTimeout] if it does not respond.
 func (n *Node) relayTo(raftID string, timeout time.Duration) rpc.Sender {
 	return func(ctx context.Context, name string, request []byte) ([]byte, error) {
 		if raftID == n.peers.RaftID() {

@@ -21,8 +21,8 @@ import (
 // maxTokenLifetime keeps the time of expiry within the range of its type.
 const maxTokenLifetime = 100 * 365 * 24 * time.Hour
 
-// CreateToken creates a token, and returns it with its secret. The cluster stores only the hash of the secret. The errors are those
-// of [Node.Write], and [fault.ErrConflict] in an insecure cluster.
+// CreateToken creates a token, and returns it with its secret. The cluster stores only the hash of the secret. The
+// errors are those of [Node.Write], and [fault.ErrConflict] in an insecure cluster.
 func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateTokenRequest) (api.CreatedToken, error) {
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return api.CreatedToken{}, err
@@ -46,7 +46,8 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	return api.CreatedToken{Token: apiToken(token), Secret: string(secret)}, nil
 }
 
-// RevokeToken removes the token with an ID, and returns it. The errors are those of [Node.Write], and [api.ErrTokenNotFound].
+// RevokeToken removes the token with an ID, and returns it.
+// The errors are those of [Node.Write], and [api.ErrTokenNotFound].
 func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.Token, error) {
 	revoke := fsm.RevokeToken(id)
 	if err := cmp.Or(n.authorizeOperator(ctx, caller), revoke.Validate()); err != nil {
@@ -79,8 +80,8 @@ func (n *Node) changeTokens(ctx context.Context, command fsm.Command) error {
 	return err
 }
 
-// Tokens lists the tokens by name and age, including expired ones. Without a leader, it reads the state of this node. The
-// errors are those of [Node.Read].
+// Tokens lists the tokens by name and age, including expired ones. Without a leader, it reads the state of this node.
+// The errors are those of [Node.Read].
 func (n *Node) Tokens(ctx context.Context, caller Caller) (api.TokenList, error) {
 	if err := n.authorize(caller, auth.Operator, ""); err != nil {
 		return api.TokenList{}, err
@@ -110,9 +111,9 @@ func apiToken(t *auth.Token) api.Token {
 	return token
 }
 
-// OnRevoked calls f in a new goroutine when the token of a caller is revoked or expires, unless the returned function is called
-// before. A front end uses it to close the connection of a client that does not read.
-// The parameter of f is an [api.ErrUnauthorized].
+// OnRevoked calls f in a new goroutine when the token of a caller is revoked or expires, unless the returned function
+// is called before. A front end uses it to close the connection of a client that does not read. The parameter of f is
+// an [api.ErrUnauthorized].
 func (n *Node) OnRevoked(c Caller, f func(reason error)) (unregister func() bool) {
 	if c.token == nil {
 		return func() bool { return true }
@@ -121,7 +122,8 @@ func (n *Node) OnRevoked(c Caller, f func(reason error)) (unregister func() bool
 	return context.AfterFunc(valid, func() { f(context.Cause(valid)) })
 }
 
-// untilRevoked returns a context that also ends when the token of a caller is revoked or expires, with the reason as its cause.
+// untilRevoked returns a context that also ends when the token of a caller is revoked or expires, with the reason as
+// its cause.
 func (n *Node) untilRevoked(ctx context.Context, c Caller) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	unregister := n.OnRevoked(c, cancel)
@@ -131,7 +133,8 @@ func (n *Node) untilRevoked(ctx context.Context, c Caller) (context.Context, con
 	}
 }
 
-// revocations has a context for each token that has made a long call, and ends it at the revocation. It is an [fsm.Observer].
+// revocations has a context for each token that has made a long call, and ends it at the revocation.
+// It is an [fsm.Observer].
 type revocations struct {
 	machine *fsm.Machine
 

@@ -14,16 +14,17 @@ import (
 // Traces reports whether this node records spans. If not, a front end need not look for the trace of a caller.
 func (n *Node) Traces() bool { return n.config.Tracer != nil }
 
-// StartSpan starts the span of a request after [Node.Authenticate], if the request is traced. A front end calls it only if
-// [Node.Traces] reports true. It passes the context on to the node, and ends [Caller.Span] after the response.
+// StartSpan starts the span of a request after [Node.Authenticate], if the request is traced. A front end calls it only
+// if [Node.Traces] reports true. It passes the context on to the node, and ends [Caller.Span] after the response.
 //
-// The traceparent is what the caller has sent, or "". Without a valid one, only a change starts a trace, because applications and
-// dashboards poll. The anonymous callers of a secure cluster are never traced: they could fill the collector, whatever the sampler says.
+// The traceparent is what the caller has sent, or "". Without a valid one, only a change starts a trace, because
+// applications and dashboards poll. The anonymous callers of a secure cluster are never traced: they could fill the
+// collector, whatever the sampler says.
 func (n *Node) StartSpan(
 	ctx context.Context, c Caller, name, traceparent string, changes bool, options ...trace.SpanStartOption,
 ) (context.Context, Caller) {
 	traced, continues := span.WithParent(ctx, traceparent)
-	if !continues && !changes || n.config.Access != nil && c.isAnonymous() {
+	if (!continues && !changes) || (n.config.Access != nil && c.isAnonymous()) {
 		return ctx, c
 	}
 	traced, c.Span = n.config.Tracer.Start(traced, name, append(options, trace.WithSpanKind(trace.SpanKindServer))...)

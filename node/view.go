@@ -16,8 +16,9 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// View is the result of a read: one immutable state of the registry, as far as the caller may read it. Lists omit other services.
-// A method for one of them returns a refusal, whether the service exists or not. Methods take names from [registry.FoldName].
+// View is the result of a read: one immutable state of the registry, as far as the caller may read it. Lists omit other
+// services. A method for one of them returns a refusal, whether the service exists or not. Methods take names from
+// [registry.FoldName].
 type View struct {
 	Age time.Duration // how old the state may be
 
@@ -41,12 +42,12 @@ func (v View) Service(name string) (*catalog.Service, error) {
 	return service, nil
 }
 
-// ChangeIndex returns an index after which no service or member has changed. Unlike [View.Index], it ignores writes that watchers
-// do not see.
+// ChangeIndex returns an index after which no service or member has changed.
+// Unlike [View.Index], it ignores writes that watchers do not see.
 func (v View) ChangeIndex() uint64 { return max(v.state.ChangeIndex(), v.membersIndex()) }
 
-// ServiceIndex returns an index after which a service has not changed. The service need not exist. For [MembersService], the index
-// also covers the members. The error is a refusal.
+// ServiceIndex returns an index after which a service has not changed. The service need not exist. For
+// [MembersService], the index also covers the members. The error is a refusal.
 func (v View) ServiceIndex(name string) (uint64, error) {
 	index := v.state.ChangeLogFloor()
 	if service := cmp.Or(v.state.Service(name), v.state.Tombstone(name)); service != nil {
@@ -58,8 +59,8 @@ func (v View) ServiceIndex(name string) (uint64, error) {
 	return index, v.authorize(name)
 }
 
-// Discover returns the instances of a service that match a query, as a line of JSON in the form of [api.DiscoverResponse]. The
-// caller reserves the bytes until its request ends, and must not change them.
+// Discover returns the instances of a service that match a query, as a line of JSON in the form of
+// [api.DiscoverResponse]. The caller reserves the bytes until its request ends, and must not change them.
 func (v View) Discover(ctx context.Context, name string, query registry.Query) ([]byte, error) {
 	service, err := v.Service(name)
 	if err != nil {
@@ -111,8 +112,8 @@ func (v View) readable(services iter.Seq[*catalog.Service]) iter.Seq[*catalog.Se
 func (v View) mayRead(service string) bool    { return v.node.mayList(v.caller, service) }
 func (v View) authorize(service string) error { return v.node.authorize(v.caller, auth.Read, service) }
 
-// Summaries counts the instances of each service that match a query, in any status. It omits services without a match. Do not
-// change the tags and zones in the result. Call it within [Node.Compute].
+// Summaries counts the instances of each service that match a query, in any status. It omits services without a match.
+// Do not change the tags and zones in the result. Call it within [Node.Compute].
 func (v View) Summaries(ctx context.Context, query registry.Query) ([]api.ServiceSummary, error) {
 	query.Status = "" // The status does not count as a condition.
 	unfiltered := query.IsZero()

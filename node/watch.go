@@ -83,8 +83,8 @@ func (r WatchRequest) size() int {
 	return bytes
 }
 
-// Watch is an open watch. It has no queue: when the caller can receive more, the watch compares the latest state with what the
-// caller has. It must not be used concurrently.
+// Watch is an open watch. It has no queue: when the caller can receive more, the watch compares the latest state with
+// what the caller has. It must not be used concurrently.
 type Watch struct {
 	Index uint64        // of the state when the watch was opened
 	Age   time.Duration // of that state
@@ -100,8 +100,8 @@ type Watch struct {
 	unlist    func()       // removes the watch from [Node.Watchers]
 }
 
-// Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and [registry.ErrInvalid]. If the caller may not
-// read a service that it names, the error is an [operation.Error] with the position of that service.
+// Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and [registry.ErrInvalid]. If the
+// caller may not read a service that it names, the error is an [operation.Error] with the position of that service.
 //
 // In a secure cluster, the watch of an anonymous caller does not acknowledge: it must not delay drains.
 func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch, error) {
@@ -168,7 +168,8 @@ func (n *Node) authorizeWatch(caller Caller, r WatchRequest) error {
 	return nil
 }
 
-// Close closes the watch. Call it once. Drains still wait for an acknowledging watch for some time; see [Node.EndWatch].
+// Close closes the watch. Call it once. Drains still wait for an acknowledging watch for some time; see
+// [Node.EndWatch].
 func (w *Watch) Close() {
 	w.unlist()
 	w.changes.Close()
@@ -180,8 +181,8 @@ func (w *Watch) Close() {
 	}
 }
 
-// Send delivers events to the caller of a watch, and may block until the caller reads them. Without events, it tells the caller
-// that the watch is open.
+// Send delivers events to the caller of a watch, and may block until the caller reads them. Without events, it tells
+// the caller that the watch is open.
 type Send func(events ...watch.Event) error
 
 // bookmarkKind says which bookmark follows the next changes.
@@ -193,8 +194,8 @@ const (
 	ackBookmark // asks for an acknowledgement, because a drain waits
 )
 
-// Run sends events until send fails, ctx ends, the caller's token is revoked or expires, or the node shuts down or misses writes.
-// It returns the reason. The caller can then resume on any node.
+// Run sends events until send fails, ctx ends, the caller's token is revoked or expires, or the node shuts down or
+// misses writes. It returns the reason. The caller can then resume on any node.
 func (w *Watch) Run(ctx context.Context, send Send) error {
 	ctx, cancel := w.node.untilShutdown(ctx)
 	defer cancel()
@@ -235,8 +236,8 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 	}
 }
 
-// start sends the id of an acknowledging watch. If the caller resumes after an index that this node has not applied yet,
-// start waits for it, or resets the watch if the index is not in the log.
+// start sends the id of an acknowledging watch. If the caller resumes after an index that this node has not applied
+// yet, start waits for it, or resets the watch if the index is not in the log.
 func (w *Watch) start(ctx context.Context, send Send) error {
 	if w.ack != nil {
 		id := w.ack.ID() + watchIDSeparator + w.node.peers.RaftID()
@@ -276,7 +277,8 @@ func (w *Watch) sendState(ctx context.Context, send Send, bookmark bookmarkKind)
 	return send(events...)
 }
 
-// computeEvents waits in the caller's queue for the CPUs. A watch buffers no events, so it can wait as long as that takes.
+// computeEvents waits in the caller's queue for the CPUs.
+// A watch buffers no events, so it can wait as long as that takes.
 func (w *Watch) computeEvents(ctx context.Context, bookmark bookmarkKind) (events []watch.Event, err error) {
 	w.caller.Release()
 	err = w.node.compute(ctx, w.caller, 0, func(ctx context.Context) (err error) {
@@ -308,8 +310,8 @@ func (w *Watch) nextEvents(
 	return events, nil
 }
 
-// addTransitions adds the transitions between two indexes to a set of events. The id stays on the last event, so that a client
-// that resumes with the id has the transitions too.
+// addTransitions adds the transitions between two indexes to a set of events. The id stays on the last event, so that a
+// client that resumes with the id has the transitions too.
 func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
 	list := w.node.machine.Transitions(history.Query{
 		Services: w.request.Services, Visible: w.node.readable(w.caller.withoutPublic()), After: after, UpTo: upTo, Limit: defaultTransitions,
@@ -326,20 +328,21 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watc
 	return slices.Insert(events, max(firstID, 0), e), w.caller.Reserve(nil, len(e.Data))
 }
 
-// Acknowledge records the index that the caller of an acknowledging watch has applied. The watch may be open on any node. The error
-// is [api.ErrWatchNotFound] if the watch has ended, [fault.ErrConflict] if the index was not sent, and [fault.ErrTimeout] if the
-// node of the watch does not respond. Only the owner of the watch may do this.
+// Acknowledge records the index that the caller of an acknowledging watch has applied. The watch may be open on any
+// node. The error is [api.ErrWatchNotFound] if the watch has ended, [fault.ErrConflict] if the index was not sent, and
+// [fault.ErrTimeout] if the node of the watch does not respond. Only the owner of the watch may do this.
 func (n *Node) Acknowledge(ctx context.Context, caller Caller, watchID string, index uint64) error {
 	return n.updateWatch(ctx, caller, watchID, watchUpdate{Index: index})
 }
 
-// EndWatch removes an acknowledging watch whose data the caller no longer uses, so that drains do not wait for it. It has the
-// errors of [Node.Acknowledge].
+// EndWatch removes an acknowledging watch whose data the caller no longer uses, so that drains do not wait for it. It
+// has the errors of [Node.Acknowledge].
 func (n *Node) EndWatch(ctx context.Context, caller Caller, watchID string) error {
 	return n.updateWatch(ctx, caller, watchID, watchUpdate{End: true})
 }
 
-// watchIDSeparator joins the two parts of the id that a caller gets: the ID of the watch on its node, and the Raft ID of the node.
+// watchIDSeparator joins the two parts of the id that a caller gets: the ID of the watch on its node, and the Raft ID
+// of the node.
 const watchIDSeparator = "."
 
 // watchUpdate is what the caller of an acknowledging watch tells the node of the watch.
@@ -371,8 +374,8 @@ func (n *Node) updateOwnWatch(_ context.Context, update watchUpdate) (struct{}, 
 	return struct{}{}, n.watchers.Acknowledge(update.Owner, update.ID, update.Index)
 }
 
-// Watchers returns the open watches of a service on all nodes. The service may have no instances. An application is usually named after
-// its service, so the list has only names that [Node.maySeeCall] allows.
+// Watchers returns the open watches of a service on all nodes. The service may have no instances. An application is
+// usually named after its service, so the list has only names that [Node.maySeeCall] allows.
 func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
 	if err := cmp.Or(n.authorize(caller, auth.Read, service), n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
 		return api.WatcherList{}, err

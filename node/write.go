@@ -26,16 +26,16 @@ const writeTimeout = 15 * time.Second
 type WriteRequest struct {
 	Operations []operation.Operation // 1 to [api.MaxOperations], each on another instance
 
-	// Key is an idempotency key, or "". A write with a key that the caller has used before is not applied again, and gets the same
-	// result.
+	// Key is an idempotency key, or "". A write with a key that the caller has used before is not applied again, and
+	// gets the same result.
 	Key string
 
-	// Drain is how long to wait after the write until the acknowledging watches of the service, on all nodes, have the change. It
-	// needs a single operation, and is at most [api.MaxDrain]. 0 means no wait.
+	// Drain is how long to wait after the write until the acknowledging watches of the service, on all nodes, have the
+	// change. It needs a single operation, and is at most [api.MaxDrain]. 0 means no wait.
 	Drain time.Duration
 
-	// fromEdit allows changes to the records of hosts, whose permissions were checked before. The node also chooses the key, so it
-	// can retry the write after an election.
+	// fromEdit allows changes to the records of hosts, whose permissions were checked before. The node also chooses the
+	// key, so it can retry the write after an election.
 	fromEdit bool
 }
 
@@ -46,11 +46,13 @@ type WriteResult struct {
 	Drain   *api.DrainResult   // if a drain was requested
 }
 
-// Write applies the defaults to a write, validates it and commits it through the leader. It returns when a majority has stored
-// the write, or after 15 s. A single report without a key that changes nothing about a TTL check is a heartbeat, and is not written.
+// Write applies the defaults to a write, validates it and commits it through the leader. It returns when a majority has
+// stored the write, or after 15 s. A single report without a key that changes nothing about a TTL check is a heartbeat,
+// and is not written.
 //
 // After an error the write was not applied, unless [fault.IsUnknown] reports true. If the state has refused the write,
-// [fault.IndexOf] returns the index of that decision. The error of one among several operations is an [operation.Error].
+// [fault.IndexOf] returns the index of that decision.
+// The error of one among several operations is an [operation.Error].
 func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteResult, error) {
 	r.Operations = slices.Clone(r.Operations)
 	for i, op := range r.Operations {
@@ -130,8 +132,8 @@ func (n *Node) proposeFor(ctx context.Context, caller Caller, command fsm.Comman
 	return result, err
 }
 
-// propose commits a command that may make the state larger. The leader checks the capacity for the commands of other nodes in
-// [fsm.Machine.CheckCommand], and for its own here.
+// propose commits a command that may make the state larger. The leader checks the capacity for the commands of other
+// nodes in [fsm.Machine.CheckCommand], and for its own here.
 func (n *Node) propose(ctx context.Context, command fsm.Command) (fsm.Result, error) {
 	if n.log.ReadyTerm() != 0 {
 		if err := n.machine.CheckCapacity(command); err != nil {
@@ -180,8 +182,8 @@ func (r WriteRequest) validate() error {
 	return nil
 }
 
-// withWriteTimeout limits a call that changes something. If the call only returns the error of its context, the outcome is
-// unknown.
+// withWriteTimeout limits a call that changes something.
+// If the call only returns the error of its context, the outcome is unknown.
 func withWriteTimeout[T any](ctx context.Context, call func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
@@ -195,8 +197,8 @@ func withWriteTimeout[T any](ctx context.Context, call func(context.Context) (T,
 	return result, fault.Unknown(fmt.Errorf("%w: no result after %s: %w", fault.ErrTimeout, writeTimeout, err))
 }
 
-// LeaderTerm returns the term in which this node may decide as the leader, or 0. A node with a corrupted state decides nothing,
-// although a leadership transfer may take some seconds.
+// LeaderTerm returns the term in which this node may decide as the leader, or 0. A node with a corrupted state decides
+// nothing, although a leadership transfer may take some seconds.
 func (n *Node) LeaderTerm() uint64 {
 	if n.machine.Healthy() != nil {
 		return 0
@@ -204,8 +206,9 @@ func (n *Node) LeaderTerm() uint64 {
 	return n.log.ReadyTerm()
 }
 
-// Decide commits operations that this node has decided on as the leader of a term, such as the expiry of leases. They take effect
-// only in that term. The error is [fault.ErrNotLeader] if this node is not the leader. Decide is not for front ends.
+// Decide commits operations that this node has decided on as the leader of a term, such as the expiry of leases. They
+// take effect only in that term. The error is [fault.ErrNotLeader] if this node is not the leader. Decide is not for
+// front ends.
 func (n *Node) Decide(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error) {
 	write := fsm.Write{Term: term, Operations: ops}
 	if err := write.Validate(); err != nil {

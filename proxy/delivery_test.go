@@ -24,13 +24,15 @@ func TestCallAvoidsAConnectionThatAnotherHasHalfClosed(t *testing.T) {
 		<-t.Context().Done() // So net/http keeps the connection.
 	}))
 	for _, length := range []int{0, 0, 9, maxKeptBody, maxKeptBody + 1} {
-		conn := dial(t, f.address).send(fmt.Sprintf("POST / HTTP/1.1\r\nHost: payments\r\nContent-Length: %d\r\n\r\n%s", length, flood[:length]))
+		conn := dial(t, f.address).send(fmt.Sprintf("POST / HTTP/1.1\r\nHost: payments\r\nContent-Length: %d\r\n\r\n%s",
+			length, flood[:length]))
 		must(t, conn.conn.CloseWrite())
 		f.read(conn.response()).want(fmt.Sprintf("%6d", length))
 	}
 }
 
-// Many servers take a half-close for a cancellation. Their reaction is no reason to send the request again, nor to avoid them.
+// Many servers take a half-close for a cancellation.
+// Their reaction is no reason to send the request again, nor to avoid them.
 func TestCallerThatLeavesCausesNoRetryAndOpensNoBreaker(t *testing.T) {
 	for _, reaction := range []string{"/close", "/respond"} {
 		f := newFixture(t)
@@ -55,7 +57,8 @@ func TestCallerThatLeavesCausesNoRetryAndOpensNoBreaker(t *testing.T) {
 		for _, conn := range callers {
 			conn.rest()
 		}
-		if metrics := f.getDirectly("", "/metrics").body; calls.Load() != 30 || strings.Contains(metrics, "breaker open") {
+		if metrics := f.getDirectly("", "/metrics").body; calls.Load() != 30 ||
+			strings.Contains(metrics, "breaker open") {
 			t.Errorf("%s: the instance got %d calls, want 30 and no open breaker:\n%s", reaction, calls.Load(), metrics)
 		}
 	}
@@ -63,6 +66,7 @@ func TestCallerThatLeavesCausesNoRetryAndOpensNoBreaker(t *testing.T) {
 
 func TestErrorOfTheProxyFollowsAWholeUpload(t *testing.T) {
 	f := newFixture(t)
-	conn := dial(t, f.address).send(fmt.Sprintf("POST / HTTP/1.1\r\nHost: orders\r\nContent-Length: %d\r\n\r\n", len(flood))).send(flood)
+	conn := dial(t, f.address).
+		send(fmt.Sprintf("POST / HTTP/1.1\r\nHost: orders\r\nContent-Length: %d\r\n\r\n", len(flood))).send(flood)
 	f.read(conn.response()).wantError(http.StatusServiceUnavailable, "destination_not_found", "orders")
 }

@@ -24,8 +24,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// These tests play a random script twice, on a direct connection and through the proxy. The test is both the caller and the instance,
-// and writes their bytes itself. Both must observe the same in the two runs.
+// These tests play a random script twice, on a direct connection and through the proxy. The test is both the caller and
+// the instance, and writes their bytes itself. Both must observe the same in the two runs.
 
 // How a side ends its connection or stream.
 const (
@@ -169,7 +169,10 @@ type fields []hpack.HeaderField
 
 func drawFields(t *rapid.T, label string, names ...string) fields {
 	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) hpack.HeaderField {
-		return hpack.HeaderField{Name: oneOf(t, "name", names...), Value: rapid.StringMatching(`([!-~é]([ -~]{0,8}[!-~])?)?`).Draw(t, "value")}
+		return hpack.HeaderField{
+			Name:  oneOf(t, "name", names...),
+			Value: rapid.StringMatching(`([!-~é]([ -~]{0,8}[!-~])?)?`).Draw(t, "value"),
+		}
 	}), 0, 4).Draw(t, label)
 }
 
@@ -195,7 +198,8 @@ type message struct {
 
 func drawMessage(t *rapid.T, label string, lengths ...int) message {
 	m := message{body: drawData(t, label+" body", lengths...), hasLength: rapid.Bool().Draw(t, label+" has a length")}
-	m.header = drawFields(t, label+" header", "x-a", "x_a", "authorization", "set-cookie", "accept-encoding", "content-encoding",
+	m.header = drawFields(t, label+" header", "x-a", "x_a", "authorization", "set-cookie", "accept-encoding",
+		"content-encoding",
 		"content-type", "x-forwarded-for", "forwarded", "traceparent", "location", "date", "checksum")
 	if m.hasLength {
 		m.header = m.header.with("content-length", len(m.body))
@@ -220,7 +224,8 @@ func (m message) http1() (header, half, rest string) {
 	return m.header.with("transfer-encoding", "chunked").lines(), chunk(half), chunk(rest) + "0\r\n" + m.trailer.lines()
 }
 
-// newService registers a listener as a service of its own, so that no script meets the connections or the breakers of another.
+// newService registers a listener as a service of its own, so that no script meets the connections or the breakers of
+// another.
 func (f *fixture) newService() (name string, instance *net.TCPListener) {
 	instance = listen(f.T, "127.0.0.1:0")
 	name = fmt.Sprint("service-", portOf(instance))
@@ -250,9 +255,11 @@ func TestTCPIsLikeDirect(t *testing.T) {
 		case "tunnel":
 			tunnel = "postgres:5432"
 		}
-		ahead, data, lastWords := drawData(t, "sent ahead", 0, 9), drawData(t, "data", 1, 300_000), drawData(t, "last words", 0, 9, 9000)
+		ahead, data, lastWords := drawData(t, "sent ahead", 0, 9), drawData(t, "data", 1, 300_000),
+			drawData(t, "last words", 0, 9, 9000)
 		instanceEndsFirst := rapid.Bool().Draw(t, "the instance ends first")
-		firstEnd, secondEnd := oneOf(t, "first end", halfCloses, closes, resets, "refuses a flood"), oneOf(t, "second end", closes, resets)
+		firstEnd, secondEnd := oneOf(t, "first end", halfCloses, closes, resets, "refuses a flood"),
+			oneOf(t, "second end", closes, resets)
 
 		compareRuns(t, postgres, proxy, func(r *run) {
 			first, second := r.openStream(tunnel, way == "upgrade", ahead)
@@ -260,7 +267,8 @@ func TestTCPIsLikeDirect(t *testing.T) {
 				first, second = second, first
 			}
 			transfer := func(from, to *side) {
-				r.must("write", from.writeWhile(data, func() { to.observeAll(io.LimitReader(to.reader, int64(len(data)))) }))
+				r.must("write",
+					from.writeWhile(data, func() { to.observeAll(io.LimitReader(to.reader, int64(len(data)))) }))
 			}
 			transfer(first, second)
 			if firstEnd == "refuses a flood" {
@@ -269,7 +277,8 @@ func TestTCPIsLikeDirect(t *testing.T) {
 					first.write(lastWords)
 					first.end(resets)
 				})
-				second.observe("the write has failed: %t", errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE))
+				second.observe("the write has failed: %t", errors.Is(err, syscall.ECONNRESET) ||
+					errors.Is(err, syscall.EPIPE))
 				second.observeAll(io.LimitReader(second.reader, int64(len(lastWords))))
 				return
 			}
@@ -384,17 +393,18 @@ func TestHTTP1IsLikeDirect(t *testing.T) {
 			caller, instance, _ := s.begin(r, true)
 			s.respond(caller, instance)
 		}},
-		"the caller ends after its request": {small, all, []string{halfCloses, closes, resets}, func(r *run, s *http1Script, end string) {
-			_, half, rest := s.request.http1()
-			caller := r.dial(s.tunnel)
-			caller.write(s.requestHead(r) + half + rest)
-			caller.end(end)
-			instance := r.accept()
-			instance.readRequest()()
-			if instance.observeAll(instance.reader); end == halfCloses {
-				s.respond(caller, instance)
-			}
-		}},
+		"the caller ends after its request": {small, all, []string{halfCloses, closes, resets},
+			func(r *run, s *http1Script, end string) {
+				_, half, rest := s.request.http1()
+				caller := r.dial(s.tunnel)
+				caller.write(s.requestHead(r) + half + rest)
+				caller.end(end)
+				instance := r.accept()
+				instance.readRequest()()
+				if instance.observeAll(instance.reader); end == halfCloses {
+					s.respond(caller, instance)
+				}
+			}},
 		"the request breaks off": {streamed, small, []string{closes, resets}, func(r *run, s *http1Script, end string) {
 			caller, _, readBody := s.begin(r, false)
 			caller.end(end)
@@ -407,38 +417,44 @@ func TestHTTP1IsLikeDirect(t *testing.T) {
 			instance.end(end)
 			caller.readResponse()
 		}},
-		"the response ends with its connection": {all, small, []string{closes, resets}, func(r *run, s *http1Script, end string) {
-			caller, instance, _ := s.begin(r, true)
-			instance.write("HTTP/1.0 200 OK\r\n\r\n" + s.response.body)
-			instance.end(end)
-			caller.readResponse()
-		}},
-		"the instance reads after its response": {streamed, all, []string{staysOpen, halfCloses}, func(r *run, s *http1Script, end string) {
-			caller, instance, readBody := s.begin(r, false)
-			s.respond(caller, instance)
-			instance.end(end)
-			_, half, rest := s.request.http1()
-			r.must("upload", caller.writeWhile(half+rest, readBody))
-		}},
-		"the instance refuses an upload": {small, small, []string{closes, resets}, func(r *run, s *http1Script, end string) {
-			s.request = message{header: fields{}.with("content-length", len(flood)), hasLength: true}
-			caller, instance, _ := s.begin(r, false)
-			_ = caller.writeWhile(flood, func() { // The proxy discards the rest, so the write fails only on a direct connection.
-				_, _ = instance.reader.ReadByte()
-				_, half, rest := s.response.http1()
-				instance.write(s.responseHead() + half + rest)
+		"the response ends with its connection": {all, small, []string{closes, resets},
+			func(r *run, s *http1Script, end string) {
+				caller, instance, _ := s.begin(r, true)
+				instance.write("HTTP/1.0 200 OK\r\n\r\n" + s.response.body)
 				instance.end(end)
-			})
-			caller.readResponse()
-		}},
+				caller.readResponse()
+			}},
+		"the instance reads after its response": {streamed, all, []string{staysOpen, halfCloses},
+			func(r *run, s *http1Script, end string) {
+				caller, instance, readBody := s.begin(r, false)
+				s.respond(caller, instance)
+				instance.end(end)
+				_, half, rest := s.request.http1()
+				r.must("upload", caller.writeWhile(half+rest, readBody))
+			}},
+		"the instance refuses an upload": {small, small, []string{closes, resets},
+			func(r *run, s *http1Script, end string) {
+				s.request = message{header: fields{}.with("content-length", len(flood)), hasLength: true}
+				caller, instance, _ := s.begin(r, false)
+				// The proxy discards the rest, so the write fails only on a direct connection.
+				_ = caller.writeWhile(flood, func() {
+					_, _ = instance.reader.ReadByte()
+					_, half, rest := s.response.http1()
+					instance.write(s.responseHead() + half + rest)
+					instance.end(end)
+				})
+				caller.readResponse()
+			}},
 	}
 	f := newFixture(t)
 	rapid.Check(t, func(t *rapid.T) {
 		course := courses[oneOf(t, "course", slices.Sorted(maps.Keys(courses))...)]
 		s := http1Script{
-			method: oneOf(t, "method", "POST", "PUT", "PATCH"), target: drawTarget(t), absolute: rapid.Bool().Draw(t, "absolute"),
-			request: drawMessage(t, "request", course.requests...), response: drawMessage(t, "response", course.responses...),
-			status: oneOf(t, "status", 200, 302, 413, 500), hints: rapid.Bool().Draw(t, "hints"),
+			method: oneOf(t, "method", "POST", "PUT", "PATCH"), target: drawTarget(t),
+			absolute: rapid.Bool().Draw(t, "absolute"),
+			request:  drawMessage(t, "request", course.requests...),
+			response: drawMessage(t, "response", course.responses...),
+			status:   oneOf(t, "status", 200, 302, 413, 500), hints: rapid.Bool().Draw(t, "hints"),
 		}
 		service, instance := f.newService()
 		s.tunnel, s.host = drawRoute(t, service)
@@ -523,9 +539,11 @@ func TestHTTP2IsLikeDirect(t *testing.T) {
 		service, listener := f.newService()
 		tunnel, host := drawRoute(t, service)
 		request, response := drawMessage(t, "request", 0, 2, 16_000), drawMessage(t, "response", 2, 16_000)
-		course := oneOf(t, "course", "a whole call", "the caller closes", "the caller cancels", "the response breaks off")
+		course := oneOf(t, "course", "a whole call", "the caller closes", "the caller cancels",
+			"the response breaks off")
 		early := !request.hasLength && course != "the caller closes" && rapid.Bool().Draw(t, "early response")
-		requestHead := append(fields{}.with(":method", "POST").with(":scheme", "http").with(":authority", host).with(":path", drawTarget(t)), request.header...)
+		requestHead := append(fields{}.with(":method", "POST").with(":scheme", "http").with(":authority", host).
+			with(":path", drawTarget(t)), request.header...)
 		responseHead := append(fields{}.with(":status", oneOf(t, "status", 200, 413, 500)), response.header...)
 
 		compareRuns(t, listener, f.address, func(r *run) {

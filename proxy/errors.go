@@ -29,9 +29,9 @@ var (
 	errRequestBody = errors.New("the body of the request can't be read")
 )
 
-// proxyError is an error type of RFC 9209, section 2.3, with the status that the proxy returns. The status is 502, 503 or 504,
-// also where the RFC suggests another: a caller must not take it for a response from the service, such as 404. Only a refusal by
-// the access rules has 403, because that is the decision of the service.
+// proxyError is an error type of RFC 9209, section 2.3, with the status that the proxy returns. The status is 502, 503
+// or 504, also where the RFC suggests another: a caller must not take it for a response from the service, such as 404.
+// Only a refusal by the access rules has 403, because that is the decision of the service.
 type proxyError struct {
 	name   string
 	status int
@@ -120,7 +120,8 @@ const maxDetails = 500
 // writeError responds with an error of the proxy. The cause is in the body and in the header Proxy-Status.
 func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	e := classify(err)
-	w.Header().Set("Proxy-Status", fmt.Sprintf("%s; error=%s; details=%s", proxyName, e.name, strconv.Quote(detailsOf(err))))
+	w.Header().
+		Set("Proxy-Status", fmt.Sprintf("%s; error=%s; details=%s", proxyName, e.name, strconv.Quote(detailsOf(err))))
 	if isGRPC(r.ProtoMajor, r.Header) {
 		// With another HTTP status than 200, many clients of gRPC ignore these headers.
 		w.Header().Set("Content-Type", "application/grpc")
@@ -130,12 +131,14 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	body := "muster proxy: " + escape.Line(err.Error()) + "\n"
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	w.Header().Set("Content-Length", strconv.Itoa(len(body))) // so that the response is complete before the handler returns
+	// so that the response is complete before the handler returns
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(e.status)
 	_, _ = io.WriteString(w, body)
 }
 
-// detailsOf returns the cause for a header, without the characters that a structured one can't contain (RFC 9651, section 3.3.3).
+// detailsOf returns the cause for a header, without the characters that a structured one can't contain (RFC 9651,
+// section 3.3.3).
 func detailsOf(err error) string {
 	details := strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {

@@ -48,7 +48,8 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		{"ftp://closing", 502, "http_request_error", "use http"},
 		{"http:http://other", 502, "http_request_error", "neither a path"},
 	} {
-		f.read(dial(t, f.address).send("GET "+test.target+"/ HTTP/1.1\r\nHost: closing\r\n\r\n").response()).wantError(test.status, test.name, test.cause)
+		f.read(dial(t, f.address).send("GET "+test.target+"/ HTTP/1.1\r\nHost: closing\r\n\r\n").response()).
+			wantError(test.status, test.name, test.cause)
 	}
 }
 

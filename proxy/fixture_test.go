@@ -139,7 +139,9 @@ func (f *fixture) request(method, target string, body io.Reader) *http.Request {
 // open sends a request like an application whose http_proxy is set. The test closes the response.
 func (f *fixture) open(r *http.Request) *http.Response {
 	f.Helper()
-	return f.openWith(&http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: f.address}), DisableCompression: true}, r)
+	return f.openWith(&http.Transport{
+		Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: f.address}), DisableCompression: true,
+	}, r)
 }
 
 func (f *fixture) openWith(transport *http.Transport, r *http.Request) *http.Response {
@@ -196,7 +198,8 @@ func (r reply) wantError(status int, name, cause string) {
 	header := r.Header.Get("Proxy-Status")
 	details, ok := strings.CutPrefix(header, "muster; error="+name+`; details="`)
 	if r.StatusCode != status || !ok || !strings.Contains(details, cause) || !strings.Contains(r.body, cause) {
-		r.Fatalf("got %s with Proxy-Status %q and the body %q, want status %d, %s and %q", r.Status, header, r.body, status, name, cause)
+		r.Fatalf("got %s with Proxy-Status %q and the body %q, want status %d, %s and %q", r.Status, header, r.body,
+			status, name, cause)
 	}
 }
 

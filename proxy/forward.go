@@ -18,11 +18,11 @@ import (
 // closedPortInterval is how often a [Forwarder] tries the port of its application while that is closed.
 const closedPortInterval = 100 * time.Millisecond
 
-// Forwarder accepts mutual TLS for an application on this machine, and joins each connection that the access rules admit with one to the
-// application. It parses no HTTP.
+// Forwarder accepts mutual TLS for an application on this machine, and joins each connection that the access rules
+// admit with one to the application. It parses no HTTP.
 //
-// It opens its port when the application has opened its own, and closes it when the application refuses a connection. So callers without
-// an identity are refused before they send a request, and try another instance.
+// It opens its port when the application has opened its own, and closes it when the application refuses a connection.
+// So callers without an identity are refused before they send a request, and try another instance.
 type Forwarder struct {
 	client              *client.Client
 	listen, application string
@@ -35,21 +35,26 @@ type Forwarder struct {
 	running       sync.WaitGroup
 }
 
-// StartForwarder starts a forwarder between two addresses. The client must have an identity. The caller must call [Forwarder.Close], unless
-// there is an error, which is that of [net.Listen].
+// StartForwarder starts a forwarder between two addresses. The client must have an identity. The caller must call
+// [Forwarder.Close], unless there is an error, which is that of [net.Listen].
 func StartForwarder(c *client.Client, listen, application string) (*Forwarder, error) {
 	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", listen)
 	if err != nil {
 		return nil, err
 	}
-	_ = c.Listener(l).Close() // The port is free. From now on, the client follows the rules, and registers its instance with an identity.
-	f := &Forwarder{client: c, listen: listen, application: application, log: ratelog.New(c.Logger()), connections: newConnections()}
+	// The port is free. From now on, the client follows the rules, and registers its instance with an identity.
+	_ = c.Listener(l).Close()
+	f := &Forwarder{
+		client: c, listen: listen, application: application, log: ratelog.New(c.Logger()),
+		connections: newConnections(),
+	}
 	f.lifetime, f.abort = context.WithCancel(context.Background())
 	f.stopListening = concurrent.Start(f.lifetime, f.run)
 	return f, nil
 }
 
-// Close refuses new connections, and waits while callers still receive what the application has sent. Then it resets those that are left.
+// Close refuses new connections, and waits while callers still receive what the application has sent.
+// Then it resets those that are left.
 func (f *Forwarder) Close() {
 	f.stopListening()
 	for start, last := time.Now(), int64(-1); f.connections.progress() != last && time.Since(start) < stallTimeout; {
@@ -67,7 +72,9 @@ func (f *Forwarder) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if f.isApplicationOpen(ctx) {
 			if err := f.serve(ctx); err != nil {
-				f.log.ErrorContext(ctx, "the port of the instance can't be opened; the application must listen only at the address of --forward", "error", err)
+				f.log.ErrorContext(ctx,
+					"the port of the instance can't be opened; the application must listen only at the address "+
+						"of --forward", "error", err)
 				concurrent.Sleep(ctx, time.Second)
 			}
 		}
@@ -130,5 +137,6 @@ func (f *Forwarder) forward(caller *mtls.Incoming, closePort func()) {
 		return
 	}
 	caller.Confirm()
-	joinAndClose(f.lifetime, f.connections.add(caller), newSocket(application), nil) // The application decides how long to wait for a caller.
+	// The application decides how long to wait for a caller.
+	joinAndClose(f.lifetime, f.connections.add(caller), newSocket(application), nil)
 }

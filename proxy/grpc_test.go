@@ -41,7 +41,8 @@ func (f *fixture) grpcClient(service string) (context.Context, healthpb.HealthCl
 }
 
 func (f *fixture) grpcConn(service string) (context.Context, *grpc.ClientConn) {
-	conn, err := grpc.NewClient("passthrough:///"+f.address, grpc.WithAuthority(service), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("passthrough:///"+f.address, grpc.WithAuthority(service),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	must(f.T, err)
 	ctx, cancel := context.WithTimeout(f.Context(), waitLimit)
 	f.Cleanup(func() { cancel(); _ = conn.Close() })
@@ -69,7 +70,8 @@ func TestGRPC(t *testing.T) {
 
 	_, c = f.grpcClient("orders")
 	_, err = c.Check(ctx, &healthpb.HealthCheckRequest{})
-	if s := status.Convert(err); s.Code() != codes.Unavailable || !strings.HasPrefix(s.Message(), "muster proxy: service not found: no instance of orders") {
+	if s := status.Convert(err); s.Code() != codes.Unavailable ||
+		!strings.HasPrefix(s.Message(), "muster proxy: service not found: no instance of orders") {
 		t.Errorf("got %v, want Unavailable with the cause", err)
 	}
 }
@@ -78,16 +80,20 @@ func TestGRPCCallsOfOneConnectionAvoidAFailingInstance(t *testing.T) {
 	for _, place := range []string{"headers", "trailers"} {
 		t.Run(place, func(t *testing.T) {
 			f := newFixture(t)
-			f.grpcInstance("good", grpc.UnaryInterceptor(func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
-				time.Sleep(3 * time.Millisecond) // its work, which the other instance does not do
-				return h(ctx, r)
-			}))
-			f.grpcInstance("bad", grpc.UnaryInterceptor(func(ctx context.Context, _ any, _ *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
-				if place == "trailers" {
-					_ = grpc.SendHeader(ctx, nil)
-				}
-				return nil, status.Error(codes.Unavailable, "no database")
-			}))
+			f.grpcInstance("good",
+				grpc.UnaryInterceptor(
+					func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
+						time.Sleep(3 * time.Millisecond) // its work, which the other instance does not do
+						return h(ctx, r)
+					}))
+			f.grpcInstance("bad",
+				grpc.UnaryInterceptor(
+					func(ctx context.Context, _ any, _ *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
+						if place == "trailers" {
+							_ = grpc.SendHeader(ctx, nil)
+						}
+						return nil, status.Error(codes.Unavailable, "no database")
+					}))
 			ctx, c := f.grpcClient("payments")
 			failed := 0
 			for range 300 {
@@ -131,7 +137,8 @@ func TestGRPCStatusOfABrokenCall(t *testing.T) {
 				frame, err = framer.ReadFrame()
 			}
 			if _ = framer.WriteSettings(); test.sent != "" {
-				_ = framer.WriteHeaders(fields{}.with(":status", 200).with("content-type", "application/grpc").frame(false))
+				_ = framer.WriteHeaders(fields{}.with(":status", 200).with("content-type", "application/grpc").
+					frame(false))
 				_ = framer.WriteData(1, false, []byte(test.sent))
 			}
 			if test.reset != 0 {
@@ -144,22 +151,26 @@ func TestGRPCStatusOfABrokenCall(t *testing.T) {
 		silent, _ := io.Pipe() // The caller of a bidirectional stream may send nothing for a long time.
 		got := f.read(f.openGRPC(silent))
 		maps.Copy(got.Header, got.Trailer)
-		if got.StatusCode != http.StatusOK || got.body != test.received || got.Header.Get("Grpc-Status") != test.status ||
+		if got.StatusCode != http.StatusOK || got.body != test.received ||
+			got.Header.Get("Grpc-Status") != test.status ||
 			!strings.Contains(got.Header.Get("Grpc-Message"), "instance p1") {
 			t.Errorf("%+v: got %s, %q and %v", test, got.Status, got.body, got.Header)
 		}
 	}
 }
 
-// However a body arrives, all of it is passed on. If it breaks off, only whole messages are, and the beginning of a huge one.
+// However a body arrives, all of it is passed on.
+// If it breaks off, only whole messages are, and the beginning of a huge one.
 func TestGRPCBodyPassesWholeMessages(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var sent []byte
 		for _, length := range rapid.SliceOfN(rapid.IntRange(0, 20), 0, 4).Draw(t, "lengths") {
-			sent = append(binary.BigEndian.AppendUint32(append(sent, 0), uint32(length)), bytes.Repeat([]byte{0xff}, length)...)
+			sent = append(binary.BigEndian.AppendUint32(append(sent, 0), uint32(length)),
+				bytes.Repeat([]byte{0xff}, length)...)
 		}
 		const huge = "\x00\x01\x00\x00\x00a"
-		last, end := oneOf(t, "last", "", "\x00\x00", "\x00\x00\x00\x00\x09abc", huge), oneOf(t, "end", io.EOF, io.ErrUnexpectedEOF)
+		last, end := oneOf(t, "last", "", "\x00\x00", "\x00\x00\x00\x00\x09abc", huge),
+			oneOf(t, "end", io.EOF, io.ErrUnexpectedEOF)
 		want := string(sent)
 		if errors.Is(end, io.EOF) || last == huge {
 			want += last
@@ -169,7 +180,8 @@ func TestGRPCBodyPassesWholeMessages(t *testing.T) {
 			response:   &http.Response{Request: &http.Request{URL: new(url.URL)}},
 		}
 		var got strings.Builder
-		if _, err := io.CopyBuffer(&got, body, make([]byte, rapid.IntRange(1, 64).Draw(t, "buffer"))); err != nil || got.String() != want {
+		if _, err := io.CopyBuffer(&got, body, make([]byte, rapid.IntRange(1, 64).Draw(t, "buffer"))); err != nil ||
+			got.String() != want {
 			t.Errorf("got %q and %v, want %q", got.String(), err, want)
 		}
 	})
@@ -177,11 +189,12 @@ func TestGRPCBodyPassesWholeMessages(t *testing.T) {
 
 func TestGRPCCallDoesNotWaitForOtherStreams(t *testing.T) {
 	f := newFixture(t)
-	f.grpcInstance("p1", grpc.StaticStreamWindowSize(1<<16), grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
-		_ = stream.SendHeader(nil)
-		<-stream.Context().Done()
-		return nil
-	}))
+	f.grpcInstance("p1", grpc.StaticStreamWindowSize(1<<16),
+		grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
+			_ = stream.SendHeader(nil)
+			<-stream.Context().Done()
+			return nil
+		}))
 	ctx, conn := f.grpcConn("payments")
 	upload := &healthpb.HealthCheckRequest{Service: strings.Repeat("x", 1<<20)}
 	for n := range 300 {

@@ -74,7 +74,8 @@ func isInterimResponse(data []byte) bool {
 	return bytes.HasPrefix(data, []byte("HTTP/1.1 1")) && bytes.Count(data, []byte("\r\n\r\n")) == 1
 }
 
-// Write removes the scheme and the host from the request line. net/http can send a raw path that begins with // only as a whole URL.
+// Write removes the scheme and the host from the request line.
+// net/http can send a raw path that begins with // only as a whole URL.
 func (i *instanceConn) Write(p []byte) (int, error) {
 	if i.requested.Swap(true) {
 		return i.socket.Write(p)

@@ -19,9 +19,11 @@ import (
 // durationBuckets are in seconds.
 var durationBuckets = []float64{0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10}
 
-// metrics are the metrics of a proxy. The label service is empty for other hosts and for names that the registry does not know.
+// metrics are the metrics of a proxy. The label service is empty for other hosts and for names that the registry does
+// not know.
 //
-// The metrics of the mesh are not exported: the SDK of OpenTelemetry would add 5% to the CPU time of a call, and 2 MiB of memory.
+// The metrics of the mesh are not exported: the SDK of OpenTelemetry would add 5% to the CPU time of a call, and 2 MiB
+// of memory.
 type metrics struct {
 	handler http.Handler
 
@@ -33,15 +35,20 @@ func newMetrics(c *client.Client, connections func() int, cacheAge func() time.D
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		metric.Gauge("muster_proxy_connections", "Open connections of callers.", nil, func() float64 { return float64(connections()) }),
-		metric.Gauge("muster_proxy_cache_age_seconds", "Time since a node last confirmed the instances of the services in use.", nil,
+		metric.Gauge("muster_proxy_connections", "Open connections of callers.", nil, func() float64 {
+			return float64(connections())
+		}),
+		metric.Gauge("muster_proxy_cache_age_seconds",
+			"Time since a node last confirmed the instances of the services in use.", nil,
 			func() float64 { return cacheAge().Seconds() }),
 	)
 	if mtls.IdentityOf(c) != nil {
 		registry.MustRegister(
-			metric.Gauge("muster_proxy_certificate_expiry_time_seconds", "When the certificate of the identity expires, in seconds since 1970.", nil,
+			metric.Gauge("muster_proxy_certificate_expiry_time_seconds",
+				"When the certificate of the identity expires, in seconds since 1970.", nil,
 				func() float64 { return float64(max(0, c.IdentityStatus().ExpiresAt.Unix())) }),
-			metric.Gauge("muster_proxy_certificate_renewal_failures", "Renewals of the certificate that have failed in a row.", nil,
+			metric.Gauge("muster_proxy_certificate_renewal_failures",
+				"Renewals of the certificate that have failed in a row.", nil,
 				func() float64 { return float64(c.IdentityStatus().Failures) }),
 		)
 	}
@@ -51,13 +58,18 @@ func newMetrics(c *client.Client, connections func() int, cacheAge func() time.D
 	return &metrics{
 		handler: promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}),
 
-		requests: counter("muster_proxy_requests_total", "HTTP requests by the status that the caller got.", "service", "code"),
-		retries:  counter("muster_proxy_retries_total", "Tries of HTTP requests after the first one.", "service"),
-		events:   counter("muster_proxy_balancer_events_total", "New states of circuit breakers, and ejections.", "service", "event"),
-		errors:   counter("muster_proxy_errors_total", "Errors of the proxy itself, by their type in RFC 9209.", "service", "type"),
-		tunnels:  counter("muster_proxy_tunnels_total", "TCP connections that the proxy has opened or tried to open for callers.", "service"),
+		requests: counter("muster_proxy_requests_total", "HTTP requests by the status that the caller got.",
+			"service", "code"),
+		retries: counter("muster_proxy_retries_total", "Tries of HTTP requests after the first one.", "service"),
+		events: counter("muster_proxy_balancer_events_total", "New states of circuit breakers, and ejections.",
+			"service", "event"),
+		errors: counter("muster_proxy_errors_total", "Errors of the proxy itself, by their type in RFC 9209.",
+			"service", "type"),
+		tunnels: counter("muster_proxy_tunnels_total",
+			"TCP connections that the proxy has opened or tried to open for callers.", "service"),
 		duration: promauto.With(registry).NewHistogramVec(prometheus.HistogramOpts{
-			Name: "muster_proxy_request_duration_seconds", Help: "Time until the response headers, with all tries.", Buckets: durationBuckets,
+			Name: "muster_proxy_request_duration_seconds", Help: "Time until the response headers, with all tries.",
+			Buckets: durationBuckets,
 		}, []string{"service"}),
 	}
 }

@@ -40,16 +40,20 @@ func TestMetrics(t *testing.T) {
 	page := f.openWith(new(http.Transport), f.request(http.MethodGet, "http://"+port.Addr().String()+"/metrics", nil))
 	problems, err := promlint.New(page.Body).Lint()
 	if page.StatusCode != http.StatusOK || err != nil || len(problems) > 0 {
-		t.Errorf("the port for metrics has returned %s with the problems %v and the error %v, want none", page.Status, problems, err)
+		t.Errorf("the port for metrics has returned %s with the problems %v and the error %v, want none", page.Status,
+			problems, err)
 	}
 }
 
 func TestOpenCircuitBreakerIsCounted(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "dead", closedPort)
-	eventually(t, "the circuit breaker is open", func() bool { return f.get("http://payments/").StatusCode == http.StatusServiceUnavailable })
+	eventually(t, "the circuit breaker is open", func() bool {
+		return f.get("http://payments/").StatusCode == http.StatusServiceUnavailable
+	})
 	eventually(t, "the event is counted", func() bool {
-		return strings.Contains(f.getDirectly("", "/metrics").body, `muster_proxy_balancer_events_total{event="breaker open",service="payments"}`)
+		return strings.Contains(f.getDirectly("", "/metrics").body,
+			`muster_proxy_balancer_events_total{event="breaker open",service="payments"}`)
 	})
 	f.wantMetrics(`muster_proxy_retries_total{service="payments"}`)
 }

@@ -18,12 +18,14 @@ func TestProxyFollowsThePolicy(t *testing.T) {
 	f := newFixture(t)
 	f.instance("hung", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	f.registry.Register(registry.Instance{
-		Service: "payments", Address: "127.0.0.1", Port: serve(t, respondWith("canary")), Metadata: map[string]string{"version": "2"},
+		Service: "payments", Address: "127.0.0.1", Port: serve(t, respondWith("canary")),
+		Metadata: map[string]string{"version": "2"},
 	})
 	short := registry.Duration(50 * time.Millisecond)
-	f.registry.SetPolicy(registry.Policy{Service: "payments", Split: registry.Split{"2": 0}, PinHeader: "Pin", Routes: []registry.Route{
-		{Prefix: "/call", Timeout: short}, {Prefix: "/try", TryTimeout: short},
-	}})
+	f.registry.SetPolicy(registry.Policy{Service: "payments", Split: registry.Split{"2": 0}, PinHeader: "Pin",
+		Routes: []registry.Route{
+			{Prefix: "/call", Timeout: short}, {Prefix: "/try", TryTimeout: short},
+		}})
 	f.get("http://payments/call").wantError(http.StatusGatewayTimeout, "http_response_timeout", "policy")
 	f.get("http://payments/try").wantError(http.StatusGatewayTimeout, "http_response_timeout", "in time")
 	pinned := f.request(http.MethodGet, "http://payments/", nil)
@@ -33,13 +35,16 @@ func TestProxyFollowsThePolicy(t *testing.T) {
 
 func TestPolicyTimeoutIsADeadlineOfGRPC(t *testing.T) {
 	f := newFixture(t)
-	f.grpcInstance("p1", grpc.UnaryInterceptor(func(ctx context.Context, _ any, _ *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}))
+	f.grpcInstance("p1",
+		grpc.UnaryInterceptor(
+			func(ctx context.Context, _ any, _ *grpc.UnaryServerInfo, _ grpc.UnaryHandler) (any, error) {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}))
 	f.registry.SetPolicy(registry.Policy{Service: "payments", Timeout: registry.Duration(50 * time.Millisecond)})
 	ctx, c := f.grpcClient("payments")
-	if _, err := c.Check(ctx, &healthpb.HealthCheckRequest{}); status.Code(err) != codes.DeadlineExceeded || ctx.Err() != nil {
+	if _, err := c.Check(ctx, &healthpb.HealthCheckRequest{}); status.Code(err) != codes.DeadlineExceeded ||
+		ctx.Err() != nil {
 		t.Errorf("got %v, want DeadlineExceeded from the proxy", err)
 	}
 }

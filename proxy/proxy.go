@@ -28,8 +28,8 @@ const (
 	// connectTimeout limits the time to connect to an instance or to another host.
 	connectTimeout = 10 * time.Second
 
-	// headerTimeout limits how long a caller on another machine may take to send the headers of a request. Idle connections have no
-	// limit: if the proxy closed one, a request in flight would fail.
+	// headerTimeout limits how long a caller on another machine may take to send the headers of a request. Idle
+	// connections have no limit: if the proxy closed one, a request in flight would fail.
 	headerTimeout = time.Minute
 )
 
@@ -37,8 +37,8 @@ const (
 type Config struct {
 	Client *client.Client
 
-	// HTTP accepts HTTP/1 and cleartext HTTP/2. Only if it has a loopback address, the proxy also serves hosts that are not
-	// services, and its own metrics.
+	// HTTP accepts HTTP/1 and cleartext HTTP/2. Only if it has a loopback address, the proxy also serves hosts that are
+	// not services, and its own metrics.
 	HTTP *net.TCPListener
 
 	// TCP maps listeners to the services that their connections go to.
@@ -56,7 +56,8 @@ type Config struct {
 	// Zone is the zone whose instances are preferred, if it is not empty.
 	Zone string
 
-	// TryTimeout limits how long each try waits for the response headers. 0 means the limit of the service's policy, or none.
+	// TryTimeout limits how long each try waits for the response headers.
+	// 0 means the limit of the service's policy, or none.
 	TryTimeout time.Duration
 
 	// Tracers records spans. If it is nil, the trace headers of a request pass unchanged.
@@ -88,8 +89,8 @@ type Proxy struct {
 	running  sync.WaitGroup
 }
 
-// Start starts a proxy. It does not wait for the registry, which may be down. The caller must call [Proxy.Close], unless there is
-// an error.
+// Start starts a proxy. It does not wait for the registry, which may be down.
+// The caller must call [Proxy.Close], unless there is an error.
 func Start(c Config) (*Proxy, error) {
 	ctx, abort := context.WithCancel(context.Background())
 	p := &Proxy{
@@ -157,7 +158,8 @@ func (p *Proxy) openMesh(c Config) error {
 	var errs [3]error
 	p.http1, errs[0] = newReverseProxy(p, false, c.Tracers, options)
 	p.http2, errs[1] = newReverseProxy(p, true, c.Tracers, options)
-	p.dialer, errs[2] = mesh.NewDialer(c.Client, slices.Concat(balancing, []lb.Option{lb.WithOnChange(p.recordEvent)})...)
+	p.dialer, errs[2] = mesh.NewDialer(c.Client,
+		slices.Concat(balancing, []lb.Option{lb.WithOnChange(p.recordEvent)})...)
 	if err := cmp.Or(errs[:]...); err != nil {
 		return err
 	}
@@ -171,11 +173,12 @@ func (p *Proxy) recordEvent(e lb.Event) {
 		event += " " + e.Reason
 	}
 	p.metrics.events.WithLabelValues(e.Service, event).Inc()
-	p.log.Info("balancing has changed", "service", e.Service, "instance", e.Instance, "event", e.Kind, "reason", e.Reason, "cause", e.Cause)
+	p.log.Info("balancing has changed", "service", e.Service, "instance", e.Instance, "event", e.Kind, "reason",
+		e.Reason, "cause", e.Cause)
 }
 
-// Close refuses new connections, and waits until all requests are served and all tunnels are closed. When ctx ends, it resets
-// those that are left, and returns an error with their number. It must be called only once.
+// Close refuses new connections, and waits until all requests are served and all tunnels are closed. When ctx ends, it
+// resets those that are left, and returns an error with their number. It must be called only once.
 func (p *Proxy) Close(ctx context.Context) error {
 	for _, l := range p.listeners {
 		_ = l.Close()

@@ -52,7 +52,8 @@ func TestOnlySmallBodiesOfIdempotentRequestsAreRetried(t *testing.T) {
 // However a body of unknown length arrives, it is passed on unchanged, and is kept if it is small and fast.
 func TestBodyOfUnknownLength(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		sizes := rapid.SliceOfN(rapid.SampledFrom([]int{1, 511, 513, maxKeptBody / 2, maxKeptBody}), 0, 4).Draw(t, "sizes")
+		sizes := rapid.SliceOfN(rapid.SampledFrom([]int{1, 511, 513, maxKeptBody / 2, maxKeptBody}), 0, 4).
+			Draw(t, "sizes")
 		interval := rapid.SampledFrom([]time.Duration{0, 3 * time.Millisecond, time.Hour}).Draw(t, "interval")
 		broken := rapid.Bool().Draw(t, "broken")
 		rapid.SyncTest(t, func(t *rapid.T) {
@@ -79,18 +80,23 @@ func TestBodyOfUnknownLength(t *testing.T) {
 			}
 			synctest.Wait()
 			kept := !broken && want.Len() <= maxKeptBody && time.Duration(len(sizes))*interval < bodyWait
-			if broken != errors.Is(err, errRequestBody) || !broken && string(got) != want.String() || kept != (r.GetBody != nil) {
-				t.Errorf("got %d bytes, the error %v and kept = %t; want %d bytes and %t", len(got), err, r.GetBody != nil, want.Len(), kept)
+			if broken != errors.Is(err, errRequestBody) || (!broken && string(got) != want.String()) ||
+				kept != (r.GetBody != nil) {
+				t.Errorf("got %d bytes, the error %v and kept = %t; want %d bytes and %t", len(got), err,
+					r.GetBody != nil, want.Len(), kept)
 			}
 		})
 	})
 }
 
-// net/http writes the trailers when a read reaches the end of the body. A concurrent read of that map would crash the process.
+// net/http writes the trailers when a read reaches the end of the body.
+// A concurrent read of that map would crash the process.
 func TestBodyWithTrailersIsNotReadInTheBackground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		body := strings.NewReader("small")
-		must(t, prepareBody(&http.Request{Body: io.NopCloser(body), ContentLength: -1, Trailer: http.Header{"Checksum": nil}}))
+		must(t, prepareBody(&http.Request{
+			Body: io.NopCloser(body), ContentLength: -1, Trailer: http.Header{"Checksum": nil},
+		}))
 		if synctest.Wait(); body.Len() < len("small") {
 			t.Error("the body was read")
 		}
@@ -123,7 +129,8 @@ func TestConnectionIsReusedAfterALargeBody(t *testing.T) {
 	f.instance("p1", echoBody)
 	conn, body := dial(t, f.address), strings.Repeat("x", maxKeptBody+1)
 	for range 2 {
-		f.read(conn.send(fmt.Sprintf("POST / HTTP/1.1\r\nHost: payments\r\nContent-Length: %d\r\n\r\n%s", len(body), body)).response()).want(body)
+		f.read(conn.send(fmt.Sprintf("POST / HTTP/1.1\r\nHost: payments\r\nContent-Length: %d\r\n\r\n%s", len(body),
+			body)).response()).want(body)
 	}
 }
 
@@ -147,7 +154,8 @@ func TestInstanceRespondsToExpect(t *testing.T) {
 		echoBody(w, r)
 	})
 	const request = "PUT %s HTTP/1.1\r\nHost: payments\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n"
-	if got := dial(t, f.address).send(fmt.Sprintf(request, "/refuse")).response(); got.StatusCode != http.StatusForbidden {
+	if got := dial(t, f.address).send(fmt.Sprintf(request, "/refuse")).
+		response(); got.StatusCode != http.StatusForbidden {
 		t.Errorf("got %s, want 403 without the permission to send the body", got.Status)
 	}
 	conn := dial(t, f.address).send(fmt.Sprintf(request, "/accept"))

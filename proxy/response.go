@@ -16,17 +16,18 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// headerWait is how long the headers of a response with a Content-Length wait for its body, so that both fit into one packet.
+// headerWait is how long the headers of a response with a Content-Length wait for its body, so that both fit into one
+// packet.
 const headerWait = 20 * time.Millisecond
 
-// bufferSize is a compromise: a larger buffer needs fewer system calls for a large body, but each open response holds one.
-// It fits into one segment on loopback, which has just under 64 KiB.
+// bufferSize is a compromise: a larger buffer needs fewer system calls for a large body, but each open response holds
+// one. It fits into one segment on loopback, which has just under 64 KiB.
 const bufferSize = 62 << 10
 
 var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
-// gotContinue passes on status 100, before the transport reads the body. The server sends its own at the first read, unless one has
-// passed. After two, some clients upload twice.
+// gotContinue passes on status 100, before the transport reads the body. The server sends its own at the first read,
+// unless one has passed. After two, some clients upload twice.
 func (c *call) gotContinue() {
 	if c.upload != nil && !c.upload.begun.Load() {
 		c.writeInterimResponse(http.StatusContinue, nil)
@@ -60,7 +61,8 @@ func (c *call) endInterimResponses() {
 // writeResponse passes on a response as it arrives. It returns an error if the body breaks off.
 func (c *call) writeResponse(r *http.Response) error {
 	header := c.w.Header()
-	header["Content-Type"], header["Content-Length"], header["Date"] = nil, nil, nil // Otherwise net/http adds those that are missing.
+	// Otherwise net/http adds those that are missing.
+	header["Content-Type"], header["Content-Length"], header["Date"] = nil, nil, nil
 	copyEndToEnd(header, r.Header)
 	if len(r.Trailer) > 0 {
 		header.Set("Trailer", strings.Join(slices.Sorted(maps.Keys(r.Trailer)), ", "))
@@ -81,7 +83,8 @@ func (c *call) writeResponse(r *http.Response) error {
 	return nil
 }
 
-// copyBody flushes each part of a body but the last, which net/http sends together with the end. length is -1 if it is unknown.
+// copyBody flushes each part of a body but the last, which net/http sends together with the end.
+// length is -1 if it is unknown.
 func (c *call) copyBody(body io.Reader, length int64) error {
 	buffer := buffers.Get().(*[bufferSize]byte)
 	defer buffers.Put(buffer)
@@ -100,8 +103,8 @@ func (c *call) copyBody(body io.Reader, length int64) error {
 	}
 }
 
-// readFirst reads the first part of a body, and flushes the headers if that may take long. It does not flush those of an empty
-// body: gRPC sends an error as headers that end the stream.
+// readFirst reads the first part of a body, and flushes the headers if that may take long. It does not flush those of
+// an empty body: gRPC sends an error as headers that end the stream.
 func (c *call) readFirst(body io.Reader, length int64, buffer []byte) (int, error) {
 	if length < 0 {
 		_ = c.flush() // The next write has the error too.
@@ -123,12 +126,15 @@ func (c *call) readFirst(body io.Reader, length int64, buffer []byte) (int, erro
 
 func (c *call) flush() error { return http.NewResponseController(c.w).Flush() }
 
-// upgrade passes on a response with status 101, and then the connection, like a tunnel. It returns an error only if it has not responded.
+// upgrade passes on a response with status 101, and then the connection, like a tunnel.
+// It returns an error only if it has not responded.
 func (c *call) upgrade(r *http.Response) error {
 	instance, ok := r.Body.(duplexConn)
 	offered := r.Request.Header["Upgrade"]
 	if !ok || !httpguts.HeaderValuesContainsToken(offered, r.Header.Get("Upgrade")) || c.isUploading() {
-		return &hostError{r.Request.URL.Host, fmt.Errorf("unexpected switch to the protocol %q", r.Header.Get("Upgrade"))}
+		return &hostError{
+			r.Request.URL.Host, fmt.Errorf("unexpected switch to the protocol %q", r.Header.Get("Upgrade")),
+		}
 	}
 	caller, err := hijack(c.w)
 	if err != nil {

@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	// idleTimeout is how long an idle connection stays open. gunicorn closes its own after 2 s, and Node.js, uvicorn and Apache after
-	// 5 s. A request that is sent at that moment is lost. HTTP/2 announces a close, so its connections can stay longer.
+	// idleTimeout is how long an idle connection stays open. gunicorn closes its own after 2 s, and Node.js, uvicorn
+	// and Apache after 5 s. A request that is sent at that moment is lost. HTTP/2 announces a close, so its connections
+	// can stay longer.
 	idleTimeout      = time.Second
 	idleTimeoutHTTP2 = 90 * time.Second
 )
 
-// reverseProxy proxies the requests of one version of HTTP. An instance gets the version that the caller has used, as it would
-// without the proxy.
+// reverseProxy proxies the requests of one version of HTTP. An instance gets the version that the caller has used, as
+// it would without the proxy.
 type reverseProxy struct {
 	proxy     *Proxy
 	transport *mesh.Transport
@@ -43,7 +44,8 @@ func newReverseProxy(p *Proxy, http2 bool, tracers trace.TracerProvider, options
 	base.Protocols.SetHTTP1(!http2)
 	base.Protocols.SetUnencryptedHTTP2(http2)
 	if http2 {
-		base.DialContext, base.IdleConnTimeout, base.HTTP2 = dialer.DialContext, idleTimeoutHTTP2, http2Config(responseWindow)
+		base.DialContext, base.IdleConnTimeout, base.HTTP2 = dialer.DialContext, idleTimeoutHTTP2,
+			http2Config(responseWindow)
 	}
 	transport, err := mesh.New(p.client, append(slices.Clip(options), mesh.WithBase(base))...)
 	if err != nil {
@@ -59,10 +61,12 @@ func traced(tracers trace.TracerProvider, h http.Handler) http.Handler {
 	if tracers == nil {
 		return h
 	}
-	h = otelhttp.NewHandler(h, "", otelhttp.WithTracerProvider(tracers), otelhttp.WithMeterProvider(noop.NewMeterProvider()),
+	h = otelhttp.NewHandler(h, "", otelhttp.WithTracerProvider(tracers),
+		otelhttp.WithMeterProvider(noop.NewMeterProvider()),
 		otelhttp.WithPropagators(propagation.TraceContext{}),
 		otelhttp.WithSpanNameFormatter(func(_ string, r *http.Request) string { return r.Method + " " + r.Host }))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		h.ServeHTTP(w, r.WithContext(r.Context())) // otelhttp replaces the body, but net/http must find its own in the original.
+		// otelhttp replaces the body, but net/http must find its own in the original.
+		h.ServeHTTP(w, r.WithContext(r.Context()))
 	})
 }

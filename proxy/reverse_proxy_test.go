@@ -34,14 +34,21 @@ func TestRequestAndResponsePassUnchanged(t *testing.T) {
 		fmt.Fprint(w, "<html>")
 	})
 	const target = "/a%2Fb//../c?x=1;y=%zz"
-	got := f.read(dial(t, f.address).send("POST " + target + " HTTP/1.1\r\nHost: payments\r\nTraceparent: " + traceparent +
-		"\r\nX-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\nProxy-Authorization: secret\r\nProxy-Connection: keep-alive" +
-		"\r\nTransfer-Encoding: chunked\r\nTrailer: Checksum\r\n\r\n2\r\nab\r\n0\r\nChecksum: 7\r\n\r\n").response())
+	got := f.read(dial(t, f.address).
+		send("POST " + target + " HTTP/1.1\r\nHost: payments\r\nTraceparent: " + traceparent +
+			"\r\nX-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\nProxy-Authorization: secret\r\n" +
+			"Proxy-Connection: keep-alive" +
+			"\r\nTransfer-Encoding: chunked\r\nTrailer: Checksum\r\n\r\n2\r\nab\r\n0\r\nChecksum: 7\r\n\r\n").
+		response())
 
 	r := <-received
-	want := http.Header{"Traceparent": {traceparent}, "X-Forwarded-For": {"192.0.2.1"}, "X-Forwarded-Proto": {"https"}, "Via": {"1.1 muster"}}
+	want := http.Header{
+		"Traceparent": {traceparent}, "X-Forwarded-For": {"192.0.2.1"}, "X-Forwarded-Proto": {"https"},
+		"Via": {"1.1 muster"},
+	}
 	if diff := cmp.Diff(want, r.Header); diff != "" || r.RequestURI != target || r.Trailer.Get("Checksum") != "7" {
-		t.Errorf("the instance got %s with the trailers %v, want %s and a checksum; headers (-want +got):\n%s", r.RequestURI, r.Trailer, target, diff)
+		t.Errorf("the instance got %s with the trailers %v, want %s and a checksum; headers (-want +got):\n%s",
+			r.RequestURI, r.Trailer, target, diff)
 	}
 	delete(got.Header, "Date")
 	want = http.Header{"Set-Cookie": {"a=1", "b=2"}, "Content-Length": {"6"}}
@@ -57,7 +64,8 @@ func TestCallsAreBalancedAndAvoidDeadInstances(t *testing.T) {
 	f.register("payments", "dead", closedPort)
 	served, calls := map[string]bool{}, 0
 	eventually(t, "both instances have served calls", func() bool {
-		got := f.do(f.request(http.MethodPost, "http://payments/", strings.NewReader(strings.Repeat("x", 2*maxKeptBody))))
+		got := f.do(f.request(http.MethodPost, "http://payments/",
+			strings.NewReader(strings.Repeat("x", 2*maxKeptBody))))
 		got.want(got.body)
 		served[got.body] = true
 		calls++
@@ -69,7 +77,9 @@ func TestStrategyAndZone(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.Strategy, c.Zone = "round-robin", "near" })
 	for id, zone := range map[string]string{"a": "near", "b": "near", "c": "far"} {
 		port := serve(t, respondWith(id))
-		f.registry.Register(registry.Instance{Service: "payments", ID: id, Zone: zone, Address: "127.0.0.1", Port: port})
+		f.registry.Register(registry.Instance{
+			Service: "payments", ID: id, Zone: zone, Address: "127.0.0.1", Port: port,
+		})
 	}
 	var order strings.Builder
 	for range 12 {
@@ -128,7 +138,8 @@ func echoAfterUpgrade(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer conn.Close()
-	fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", r.Header.Get("Upgrade"))
+	fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
+		r.Header.Get("Upgrade"))
 	_, _ = io.Copy(conn, buffer.Reader)
 	fmt.Fprint(conn, "bye")
 }
@@ -174,7 +185,8 @@ func TestDrainWaitsForTheProxy(t *testing.T) {
 		fmt.Fprint(w, "stopped before the response: ", stopped.Load())
 	})
 	sdk := f.registry.Client()
-	registration, err := sdk.Register(t.Context(), registry.Instance{Service: "payments", ID: "old", Address: "127.0.0.1", Port: port})
+	registration, err := sdk.Register(t.Context(),
+		registry.Instance{Service: "payments", ID: "old", Address: "127.0.0.1", Port: port})
 	must(t, err)
 	slow := dial(t, f.address).send("POST / HTTP/1.1\r\nHost: payments\r\n\r\n")
 	<-began
@@ -189,7 +201,8 @@ func TestDrainWaitsForTheProxy(t *testing.T) {
 		instances, _ := f.proxy.client.Discover(t.Context(), "payments")
 		return len(instances) == 1 && instances[0].ID == "new"
 	})
-	_, err = sdk.DiscoverWith(t.Context(), "payments", client.Linearizable()) // A drain that does not wait ends meanwhile.
+	// A drain that does not wait ends meanwhile.
+	_, err = sdk.DiscoverWith(t.Context(), "payments", client.Linearizable())
 	must(t, err)
 	close(finish)
 	f.read(slow.response()).want("stopped before the response: false")
@@ -210,12 +223,16 @@ func TestCallAndItsTriesContinueTheTraceOfTheCaller(t *testing.T) {
 
 	started := spans.Started()
 	call, retry := started[0], started[2].SpanContext()
-	if call.Name() != "GET payments" || call.SpanKind() != trace.SpanKindServer || call.Parent().SpanID().String() != traceparent[36:52] {
-		t.Errorf("the first span is %s (%s) below %s, want a server span below that of the caller", call.Name(), call.SpanKind(), call.Parent().SpanID())
+	if call.Name() != "GET payments" || call.SpanKind() != trace.SpanKindServer ||
+		call.Parent().SpanID().String() != traceparent[36:52] {
+		t.Errorf("the first span is %s (%s) below %s, want a server span below that of the caller", call.Name(),
+			call.SpanKind(), call.Parent().SpanID())
 	}
 	for n, span := range started {
-		if n > 0 && !span.Parent().Equal(call.SpanContext()) || strings.Contains(fmt.Sprint(span.Attributes()), "secret") {
-			t.Errorf("span %d has the parent %s and %v, want a try of the call without the query", n, span.Parent().SpanID(), span.Attributes())
+		if (n > 0 && !span.Parent().Equal(call.SpanContext())) ||
+			strings.Contains(fmt.Sprint(span.Attributes()), "secret") {
+			t.Errorf("span %d has the parent %s and %v, want a try of the call without the query", n,
+				span.Parent().SpanID(), span.Attributes())
 		}
 	}
 	got.want(fmt.Sprintf("00-%s-%s-01", traceparent[3:35], retry.SpanID()))
@@ -237,9 +254,10 @@ func failOnce(next http.HandlerFunc) http.HandlerFunc {
 func TestInstanceGetsTheVersionOfHTTPThatTheCallerUses(t *testing.T) {
 	f := newFixture(t)
 	f.instance("p1", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Proto) })
-	http2 := &http.Transport{Protocols: new(http.Protocols), DialContext: func(context.Context, string, string) (net.Conn, error) {
-		return dial(t, f.address).conn, nil
-	}}
+	http2 := &http.Transport{Protocols: new(http.Protocols),
+		DialContext: func(context.Context, string, string) (net.Conn, error) {
+			return dial(t, f.address).conn, nil
+		}}
 	http2.Protocols.SetUnencryptedHTTP2(true)
 	f.read(f.openWith(http2, f.request(http.MethodGet, "http://payments/", nil))).want("HTTP/2.0")
 	f.get("http://payments/").want("HTTP/1.1")
@@ -252,12 +270,15 @@ func TestOptionsOfTheServerAndUpgradeToHTTP2(t *testing.T) {
 			fmt.Fprint(conn, "HTTP/1.0 200 OK\r\n\r\n", r.RequestURI, r.Header["Upgrade"])
 		}
 	}))
-	f.read(dial(t, f.address).send("OPTIONS * HTTP/1.1\r\nHost: payments\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n").response()).want("*[]")
+	f.read(dial(t, f.address).
+		send("OPTIONS * HTTP/1.1\r\nHost: payments\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n").response()).
+		want("*[]")
 }
 
 func TestHeadersOfOneConnectionAreRemoved(t *testing.T) {
 	got := http.Header{}
-	copyEndToEnd(got, http.Header{"Connection": {"close, x-hop"}, "X-Hop": {"1"}, "Keep-Alive": {"timeout=5"}, "X-End": {"1", "2"}})
+	copyEndToEnd(got,
+		http.Header{"Connection": {"close, x-hop"}, "X-Hop": {"1"}, "Keep-Alive": {"timeout=5"}, "X-End": {"1", "2"}})
 	if diff := cmp.Diff(http.Header{"X-End": {"1", "2"}}, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}

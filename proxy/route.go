@@ -15,8 +15,8 @@ import (
 // proxyName is the name of the proxy in the headers Via and Proxy-Status.
 const proxyName = "muster"
 
-// maxHops limits how often a request may pass a proxy of Muster. Once is no sign of a loop: a gateway copies the header Via, and
-// then calls the next service through its proxy.
+// maxHops limits how often a request may pass a proxy of Muster. Once is no sign of a loop: a gateway copies the header
+// Via, and then calls the next service through its proxy.
 const maxHops = 10
 
 // route passes a request to the handler for its kind.
@@ -33,8 +33,8 @@ func (p *Proxy) route(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// isForProxy reports whether a request is addressed to the proxy itself: it has the proxy's port, and names no service. With
-// http_proxy, a request has a whole URL, and can also mean that port of another machine.
+// isForProxy reports whether a request is addressed to the proxy itself: it has the proxy's port, and names no service.
+// With http_proxy, a request has a whole URL, and can also mean that port of another machine.
 func (p *Proxy) isForProxy(r *http.Request) bool {
 	target := url.URL{Host: r.Host}
 	if _, isService := mesh.ServiceOf(target.Hostname()); isService || callerOf(r).tunnel != "" {
@@ -51,11 +51,13 @@ func (p *Proxy) serveOwnPage(w http.ResponseWriter, r *http.Request) {
 		p.metrics.handler.ServeHTTP(w, r)
 		return
 	}
-	writeError(w, r, fmt.Errorf("%w: with http_proxy, use a URL such as http://payments/; without it, send 'Host: payments'", errNoService))
+	writeError(w, r,
+		fmt.Errorf("%w: with http_proxy, use a URL such as http://payments/; without it, send 'Host: payments'",
+			errNoService))
 }
 
-// destination returns the service that a host without a port names, or "" for another host. It returns an error if the proxy
-// must not call the host.
+// destination returns the service that a host without a port names, or "" for another host. It returns an error if the
+// proxy must not call the host.
 func (p *Proxy) destination(ctx context.Context, host string, header http.Header) (service string, err error) {
 	hops := 0
 	for _, via := range header["Via"] {
@@ -69,7 +71,8 @@ func (p *Proxy) destination(ctx context.Context, host string, header http.Header
 	case !isService && p.address.IP.IsLoopback():
 		return "", nil
 	case !isService:
-		return "", fmt.Errorf("%w: %q is another host, and the proxy calls those only if it listens on loopback", errNoService, host)
+		return "", fmt.Errorf("%w: %q is another host, and the proxy calls those only if it listens on loopback",
+			errNoService, host)
 	}
 	if err := p.services.admit(ctx, service); err != nil {
 		return "", err

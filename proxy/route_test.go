@@ -29,7 +29,10 @@ func TestSpellingsOfAHostShareConnections(t *testing.T) {
 	f := newFixture(t)
 	f.instance("p1", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.RemoteAddr) })
 	addresses := map[string]bool{}
-	hosts := []string{"payments", "payments:1", "payments:2", "payments.service.muster", "payments.SERVICE.muster", "payments.service.muster."}
+	hosts := []string{
+		"payments", "payments:1", "payments:2", "payments.service.muster", "payments.SERVICE.muster",
+		"payments.service.muster.",
+	}
 	for _, host := range hosts {
 		addresses[f.get("http://"+host).body] = true
 	}
@@ -55,7 +58,9 @@ func TestProxyOnAnotherAddressServesOnlyServices(t *testing.T) {
 	f.instance("p1", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Forwarded-For")) })
 	port := serve(t, func(http.ResponseWriter, *http.Request) { t.Error("the proxy has called another host") })
 
-	for _, host := range []string{"127.0.0.1", "localhost", "LOCALHOST", "localhost.", "[::1]", "[::ffff:127.0.0.1]", "127.1", ""} {
+	for _, host := range []string{
+		"127.0.0.1", "localhost", "LOCALHOST", "localhost.", "[::1]", "[::ffff:127.0.0.1]", "127.1", "",
+	} {
 		other := fmt.Sprint(host, ":", port)
 		for _, request := range []string{
 			"GET http://" + other + "/ HTTP/1.1\r\nHost: payments",
@@ -64,11 +69,13 @@ func TestProxyOnAnotherAddressServesOnlyServices(t *testing.T) {
 			"CONNECT " + other + " HTTP/1.1\r\nHost: payments",
 		} {
 			conn := dial(t, f.address).send(request + "\r\n\r\n")
-			f.read(conn.response()).wantError(http.StatusBadGateway, "http_request_denied", "only if it listens on loopback")
+			f.read(conn.response()).
+				wantError(http.StatusBadGateway, "http_request_denied", "only if it listens on loopback")
 		}
 	}
 	// This is 127.0.0.1 for some resolvers, but it has no dot.
-	f.get(fmt.Sprint("http://2130706433:", port)).wantError(http.StatusServiceUnavailable, "destination_not_found", "2130706433")
+	f.get(fmt.Sprint("http://2130706433:", port)).
+		wantError(http.StatusServiceUnavailable, "destination_not_found", "2130706433")
 	f.getDirectly("", "/metrics").wantError(http.StatusBadGateway, "http_request_denied", "names no service")
 
 	r := f.request(http.MethodGet, "http://payments/", nil)
@@ -80,7 +87,8 @@ func TestLoopOfTwoProxiesEnds(t *testing.T) {
 	a, b := newFixture(t), newFixture(t)
 	a.register("payments", "p1", b.proxy.address.Port)
 	b.register("payments", "p1", a.proxy.address.Port)
-	a.do(a.request(http.MethodPost, "http://payments/", nil)).wantError(http.StatusBadGateway, "proxy_loop_detected", "registered")
+	a.do(a.request(http.MethodPost, "http://payments/", nil)).
+		wantError(http.StatusBadGateway, "proxy_loop_detected", "registered")
 }
 
 func TestProxyDoesNotCallItself(t *testing.T) {
@@ -95,7 +103,8 @@ func TestProxyDoesNotCallItself(t *testing.T) {
 	f.register("postgres", "a", serve(t, respondWith("a")))
 	f.awaitInstances(1)
 	f.get("http://" + port.Addr().String()).want("a")
-	tunnel := dial(t, f.address).send("CONNECT " + f.address + " HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: postgres\r\n\r\n")
+	tunnel := dial(t, f.address).
+		send("CONNECT " + f.address + " HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: postgres\r\n\r\n")
 	tunnel.response()
 	f.read(tunnel.response()).want("a")
 	if got := f.get("http://" + f.address + "/metrics"); !strings.Contains(got.body, "muster_proxy_connections") {
@@ -125,17 +134,21 @@ func TestWhichAddressesReachAListener(t *testing.T) {
 func TestFirstLabelIsATag(t *testing.T) {
 	f := newFixture(t)
 	for _, tag := range []string{"v1", "V2", "v2.1"} {
-		f.registry.Register(registry.Instance{Service: "pay", ID: tag, Tags: []string{tag}, Address: "127.0.0.1", Port: serve(t, respondWith(tag))})
+		f.registry.Register(registry.Instance{
+			Service: "pay", ID: tag, Tags: []string{tag}, Address: "127.0.0.1", Port: serve(t, respondWith(tag)),
+		})
 	}
 	f.register("v3.pay", "p1", serve(t, respondWith("another service")))
 	for _, tag := range slices.Repeat([]string{"v1", "V2", "v2.1"}, 2) {
 		host := strings.ToLower(tag) + ".pay.service.muster"
 		f.get("http://" + host).want(tag)
 		for _, port := range []string{":80", ":443"} {
-			conn := dial(t, f.address).send("CONNECT " + host + port + " HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: " + f.address + "\r\n\r\n")
+			conn := dial(t, f.address).
+				send("CONNECT " + host + port + " HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: " + f.address + "\r\n\r\n")
 			conn.response()
 			f.read(conn.response()).want(tag)
 		}
 	}
-	f.get("http://v3.pay.service.muster").wantError(http.StatusServiceUnavailable, "destination_unavailable", "matches the tag")
+	f.get("http://v3.pay.service.muster").
+		wantError(http.StatusServiceUnavailable, "destination_unavailable", "matches the tag")
 }

@@ -18,20 +18,22 @@ const (
 	// lookupTimeout limits how long the first call to a service waits for the registry.
 	lookupTimeout = 3 * time.Second
 
-	// inUse is how long after its last call a service counts for the age of the cache. The mesh watches it for at least that long.
+	// inUse is how long after its last call a service counts for the age of the cache.
+	// The mesh watches it for at least that long.
 	inUse = 5 * time.Minute
 
-	// forgetAfter is how long after its last call a service is forgotten. The mesh has freed it by then, so no later event of its
-	// balancer creates a metric again.
+	// forgetAfter is how long after its last call a service is forgotten. The mesh has freed it by then, so no later
+	// event of its balancer creates a metric again.
 	forgetAfter = 3 * inUse
 
-	// maxUnknown limits the unknown services in the call reports, so that made-up names do not take the place of real ones.
+	// maxUnknown limits the unknown services in the call reports, so that made-up names do not take the place of real
+	// ones.
 	maxUnknown = 20
 )
 
-// services are the services that the proxy has called. Each name gets a watch, a balancer and metrics, so the proxy admits only
-// names that the registry has confirmed. Otherwise callers could use up memory and watches with made-up names.
-// Its methods are safe for concurrent use.
+// services are the services that the proxy has called. Each name gets a watch, a balancer and metrics, so the proxy
+// admits only names that the registry has confirmed. Otherwise callers could use up memory and watches with made-up
+// names. Its methods are safe for concurrent use.
 type services struct {
 	client *client.Client
 
@@ -98,7 +100,8 @@ func (s *services) lookUp(ctx context.Context, service string) error {
 	switch _, err := s.client.DiscoverWith(ctx, service, client.Any()); {
 	case errors.Is(err, registry.ErrServiceNotFound):
 		s.reportUnknown(service)
-		return fmt.Errorf("%w: no instance of %s is registered; 'muster services' lists the names", registry.ErrServiceNotFound, service)
+		return fmt.Errorf("%w: no instance of %s is registered; 'muster services' lists the names",
+			registry.ErrServiceNotFound, service)
 	case err != nil:
 		return fmt.Errorf("ask the registry for the service %s: %w", service, err)
 	default:
@@ -106,7 +109,8 @@ func (s *services) lookUp(ctx context.Context, service string) error {
 	}
 }
 
-// reportUnknown reports a failed call that does not reach the mesh. The name may be misspelled, or all instances may have left.
+// reportUnknown reports a failed call that does not reach the mesh.
+// The name may be misspelled, or all instances may have left.
 func (s *services) reportUnknown(service string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,7 +131,8 @@ func (s *services) keepCached(ctx context.Context, service string) {
 	}
 }
 
-// cacheAge returns the highest time since a node has confirmed the instances of a service that is in use, or 0 if none is.
+// cacheAge returns the highest time since a node has confirmed the instances of a service that is in use, or 0 if none
+// is.
 func (s *services) cacheAge() (oldest time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

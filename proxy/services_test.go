@@ -48,7 +48,9 @@ func TestCallsContinueWhileTheRegistryIsDown(t *testing.T) {
 func TestProxyStartsFromTheCacheFileWhileTheRegistryIsDown(t *testing.T) {
 	server := clienttest.NewServer()
 	defer server.Close()
-	server.Register(registry.Instance{Service: "payments", ID: "p1", Address: "127.0.0.1", Port: serve(t, respondWith("paid"))})
+	server.Register(registry.Instance{
+		Service: "payments", ID: "p1", Address: "127.0.0.1", Port: serve(t, respondWith("paid")),
+	})
 	config := client.Config{Addrs: []string{server.URL}, CacheFile: filepath.Join(t.TempDir(), "cache")}
 	for range 2 {
 		sdk, err := client.New(config)
@@ -135,5 +137,7 @@ func TestOldUnknownNamesMakeRoomForNewOnes(t *testing.T) {
 	}
 	f.proxy.services.forgetUnused(time.Now(), f.proxy.metrics)
 	f.get("http://misspelled/")
-	eventually(t, "the new name is reported", func() bool { return strings.Contains(f.get(f.registry.URL+api.PathCalls).body, "misspelled") })
+	eventually(t, "the new name is reported", func() bool {
+		return strings.Contains(f.get(f.registry.URL+api.PathCalls).body, "misspelled")
+	})
 }

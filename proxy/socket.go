@@ -23,8 +23,8 @@ const (
 	// brokenTimeout limits how long the proxy tries to pass on what it has received on a connection that is broken.
 	brokenTimeout = 3 * time.Second
 
-	// stallTimeout limits how long the proxy waits for the next byte after a caller has closed. It can't tell a caller that has
-	// left from one that has closed only its sending side.
+	// stallTimeout limits how long the proxy waits for the next byte after a caller has closed. It can't tell a caller
+	// that has left from one that has closed only its sending side.
 	stallTimeout = time.Minute
 )
 
@@ -37,8 +37,9 @@ type tcpConn interface {
 
 // socket is a TCP connection whose reader gets all that the peer has sent, and then learns how the peer has ended.
 //
-// With a plain connection, a concurrent writer spoils both. Its error comes first, and makes it close the connection before the
-// last data are read. And the kernel reports a reset only once: if the writer gets it, the reader sees an orderly end.
+// With a plain connection, a concurrent writer spoils both. Its error comes first, and makes it close the connection
+// before the last data are read. And the kernel reports a reset only once: if the writer gets it, the reader sees an
+// orderly end.
 type socket struct {
 	tcpConn
 	raw    syscall.Conn // beneath TLS, if there is any
@@ -56,7 +57,10 @@ func newSocket(conn net.Conn) *socket {
 	if secure, ok := conn.(interface{ NetConn() net.Conn }); ok {
 		raw = secure.NetConn()
 	}
-	return &socket{tcpConn: conn.(tcpConn), raw: raw.(syscall.Conn), readEnded: ended, endRead: sync.OnceFunc(func() { close(ended) })}
+	return &socket{
+		tcpConn: conn.(tcpConn), raw: raw.(syscall.Conn), readEnded: ended,
+		endRead: sync.OnceFunc(func() { close(ended) }),
+	}
 }
 
 func (s *socket) Read(p []byte) (int, error) {
@@ -97,8 +101,8 @@ func (s *socket) Close() error {
 	return s.tcpConn.Close()
 }
 
-// reset closes the connection so that the peer sees an error. That discards what the kernel has not sent, so it first waits as long
-// as the peer accepts data.
+// reset closes the connection so that the peer sees an error. That discards what the kernel has not sent, so it first
+// waits as long as the peer accepts data.
 func (s *socket) reset() {
 	s.broken.Store(true)
 	queued, err := s.queued()
@@ -115,7 +119,8 @@ func (s *socket) reset() {
 	_ = s.Close()
 }
 
-// progress returns a number that changes while the peer accepts data. Writes alone do not show that: the kernel holds megabytes.
+// progress returns a number that changes while the peer accepts data.
+// Writes alone do not show that: the kernel holds megabytes.
 func (s *socket) progress() int64 {
 	queued, _ := s.queued()
 	return s.written.Load() - int64(queued)
@@ -130,7 +135,8 @@ func (s *socket) queued() (n int, err error) {
 	return n, err
 }
 
-// record notes an error of the kernel. EPIPE is a write after an orderly close, or follows an error that was already reported.
+// record notes an error of the kernel. EPIPE is a write after an orderly close, or follows an error that was already
+// reported.
 func (s *socket) record(err error) {
 	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.EPIPE {
 		s.broken.Store(true)

@@ -40,9 +40,10 @@ func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 	}
 }
 
-// connect handles a CONNECT request. Many clients send one even for plain HTTP if http_proxy is set, among them those of gRPC and
-// WebSockets, and fetch of Node.js. So the proxy itself serves a tunnel to port 80 of a service, and balances each request in it.
-// It accepts that tunnel even if the service is unknown, because clients show the cause only for the error of a request.
+// connect handles a CONNECT request. Many clients send one even for plain HTTP if http_proxy is set, among them those
+// of gRPC and WebSockets, and fetch of Node.js. So the proxy itself serves a tunnel to port 80 of a service, and
+// balances each request in it. It accepts that tunnel even if the service is unknown, because clients show the cause
+// only for the error of a request.
 func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {
 	target := url.URL{Host: r.Host}
 	_, isService := mesh.ServiceOf(target.Hostname())
@@ -56,11 +57,13 @@ func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {
 	case p.isOwnHost(r.Host): // The caller wants the proxy itself, and has http_proxy too.
 		p.serveTunnel(w, "")
 	default:
-		p.openTunnel(p.lifetime, w, r) // The context of the request ends if the caller sends its data ahead, and closes.
+		// The context of the request ends if the caller sends its data ahead, and closes.
+		p.openTunnel(p.lifetime, w, r)
 	}
 }
 
-// serveTunnel passes the connection of a CONNECT request back to the server. All its requests go to the target, if there is one.
+// serveTunnel passes the connection of a CONNECT request back to the server.
+// All its requests go to the target, if there is one.
 func (p *Proxy) serveTunnel(w http.ResponseWriter, target string) {
 	if caller, err := acceptTunnel(w); err == nil {
 		caller.tunnel = target
@@ -97,14 +100,15 @@ func acceptTunnel(w http.ResponseWriter) (*callerConn, error) {
 	return caller, err
 }
 
-// refuseTunnel also ends the connection. Otherwise a request that was sent ahead for the tunnel would go wherever its Host says.
+// refuseTunnel also ends the connection. Otherwise a request that was sent ahead for the tunnel would go wherever its
+// Host says.
 func refuseTunnel(w http.ResponseWriter, r *http.Request, err error) {
 	w.Header().Set("Connection", "close")
 	writeError(w, r, err)
 }
 
-// dial opens and counts the connection of a tunnel. target is that of CONNECT, or empty for a TCP listener. service is empty if the
-// target is another host.
+// dial opens and counts the connection of a tunnel. target is that of CONNECT, or empty for a TCP listener. service is
+// empty if the target is another host.
 func (p *Proxy) dial(ctx context.Context, service, target string) (_ *socket, err error) {
 	dialing, cancel := context.WithTimeout(withDestination(ctx, service), connectTimeout)
 	defer cancel()
@@ -132,7 +136,8 @@ func runTunnel(ctx context.Context, caller *callerConn, instance *socket) {
 // joinAndClose calls [join], and then closes both connections. If one has failed, it resets both.
 func joinAndClose(ctx context.Context, caller *callerConn, instance *socket, progress func() int64) {
 	if err := join(ctx, caller, instance, progress); err != nil {
-		defer context.AfterFunc(ctx, func() { _, _ = instance.SetLinger(0), instance.Close() })() // A slow instance must not delay a stop.
+		// A slow instance must not delay a stop.
+		defer context.AfterFunc(ctx, func() { _, _ = instance.SetLinger(0), instance.Close() })()
 		caller.reset()
 		instance.reset()
 	}
@@ -145,8 +150,9 @@ type duplexConn interface {
 	CloseWrite() error
 }
 
-// join copies in both directions until both have ended. It returns an error if one fails, if ctx ends, or if there is no progress
-// for stallTimeout after the caller has closed, unless progress is nil. The copying then ends when the connections are closed.
+// join copies in both directions until both have ended. It returns an error if one fails, if ctx ends, or if there is
+// no progress for stallTimeout after the caller has closed, unless progress is nil. The copying then ends when the
+// connections are closed.
 func join(ctx context.Context, caller, instance duplexConn, progress func() int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -104,7 +104,8 @@ func TestTCPPortReachesAServiceWithADot(t *testing.T) {
 func TestRequestForARefusedTunnelGoesNowhere(t *testing.T) {
 	f := newFixture(t)
 	f.instance("p1", respondWith("p1"))
-	conn := dial(t, f.address).send("CONNECT missing:443 HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: payments\r\nConnection: close\r\n\r\n")
+	conn := dial(t, f.address).
+		send("CONNECT missing:443 HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nHost: payments\r\nConnection: close\r\n\r\n")
 	if got := conn.rest(); strings.Contains(got, "200 OK") {
 		t.Errorf("got %q, want only an error", got)
 	}
@@ -125,7 +126,8 @@ func TestTunnelGivesUpOnlyAfterTheCallerHasClosed(t *testing.T) {
 		var progress atomic.Int64
 		time.AfterFunc(time.Hour+58500*time.Millisecond, func() { progress.Add(1) })
 		start, want := time.Now(), time.Hour+119*time.Second
-		if err := join(t.Context(), source{fromCaller}, source{fromInstance}, progress.Load); err == nil || time.Since(start) != want {
+		if err := join(t.Context(), source{fromCaller}, source{fromInstance}, progress.Load); err == nil ||
+			time.Since(start) != want {
 			t.Errorf("got %v after %s, want an error after %s", err, time.Since(start), want)
 		}
 	})
@@ -159,7 +161,8 @@ func TestEachRequestInATunnelToPort80IsBalanced(t *testing.T) {
 		served[f.read(conn.send("GET / HTTP/1.1\r\nHost: payments\r\n\r\n").response()).body] = true
 		return served["p1"] && served["p2"]
 	})
-	f.read(conn.send("CONNECT payments:80 HTTP/1.1\r\n\r\n").response()).wantError(http.StatusBadGateway, "http_request_error", "tunnel")
+	f.read(conn.send("CONNECT payments:80 HTTP/1.1\r\n\r\n").response()).
+		wantError(http.StatusBadGateway, "http_request_error", "tunnel")
 }
 
 func TestRequestInATunnelToAnUnknownServiceGetsTheCause(t *testing.T) {

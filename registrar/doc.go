@@ -1,5 +1,6 @@
-// Package registrar makes the registry match a list of instances from a source, such as a file or a container engine. It is a client of the
-// API. muster apply calls [Owner.Compare] and [Write] once. For muster sync, a [Loop] calls them after each change.
+// Package registrar makes the registry match a list of instances from a source, such as a file or a container engine.
+// It is a client of the API. muster apply calls [Owner.Compare] and [Write] once. For muster sync, a [Loop] calls them
+// after each change.
 //
 // The rules are the same for all sources:
 //

@@ -24,7 +24,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Lease returns the lease that the entries of a [Loop] must have. With it, the instances of a dead host leave the registry.
+// Lease returns the lease that the entries of a [Loop] must have.
+// With it, the instances of a dead host leave the registry.
 func Lease() *registry.Lease {
 	return &registry.Lease{TTL: registry.Duration(leaseTTL), DeregisterAfter: registry.Duration(10 * time.Minute)}
 }
@@ -38,7 +39,8 @@ const (
 	// compareInterval is how often an unchanged list is compared with the registry, to find what others have changed.
 	compareInterval = 30 * time.Second
 
-	// stepTimeout limits a comparison, a write or the heartbeats. A comparison and two writes must leave time for a heartbeat.
+	// stepTimeout limits a comparison, a write or the heartbeats.
+	// A comparison and two writes must leave time for a heartbeat.
 	stepTimeout = 6 * time.Second
 
 	// The delays after a failed request.
@@ -46,7 +48,8 @@ const (
 	maxRetryDelay = time.Second
 )
 
-// Source calls update with a complete list or with an error, whenever it has read its entries. It returns when ctx ends.
+// Source calls update with a complete list or with an error, whenever it has read its entries.
+// It returns when ctx ends.
 type Source func(ctx context.Context, update func([]Entry, error))
 
 // Loop keeps the instances of an owner equal to the newest list of a source, and sends their heartbeats.
@@ -82,11 +85,12 @@ func newList(entries []Entry) list {
 	return l
 }
 
-// writable returns the changes of a plan that are still right with this list. The plan is from the compared list, which may be older.
+// writable returns the changes of a plan that are still right with this list.
+// The plan is from the compared list, which may be older.
 func (l list) writable(plan Plan, compared list) Plan {
 	return slices.DeleteFunc(plan, func(c Change) bool {
 		name := nameOf(&c.Instance)
-		return c.Err != nil || compared.states[name] != l.states[name] || c.Action == Deregister && l.err != nil
+		return c.Err != nil || compared.states[name] != l.states[name] || (c.Action == Deregister && l.err != nil)
 	})
 }
 
@@ -187,7 +191,8 @@ func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 	l.confirm(plan.Only(Unchanged))
 	plan = l.newest().writable(plan, compared) // The comparison may have waited for an election.
 
-	// The second write does not depend on the first: a registry that is full must still learn of instances that have stopped.
+	// The second write does not depend on the first: a registry that is full must still learn of instances that have
+	// stopped.
 	err = cmp.Or(l.write(ctx, owner, plan.Only(Register, Update)), l.write(ctx, owner, plan.Only(Report, Deregister)))
 	l.instances.Store(int64(len(l.confirmed)))
 	if err == nil {
@@ -222,8 +227,9 @@ func (l *Loop) confirm(changes Plan) {
 	}
 }
 
-// sendHeartbeats renews the instances that the registry has as they are in the newest list. So after an outage of the registry, no heartbeat
-// brings back an instance that has stopped meanwhile. It reports whether somebody else has deregistered or taken an instance.
+// sendHeartbeats renews the instances that the registry has as they are in the newest list. So after an outage of the
+// registry, no heartbeat brings back an instance that has stopped meanwhile. It reports whether somebody else has
+// deregistered or taken an instance.
 func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool, err error) {
 	var heartbeats []api.Heartbeat
 	for name, state := range l.newest().states {

@@ -47,7 +47,9 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 		f.must(nil, err)
 		clientOf := func(handler http.HandlerFunc) *apiclient.Client {
 			server := network.NewServer(handler)
-			c, err := apiclient.NewWith(apiclient.Options{Addresses: []string{server.URL}, Transport: &http.Transport{DialContext: network.DialContext}})
+			c, err := apiclient.NewWith(apiclient.Options{
+				Addresses: []string{server.URL}, Transport: &http.Transport{DialContext: network.DialContext},
+			})
 			f.must(nil, err)
 			t.Cleanup(server.Close)
 			t.Cleanup(c.Close)
@@ -95,7 +97,8 @@ func (f *fixture) start(name string) host {
 
 func (h host) set(list string) { h.update(entriesOf(h.name, list), nil) }
 
-// entriesOf parses instances of the service web, such as "a:1 b:2! c:3?". They have an ID and a port. ! is unhealthy, and ? is unreadable.
+// entriesOf parses instances of the service web, such as "a:1 b:2! c:3?". They have an ID and a port.
+// ! is unhealthy, and ? is unreadable.
 func entriesOf(owner, list string) (entries []Entry) {
 	for word := range strings.FieldsSeq(list) {
 		id, port, _ := strings.Cut(strings.TrimRight(word, "!?"), ":")
@@ -119,7 +122,8 @@ func (f *fixture) want(after time.Duration, want string) {
 	f.Helper()
 	time.Sleep(after)
 	synctest.Wait()
-	response, _ := apiclient.Do(f.Context(), f.client, apiclient.Discover("web", apiclient.Query{Status: registry.StatusAny}))
+	response, _ := apiclient.Do(f.Context(), f.client,
+		apiclient.Discover("web", apiclient.Query{Status: registry.StatusAny}))
 	got := ""
 	for _, i := range response.Body.Instances {
 		if got += fmt.Sprintf(" %s:%d", i.ID, i.Port); !i.Discoverable() {
@@ -142,7 +146,8 @@ func TestFollowsTheList(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		h := f.start("h")
 		for _, step := range [][2]string{
-			{"a:1 b:2!", "a:1"}, {"a:1 b:2", "a:1 b:2"}, {"a:1! b:3", "a:1! b:3"}, {"a:4 b:5!", "a:4"}, {"a:4!", "a:4!"}, {"a:4", "a:4"}, {"", ""},
+			{"a:1 b:2!", "a:1"}, {"a:1 b:2", "a:1 b:2"}, {"a:1! b:3", "a:1! b:3"}, {"a:4 b:5!", "a:4"},
+			{"a:4!", "a:4!"}, {"a:4", "a:4"}, {"", ""},
 		} {
 			h.set(step[0])
 			f.want(moment, step[1])
@@ -183,7 +188,8 @@ func TestErrorIsNotAnEmptyList(t *testing.T) {
 		f.want(time.Second, "a:1 b:2")
 		h.set("a:1? b:2 c:3?")
 		f.want(time.Hour, "a:1 b:2")
-		f.beforeRead.Store(new(func() { h.update(nil, io.EOF) })) // An engine that stops may list nothing before it fails.
+		// An engine that stops may list nothing before it fails.
+		f.beforeRead.Store(new(func() { h.update(nil, io.EOF) }))
 		h.set("")
 		f.want(time.Second, "a:1 b:2")
 		f.wantWrites(1)
@@ -236,7 +242,8 @@ func TestApplicationThatRegistersItselfWins(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.start("h").set("a:1")
 		f.want(moment, "a:1")
-		f.must(apiclient.Do(f.Context(), f.client, apiclient.Register(registry.Instance{Service: "web", ID: "own", Address: "127.0.0.1", Port: 1})))
+		f.must(apiclient.Do(f.Context(), f.client,
+			apiclient.Register(registry.Instance{Service: "web", ID: "own", Address: "127.0.0.1", Port: 1})))
 		f.want(compareInterval, "own:1")
 	})
 }
@@ -246,7 +253,8 @@ func TestMaintenanceStaysAndLostInstancesReturn(t *testing.T) {
 		h := f.start("h")
 		h.set("a:1 b:2")
 		f.want(moment, "a:1 b:2")
-		f.must(apiclient.Do(f.Context(), f.client, apiclient.SetMaintenance("web", "a", registry.Maintenance{Enabled: true})))
+		f.must(apiclient.Do(f.Context(), f.client,
+			apiclient.SetMaintenance("web", "a", registry.Maintenance{Enabled: true})))
 		f.must(apiclient.Do(f.Context(), f.client, apiclient.Deregister("web", "b", 0)))
 		f.want(heartbeatInterval+time.Second, "a:1! b:2")
 		h.set("")
@@ -265,7 +273,8 @@ func TestOutageOfTheRegistry(t *testing.T) {
 		h.set("a:1 b:2! d:4")
 		f.want(5*time.Minute, "a:1! b:2! c:3!")
 		if n, lines := f.requests.Load(), strings.Count(f.log.String(), "ERROR"); n > 700 || lines != 1 {
-			f.Errorf("got %d requests and %d errors in the log, want about two requests per second, and one error", n, lines)
+			f.Errorf("got %d requests and %d errors in the log, want about two requests per second, and one error", n,
+				lines)
 		}
 		f.fails.Store(api.PathServices) // Heartbeats arrive first. They must not bring back b and c.
 		f.want(time.Minute, "a:1 b:2! c:3!")
@@ -289,8 +298,10 @@ func TestBadEntryIsLoggedOnceAndCounted(t *testing.T) {
 		h := f.start("h")
 		h.set("bad:0 b:2")
 		f.want(5*time.Minute, "b:2")
-		if lines := strings.Count(f.log.String(), "entry=bad"); lines != 1 || h.refused.Load() != 1 || h.instances.Load() != 1 {
-			f.Errorf("got %d lines, %d refused and %d instances, want 1 of each", lines, h.refused.Load(), h.instances.Load())
+		if lines := strings.Count(f.log.String(), "entry=bad"); lines != 1 || h.refused.Load() != 1 ||
+			h.instances.Load() != 1 {
+			f.Errorf("got %d lines, %d refused and %d instances, want 1 of each", lines, h.refused.Load(),
+				h.instances.Load())
 		}
 	})
 }
@@ -313,7 +324,8 @@ func TestRandomListsAndFaults(t *testing.T) {
 			for range 5 {
 				switch random.IntN(5) {
 				case 0:
-					f.fails.Store([]string{"", "/", api.PathBatch, api.PathServices, api.PathHeartbeats}[random.IntN(5)])
+					f.fails.Store(
+						[]string{"", "/", api.PathBatch, api.PathServices, api.PathHeartbeats}[random.IntN(5)])
 				case 1:
 					h.stop()
 					h = f.start("h")

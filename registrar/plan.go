@@ -24,7 +24,8 @@ type Entry struct {
 	Err      error             // why the entry can't be registered; Instance may be incomplete then
 }
 
-// ErrUnreadable in [Entry.Err] means that the entry exists, but that the source could not read it. Its instance stays as it is.
+// ErrUnreadable in [Entry.Err] means that the entry exists, but that the source could not read it.
+// Its instance stays as it is.
 var ErrUnreadable = errors.New("its state is unknown")
 
 // Prepare returns a normalized copy of an instance that belongs to an owner. The error is a [registry.InvalidError].
@@ -40,8 +41,8 @@ func Prepare(owner string, i registry.Instance) (registry.Instance, error) {
 	return i, i.Validate()
 }
 
-// Hash returns eight hexadecimal digits for an owner. They are the registration ID of its instances. So the nodes refuse a write if another
-// owner or the SDK has taken the instance since the comparison.
+// Hash returns eight hexadecimal digits for an owner. They are the registration ID of its instances. So the nodes
+// refuse a write if another owner or the SDK has taken the instance since the comparison.
 func Hash(owner string) string { return fmt.Sprintf("%.4x", sha256.Sum256([]byte(owner))) }
 
 // Action is the kind of a [Change].
@@ -74,7 +75,8 @@ func (p Plan) Only(actions ...Action) Plan {
 	return slices.DeleteFunc(slices.Clone(p), func(c Change) bool { return !slices.Contains(actions, c.Action) })
 }
 
-// WithMoves returns the plan of several owners, with an instance going directly from one that deregisters it to one that has skipped it.
+// WithMoves returns the plan of several owners, with an instance going directly from one that deregisters it to one
+// that has skipped it.
 func (p Plan) WithMoves() Plan {
 	leaves := map[api.InstanceName]bool{}
 	for _, c := range p.Only(Deregister) {
@@ -183,10 +185,10 @@ func (e *ConflictError) Error() string {
 
 // conflict returns an error if somebody else has the ID of an instance, or its address and port.
 func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error {
-	// An application always wins. Another owner does not if it is gone, for example because its host has a new name. It also does not if both
-	// have registered at the same time, because then both would deregister.
+	// An application always wins. Another owner does not if it is gone, for example because its host has a new name. It
+	// also does not if both have registered at the same time, because then both would deregister.
 	wins := func(other *registry.Instance) bool {
-		return other.Metadata[OwnerKey] == "" || !other.Expired && !isRegistered
+		return other.Metadata[OwnerKey] == "" || (!other.Expired && !isRegistered)
 	}
 	var err error
 	for _, other := range c.registered[wanted.Service] {

@@ -14,9 +14,11 @@ const (
 	maxAllowedBytes = 4 << 10 // of all names together
 )
 
-// Access says who may call a service. The listeners of the service follow it; see docs/guides/mutual-tls.md. Nil is like the zero value.
+// Access says who may call a service. The listeners of the service follow it; see docs/guides/mutual-tls.md.
+// Nil is like the zero value.
 type Access struct {
-	// Allow has names of services, and prefixes of names followed by *. A caller without an identity matches none of them.
+	// Allow has names of services, and prefixes of names followed by *.
+	// A caller without an identity matches none of them.
 	Allow []string `json:"allow"`
 
 	// Enforce refuses all other callers. Without it, Allow only tells who would be refused.
@@ -27,12 +29,12 @@ type Access struct {
 func (a *Access) Allows(identity string) bool {
 	return a != nil && identity != "" && slices.ContainsFunc(a.Allow, func(pattern string) bool {
 		prefix, isPrefix := strings.CutSuffix(pattern, "*")
-		return identity == pattern || isPrefix && strings.HasPrefix(identity, prefix)
+		return identity == pattern || (isPrefix && strings.HasPrefix(identity, prefix))
 	})
 }
 
 // IsEmpty reports whether there are no rules.
-func (a *Access) IsEmpty() bool { return a == nil || !a.Enforce && len(a.Allow) == 0 }
+func (a *Access) IsEmpty() bool { return a == nil || (!a.Enforce && len(a.Allow) == 0) }
 
 // Enforced reports whether Enforce is set.
 func (a *Access) Enforced() bool { return a != nil && a.Enforce }
@@ -40,7 +42,8 @@ func (a *Access) Enforced() bool { return a != nil && a.Enforce }
 // Refuses reports whether listeners refuse a caller now.
 func (a *Access) Refuses(identity string) bool { return a.Enforced() && !a.Allows(identity) }
 
-// String returns a text such as "enforced: billing*, shop", or "" for no rules. The history stores it, so the format must not change.
+// String returns a text such as "enforced: billing*, shop", or "" for no rules.
+// The history stores it, so the format must not change.
 func (a *Access) String() string {
 	switch {
 	case a.Enforced():
@@ -60,8 +63,9 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable returns the instances of a service as callers must see them. If the rules are enforced, those without an identity are in
-// maintenance, because nothing proves that they belong to the service. Callable does not change the list.
+// Callable returns the instances of a service as callers must see them. If the rules are enforced, those without an
+// identity are in maintenance, because nothing proves that they belong to the service. Callable does not change the
+// list.
 func (a *Access) Callable(instances []Instance) []Instance {
 	if !a.Enforced() {
 		return instances
@@ -100,8 +104,8 @@ func (a *Access) validate() error {
 	return cmp.Or(validateCount("access.allow", len(a.Allow), maxAllowed), validateLength("access.allow", strings.Join(a.Allow, ""), maxAllowedBytes))
 }
 
-// ValidateIdentity returns an [InvalidError] for a field unless a service with this name, in lower case, can have a certificate. A SPIFFE ID
-// allows fewer characters than the registry.
+// ValidateIdentity returns an [InvalidError] for a field unless a service with this name, in lower case, can have a
+// certificate. A SPIFFE ID allows fewer characters than the registry.
 func ValidateIdentity(field, service string) error {
 	if !ValidName(service) || service != FoldName(service) || service == HostService || strings.ContainsAny(service, ":/") {
 		return invalid(field, "%.130q can't be an identity: use the name of a service that has only letters, digits, dots, dashes and underscores", service)
@@ -109,7 +113,8 @@ func ValidateIdentity(field, service string) error {
 	return nil
 }
 
-// validateIdentity limits the checks of an instance with an identity. Listeners admit the nodes, so a check must not change anything.
+// validateIdentity limits the checks of an instance with an identity.
+// Listeners admit the nodes, so a check must not change anything.
 func (i *Instance) validateIdentity() error {
 	if !i.Identity {
 		return nil

@@ -33,12 +33,12 @@ const (
 	defaultCheckMethod   = "GET"
 )
 
-// Check is a health check with its latest result. The registry runs it against the address of an instance, unless it is a TTL
-// check. A client reports the status of a TTL check, and the check becomes unhealthy if no report arrives for the TTL. Only a
-// Muster server measures TTL and DeregisterAfter.
+// Check is a health check with its latest result. The registry runs it against the address of an instance, unless it is
+// a TTL check. A client reports the status of a TTL check, and the check becomes unhealthy if no report arrives for the
+// TTL. Only a Muster server measures TTL and DeregisterAfter.
 //
-// The defaults are an Interval of 10 s, a Timeout of 2 s but at most the Interval, a Rise of 1 and a Fall of 3. An HTTP check
-// sends GET /health by default.
+// The defaults are an Interval of 10 s, a Timeout of 2 s but at most the Interval, a Rise of 1 and a Fall of 3. An HTTP
+// check sends GET /health by default.
 type Check struct {
 	Name     string    `json:"name,omitempty" bexpr:"name"` // unique within the instance; the default is the type
 	Type     CheckType `json:"type" bexpr:"type"`
@@ -72,14 +72,15 @@ type Check struct {
 	Status Status `json:"status" bexpr:"status"`
 	Output string `json:"output,omitempty" bexpr:"output"`
 
-	// Preserved means that no checking node gets a response, but self-preservation keeps the check at [Warning]: too many
-	// instances of the service stopped responding at the same time.
+	// Preserved means that no checking node gets a response, but self-preservation keeps the check at [Warning]: too
+	// many instances of the service stopped responding at the same time.
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
 
 	// ChangedAt is when Status or Preserved last changed, or when the check began.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 
-	// LeaseIndex identifies the current run of TTL or DeregisterAfter: the index at which it began. It is 0 without both.
+	// LeaseIndex identifies the current run of TTL or DeregisterAfter: the index at which it began.
+	// It is 0 without both.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
 	Consul *ConsulCheck `json:"-" bexpr:"-"` // nil unless the check was registered through Consul's API
@@ -153,8 +154,8 @@ func (c *Check) normalize() {
 	}
 }
 
-// keepsTimer reports whether a check in a registration is a copy of the stored one, so its TTL must not restart. Consul's API changes
-// one check by registering the whole instance. Only the copied checks have a LeaseIndex.
+// keepsTimer reports whether a check in a registration is a copy of the stored one, so its TTL must not restart.
+// Consul's API changes one check by registering the whole instance. Only the copied checks have a LeaseIndex.
 func (c *Check) keepsTimer() bool { return c.Consul != nil && c.LeaseIndex != 0 }
 
 // Check returns the check with a name, or nil. The result points into [Instance.Checks].

@@ -46,7 +46,8 @@ func TestValidateChecks(t *testing.T) {
 	sample.WantInvalid(t, i.Validate(), "checks[2].name") // the same default name
 
 	for name, valid := range map[string]bool{
-		"Host": true, "authorization": false, "Cookie": false, "connection": false, "Transfer-Encoding": false, "TE": false,
+		"Host": true, "authorization": false, "Cookie": false, "connection": false, "Transfer-Encoding": false,
+		"TE":     false,
 		"Accept": true, "X-Probe": true, "User-Agent": true,
 	} {
 		i := sample.Checked(func(c *registry.Check) { c.Headers = map[string]string{name: "x"} })

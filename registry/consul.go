@@ -8,7 +8,8 @@ import (
 	"unicode"
 )
 
-// HostService is a reserved name of a service. A Muster server stores the hosts of Consul's API under it, and no list shows it.
+// HostService is a reserved name of a service.
+// A Muster server stores the hosts of Consul's API under it, and no list shows it.
 const HostService = "_hosts"
 
 // The limits for what clients of Consul's API may send, where they differ from those of other clients.
@@ -18,17 +19,19 @@ const (
 	maxConsulTagBytes  = 4_096
 	maxConsulTextBytes = 16 << 10 // of notes and details
 
-	// maxConsulBytes limits the long strings of an instance together. Calls add checks one by one, so the size of a request does not
-	// limit it, and it must fit into a record of a snapshot.
+	// maxConsulBytes limits the long strings of an instance together. Calls add checks one by one, so the size of a
+	// request does not limit it, and it must fit into a record of a snapshot.
 	maxConsulBytes = 128 << 10
 
 	maxConsulTTL = 100 * 365 * 24 * time.Hour
 )
 
-// Consul is what a Muster server keeps about an instance that was registered through Consul's API. Other applications do not need it.
+// Consul is what a Muster server keeps about an instance that was registered through Consul's API.
+// Other applications do not need it.
 //
-// Such an instance follows Consul's rules where they differ: its port may be 0, its tags are a list, a registration can set the
-// first result of a check, a check keeps its result as long as it keeps its name, and a deregistration ends the maintenance.
+// Such an instance follows Consul's rules where they differ: its port may be 0, its tags are a list, a registration can
+// set the first result of a check, a check keeps its result as long as it keeps its name, and a deregistration ends the
+// maintenance.
 type Consul struct {
 	Host          string // an IP address, or a name in lower case; Consul calls a host a node
 	ID            string // unique on the host
@@ -48,15 +51,15 @@ type ConsulCheck struct {
 	DisableRedirects bool   // a redirect fails the check
 }
 
-// sameConsulDocument completes [Instance.SameDocument]. The result of a check without a timer is a part of the document, because
-// Consul's catalog sets it with each registration.
+// sameConsulDocument completes [Instance.SameDocument]. The result of a check without a timer is a part of the
+// document, because Consul's catalog sets it with each registration.
 func (i *Instance) sameConsulDocument(other *Instance) bool {
 	if i.Consul == nil || other.Consul == nil {
 		return i.Consul == other.Consul
 	}
 	return *i.Consul == *other.Consul && slices.Equal(i.Tags, other.Tags) && !slices.ContainsFunc(i.Checks, func(c Check) bool {
 		n := other.checkIndex(c.Name)
-		return n < 0 || c.isStatic() && (c.Status != other.Checks[n].Status || c.Output != other.Checks[n].Output)
+		return n < 0 || (c.isStatic() && (c.Status != other.Checks[n].Status || c.Output != other.Checks[n].Output))
 	})
 }
 

@@ -60,10 +60,14 @@ func ExampleRegistry_Discover() {
 // A report takes an instance out of discovery until the next report.
 func ExampleRegistry_ReportHealth() {
 	reg := registry.New()
-	if _, err := reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}); err != nil {
+	if _, err := reg.Register(registry.Instance{
+		Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080,
+	}); err != nil {
 		log.Fatal(err)
 	}
-	for _, report := range []registry.Report{{Status: registry.Unhealthy, Output: "no database"}, {Status: registry.Healthy}} {
+	for _, report := range []registry.Report{
+		{Status: registry.Unhealthy, Output: "no database"}, {Status: registry.Healthy},
+	} {
 		if err := reg.ReportHealth("payments", "p1", "", report); err != nil {
 			log.Fatal(err)
 		}
@@ -133,7 +137,9 @@ func ExampleRegistry_Snapshot() {
 	snapshot, next := reg.Snapshot("payments")
 	fmt.Println(len(snapshot.Instances), next.Happened())
 
-	if _, err := reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080}); err != nil {
+	if _, err := reg.Register(registry.Instance{
+		Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080,
+	}); err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println(next.Happened())

@@ -17,13 +17,14 @@ import (
 	"github.com/hashicorp/go-bexpr/grammar"
 )
 
-// maxFilterSteps limits the work to parse an expression, which grows exponentially with nested parentheses. It allows five
-// levels, or 200 terms in a row.
+// maxFilterSteps limits the work to parse an expression, which grows exponentially with nested parentheses. It allows
+// five levels, or 200 terms in a row.
 const maxFilterSteps = 200_000
 
-// The cost of an expression is an upper limit for the work to match one instance, which may have as many tags, metadata and checks as
-// it can. A comparison costs comparisonCost, and a regular expression the number of its instructions in addition. The limit allows
-// a regular expression of 50 characters for each tag, but not a loop over the tags within another one.
+// The cost of an expression is an upper limit for the work to match one instance, which may have as many tags, metadata
+// and checks as it can. A comparison costs comparisonCost, and a regular expression the number of its instructions in
+// addition. The limit allows a regular expression of 50 characters for each tag, but not a loop over the tags within
+// another one.
 const (
 	maxFilterCost  = 4_096
 	comparisonCost = 4
@@ -136,7 +137,8 @@ func (c *filterCost) add(e any, times int) error {
 	return nil
 }
 
-// instructionsOf estimates the size of a compiled regular expression. A repetition such as a{1000} is compiled as copies.
+// instructionsOf estimates the size of a compiled regular expression.
+// A repetition such as a{1000} is compiled as copies.
 func instructionsOf(re *syntax.Regexp) int {
 	n := 1
 	switch re.Op {

@@ -206,7 +206,8 @@ func TestCostOfAFilterIsLimited(t *testing.T) {
 		strings.Repeat(`zone matches "a{1000}" or `, 5) + `zone is empty`: false,
 	} {
 		_, err := registry.CompileFilter(expression)
-		if tooExpensive := err != nil && strings.Contains(err.Error(), "too expensive"); tooExpensive == allowed || allowed && err != nil {
+		if tooExpensive := err != nil && strings.Contains(err.Error(), "too expensive"); tooExpensive == allowed ||
+			(allowed && err != nil) {
 			t.Errorf("%.80s: %v; want allowed to be %t", expression, err, allowed)
 		}
 	}

@@ -14,12 +14,12 @@ const DefaultWeight = 100
 
 // Instance is one running copy of a service.
 //
-// The client sets the fields up to RegistrationID. The registry sets the others and ignores them in a registration, so that a
-// client can register what it has read. Readers share the instances that the registry returns: do not change them,
-// change a copy that [Instance.Clone] returns.
+// The client sets the fields up to RegistrationID. The registry sets the others and ignores them in a registration, so
+// that a client can register what it has read. Readers share the instances that the registry returns: do not change
+// them, change a copy that [Instance.Clone] returns.
 //
-// In Go, the zero value of a field means that it is not set, so it gets its default. In a JSON request, an explicit zero
-// is refused.
+// In Go, the zero value of a field means that it is not set, so it gets its default.
+// In a JSON request, an explicit zero is refused.
 type Instance struct {
 	Service  string            `json:"service" bexpr:"service"` // in any case; the registry returns it in lower case
 	ID       string            `json:"id,omitempty" bexpr:"id"` // unique within the service; default "<address>:<port>"
@@ -32,18 +32,21 @@ type Instance struct {
 	Lease    *Lease            `json:"lease,omitempty" bexpr:"lease"`
 	Checks   []Check           `json:"checks,omitempty" bexpr:"checks"`
 
-	// Identity means that the instance accepts mutual TLS at its port, with a certificate of its service. The Go SDK sets it for a listener.
+	// Identity means that the instance accepts mutual TLS at its port, with a certificate of its service.
+	// The Go SDK sets it for a listener.
 	Identity bool `json:"identity,omitempty" bexpr:"identity"`
 
-	// DisplayName is Service as it was registered, if that had capital letters. It is only for display; see [Instance.Spelling].
+	// DisplayName is Service as it was registered, if that had capital letters.
+	// It is only for display; see [Instance.Spelling].
 	DisplayName string `json:"display_name,omitempty" bexpr:"-"`
 
-	// RegistrationID is a random string that identifies the process which has registered the instance. It is optional. A
-	// registration with a new one supersedes the previous process, whose operations then fail with [ErrSuperseded]. The Go SDK
-	// sets it by itself.
+	// RegistrationID is a random string that identifies the process which has registered the instance. It is optional.
+	// A registration with a new one supersedes the previous process, whose operations then fail with [ErrSuperseded].
+	// The Go SDK sets it by itself.
 	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`
 
-	// Status is the worst status of Reported, the lease, the checks and the host: unhealthy, then unknown, then healthy.
+	// Status is the worst status of Reported, the lease, the checks and the host: unhealthy, then unknown, then
+	// healthy.
 	Status      Status      `json:"status" bexpr:"status"`
 	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease has expired and was not revived
 	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the last report about the instance itself
@@ -62,7 +65,8 @@ type Instance struct {
 	// LeaseIndex identifies the current lease: the index of the last registration or revival. It is 0 without a lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
-	// MaintenanceBy is the client that began the maintenance. If a server retains too many, the client with most loses one.
+	// MaintenanceBy is the client that began the maintenance.
+	// If a server retains too many, the client with most loses one.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
 	// Superseded has the registration IDs of the last processes before the current one, the newest first.
@@ -97,8 +101,8 @@ func (i *Instance) Clone() *Instance {
 }
 
 // Normalize returns a deep copy in the form in which instances are compared and stored: with defaults for missing
-// fields, the service and the address in their canonical forms, each tag once, nil for empty lists and maps, and without the fields that
-// the registry sets. Call [Instance.Validate] on the result.
+// fields, the service and the address in their canonical forms, each tag once, nil for empty lists and maps, and
+// without the fields that the registry sets. Call [Instance.Validate] on the result.
 func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
 	n.Status, n.Expired, n.Reported, n.Maintenance = "", false, Report{}, Maintenance{}
@@ -163,8 +167,8 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// SameDocument reports whether two normalized instances have the same values in the fields that a client sets. It ignores
-// the registration ID, the display name, and the order of tags and checks.
+// SameDocument reports whether two normalized instances have the same values in the fields that a client sets. It
+// ignores the registration ID, the display name, and the order of tags and checks.
 func (i *Instance) SameDocument(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&
@@ -176,7 +180,7 @@ func (i *Instance) SameDocument(other *Instance) bool {
 		sameSet(i.Tags, other.Tags, func(a, b string) bool { return a == b }) &&
 		maps.Equal(i.Metadata, other.Metadata) &&
 		(i.Lease == nil) == (other.Lease == nil) &&
-		(i.Lease == nil || i.Lease.TTL == other.Lease.TTL && i.Lease.DeregisterAfter == other.Lease.DeregisterAfter) &&
+		(i.Lease == nil || (i.Lease.TTL == other.Lease.TTL && i.Lease.DeregisterAfter == other.Lease.DeregisterAfter)) &&
 		sameSet(i.Checks, other.Checks, Check.SameDefinition) &&
 		i.sameConsulDocument(other)
 }

@@ -55,7 +55,8 @@ func TestNormalizeSetsDefaults(t *testing.T) {
 func TestNormalizeAddress(t *testing.T) {
 	for sent, want := range map[string]string{
 		"2001:DB8::7": "2001:db8::7", "2001:db8:0:0:0:0:0:7": "2001:db8::7", "2001:db8::0007": "2001:db8::7",
-		"::ffff:10.0.0.7": "10.0.0.7", "::FFFF:0a00:0007": "10.0.0.7", "10.0.0.7": "10.0.0.7", "::ffff:10.0.0.7.": "10.0.0.7",
+		"::ffff:10.0.0.7": "10.0.0.7", "::FFFF:0a00:0007": "10.0.0.7", "10.0.0.7": "10.0.0.7",
+		"::ffff:10.0.0.7.": "10.0.0.7",
 		"Payments.Example": "payments.example", "payments.example.": "payments.example", "localhost": "localhost",
 	} {
 		i := registry.Instance{Service: "payments", Address: sent, Port: 80}

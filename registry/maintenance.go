@@ -3,7 +3,8 @@ package registry
 import "time"
 
 // MaintenanceRetention is how long the maintenance of a deregistered instance is retained. It continues if the
-// instance is registered again in time, so that the restart of an application does not undo the decision of an operator.
+// instance is registered again in time, so that the restart of an application does not undo the decision of an
+// operator.
 const MaintenanceRetention = 24 * time.Hour
 
 // maxRetained limits the maintenances that a [Registry] retains. Beyond it, the oldest one ends.
@@ -14,7 +15,8 @@ type Maintenance struct {
 	Enabled bool   `json:"enabled" bexpr:"enabled"`
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
 
-	// Host is set by a server if the instance is only in maintenance because this host is. It ends with that of the host.
+	// Host is set by a server if the instance is only in maintenance because this host is.
+	// It ends with that of the host.
 	Host string `json:"host,omitempty" bexpr:"host"`
 }
 

@@ -15,7 +15,9 @@ func TestRetainedMaintenanceEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := registry.New()
 		start := func(id string) (inMaintenance bool) {
-			if _, err := r.Register(registry.Instance{Service: "web", ID: id, Address: "127.0.0.1", Port: 80}); err != nil {
+			if _, err := r.Register(registry.Instance{
+				Service: "web", ID: id, Address: "127.0.0.1", Port: 80,
+			}); err != nil {
 				t.Fatal(err)
 			}
 			i, _ := r.Instance("web", id)
@@ -23,7 +25,8 @@ func TestRetainedMaintenanceEnds(t *testing.T) {
 		}
 		for _, id := range []string{"early", "ended", "late"} {
 			start(id)
-			if err := errors.Join(r.SetMaintenance("web", id, registry.Maintenance{Enabled: true}), r.Deregister("web", id)); err != nil {
+			if err := errors.Join(r.SetMaintenance("web", id, registry.Maintenance{Enabled: true}),
+				r.Deregister("web", id)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -46,7 +49,8 @@ func TestOldestRetainedMaintenanceEndsAtTheLimit(t *testing.T) {
 	for n := range 10_001 {
 		id := strconv.Itoa(n)
 		_, err := r.Register(sample.Named("web", id))
-		err = errors.Join(err, r.SetMaintenance("web", id, registry.Maintenance{Enabled: true}), r.Deregister("web", id))
+		err = errors.Join(err, r.SetMaintenance("web", id, registry.Maintenance{Enabled: true}),
+			r.Deregister("web", id))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -23,8 +23,9 @@ const (
 	maxPolicyTimeout = 24 * time.Hour
 )
 
-// Policy says how callers call a service: which versions get the calls, how long a call may take, and what is retried. All fields are
-// optional. A policy may exist before its service, and outlasts it. One that a registry returns is shared: change only a [Policy.Clone].
+// Policy says how callers call a service: which versions get the calls, how long a call may take, and what is retried.
+// All fields are optional. A policy may exist before its service, and outlasts it. One that a registry returns is
+// shared: change only a [Policy.Clone].
 type Policy struct {
 	Service string `json:"service,omitempty"` // in lower case
 
@@ -37,7 +38,8 @@ type Policy struct {
 	Retries    *int     `json:"retries,omitempty"`     // the tries after the first one; nil means the caller's default
 	Routes     []Route  `json:"routes,omitempty"`
 
-	// Access says who may call. Only an operator can change it. In a change, nil keeps the rules, and a pointer to the zero value removes them.
+	// Access says who may call. Only an operator can change it.
+	// In a change, nil keeps the rules, and a pointer to the zero value removes them.
 	Access *Access `json:"access,omitempty"`
 
 	// The registry sets these, and ignores them in a change.
@@ -60,7 +62,8 @@ type Route struct {
 	Retries    *int     `json:"retries,omitempty"`
 }
 
-// RouteFor returns the settings for a path: those of the route with the longest matching prefix, completed by those of the policy.
+// RouteFor returns the settings for a path: those of the route with the longest matching prefix, completed by those of
+// the policy.
 func (p *Policy) RouteFor(path string) Route {
 	var best Route
 	for _, r := range p.Routes {
@@ -77,7 +80,8 @@ func (p *Policy) RouteFor(path string) Route {
 // Version returns the metadata "version", by which a [Split] divides the instances. It is empty if there is none.
 func (i *Instance) Version() string { return i.Metadata["version"] }
 
-// Split gives versions their shares of the calls, in percent and in steps of 0.01. The instances of all other versions share the rest.
+// Split gives versions their shares of the calls, in percent and in steps of 0.01.
+// The instances of all other versions share the rest.
 type Split map[string]float64
 
 // Rest returns the share in percent that is left for the versions that are not listed.
@@ -140,7 +144,8 @@ func (p *Policy) document() string {
 	return string(encoded)
 }
 
-// SetPolicy returns the policy that replaces old, which can be nil. It returns old if nothing changes. The new policy must be normalized.
+// SetPolicy returns the policy that replaces old, which can be nil. It returns old if nothing changes.
+// The new policy must be normalized.
 func (r Revision) SetPolicy(old *Policy, next Policy) *Policy {
 	next.Access = cmp.Or(next.Access, old.AccessRules())
 	if next.Access.IsEmpty() {

@@ -8,8 +8,8 @@ import (
 // StatusAny in a [Query] selects instances with any status, including those in maintenance.
 const StatusAny Status = "any"
 
-// Query selects instances of a service that match all of its fields. The zero Query is a plain discovery: it selects the
-// instances that are healthy and not in maintenance.
+// Query selects instances of a service that match all of its fields. The zero Query is a plain discovery: it selects
+// the instances that are healthy and not in maintenance.
 type Query struct {
 	Status   Status // empty means [Healthy]; only [StatusAny] selects instances in maintenance
 	Tags     []string

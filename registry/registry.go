@@ -72,9 +72,9 @@ func New() *Registry {
 // [Instance.Normalize]. It returns the [Instance.ModifyIndex], which stays the same if nothing changes. The error is
 // [ErrInvalid] or [ErrSuperseded].
 //
-// Registering an instance again with the same fields changes nothing that watchers see. With other fields, the instance keeps
-// its maintenance, its last report, and the results of checks whose definition is the same. But it loses the report and the
-// results if its address or port has changed, because they describe another process.
+// Registering an instance again with the same fields changes nothing that watchers see. With other fields, the instance
+// keeps its maintenance, its last report, and the results of checks whose definition is the same. But it loses the
+// report and the results if its address or port has changed, because they describe another process.
 //
 // A new [Instance.RegistrationID] counts as a change. An empty one keeps the current one.
 func (r *Registry) Register(i Instance) (index uint64, err error) {
@@ -117,11 +117,11 @@ func (r *Registry) Deregister(service, id string) error {
 	})
 }
 
-// ReportHealth reports the health of an instance, or the result of the named check if check is not empty. Watchers do not see a
-// change of the output alone. The error is [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
+// ReportHealth reports the health of an instance, or the result of the named check if check is not empty. Watchers do
+// not see a change of the output alone. The error is [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
 //
-// An instance that is reported as unhealthy or unknown stays out of discovery until it is reported as healthy, whatever its
-// checks say. A report about a check applies until the results of the check contradict it.
+// An instance that is reported as unhealthy or unknown stays out of discovery until it is reported as healthy, whatever
+// its checks say. A report about a check applies until the results of the check contradict it.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	service = FoldName(service)
 	report = report.Normalize()
@@ -139,9 +139,10 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 	})
 }
 
-// ReportDefaultCheck sets [Instance.Reported] to the result of the check that package health runs for an instance without
-// checks. As with other checks, the worse status counts: the result replaces a report of [Registry.ReportHealth] only if
-// that is healthy and the result is not. The error is [ErrInstanceNotFound] or [ErrInvalid].
+// ReportDefaultCheck sets [Instance.Reported] to the result of the check that package health runs for an instance
+// without checks. As with other checks, the worse status counts: the result replaces a report of
+// [Registry.ReportHealth] only if that is healthy and the result is not. The error is [ErrInstanceNotFound] or
+// [ErrInvalid].
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
 	result = result.Normalize()
@@ -180,7 +181,8 @@ func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
 	})
 }
 
-// update replaces an instance by the result of change, at the next index. Nil stands for an instance that does not exist.
+// update replaces an instance by the result of change, at the next index.
+// Nil stands for an instance that does not exist.
 func (r *Registry) update(name, id string, change func(old *Instance, at Revision) (*Instance, error)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -220,7 +222,8 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 	return nil
 }
 
-// SetPolicy sets or replaces the policy of p.Service. Watchers get it while the service has instances. The error is [ErrInvalid].
+// SetPolicy sets or replaces the policy of p.Service. Watchers get it while the service has instances.
+// The error is [ErrInvalid].
 func (r *Registry) SetPolicy(p Policy) error {
 	p = p.Normalize()
 	if err := p.Validate(); err != nil {
@@ -289,7 +292,8 @@ func (r *Registry) Instance(service, id string) (Instance, error) {
 	return Instance{}, instanceNotFound(service, id)
 }
 
-// Services returns the sorted names of all services, in lower case. A service exists while it has an instance with any status.
+// Services returns the sorted names of all services, in lower case.
+// A service exists while it has an instance with any status.
 func (r *Registry) Services() []string {
 	var names []string
 	for name := range r.services.Load().Scan {

@@ -79,9 +79,11 @@ func TestDiscoverReturnsHealthyInstances(t *testing.T) {
 
 func TestNoHealthyInstancesNamesReason(t *testing.T) {
 	for want, i := range map[string]registry.Instance{
-		`"p1": unknown`:                    {Status: registry.Unknown},
-		`"p1": in maintenance: "new disk"`: {Status: registry.Healthy, Maintenance: registry.Maintenance{Enabled: true, Reason: "new disk"}},
-		`"p1": its lease has expired`:      {Status: registry.Unhealthy, Expired: true},
+		`"p1": unknown`: {Status: registry.Unknown},
+		`"p1": in maintenance: "new disk"`: {
+			Status: registry.Healthy, Maintenance: registry.Maintenance{Enabled: true, Reason: "new disk"},
+		},
+		`"p1": its lease has expired`: {Status: registry.Unhealthy, Expired: true},
 		`"p1": reported unhealthy: "no database"`: {Status: registry.Unhealthy,
 			Reported: registry.Report{Status: registry.Unhealthy, Output: "no database"}},
 		`"p1": check "http" fails: "status 503"`: {Status: registry.Unhealthy, Checks: []registry.Check{
@@ -89,7 +91,8 @@ func TestNoHealthyInstancesNamesReason(t *testing.T) {
 	} {
 		i.ID = "p1"
 		err := registry.NoHealthyInstances("payments", 3, &i)
-		if !errors.Is(err, registry.ErrNoHealthyInstances) || !strings.HasSuffix(err.Error(), "3 registered, for example "+want) {
+		if !errors.Is(err, registry.ErrNoHealthyInstances) ||
+			!strings.HasSuffix(err.Error(), "3 registered, for example "+want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
@@ -107,7 +110,8 @@ func TestErrorsNameTheirSubject(t *testing.T) {
 	want(err, registry.ErrServiceNotFound, `service not found: "payments"`)
 	_, err = reg.Instance("payments", "p1")
 	want(err, registry.ErrServiceNotFound, `service not found: "payments"`)
-	want(reg.Deregister("payments", "p1"), registry.ErrInstanceNotFound, `instance not found: "p1" of service "payments"`)
+	want(reg.Deregister("payments", "p1"), registry.ErrInstanceNotFound,
+		`instance not found: "p1" of service "payments"`)
 	if _, err := reg.Register(sample.Checked()); err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +157,8 @@ func TestConcurrentWriters(t *testing.T) {
 			for n := range each {
 				id := fmt.Sprintf("p%d-%d", w, n)
 				_, err := reg.Register(sample.Named("payments", id))
-				err = errors.Join(err, reg.ReportHealth("payments", id, "", registry.Report{Status: registry.Unhealthy}))
+				err = errors.Join(err,
+					reg.ReportHealth("payments", id, "", registry.Report{Status: registry.Unhealthy}))
 				if n%2 == 0 {
 					err = errors.Join(err, reg.Deregister("payments", id))
 				}
@@ -192,7 +197,9 @@ func stored(t testing.TB, index uint64, i registry.Instance) *registry.Instance 
 
 func TestServices(t *testing.T) {
 	reg := registry.New()
-	for _, i := range []registry.Instance{sample.Named("b", "1"), sample.Named("a", "1"), sample.Named("a", "2"), sample.Named("c", "1")} {
+	for _, i := range []registry.Instance{
+		sample.Named("b", "1"), sample.Named("a", "1"), sample.Named("a", "2"), sample.Named("c", "1"),
+	} {
 		if _, err := reg.Register(i); err != nil {
 			t.Fatal(err)
 		}

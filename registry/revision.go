@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// Revision is the index and the time of a change. Applications that only use a registry do not need it. A [Registry] and the
-// Muster server both change instances with its methods, so that they follow the same rules.
+// Revision is the index and the time of a change. Applications that only use a registry do not need it. A [Registry]
+// and the Muster server both change instances with its methods, so that they follow the same rules.
 //
 // Each method returns the next version of an instance, or old itself if nothing changes. It neither modifies old nor
 // validates its arguments. [Instance.ModifyIndex] changes only if watchers must see the change.
@@ -16,8 +16,8 @@ type Revision struct {
 	Time  Time
 }
 
-// Register applies the rules of [Registry.Register] to a normalized instance. Old is nil if the instance is new. The error is
-// [ErrSuperseded].
+// Register applies the rules of [Registry.Register] to a normalized instance. Old is nil if the instance is new.
+// The error is [ErrSuperseded].
 //
 // Every registration starts a new lease, and restarts the TTLs of checks. If the old lease has expired, the report
 // and the results of checks are dropped.
@@ -64,7 +64,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 			c.setResult(checkResult{status: c.Status, output: c.Output})
 		}
 		// A check that stays unhealthy keeps its wait for the deregistration.
-		if c.LeaseIndex == 0 || !keepsTimer && !c.AwaitsDeregistration() {
+		if c.LeaseIndex == 0 || (!keepsTimer && !c.AwaitsDeregistration()) {
 			c.LeaseIndex = r.leaseIndexOf(c)
 		}
 	}
@@ -96,8 +96,8 @@ func (r Revision) restartTTLs(old, registration *Instance) *Instance {
 	return &next
 }
 
-// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also sets [Check.Preserved], and restarts the
-// TTL. The error is [ErrCheckNotFound].
+// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also sets [Check.Preserved], and restarts
+// the TTL. The error is [ErrCheckNotFound].
 func (r Revision) ReportHealth(old *Instance, check string, report Report, preserved bool) (*Instance, error) {
 	if check != "" {
 		return r.setCheckResult(old, check, checkResult{status: report.Status, output: report.Output, preserved: preserved})
@@ -143,7 +143,7 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	if m.Host = ""; !m.Enabled {
 		m.Reason = ""
 	}
-	if old.Maintenance == m || !m.Enabled && old.Maintenance.Host != "" {
+	if old.Maintenance == m || (!m.Enabled && old.Maintenance.Host != "") {
 		return old
 	}
 	next := *old
@@ -154,7 +154,7 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 
 // SetExpired lets the lease expire, or starts a new one. Watchers see a new lease only if the old one had expired.
 func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
-	if old.Lease == nil || old.Expired && expired {
+	if old.Lease == nil || (old.Expired && expired) {
 		return old
 	}
 	next := *old
@@ -168,7 +168,8 @@ func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	return &next
 }
 
-// MarkModified sets the index, the status and the times of a new version that watchers must see. Old is nil if the instance is new.
+// MarkModified sets the index, the status and the times of a new version that watchers must see.
+// Old is nil if the instance is new.
 func (r Revision) MarkModified(old, next *Instance) {
 	next.ModifyIndex = r.Index
 	next.updateStatus()

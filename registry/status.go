@@ -94,8 +94,8 @@ func (r Report) Normalize() Report {
 	return r
 }
 
-// Validate checks a normalized report about the named check, or about the instance itself if check is empty. The error is an
-// [InvalidError].
+// Validate checks a normalized report about the named check, or about the instance itself if check is empty.
+// The error is an [InvalidError].
 func (r Report) Validate(check string) error {
 	statuses := []Status{Healthy, Unhealthy, Unknown}
 	if check != "" {

@@ -7,11 +7,12 @@ import (
 	"strings"
 )
 
-// maxSuperseded limits [Instance.Superseded]. A few are enough, because a process notices its successor with its next heartbeat.
+// maxSuperseded limits [Instance.Superseded]. A few are enough, because a process notices its successor with its next
+// heartbeat.
 const maxSuperseded = 4
 
-// Supersedes reports whether another process than the one with a registration ID has registered the instance. It returns
-// false if one of them has no ID.
+// Supersedes reports whether another process than the one with a registration ID has registered the instance. It
+// returns false if one of them has no ID.
 func (i *Instance) Supersedes(registrationID string) bool {
 	return registrationID != "" && i.RegistrationID != "" && registrationID != i.RegistrationID
 }

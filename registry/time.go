@@ -42,8 +42,9 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// Time is a point in time in milliseconds since 1970, which needs a third of the memory of a [time.Time]. Zero means that
-// it is not set. In JSON it is a string in the format of RFC 3339. In a cluster, all times are by the clock of the leader.
+// Time is a point in time in milliseconds since 1970, which needs a third of the memory of a [time.Time]. Zero means
+// that it is not set. In JSON it is a string in the format of RFC 3339. In a cluster, all times are by the clock of the
+// leader.
 type Time int64
 
 // TimeOf converts a [time.Time]. The zero time becomes 0.

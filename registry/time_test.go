@@ -33,8 +33,9 @@ func TestDurationInJSON(t *testing.T) {
 		}
 	}
 	for text, message := range map[string]string{
-		`15`: `a string with a unit such as "15s", not 15`, `1.5`: "a string with a unit", `true`: "a string with a unit",
-		`{}`: "a string with a unit", `""`: `must look like "15s" or "1m30s", not ""`, `"15"`: `not "15"`,
+		`15`: `a string with a unit such as "15s", not 15`, `1.5`: "a string with a unit",
+		`true`: "a string with a unit",
+		`{}`:   "a string with a unit", `""`: `must look like "15s" or "1m30s", not ""`, `"15"`: `not "15"`,
 		`"1d"`: `not "1d"`, `"15 s"`: `not "15 s"`, `"9999999999h"`: `not "9999999999h"`,
 	} {
 		d := registry.Duration(time.Second)
@@ -50,7 +51,9 @@ func TestDurationInJSON(t *testing.T) {
 }
 
 func FuzzDuration(f *testing.F) {
-	for _, seed := range []string{`"15s"`, `"1h0m1s"`, `"-10m"`, `"2562047h47m16.854775807s"`, `15`, `null`, `"`, `".5m"`} {
+	for _, seed := range []string{
+		`"15s"`, `"1h0m1s"`, `"-10m"`, `"2562047h47m16.854775807s"`, `15`, `null`, `"`, `".5m"`,
+	} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -12,7 +12,8 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of names, strings and checks. Other fields have limits too, which an [InvalidError] names when they are exceeded.
+// Limits of names, strings and checks. Other fields have limits too, which an [InvalidError] names when they are
+// exceeded.
 const (
 	MaxNameBytes          = 128   // of a service, and of an instance ID
 	MaxOutputBytes        = 4_096 // of a report; [Report.Normalize] removes the rest
@@ -133,12 +134,13 @@ func (i *Instance) validateChecks() error {
 }
 
 // ValidName reports whether s can be the name of a service or the ID of an instance: 1 to [MaxNameBytes] characters of
-// "A-Z a-z 0-9 . _ : - /", without a dot at the beginning. A slash has no meaning, but "." and ".." must not stand between
-// slashes, because a proxy could resolve them as a path.
+// "A-Z a-z 0-9 . _ : - /", without a dot at the beginning. A slash has no meaning, but "." and ".." must not stand
+// between slashes, because a proxy could resolve them as a path.
 func ValidName(s string) bool { return validateName("", s) == nil }
 
-// FoldName returns the name of a service in lower case. Names match in any case, and the registry stores and returns this form.
-// Only ASCII letters change, so an invalid name stays invalid: [strings.ToLower] would turn the Kelvin sign into a "k".
+// FoldName returns the name of a service in lower case. Names match in any case, and the registry stores and returns
+// this form. Only ASCII letters change, so an invalid name stays invalid: [strings.ToLower] would turn the Kelvin sign
+// into a "k".
 func FoldName(name string) string {
 	var folded []byte // Most names need no copy, and each call of a balancer has one.
 	for n, c := range []byte(name) {
@@ -174,7 +176,8 @@ func validateName(field, s string) error {
 	return nil
 }
 
-// ValidateNames returns an [InvalidError] unless the name of a service and the ID of an instance are valid; see [ValidName].
+// ValidateNames returns an [InvalidError] unless the name of a service and the ID of an instance are valid; see
+// [ValidName].
 func ValidateNames(service, id string) error {
 	return cmp.Or(validateName("service", service), validateName("id", id))
 }
@@ -221,7 +224,7 @@ func invalidLabel(label string) bool {
 }
 
 func isAlphanumeric(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
+	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9')
 }
 
 // validateText checks a string that is shown in terminals, logs and web pages. It rejects control characters, format

@@ -21,7 +21,8 @@ func TestValidateAddress(t *testing.T) {
 		false: {
 			"", " ", "10.0.0.7 ", "0.0.0.0", "::", "::ffff:0.0.0.0", "0:0:0:0:0:0:0:0", "224.0.0.1",
 			"239.255.255.250", "ff02::1", "::ffff:224.0.0.1", "fe80::1%eth0", "[::1]", "10.0.0.7:8080", "[::1]:8080",
-			"10.0.0.256", "10.0.0", "2130706433", "010.0.0.7", "host..", ".", ".host", "a..b", "-a.example", "a-.example",
+			"10.0.0.256", "10.0.0", "2130706433", "010.0.0.7", "host..", ".", ".host", "a..b", "-a.example",
+			"a-.example",
 			"under_score", "bücher.example", "right\u202eleft", "nul\x00", "a/../b", "user@host", "http://host",
 			label63 + "a.example", strings.Repeat("a.", 126) + "bc", strings.Repeat("a", 1_000_000),
 			"169.254.169.254\r\nHost: metadata",
@@ -122,6 +123,7 @@ func TestLimits(t *testing.T) {
 		i := sample.Instance(func(i *I) { i.Metadata = map[string]string{key: "v"} })
 		sample.WantInvalid(t, i.Validate(), fmt.Sprintf("metadata[%q]", key))
 	}
-	i := sample.Instance(func(i *I) { i.Tags = []string{strings.Repeat("ü", 65)} }) // The limit is in bytes, not in characters.
+	// The limit is in bytes, not in characters.
+	i := sample.Instance(func(i *I) { i.Tags = []string{strings.Repeat("ü", 65)} })
 	sample.WantInvalid(t, i.Validate(), "tags[0]")
 }

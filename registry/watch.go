@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// Snapshot is a copy of one service at one index. Its instances share their tags, maps and checks with all readers: do not
-// change these.
+// Snapshot is a copy of one service at one index.
+// Its instances share their tags, maps and checks with all readers: do not change these.
 type Snapshot struct {
 	Service string // in lower case
 
@@ -36,8 +36,8 @@ func (c *Change) announce() {
 // Happened is true at the latest when the method that makes the change returns. It is false for nil.
 func (c *Change) Happened() bool { return c != nil && c.happened.Load() }
 
-// Snapshot returns the current version of a service, even if the service does not exist, and its next change that watchers
-// see. While the service does not exist, any new service counts as such a change.
+// Snapshot returns the current version of a service, even if the service does not exist, and its next change that
+// watchers see. While the service does not exist, any new service counts as such a change.
 func (r *Registry) Snapshot(service string) (snapshot Snapshot, next *Change) {
 	return r.services.Load().snapshot(service)
 }
@@ -79,8 +79,8 @@ func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot
 	}
 }
 
-// WatchAll is like [Registry.Watch] for the instances of all services, sorted by service and ID. Do not change them. Each
-// version is a new list of all instances, so the consumer of a large registry should pause between versions.
+// WatchAll is like [Registry.Watch] for the instances of all services, sorted by service and ID. Do not change them.
+// Each version is a new list of all instances, so the consumer of a large registry should pause between versions.
 func (r *Registry) WatchAll(ctx context.Context) iter.Seq[[]*Instance] {
 	return func(yield func([]*Instance) bool) {
 		for ctx.Err() == nil {

@@ -206,7 +206,8 @@ func TestWatchersSeeFinalState(t *testing.T) {
 					t.Error(err)
 				}
 				if random.IntN(2) == 0 {
-					if err := reg.ReportHealth(name(w), id, "", registry.Report{Status: registry.Unhealthy}); err != nil {
+					if err := reg.ReportHealth(name(w), id, "",
+						registry.Report{Status: registry.Unhealthy}); err != nil {
 						t.Error(err)
 					}
 				}
@@ -238,7 +239,9 @@ func TestWatchAll(t *testing.T) {
 				names = append(names, i.Service+i.ID)
 			}
 			got = append(got, strings.Join(names, " "))
-			for _, i := range []registry.Instance{sample.Named("b", "1"), sample.Named("a", "2"), sample.Named("a", "1")} {
+			for _, i := range []registry.Instance{
+				sample.Named("b", "1"), sample.Named("a", "2"), sample.Named("a", "1"),
+			} {
 				if _, err := reg.Register(i); err != nil {
 					t.Fatal(err)
 				}
@@ -275,7 +278,8 @@ func TestWritesDoNotWakeWatchOfMissingService(t *testing.T) {
 			synctest.Wait()
 		}
 		if waits := ctx.waits.Load(); waits > 2 {
-			t.Errorf("the watch has waited %d times; want at most 2: at its start, and after a service was added", waits)
+			t.Errorf("the watch has waited %d times; want at most 2: at its start, and after a service was added",
+				waits)
 		}
 	})
 }

@@ -21,8 +21,8 @@ func (a admin) Cluster(ctx context.Context) api.Cluster {
 	return c
 }
 
-// writeError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do. Writes that
-// fail return the same reason.
+// writeError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do.
+// Writes that fail return the same reason.
 func (s *Server) writeError() error {
 	return cmp.Or(s.member.Removed(), s.machine.Healthy(), s.member.WriteError())
 }

@@ -37,7 +37,8 @@ func TestAllNodesKnowWhyTheLeaderHasChanged(t *testing.T) {
 
 		// A new leader by request, and one because the leader stops.
 		first, followers := leaderOf(t, nodes)
-		if _, err := followers[0].node.TransferLeadership(t.Context(), node.Caller{}, followers[1].conf.ID); err != nil {
+		if _, err := followers[0].node.TransferLeadership(t.Context(), node.Caller{},
+			followers[1].conf.ID); err != nil {
 			t.Fatal(err)
 		}
 		awaitEvent(t, first, "leader_elected "+followers[1].conf.ID+" transferred an operator has requested it")
@@ -59,8 +60,10 @@ func TestClusterTellsFailureTolerance(t *testing.T) {
 			testutil.Eventually(t, testTimeout, func() error {
 				c, _ := asked.node.Cluster(t.Context(), node.Caller{})
 				i := slices.IndexFunc(c.Nodes, func(n api.Node) bool { return n.ID == followers[0].conf.ID })
-				if n := c.Nodes[i]; c.FailureTolerance != tolerance || n.Health != health || n.HealthSince.IsZero() != (health == "healthy") {
-					return fmt.Errorf("the failure tolerance is %d, and %s is %s since %s", c.FailureTolerance, n.ID, n.Health, n.HealthSince)
+				if n := c.Nodes[i]; c.FailureTolerance != tolerance || n.Health != health ||
+					n.HealthSince.IsZero() != (health == "healthy") {
+					return fmt.Errorf("the failure tolerance is %d, and %s is %s since %s", c.FailureTolerance, n.ID,
+						n.Health, n.HealthSince)
 				}
 				return nil
 			})
@@ -88,7 +91,8 @@ func TestStopAndRemovalOfAFollowerAreExplained(t *testing.T) {
 			}
 			return nil
 		})
-		if _, err := followers[1].node.RemoveNode(t.Context(), node.Caller{UserAgent: "curl", Address: "10.0.0.9"}, name, false); err != nil {
+		if _, err := followers[1].node.RemoveNode(t.Context(), node.Caller{UserAgent: "curl", Address: "10.0.0.9"},
+			name, false); err != nil {
 			t.Fatal(err)
 		}
 		awaitEvent(t, leader, "node_removed "+name)
@@ -99,7 +103,8 @@ func TestStopAndRemovalOfAFollowerAreExplained(t *testing.T) {
 }
 
 func (n *testNode) events() []api.ClusterEvent {
-	events, _ := n.node.ClusterEvents(n.t.Context(), node.Caller{}, time.Time{}, time.Time{}, 0) // The node is insecure.
+	// The node is insecure.
+	events, _ := n.node.ClusterEvents(n.t.Context(), node.Caller{}, time.Time{}, time.Time{}, 0)
 	return events
 }
 
@@ -110,7 +115,8 @@ func TestClusterShowsStateHashesAndElections(t *testing.T) {
 		n.register("p1") // There is nothing to compare before the first write.
 		testutil.Eventually(t, testTimeout, func() error {
 			c, _ := n.node.Cluster(t.Context(), node.Caller{})
-			if c.StateCheck == nil || len(c.StateCheck.Nodes) != 3 || c.StateCheck.Index == 0 || c.StateCheck.Time.IsZero() {
+			if c.StateCheck == nil || len(c.StateCheck.Nodes) != 3 || c.StateCheck.Index == 0 ||
+				c.StateCheck.Time.IsZero() {
 				return fmt.Errorf("the state check is %+v", c.StateCheck)
 			}
 			self, won := n.node.Self(), 0

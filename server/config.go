@@ -27,14 +27,15 @@ type Config struct {
 	GossipAddr string // memberlist, TCP and UDP
 	DNSAddr    string // DNS, TCP and UDP; "" turns it off
 
-	// The addresses that other nodes and clients get, if they differ from those above. They are required if the node listens on
-	// all interfaces.
+	// The addresses that other nodes and clients get, if they differ from those above.
+	// They are required if the node listens on all interfaces.
 	AdvertiseHTTP   string
 	AdvertisePeer   string
 	AdvertiseGossip string
 
-	// TLSDir makes the node secure: it is the directory with its certificates and gossip keys. The node then has HTTPS, mutual TLS between
-	// nodes, encrypted gossip and tokens. Without it, the node must listen on the loopback interface, unless Insecure is set.
+	// TLSDir makes the node secure: it is the directory with its certificates and gossip keys. The node then has HTTPS,
+	// mutual TLS between nodes, encrypted gossip and tokens. Without it, the node must listen on the loopback
+	// interface, unless Insecure is set.
 	TLSDir   string
 	Insecure bool
 	Public   auth.Patterns // the services that callers without a token may read on a secure node
@@ -55,8 +56,8 @@ type Config struct {
 	BootstrapExpect int      // form a new cluster when this many voters have met; 0 means 1 if Join is empty, otherwise never
 	NonVoter        bool     // join as a read replica
 
-	// BootstrapDelay is how long the node listens for members of an existing cluster before it takes part in forming a new one;
-	// see [membership.Config].
+	// BootstrapDelay is how long the node listens for members of an existing cluster before it takes part in forming a
+	// new one; see [membership.Config].
 	BootstrapDelay time.Duration
 
 	// DeadAfter is how long the leader must be unable to reach a node before the node loses its vote. It
@@ -66,12 +67,13 @@ type Config struct {
 	// AllowStaleStart allows local reads after the start, before the node has received what it has missed.
 	AllowStaleStart bool
 
-	// RaftMultiplier multiplies the timeouts of Raft, for slow networks or disks. 0 means 1: then a new leader is elected about
-	// a second after a crash, a pause of half a second can cost a leader its leadership, and a disk is stalled after 10 s.
+	// RaftMultiplier multiplies the timeouts of Raft, for slow networks or disks. 0 means 1: then a new leader is
+	// elected about a second after a crash, a pause of half a second can cost a leader its leadership, and a disk is
+	// stalled after 10 s.
 	RaftMultiplier int
 
-	// DiskReserve is the free disk space in bytes below which the node rejects writes. 0 means 5% of the file system, at most
-	// 256 MiB. If the reserve is too small, a full disk crashes the process before it rejects a write.
+	// DiskReserve is the free disk space in bytes below which the node rejects writes. 0 means 5% of the file system,
+	// at most 256 MiB. If the reserve is too small, a full disk crashes the process before it rejects a write.
 	DiskReserve uint64
 
 	// MemoryLimit is the memory that the node may use. The state and the requests in progress each get a quota.
@@ -80,10 +82,10 @@ type Config struct {
 	// SnapshotThreshold and TrailingLogs are settings of Raft; see [consensus.Config]. 0 means the default.
 	SnapshotThreshold, TrailingLogs uint64
 
-	// CheckAllow and CheckDeny are networks that health checks may or may not reach, in addition to the rules of [probe.Guard].
-	// CheckDeny wins. If loopback or link-local addresses are allowed, clients that register instances can reach services
-	// there, for example the metadata service of a cloud. Checks with expect_body work only in CheckAllow, and let these
-	// clients read the responses of all HTTP servers there.
+	// CheckAllow and CheckDeny are networks that health checks may or may not reach, in addition to the rules of
+	// [probe.Guard]. CheckDeny wins. If loopback or link-local addresses are allowed, clients that register instances
+	// can reach services there, for example the metadata service of a cloud. Checks with expect_body work only in
+	// CheckAllow, and let these clients read the responses of all HTTP servers there.
 	CheckAllow, CheckDeny []netip.Prefix
 
 	Zone       string

@@ -67,7 +67,7 @@ func (c Config) Validate() error {
 	if c.NonVoter && len(c.Join) == 0 {
 		return errors.New("--nonvoter needs --join: a read replica must join a cluster")
 	}
-	if c.DeadAfter < 0 || c.DeadAfter > 0 && c.DeadAfter < time.Second {
+	if c.DeadAfter < 0 || (c.DeadAfter > 0 && c.DeadAfter < time.Second) {
 		return fmt.Errorf("--dead-after must be at least 1s, not %s", c.DeadAfter)
 	}
 	if c.RaftMultiplier < 0 || c.RaftMultiplier > 20 {
@@ -93,12 +93,12 @@ func validateAddress(flag, address string) error {
 func allInterfaces(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	ip, err := netip.ParseAddr(host)
-	return host == "" || err == nil && ip.IsUnspecified()
+	return host == "" || (err == nil && ip.IsUnspecified())
 }
 
-// CheckAddresses finds addresses that can't work between several machines, such as the default ones on the loopback interface.
-// It returns an error if the other nodes could never reach this one, and otherwise warnings. Both name the flag to correct.
-// The configuration must be valid.
+// CheckAddresses finds addresses that can't work between several machines, such as the default ones on the loopback
+// interface. It returns an error if the other nodes could never reach this one, and otherwise warnings. Both name the
+// flag to correct. The configuration must be valid.
 func (c Config) CheckAddresses() (warnings []string, err error) {
 	nodes := []nodeAddress{
 		{flag: "--peer-addr", advertiseFlag: "--advertise-peer", bound: c.PeerAddr, advertised: c.AdvertisePeer},
@@ -140,7 +140,8 @@ func (c Config) CheckAddresses() (warnings []string, err error) {
 	return append(warnings, c.checkJoinPorts()...), nil
 }
 
-// checkJoinPorts warns about join addresses with the port of the API or of the peers. All nodes usually have the same ports.
+// checkJoinPorts warns about join addresses with the port of the API or of the peers.
+// All nodes usually have the same ports.
 func (c Config) checkJoinPorts() (warnings []string) {
 	gossip := portOf(cmp.Or(c.AdvertiseGossip, c.GossipAddr))
 	for _, address := range c.Join {
@@ -182,8 +183,8 @@ func (a nodeAddress) changeFlag() string {
 	return a.flag
 }
 
-// ip returns the IP address that the other nodes use. It is unknown for names that they resolve themselves: on many machines,
-// the own name stands for a loopback address.
+// ip returns the IP address that the other nodes use. It is unknown for names that they resolve themselves: on many
+// machines, the own name stands for a loopback address.
 func (a nodeAddress) ip() (netip.Addr, bool) {
 	if a.advertised == "" {
 		return ipOf(a.bound)

@@ -21,7 +21,9 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		"--dead-after must be":    func(c *Config) { c.DeadAfter = -1 },
 		"has no port":             func(c *Config) { c.GossipAddr = "127.0.0.1:http" },
 	} {
-		c := Config{ID: "n1", DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0"}
+		c := Config{
+			ID: "n1", DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
+		}
 		change(&c)
 		if _, err := Start(t.Context(), c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the start returned %v, want an error with %q", err, want)
@@ -40,13 +42,22 @@ func TestCheckAddresses(t *testing.T) {
 			HTTPAddr: "127.0.0.1:7300", PeerAddr: "127.0.0.1:7301", GossipAddr: "127.0.0.1:7302",
 			Join: []string{"127.0.0.1:7302", "localhost:7312"},
 		}, ""},
-		"several machines": {Config{HTTPAddr: http, PeerAddr: peer, GossipAddr: gossip, Join: []string{"10.0.0.2:7302"}}, ""},
+		"several machines": {
+			Config{HTTPAddr: http, PeerAddr: peer, GossipAddr: gossip, Join: []string{"10.0.0.2:7302"}}, "",
+		},
 		"defaults": {Config{
-			HTTPAddr: "127.0.0.1:7300", PeerAddr: "127.0.0.1:7301", GossipAddr: "127.0.0.1:7302", Join: []string{"10.0.0.2:7302"},
+			HTTPAddr: "127.0.0.1:7300", PeerAddr: "127.0.0.1:7301", GossipAddr: "127.0.0.1:7302",
+			Join: []string{"10.0.0.2:7302"},
 		}, "error: --peer-addr 127.0.0.1:7301 is the loopback address"},
-		"no peer address":      {Config{HTTPAddr: http, PeerAddr: "127.0.0.1:7301", GossipAddr: gossip}, "set --peer-addr"},
-		"no gossip address":    {Config{HTTPAddr: http, PeerAddr: peer, GossipAddr: "127.0.0.1:7302"}, "set --gossip-addr"},
-		"own name is loopback": {Config{HTTPAddr: http, PeerAddr: "localhost:7301", GossipAddr: gossip}, "set --peer-addr"},
+		"no peer address": {
+			Config{HTTPAddr: http, PeerAddr: "127.0.0.1:7301", GossipAddr: gossip}, "set --peer-addr",
+		},
+		"no gossip address": {
+			Config{HTTPAddr: http, PeerAddr: peer, GossipAddr: "127.0.0.1:7302"}, "set --gossip-addr",
+		},
+		"own name is loopback": {
+			Config{HTTPAddr: http, PeerAddr: "localhost:7301", GossipAddr: gossip}, "set --peer-addr",
+		},
 		"advertised loopback": {Config{
 			HTTPAddr: http, PeerAddr: "0.0.0.0:7301", AdvertisePeer: "127.0.0.1:7301", GossipAddr: gossip,
 		}, "set --advertise-peer"},
@@ -76,7 +87,7 @@ func TestCheckAddresses(t *testing.T) {
 		for _, w := range warnings {
 			got += "warning: " + w
 		}
-		if test.want == "" && got != "" || !strings.Contains(got, test.want) {
+		if (test.want == "" && got != "") || !strings.Contains(got, test.want) {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 	}

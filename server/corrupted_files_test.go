@@ -48,8 +48,8 @@ func (n *testNode) snapshots() []string {
 	return found
 }
 
-// newUsedNode returns a stopped node with a checkpoint, some snapshots and a log that continues after them, and its state.
-// The newest snapshot includes at least the given number of entries.
+// newUsedNode returns a stopped node with a checkpoint, some snapshots and a log that continues after them, and its
+// state. The newest snapshot includes at least the given number of entries.
 func newUsedNode(t *testing.T, snapshots, entries int) (used *testNode, state string) {
 	t.Helper()
 	used = newTestNode(t, "n1")
@@ -98,7 +98,8 @@ func (n *testNode) wantStartError(parts ...string) {
 	}
 }
 
-// wantQuarantine checks that a file with this string in its name is in quarantine. If the string is empty, there must be none.
+// wantQuarantine checks that a file with this string in its name is in quarantine.
+// If the string is empty, there must be none.
 func (n *testNode) wantQuarantine(text string) {
 	n.t.Helper()
 	entries, err := os.ReadDir(n.path("quarantine"))
@@ -167,8 +168,8 @@ func replaceText(from, to string) func(content []byte) []byte {
 	return func(content []byte) []byte { return bytes.Replace(content, []byte(from), []byte(to), 1) }
 }
 
-// TestStartWithCorruptedFiles changes the files of a stopped node. The node must start with the right state, or refuse to
-// start and explain what to do.
+// TestStartWithCorruptedFiles changes the files of a stopped node. The node must start with the right state, or refuse
+// to start and explain what to do.
 func TestStartWithCorruptedFiles(t *testing.T) {
 	original, state := newUsedNode(t, 2, trailingLogs+10)
 	other, _ := newUsedNode(t, 1, 0)
@@ -231,14 +232,15 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 			corrupt: func(t *testing.T, n *testNode) { remove(t, n.snapshots()[1]+"/checksum") }},
 		{name: "no snapshots", startError: noSnapshot,
 			corrupt: func(t *testing.T, n *testNode) { remove(t, n.snapshots()...) }},
-		{name: "snapshot of another node", startError: []string{"of another node"}, corrupt: func(t *testing.T, n *testNode) {
-			foreign := other.snapshots()[0]
-			err := os.CopyFS(n.path("raft", "snapshots", filepath.Base(foreign)), os.DirFS(foreign))
-			if err != nil && !errors.Is(err, fs.ErrExist) {
-				t.Fatal(err)
-			}
-			replaceFile(t, n.snapshots()[1]+"/checksum", foreign+"/checksum")
-		}},
+		{name: "snapshot of another node", startError: []string{"of another node"},
+			corrupt: func(t *testing.T, n *testNode) {
+				foreign := other.snapshots()[0]
+				err := os.CopyFS(n.path("raft", "snapshots", filepath.Base(foreign)), os.DirFS(foreign))
+				if err != nil && !errors.Is(err, fs.ErrExist) {
+					t.Fatal(err)
+				}
+				replaceFile(t, n.snapshots()[1]+"/checksum", foreign+"/checksum")
+			}},
 
 		{name: "log missing", startError: noLog,
 			corrupt: func(t *testing.T, n *testNode) { remove(t, n.path("raft", "raft.db")) }},
@@ -253,7 +255,9 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 		{name: "log of zeros", startError: []string{"corrupted", "raft.db", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("raft", "raft.db"), zero) }},
 		{name: "log of another node", startError: []string{"of another node", joinAgain},
-			corrupt: func(t *testing.T, n *testNode) { replaceFile(t, n.path("raft/raft.db"), other.path("raft/raft.db")) }},
+			corrupt: func(t *testing.T, n *testNode) {
+				replaceFile(t, n.path("raft/raft.db"), other.path("raft/raft.db"))
+			}},
 
 		{name: "identity missing", startError: []string{"node.json", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) { remove(t, n.path("node.json")) }},
@@ -283,7 +287,8 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 					t.Errorf("%s, want %s", got, state)
 				}
 				log := n.log.String()
-				if c.log != "" && strings.Count(log, c.log) != 1 || c.log == "" && strings.Contains(log, "level=WARN") {
+				if (c.log != "" && strings.Count(log, c.log) != 1) ||
+					(c.log == "" && strings.Contains(log, "level=WARN")) {
 					t.Errorf("want %q once in the log", c.log)
 				}
 				n.register("one-more")
@@ -455,7 +460,8 @@ func TestRandomCorruptionInCluster(t *testing.T) {
 			check := func() error {
 				self, other := n.node.Self(), nodes[0].node.Self()
 				if self.AppliedIndex != other.AppliedIndex {
-					return fmt.Errorf("the node is at index %d, and the others at %d", self.AppliedIndex, other.AppliedIndex)
+					return fmt.Errorf("the node is at index %d, and the others at %d", self.AppliedIndex,
+						other.AppliedIndex)
 				}
 				if self.StateHash != other.StateHash {
 					t.Fatalf("%s: %s at index %d, want %s", c, n.state(), self.AppliedIndex, nodes[0].state())

@@ -35,8 +35,8 @@ func openDataDir(c Config) (*datadir.Dir, error) {
 	return dir, nil
 }
 
-// openCheckpoint opens and loads the checkpoint. It replaces a corrupted one with an empty one, because Raft's snapshot and
-// log have the same data.
+// openCheckpoint opens and loads the checkpoint. It replaces a corrupted one with an empty one, because Raft's snapshot
+// and log have the same data.
 func openCheckpoint(c Config, stalls *diskstall.Monitor) (*checkpoint.File, store.State, error) {
 	path := filepath.Join(c.DataDir, checkpointName)
 	file, state, err := loadCheckpoint(path, stalls)
@@ -80,8 +80,8 @@ func (s *Server) checkClusterID(checkpoint string) error {
 	return nil
 }
 
-// saveUpload copies an upload to a file, because it may be slow or invalid. The file has no name, so that it disappears when
-// it is closed or the process exits.
+// saveUpload copies an upload to a file, because it may be slow or invalid. The file has no name, so that it disappears
+// when it is closed or the process exits.
 func (s *Server) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
 	file, err := os.CreateTemp(s.config.DataDir, "restore-*.tmp")
 	if err != nil {

@@ -23,8 +23,8 @@ import (
 // testTimeout is long, because the machine may be busy.
 const testTimeout = 40 * time.Second
 
-// trailingLogs is small enough that the Raft log does not start with the first entry after two snapshots, and large enough
-// that it includes the entries since the first of them.
+// trailingLogs is small enough that the Raft log does not start with the first entry after two snapshots, and large
+// enough that it includes the entries since the first of them.
 const trailingLogs = 300
 
 // testNode is a node that can be stopped and started again.
@@ -39,7 +39,8 @@ type testNode struct {
 	gossipBlocked bool // in the network
 }
 
-// newTestNode returns a stopped node with real sockets and an empty data directory. It takes a snapshot every 20 entries.
+// newTestNode returns a stopped node with real sockets and an empty data directory.
+// It takes a snapshot every 20 entries.
 func newTestNode(t *testing.T, name string) *testNode {
 	t.Helper()
 	log := new(testutil.LogBuffer)
@@ -74,7 +75,9 @@ func simulate(t *testing.T, test func(t *testing.T, network *testNetwork)) {
 		host := network.NewTransport("127.0.1.1")
 		transport := &nethttp.Transport{
 			MaxIdleConnsPerHost: 64,
-			DialContext:         func(ctx context.Context, _, address string) (net.Conn, error) { return host.Dial(ctx, address) },
+			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+				return host.Dial(ctx, address)
+			},
 		}
 		t.Cleanup(func() {
 			transport.CloseIdleConnections()
@@ -90,7 +93,8 @@ func (w *testNetwork) newNode(name string) *testNode {
 	n := newTestNode(w.t, name)
 	n.network, n.host = w, fmt.Sprint("127.0.0.", w.hosts)
 	n.conf.HTTPAddr = n.host + ":7300"
-	n.conf.PeerAddr, n.conf.GossipAddr = fmt.Sprint(n.host, ":", simnet.PeerPort), fmt.Sprint(n.host, ":", simnet.GossipPort)
+	n.conf.PeerAddr, n.conf.GossipAddr = fmt.Sprint(n.host, ":", simnet.PeerPort),
+		fmt.Sprint(n.host, ":", simnet.GossipPort)
 	return n
 }
 
@@ -123,8 +127,10 @@ func (n *testNode) tryStart() (err error) {
 		gossip = simnet.New(rand.New(rand.NewPCG(1, 1))).NewTransport(n.host)
 	}
 	n.Server, err = start(n.t.Context(), n.conf, sockets{
-		listenHTTP: func(ctx context.Context, _, address string) (net.Listener, error) { return host.Listen(ctx, address) },
-		gossip:     gossip,
+		listenHTTP: func(ctx context.Context, _, address string) (net.Listener, error) {
+			return host.Listen(ctx, address)
+		},
+		gossip: gossip,
 	})
 	if err != nil {
 		_ = host.Shutdown()

@@ -17,8 +17,9 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// formatsDir has a directory for each version, with files that all later versions must read; see docs/decisions/0028-fixed-formats.md.
-// If a test in this file fails for a released version, change the code and not the files.
+// formatsDir has a directory for each version, with files that all later versions must read; see
+// docs/decisions/0028-fixed-formats.md. If a test in this file fails for a released version, change the code and not
+// the files.
 const formatsDir = "testdata/formats"
 
 // unreleased stands for a version until the first release. Its files may be written again; see [TestWriteFormats].
@@ -40,8 +41,8 @@ type storedContent struct {
 	NotInBackup map[string]any `json:"not_in_backup"`
 }
 
-// forEachVersion runs a test with a stopped node at the time when the files of a version were written. So no lease, token or
-// maintenance has ended since.
+// forEachVersion runs a test with a stopped node at the time when the files of a version were written. So no lease,
+// token or maintenance has ended since.
 func forEachVersion(t *testing.T, test func(t *testing.T, n *testNode, dir string, want storedContent)) {
 	dirs, err := filepath.Glob(filepath.Join(formatsDir, "[^.]*"))
 	if err != nil || len(dirs) == 0 {
@@ -120,7 +121,8 @@ func (n *testNode) wantStored(want storedContent) {
 	n.t.Helper()
 	n.wantQuarantine("")
 	if self := n.node.Self(); self.ClusterID != want.ClusterID || self.RaftID != want.RaftID {
-		n.t.Errorf("this is node %s of cluster %s, want node %s of cluster %s", self.RaftID, self.ClusterID, want.RaftID, want.ClusterID)
+		n.t.Errorf("this is node %s of cluster %s, want node %s of cluster %s", self.RaftID, self.ClusterID,
+			want.RaftID, want.ClusterID)
 	}
 	// During an upgrade, nodes of two versions compare their hashes, and a node with another hash stops.
 	if hash, _ := n.machine.HashAt(want.Index); hash.String() != want.StateHash {
@@ -154,7 +156,8 @@ func (n *testNode) wantResponses(want map[string]any, except ...string) {
 	}
 }
 
-// responses returns the responses to GET requests by their paths. It omits the index of a response, which grows with each start.
+// responses returns the responses to GET requests by their paths.
+// It omits the index of a response, which grows with each start.
 func (n *testNode) responses(paths ...string) map[string]any {
 	n.t.Helper()
 	responses := map[string]any{}
@@ -171,7 +174,8 @@ func (n *testNode) responses(paths ...string) map[string]any {
 	return responses
 }
 
-// request sends a request such as "GET /v1/me" with the stored token, and returns the body. Headers are pairs of name and value.
+// request sends a request such as "GET /v1/me" with the stored token, and returns the body.
+// Headers are pairs of name and value.
 func (n *testNode) request(status int, line, body string, headers ...string) string {
 	n.t.Helper()
 	method, path, _ := strings.Cut(line, " ")

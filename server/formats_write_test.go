@@ -61,7 +61,9 @@ func writeFormats(t *testing.T, dir, version string) {
 		n := network.newFormatsNode()
 		n.conf.DataDir, n.conf.Version = filepath.Join(dir, "data"), version
 		n.mustStart()
-		operator := &auth.Token{Name: "operator", Hash: auth.Secret(storedSecret).Hash(), Permissions: auth.Permissions{Operator: true}}
+		operator := &auth.Token{
+			Name: "operator", Hash: auth.Secret(storedSecret).Hash(), Permissions: auth.Permissions{Operator: true},
+		}
 		if _, err := (RaftLog{n.member}).Propose(t.Context(), fsm.CreateToken(operator)); err != nil {
 			t.Fatal(err)
 		}
@@ -101,7 +103,8 @@ func (n *testNode) stopAndDescribe() storedContent {
 	until, self := "?until="+time.Now().UTC().Format(time.RFC3339Nano), n.node.Self()
 	content := storedContent{
 		ClusterID: self.ClusterID, RaftID: self.RaftID,
-		InBackup: n.responses("/v1/services/old?status=any", "/v1/services/new?status=any", "/v1/maintenance", "/v1/tokens",
+		InBackup: n.responses("/v1/services/old?status=any", "/v1/services/new?status=any", "/v1/maintenance",
+			"/v1/tokens",
 			"/v1/health/service/consul-old", "/v1/health/service/consul-new", "/v1/policies"),
 		NotInBackup: n.responses("/v1/services", "/v1/transitions"+until),
 	}
@@ -113,8 +116,8 @@ func (n *testNode) stopAndDescribe() storedContent {
 	return content
 }
 
-// changeEverything causes every kind of command and operation, and leaves records in every table. Fields have different values,
-// so that a test notices if two are swapped.
+// changeEverything causes every kind of command and operation, and leaves records in every table. Fields have different
+// values, so that a test notices if two are swapped.
 func (n *testNode) changeEverything(service string) {
 	backup := n.request(200, "GET /v1/cluster/snapshot", "")
 	n.request(201, "POST /v1/services/undone/instances", `{"address": "127.0.0.13", "port": 16}`)
@@ -142,13 +145,15 @@ func (n *testNode) interruptRestore(steps int) {
 		return RaftLog{n.member}.Propose(ctx, op)
 	}
 	upload := io.MultiReader(strings.NewReader("a chunk"), iotest.ErrReader(errInterrupted))
-	if _, err := fsm.Restore(n.t.Context(), propose, fsm.RestoreOptions{}, upload, fsm.Checksum{}); !errors.Is(err, errInterrupted) {
+	if _, err := fsm.Restore(n.t.Context(), propose, fsm.RestoreOptions{}, upload, fsm.Checksum{}); !errors.Is(err,
+		errInterrupted) {
 		n.t.Fatalf("the restore has the error %v, want %v", err, errInterrupted)
 	}
 }
 
 func (n *testNode) changeTokens(name string) {
-	n.request(201, "POST /v1/tokens", `{"name": "`+name+`", "permissions": {"read": ["r*"], "write": ["w"], "identity": ["i"], "checks": true},
+	n.request(201, "POST /v1/tokens",
+		`{"name": "`+name+`", "permissions": {"read": ["r*"], "write": ["w"], "identity": ["i"], "checks": true},
 		"expires_in": "48h"}`)
 	n.request(201, "POST /v1/tokens", `{"name": "`+name+`-metrics", "permissions": {"metrics": true}}`)
 	created := n.request(201, "POST /v1/tokens", `{"name": "revoked", "permissions": {"metrics": true}}`)
@@ -162,9 +167,11 @@ func (n *testNode) changeTokens(name string) {
 func (n *testNode) changePolicies(service string) {
 	path := "/v1/policies/" + service
 	n.request(200, "PUT "+path, `{"split": {"1": 2}, "sticky": {"cookie": "c"}}`, "If-None-Match", "*")
-	n.request(200, "PUT "+path, `{"split": {"": 0, "2.4": 3.07}, "sticky": {"header": "h"}, "pin_header": "p", "timeout": "5s",
+	n.request(200, "PUT "+path,
+		`{"split": {"": 0, "2.4": 3.07}, "sticky": {"header": "h"}, "pin_header": "p", "timeout": "5s",
 		"try_timeout": "4s", "retries": 0, "routes": [{"prefix": "/a", "idempotent": true, "timeout": "7s", "try_timeout": "6s", "retries": 8}]}`,
-		"If-Match", fmt.Sprintf(`"%d"`, n.machine.State().Registry.Policy(service).ModifyIndex), "Idempotency-Key", "policy-"+service)
+		"If-Match", fmt.Sprintf(`"%d"`, n.machine.State().Registry.Policy(service).ModifyIndex), "Idempotency-Key",
+		"policy-"+service)
 	n.request(200, "PUT "+path+"-without-instances", `{"access": {"allow": ["e", "f*"], "enforce": true}}`)
 	n.request(200, "PUT "+path+"-without-instances", `{"sticky": {"cookie": "d"}}`)
 	n.request(200, "PUT "+path+"-deleted", `{"access": {"enforce": true}}`)
@@ -175,36 +182,43 @@ func (n *testNode) changePolicies(service string) {
 func (n *testNode) changeInstances(service string) {
 	path := "/v1/services/" + service + "/instances/"
 	version := func(id string) string { return fmt.Sprintf(`"%d"`, n.instance(service, id).ModifyIndex) }
-	n.request(201, "PUT "+path+"full", `{"address": "127.0.0.2", "port": 2, "registration_id": "first"}`, "If-None-Match", "*")
+	n.request(201, "PUT "+path+"full", `{"address": "127.0.0.2", "port": 2, "registration_id": "first"}`,
+		"If-None-Match", "*")
 	const full = `{"address": "127.0.0.3", "port": 3, "zone": "z", "weight": 4, "identity": true, "tags": ["a", "b"], "metadata": {"k": "v", "l": "ü"},
 		"lease": {"ttl": "23h", "deregister_after": "22h"}, "registration_id": "second"}`
 	n.request(200, "PUT "+path+"full", full, "If-Match", version("full"))
 	n.request(200, "PUT "+path+"full?again=true", full)
-	n.request(200, "PUT "+path+"full/health", `{"status": "unhealthy", "output": "reported", "registration_id": "second"}`)
+	n.request(200, "PUT "+path+"full/health",
+		`{"status": "unhealthy", "output": "reported", "registration_id": "second"}`)
 	n.request(200, "PUT "+path+"full/maintenance", `{"enabled": true, "reason": "registered"}`)
 
 	n.request(201, "PUT "+path+"gone", `{"address": "127.0.0.4", "port": 5, "registration_id": "third"}`)
 	n.request(200, "PUT "+path+"gone/maintenance", `{"enabled": true, "reason": "retained"}`)
 	n.request(200, "DELETE "+path+"gone?registration_id=third", "", "If-Match", version("gone"))
 
-	n.request(201, "PUT /v1/services/"+strings.ToUpper(service)+"/instances/covered", `{"address": "127.0.0.20", "port": 20}`)
+	n.request(201, "PUT /v1/services/"+strings.ToUpper(service)+"/instances/covered",
+		`{"address": "127.0.0.20", "port": 20}`)
 	n.request(200, "PUT /v1/hosts/127.0.0.20/maintenance", `{"enabled": true, "reason": "`+service+`"}`)
 
-	n.request(404, "POST /v1/batch", `{"operations": [{"register": {"service": "refused", "address": "127.0.0.5", "port": 6}},
+	n.request(404, "POST /v1/batch",
+		`{"operations": [{"register": {"service": "refused", "address": "127.0.0.5", "port": 6}},
 		{"deregister": {"service": "refused", "id": "unknown"}}]}`, "Idempotency-Key", "refused-"+service)
 }
 
 func (n *testNode) changeLeases(service string) {
 	path := "/v1/services/" + service + "/instances/"
 	n.request(201, "PUT "+path+"expired", `{"address": "127.0.0.6", "port": 7, "lease": {"ttl": "1s"}}`)
-	n.request(201, "PUT "+path+"removed", `{"address": "127.0.0.7", "port": 8, "lease": {"ttl": "1s", "deregister_after": "2s"}}`)
-	n.request(201, "PUT "+path+"silent", `{"address": "127.0.0.8", "port": 9, "checks": [{"type": "ttl", "ttl": "3s"}]}`)
+	n.request(201, "PUT "+path+"removed",
+		`{"address": "127.0.0.7", "port": 8, "lease": {"ttl": "1s", "deregister_after": "2s"}}`)
+	n.request(201, "PUT "+path+"silent",
+		`{"address": "127.0.0.8", "port": 9, "checks": [{"type": "ttl", "ttl": "3s"}]}`)
 	time.Sleep(10 * time.Second)
 	n.request(204, "POST "+path+"expired/heartbeat", "")
 	time.Sleep(10 * time.Second)
 }
 
-// registerChecks must come before the Raft snapshot. A node that replayed the registration would run the checks immediately.
+// registerChecks must come before the Raft snapshot.
+// A node that replayed the registration would run the checks immediately.
 func (n *testNode) registerChecks() {
 	n.request(201, "PUT /v1/services/old/instances/checked", `{"address": "127.0.0.10", "port": 10, "checks": [
 		{"name": "web", "type": "http", "port": 11, "interval": "24h", "timeout": "3s", "rise": 2, "fall": 4, "path": "/p", "method": "POST",
@@ -216,14 +230,18 @@ func (n *testNode) registerChecks() {
 }
 
 func (n *testNode) changeChecks(output string) {
-	n.request(200, "PUT /v1/services/old/instances/checked/health", `{"check": "ttl", "status": "warning", "output": "`+output+`"}`)
+	n.request(200, "PUT /v1/services/old/instances/checked/health",
+		`{"check": "ttl", "status": "warning", "output": "`+output+`"}`)
 	for _, result := range []operation.UpdateCheck{
 		{Check: "web", Report: registry.Report{Status: registry.Healthy, Output: output + " answer"}},
 		{Check: "tcp", Report: registry.Report{Status: registry.Warning, Output: output + " warning"}, Preserved: true},
 		{Check: "grpc", Report: registry.Report{Status: registry.Healthy}},
 		{Check: "grpc", Report: registry.Report{Status: registry.Unhealthy, Output: "not serving"}},
 		{Check: "grpc", Report: registry.Report{Status: registry.Healthy}},
-		{Check: "grpc", Report: registry.Report{Status: registry.Unhealthy, Output: output + " timeout"}, TimedOut: true},
+		{
+			Check: "grpc", Report: registry.Report{Status: registry.Unhealthy, Output: output + " timeout"},
+			TimedOut: true,
+		},
 	} {
 		result.Service, result.ID, result.Incarnation = "old", "checked", n.instance("old", "checked").Incarnation
 		result.Cause = operation.Cause{Evidence: "seen: " + result.Report.Output, SeenBy: []string{"n1", "n2"}}
@@ -235,12 +253,16 @@ func (n *testNode) changeChecks(output string) {
 
 // changeHosts registers through Consul's API, which has fields and records of its own.
 func (n *testNode) changeHosts(service string) {
-	n.request(200, "PUT /v1/agent/service/register", `{"Name": "`+service+`", "ID": "agent-`+service+`", "Address": "127.0.0.11", "Port": 12,
+	n.request(200, "PUT /v1/agent/service/register",
+		`{"Name": "`+service+`", "ID": "agent-`+service+`", "Address": "127.0.0.11", "Port": 12,
 		"Weights": {"Passing": 13, "Warning": 14}, "EnableTagOverride": true,
-		"Check": {"CheckID": "check-`+service+`", "Name": "named", "Notes": "noted", "TTL": "19h", "Status": "passing"}}`)
+		"Check": {"CheckID": "check-`+service+
+			`", "Name": "named", "Notes": "noted", "TTL": "19h", "Status": "passing"}}`)
 	host := `"Node": "host-` + service + `", "Address": "127.0.0.12", "NodeMeta": {"rack": "r1"}`
-	n.request(200, "PUT /v1/catalog/register", `{`+host+`, "Service": {"Service": "`+service+`", "Port": 15, "Tags": ["t", "t"]}}`)
-	n.request(200, "PUT /v1/catalog/register", `{`+host+`, "Check": {"Name": "disk", "Status": "critical", "Output": "full"}}`)
+	n.request(200, "PUT /v1/catalog/register",
+		`{`+host+`, "Service": {"Service": "`+service+`", "Port": 15, "Tags": ["t", "t"]}}`)
+	n.request(200, "PUT /v1/catalog/register",
+		`{`+host+`, "Check": {"Name": "disk", "Status": "critical", "Output": "full"}}`)
 }
 
 func (n *testNode) instance(service, id string) *registry.Instance {

@@ -52,7 +52,8 @@ func (s *Server) onlyLocal() bool {
 }
 
 const (
-	// resolveInterval is how often the host names of the nodes are resolved again. resolveTimeout is the limit for each.
+	// resolveInterval is how often the host names of the nodes are resolved again.
+	// resolveTimeout is the limit for each.
 	resolveInterval = time.Minute
 	resolveTimeout  = 2 * time.Second
 )

@@ -19,7 +19,9 @@ func TestChecksAreSharedWithoutGossip(t *testing.T) {
 			n.conf.CheckDeny = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")} // No check connects.
 			n.mustStart()
 		}
-		i := registry.Instance{Service: "web", ID: "w1", Address: "127.0.0.1", Port: 1, Checks: []registry.Check{{Type: "tcp"}}}
+		i := registry.Instance{
+			Service: "web", ID: "w1", Address: "127.0.0.1", Port: 1, Checks: []registry.Check{{Type: "tcp"}},
+		}
 		nodes[0].submit(operation.Register{Instance: i.Normalize()})
 		time.Sleep(5 * time.Second)
 		assigned := 0
@@ -27,7 +29,8 @@ func TestChecksAreSharedWithoutGossip(t *testing.T) {
 			assigned += n.checker.Stats().Assigned
 		}
 		if assigned != 1 {
-			t.Errorf("%d nodes run the check, want 1: a node that takes itself for the only one can't get a failure confirmed", assigned)
+			t.Errorf("%d nodes run the check, want 1: a node that takes itself for the only one can't get a "+
+				"failure confirmed", assigned)
 		}
 	})
 }

@@ -26,7 +26,9 @@ func TestFollowerReturnsLargeResults(t *testing.T) {
 		}
 		var registrations, reports []operation.Operation
 		for k := range instances {
-			i := registry.Instance{Service: "payments", ID: fmt.Sprint("p", k), Address: "10.0.0.7", Port: 8080, Metadata: metadata}
+			i := registry.Instance{
+				Service: "payments", ID: fmt.Sprint("p", k), Address: "10.0.0.7", Port: 8080, Metadata: metadata,
+			}
 			registrations = append(registrations, operation.Register{Instance: i.Normalize()})
 			reports = append(reports, operation.ReportHealth{
 				Service: i.Service, ID: i.ID, Report: registry.Report{Status: registry.Unhealthy},

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/store/datadir"
 )
 
-// Recovery turns a stopped node into a new cluster, after the old cluster has permanently lost its majority. The data directory
-// is locked until [Recovery.Close]. It is not safe for concurrent use.
+// Recovery turns a stopped node into a new cluster, after the old cluster has permanently lost its majority. The data
+// directory is locked until [Recovery.Close]. It is not safe for concurrent use.
 type Recovery struct {
 	*membership.Recovery
 	dir  string
@@ -39,7 +39,8 @@ func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	return &Recovery{recovery, dir, lock}, nil
 }
 
-// Recover makes the node the only voter of a new cluster, and returns the ID of that cluster. After a failure it can be retried.
+// Recover makes the node the only voter of a new cluster, and returns the ID of that cluster.
+// After a failure it can be retried.
 func (r *Recovery) Recover() (clusterID string, err error) {
 	path := filepath.Join(r.dir, checkpointName)
 	applied, err := checkpointIndex(path)

@@ -31,8 +31,10 @@ func TestRecoveryFormsANewClusterOfOneNode(t *testing.T) {
 		n.mustStart()
 		n.stop()
 		n.mustStart()
-		if id, names := n.node.ClusterID(), n.member.NodeNames(); !api.IsRecoveredFrom(id, former) || len(names) != 1 || n.state() != want {
-			t.Errorf("got cluster %s of %v with %s, want one node that is recovered from %s with %s", id, names, n.state(), former, want)
+		if id, names := n.node.ClusterID(), n.member.NodeNames(); !api.IsRecoveredFrom(id, former) || len(names) != 1 ||
+			n.state() != want {
+			t.Errorf("got cluster %s of %v with %s, want one node that is recovered from %s with %s", id, names,
+				n.state(), former, want)
 		}
 	})
 }

@@ -43,7 +43,8 @@ func TestNoLeaseExpiresSoonAfterARestore(t *testing.T) {
 				register("short", "3s")
 				register("renewed", "3s")
 				register("long", "70s")
-				n.request(200, "PUT /v1/agent/service/register", `{"Name": "check", "Check": {"TTL": "3s", "Status": "passing"}}`)
+				n.request(200, "PUT /v1/agent/service/register",
+					`{"Name": "check", "Check": {"TTL": "3s", "Status": "passing"}}`)
 				n.request(200, "PUT /v1/cluster/snapshot", n.request(200, "GET /v1/cluster/snapshot", ""))
 				start = time.Now()
 				time.Sleep(10 * time.Second)

@@ -64,8 +64,8 @@ type Server struct {
 	closeErr  error
 }
 
-// Start starts a node and returns when it serves the API. Use [Server.Ready] to learn when the node knows a leader and has
-// received what it has missed. The context limits only Start.
+// Start starts a node and returns when it serves the API. Use [Server.Ready] to learn when the node knows a leader and
+// has received what it has missed. The context limits only Start.
 func Start(ctx context.Context, c Config) (*Server, error) {
 	return start(ctx, c, sockets{listenHTTP: listenHTTP})
 }
@@ -171,8 +171,9 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	return nil
 }
 
-// listenHTTP opens the port of the API. The kernel would keep megabytes for each client that does not read, and they count in the
-// node's cgroup. So it may keep only 64 KiB that are not sent yet. That does not limit bytes in transit, or slow down a distant client.
+// listenHTTP opens the port of the API. The kernel would keep megabytes for each client that does not read, and they
+// count in the node's cgroup. So it may keep only 64 KiB that are not sent yet. That does not limit bytes in transit,
+// or slow down a distant client.
 func listenHTTP(ctx context.Context, network, address string) (net.Listener, error) {
 	config := net.ListenConfig{Control: func(_, _ string, socket syscall.RawConn) error {
 		return socket.Control(func(fd uintptr) {
@@ -183,17 +184,17 @@ func listenHTTP(ctx context.Context, network, address string) (net.Listener, err
 	return config.Listen(ctx, network, address)
 }
 
-// maxConnections leaves a quarter of the files that the process may open for everything but the API. A node that has used up its
-// files can't connect to other nodes, and the cluster can't elect a leader.
+// maxConnections leaves a quarter of the files that the process may open for everything but the API. A node that has
+// used up its files can't connect to other nodes, and the cluster can't elect a leader.
 func maxConnections() int {
 	files := unix.Rlimit{Cur: unix.RLIM_INFINITY}
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // can't fail with these arguments
 	return int(min(files.Cur, math.MaxInt32) / 4 * 3)
 }
 
-// Close transfers leadership, finishes the requests that are running, writes the state and closes the files. The node stays a
-// member of its cluster. The context limits the waiting for others. Only the first call has an effect. If the disk hangs, Close
-// gives up with a [diskstall.ErrStalled], and the process must exit.
+// Close transfers leadership, finishes the requests that are running, writes the state and closes the files. The node
+// stays a member of its cluster. The context limits the waiting for others. Only the first call has an effect. If the
+// disk hangs, Close gives up with a [diskstall.ErrStalled], and the process must exit.
 func (s *Server) Close(ctx context.Context) error {
 	s.closeOnce.Do(func() {
 		s.member.AnnounceStop(ctx)
@@ -278,8 +279,8 @@ func (s *Server) PeerAddr() string { return s.member.Self().PeerAddr }
 // GossipAddr returns the address for gossip.
 func (s *Server) GossipAddr() string { return s.member.Gossip.Self().GossipAddr }
 
-// Failed receives the error after which the node can't continue. Exit the process then, without calling [Server.Close]: the
-// node may have a wrong state.
+// Failed receives the error after which the node can't continue. Exit the process then, without calling [Server.Close]:
+// the node may have a wrong state.
 func (s *Server) Failed() <-chan error { return s.failed }
 
 // fail makes the node fail if err is not nil. Only the first error counts.

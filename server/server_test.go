@@ -52,7 +52,8 @@ func BenchmarkRestart(b *testing.B) {
 		ops := make([]operation.Operation, batch)
 		for k := range ops {
 			i := registry.Instance{
-				Service: fmt.Sprintf("service-%05d", (first+k)/10), ID: fmt.Sprintf("i-%06d", first+k), Address: "10.0.0.7", Port: 8080,
+				Service: fmt.Sprintf("service-%05d", (first+k)/10), ID: fmt.Sprintf("i-%06d", first+k),
+				Address: "10.0.0.7", Port: 8080,
 				Tags: []string{"v2", "canary"}, Metadata: map[string]string{"version": "2.3.1", "team": "billing"},
 				Checks: []registry.Check{{Type: registry.CheckHTTP, Path: "/health"}},
 			}

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// stateCheckInterval is the average time between two state checks. A corrupted state can be served for about this long.
+	// stateCheckInterval is the average time between two state checks.
+	// A corrupted state can be served for about this long.
 	stateCheckInterval = 10 * time.Second
 
 	// firstStateCheck is the time from the start to the first state check, because the loaded state may be corrupted.
@@ -28,12 +29,12 @@ const (
 	stateHashWait    = time.Second     // for this node to apply the index that another node asks about
 )
 
-// callStateHash asks another node for the hash of its state at an index. The name must change with the encoding of the state.
-// Otherwise nodes of two versions would find each other's state corrupted during a rolling upgrade.
+// callStateHash asks another node for the hash of its state at an index. The name must change with the encoding of the
+// state. Otherwise nodes of two versions would find each other's state corrupted during a rolling upgrade.
 const callStateHash rpc.Method[uint64, codec.Hash] = "state-hash-1"
 
-// stateChecker compares the hash of this node's state with the hashes of the voters. All nodes apply the same log, so at the
-// same index they must have the same hash.
+// stateChecker compares the hash of this node's state with the hashes of the voters. All nodes apply the same log, so
+// at the same index they must have the same hash.
 type stateChecker struct {
 	cluster interface {
 		RaftID() string
@@ -47,7 +48,8 @@ type stateChecker struct {
 	last        atomic.Pointer[stateCheck]
 }
 
-// run checks the state until ctx ends, and then returns nil. If the state is corrupted, it returns the result of that check.
+// run checks the state until ctx ends, and then returns nil.
+// If the state is corrupted, it returns the result of that check.
 func (c *stateChecker) run(ctx context.Context) *stateCheck {
 	delay := firstStateCheck
 	for concurrent.Sleep(ctx, delay) {
@@ -120,8 +122,8 @@ type stateCheck struct {
 	nodes  map[codec.Hash][]string // the voters that have each hash
 }
 
-// corrupted reports whether a majority of all voters agrees on another hash than this node's. At most one of three voters
-// can find its state corrupted.
+// corrupted reports whether a majority of all voters agrees on another hash than this node's. At most one of three
+// voters can find its state corrupted.
 func (c *stateCheck) corrupted() bool {
 	for hash, nodes := range c.nodes {
 		if hash != c.own && len(nodes) > c.voters/2 {

@@ -24,7 +24,9 @@ func (n *testNode) corruptState(id string) {
 	i := registry.Instance{Service: "payments", ID: id, Address: "10.6.6.6", Port: 666}
 	write := fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}}}
 	entry := n.machine.EncodeEntry(write.MinVersion(), n.member.RaftID(), [][]byte{write.Encode()})
-	n.machine.Apply(&raft.Log{Index: n.machine.Catalog().State().Index() + 1, Term: n.member.Term(), Type: raft.LogCommand, Data: entry})
+	n.machine.Apply(&raft.Log{
+		Index: n.machine.Catalog().State().Index() + 1, Term: n.member.Term(), Type: raft.LogCommand, Data: entry,
+	})
 }
 
 func (n *testNode) get(path string) (status int, body string) {
@@ -56,7 +58,8 @@ func (n *testNode) wantCorrupted() {
 		n.t.Fatalf("%s did not find its state corrupted", n.conf.ID)
 	}
 	for _, query := range []string{"", "?consistency=linearizable", "?max_stale=1h", "?min_index=1"} {
-		if status, body := n.get("/v1/services/payments" + query); status != 503 || !strings.Contains(body, "corrupted") {
+		if status, body := n.get("/v1/services/payments" + query); status != 503 ||
+			!strings.Contains(body, "corrupted") {
 			n.t.Errorf("a read %q returned %d %s, want 503 and the reason", query, status, body)
 		}
 	}
@@ -150,7 +153,9 @@ func TestDifferentStatesWithoutMajorityOnlyCauseAnAlarm(t *testing.T) {
 		leader, followers := leaderOf(t, nodes)
 		leader.register("p0")
 		for _, n := range followers {
-			testutil.Eventually(t, testTimeout, func() error { return n.machine.WaitForIndex(t.Context(), leader.machine.Catalog().State().Index()) })
+			testutil.Eventually(t, testTimeout, func() error {
+				return n.machine.WaitForIndex(t.Context(), leader.machine.Catalog().State().Index())
+			})
 			n.corruptState("only-on-" + n.conf.ID)
 		}
 		leader.register("p1")

@@ -22,7 +22,8 @@ import (
 // minServiceCertTTL leaves time for a renewal, although certificates have only whole seconds.
 const minServiceCertTTL = 2 * time.Second
 
-// validateAccess returns an error unless the node is secure, listens only on the loopback interface, or is insecure on purpose.
+// validateAccess returns an error unless the node is secure, listens only on the loopback interface, or is insecure on
+// purpose.
 func (c Config) validateAccess() error {
 	switch {
 	case c.TLSDir != "" && c.Insecure:
@@ -47,11 +48,12 @@ func (c Config) validateAccess() error {
 	return nil
 }
 
-// IsLoopback reports whether a valid host:port is on the loopback interface. Of names, only localhost is: others can change.
+// IsLoopback reports whether a valid host:port is on the loopback interface.
+// Of names, only localhost is: others can change.
 func IsLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // openTLS reads the TLS directory of a secure node.
@@ -60,8 +62,8 @@ func (s *Server) openTLS() (err error) {
 	return err
 }
 
-// OpenTLS reads and checks the TLS directory, and logs warnings about who has access. It returns nil for an insecure node. It changes no files,
-// so it also works while the node runs. The configuration needs a logger.
+// OpenTLS reads and checks the TLS directory, and logs warnings about who has access. It returns nil for an insecure
+// node. It changes no files, so it also works while the node runs. The configuration needs a logger.
 func (c Config) OpenTLS() (*auth.NodeDir, error) {
 	if c.Insecure {
 		c.Logger.Warn("this node runs with --insecure: everybody who reaches its ports can read and change the registry")

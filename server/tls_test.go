@@ -28,13 +28,17 @@ import (
 func TestNodeIsSecureOrOnLoopbackOrInsecure(t *testing.T) {
 	for want, change := range map[string]func(*Config){
 		"--http-addr 10.0.0.1:1 is not a loopback": func(c *Config) { c.HTTPAddr = "10.0.0.1:1" },
-		"--peer-addr :1 is not a loopback":         func(c *Config) { c.PeerAddr, c.AdvertisePeer = ":1", "127.0.0.1:1" },
-		"--gossip-addr n1:1 is not a loopback":     func(c *Config) { c.GossipAddr = "n1:1" },
-		"exclude each other":                       func(c *Config) { c.TLSDir, c.Insecure = "tls", true },
-		"--public needs --tls-dir":                 func(c *Config) { c.Public = auth.Patterns{"web"} },
-		`--public: has "a b"`:                      func(c *Config) { c.TLSDir, c.Public = "tls", auth.Patterns{"a b"} },
-		"<nil> with --insecure":                    func(c *Config) { c.HTTPAddr, c.Insecure = "10.0.0.1:1", true },
-		"<nil> with --tls-dir":                     func(c *Config) { c.HTTPAddr, c.TLSDir = "10.0.0.1:1", "tls" },
+		"--peer-addr :1 is not a loopback": func(c *Config) {
+			c.PeerAddr, c.AdvertisePeer = ":1", "127.0.0.1:1"
+		},
+		"--gossip-addr n1:1 is not a loopback": func(c *Config) { c.GossipAddr = "n1:1" },
+		"exclude each other":                   func(c *Config) { c.TLSDir, c.Insecure = "tls", true },
+		"--public needs --tls-dir":             func(c *Config) { c.Public = auth.Patterns{"web"} },
+		`--public: has "a b"`: func(c *Config) {
+			c.TLSDir, c.Public = "tls", auth.Patterns{"a b"}
+		},
+		"<nil> with --insecure": func(c *Config) { c.HTTPAddr, c.Insecure = "10.0.0.1:1", true },
+		"<nil> with --tls-dir":  func(c *Config) { c.HTTPAddr, c.TLSDir = "10.0.0.1:1", "tls" },
 	} {
 		c := Config{ID: "n1", DataDir: "data", HTTPAddr: "localhost:1", PeerAddr: "[::1]:1", GossipAddr: "127.0.0.9:1"}
 		change(&c)
@@ -55,9 +59,11 @@ func startSecureNode(t *testing.T) secureNode {
 	pki, foreign := testutil.NewPKI(t), testutil.NewPKI(t)
 	n := secureNode{newTestNode(t, "n1"), pki, map[string]string{
 		"no certificate": "", "node": filepath.Join(pki, "n2"), "operator": filepath.Join(pki, "operator"),
-		"node of another CA": filepath.Join(foreign, "n1"), "operator of another CA": filepath.Join(foreign, "operator"),
-		"node of another cluster":     testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"}),
-		"operator of another cluster": testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleOperator, Name: "s2"}),
+		"node of another CA":      filepath.Join(foreign, "n1"),
+		"operator of another CA":  filepath.Join(foreign, "operator"),
+		"node of another cluster": testutil.Issue(t, pki, "staging", auth.Subject{Role: auth.RoleNode, Name: "s1"}),
+		"operator of another cluster": testutil.Issue(t, pki, "staging",
+			auth.Subject{Role: auth.RoleOperator, Name: "s2"}),
 	}}
 	n.conf.TLSDir = filepath.Join(pki, "n1")
 	n.mustStart()
@@ -72,7 +78,9 @@ func as(t *testing.T, dir string, maxVersion uint16) *tls.Config {
 		if err != nil {
 			t.Fatal(err)
 		}
-		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair.Get(), nil }
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return pair.Get(), nil
+		}
 	}
 	return config
 }
@@ -119,7 +127,8 @@ func TestOnlyAnOperatorsCertificateOpensTheAPI(t *testing.T) {
 			want = "error"
 		}
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-			if got := rawRequest(connect(t, n.HTTPAddr(), as(t, dir, version)), listTokens); !strings.HasPrefix(got, want) {
+			if got := rawRequest(connect(t, n.HTTPAddr(), as(t, dir, version)),
+				listTokens); !strings.HasPrefix(got, want) {
 				t.Errorf("%s with %s: got %q, want %s", subject, tls.VersionName(version), got, want)
 			}
 		}
@@ -128,7 +137,8 @@ func TestOnlyAnOperatorsCertificateOpensTheAPI(t *testing.T) {
 	if got := rawRequest(connect(t, n.HTTPAddr(), oldTLS), listTokens); !strings.HasPrefix(got, "error") {
 		t.Errorf("TLS 1.1: got %q, want an error", got)
 	}
-	if got := rawRequest(connect(t, n.HTTPAddr(), nil), "GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n"); got != "HTTP/1.0 400 Bad Request" {
+	if got := rawRequest(connect(t, n.HTTPAddr(), nil),
+		"GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n"); got != "HTTP/1.0 400 Bad Request" {
 		t.Errorf("plain HTTP: got %q, want the refusal of net/http", got)
 	}
 }
@@ -165,7 +175,8 @@ func TestNodeVerifiesWhomItCalls(t *testing.T) {
 		}
 		pair, _ := as(t, dir, 0).GetClientCertificate(nil)
 		here, there := net.Pipe()
-		go io.Copy(io.Discard, tls.Server(there, &tls.Config{Certificates: []tls.Certificate{*pair}})) //nolint:errcheck // until the pipe closes
+		//nolint:errcheck // until the pipe closes
+		go io.Copy(io.Discard, tls.Server(there, &tls.Config{Certificates: []tls.Certificate{*pair}}))
 		_ = here.SetDeadline(time.Now().Add(testTimeout))
 		config := n.tls.PeerConfig().Clone()
 		var verified error
@@ -237,7 +248,8 @@ func TestNodeIsToldWhyItCannotJoin(t *testing.T) {
 		first.mustStart()
 		testutil.Concatenate(t, pki+"/n2/gossip.keys", foreign+"/gossip.keys")
 		for dir, want := range map[string]string{
-			pki + "/n2": "the same gossip.keys?", foreign + "/n2": "CA in ca.crt?", "": "with --tls-dir or both without?", pki + "/n3": "",
+			pki + "/n2": "the same gossip.keys?", foreign + "/n2": "CA in ca.crt?",
+			"": "with --tls-dir or both without?", pki + "/n3": "",
 		} {
 			n := network.newNode(fmt.Sprint("new", network.hosts))
 			n.conf.TLSDir, n.conf.Join = dir, []string{first.conf.GossipAddr}
@@ -252,7 +264,8 @@ func TestNodeIsToldWhyItCannotJoin(t *testing.T) {
 	})
 }
 
-// Memberlist panics if it gets a message with a valid signature, the old version of its encryption, and no valid padding.
+// Memberlist panics if it gets a message with a valid signature, the old version of its encryption, and no valid
+// padding.
 func TestChangedGossipMessageDoesNotCrashTheNode(t *testing.T) {
 	t.Parallel()
 	n := startSecureNode(t)
@@ -268,7 +281,8 @@ func TestChangedGossipMessageDoesNotCrashTheNode(t *testing.T) {
 	}
 	defer conn.Close()
 	testutil.Eventually(t, testTimeout, func() error {
-		_, _ = conn.Write(gcm.Seal([]byte{0}, nil, bytes.Repeat([]byte{0xff}, 32), nil)) // as if it was recorded, and its version changed
+		// as if it was recorded, and its version changed
+		_, _ = conn.Write(gcm.Seal([]byte{0}, nil, bytes.Repeat([]byte{0xff}, 32), nil))
 		_, _ = conn.Write(append([]byte{1}, make([]byte, 64)...))
 		if !strings.Contains(n.log.String(), "Decrypt packet failed") {
 			return errors.New("the node has not got to the second packet")
@@ -283,9 +297,12 @@ func TestLongChainIsRefusedOnEveryPort(t *testing.T) {
 	valid, _ := as(t, n.subjects["node"], 0).GetClientCertificate(nil)
 	for _, address := range []string{n.HTTPAddr(), n.PeerAddr(), n.GossipAddr()} {
 		for length, wantRefusal := range map[int]bool{4: false, 5: true} {
-			config, pair := as(t, "", 0), tls.Certificate{Certificate: slices.Repeat(valid.Certificate, length), PrivateKey: valid.PrivateKey}
+			config, pair := as(t, "", 0), tls.Certificate{
+				Certificate: slices.Repeat(valid.Certificate, length), PrivateKey: valid.PrivateKey,
+			}
 			config.Certificates = []tls.Certificate{pair}
-			if got := rawRequest(connect(t, address, config), startOfHTTP2); strings.Contains(got, "bad certificate") != wantRefusal {
+			if got := rawRequest(connect(t, address, config), startOfHTTP2); strings.Contains(got,
+				"bad certificate") != wantRefusal {
 				t.Errorf("%d certificates at %s: got %q, want a refusal: %t", length, address, got, wantRefusal)
 			}
 		}
@@ -324,21 +341,26 @@ func TestNodeWithAnExpiredCertificateIsNeitherReadyNorHealthy(t *testing.T) {
 			}
 			for _, n := range []*testNode{leader, followers[1]} {
 				c := n.member.Describe(t.Context())
-				named := slices.ContainsFunc(c.Nodes, func(n api.Node) bool { return strings.Contains(n.Problem, "has expired") })
+				named := slices.ContainsFunc(c.Nodes, func(n api.Node) bool {
+					return strings.Contains(n.Problem, "has expired")
+				})
 				if c.FailureTolerance != 0 || !named || n.Ready() != nil {
-					t.Errorf("%s shows %+v and is ready: %v; want no tolerance, the cause, and no error", n.conf.ID, c, n.Ready())
+					t.Errorf("%s shows %+v and is ready: %v; want no tolerance, the cause, and no error", n.conf.ID,
+						c, n.Ready())
 				}
 			}
 		}
 		testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: expiring.conf.ID})
 		time.Sleep(5 * time.Second)
 		if got := leader.member.Describe(t.Context()).FailureTolerance; got != 1 || expiring.Ready() != nil {
-			t.Errorf("after the renewal, the tolerance is %d, and the node says %v; want 1 and no error", got, expiring.Ready())
+			t.Errorf("after the renewal, the tolerance is %d, and the node says %v; want 1 and no error", got,
+				expiring.Ready())
 		}
 	})
 }
 
-// The followers still trust the certificate with which the leader has dialed them. So the leader must close these connections.
+// The followers still trust the certificate with which the leader has dialed them.
+// So the leader must close these connections.
 func TestLeaderWithAnotherCALosesItsLeadership(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, network *testNetwork) {
@@ -362,7 +384,8 @@ func TestExpiryAfterARenewalCausesNoElection(t *testing.T) {
 		pki := testutil.NewPKI(t)
 		nodes := []*testNode{network.newNode("n1"), network.newNode("n2"), network.newNode("n3")}
 		issue := func(n *testNode) string {
-			return testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: n.conf.ID, Validity: 20 * time.Second})
+			return testutil.Issue(t, pki, "",
+				auth.Subject{Role: auth.RoleNode, Name: n.conf.ID, Validity: 20 * time.Second})
 		}
 		for _, n := range nodes {
 			n.conf.TLSDir, n.conf.BootstrapExpect, n.conf.Join = issue(n), 3, []string{nodes[0].conf.GossipAddr}
@@ -406,7 +429,9 @@ func TestCertificateOfAServiceOpensNoPort(t *testing.T) {
 	}
 	for _, c := range []*auth.ServiceCertificate{testutil.ServiceCertificate(t, n.pki, "operator"), forChecks} {
 		config := as(t, "", 0)
-		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.Pair, nil }
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &c.Pair, nil
+		}
 		for _, address := range []string{n.HTTPAddr(), n.PeerAddr(), n.GossipAddr()} {
 			if got := rawRequest(connect(t, address, config), listTokens); !strings.Contains(got, "bad certificate") {
 				t.Errorf("%s at %s: got %q, want a refused certificate", c.Name, address, got)

@@ -38,7 +38,8 @@ func (n *testNode) drain(id string, timeout time.Duration) (r api.DeregisterResp
 	body, err := io.ReadAll(response.Body)
 	took = time.Since(start)
 	_ = response.Body.Close()
-	if err != nil || response.StatusCode != nethttp.StatusOK || json.Unmarshal(body, &r) != nil || r.DrainResult == nil {
+	if err != nil || response.StatusCode != nethttp.StatusOK || json.Unmarshal(body, &r) != nil ||
+		r.DrainResult == nil {
 		n.t.Fatalf("the response is %s %s: %v, want 200 with the result of a drain", response.Status, body, err)
 	}
 	return r, took
@@ -84,7 +85,8 @@ func TestDrainWaitsForAllWatchesInTheCluster(t *testing.T) {
 			response, took := nodes[i%3].drain(fmt.Sprint("p", i), 30*time.Second)
 			for _, w := range watchers {
 				if w.Received() < response.Index {
-					t.Errorf("the drain has ended, but %s has received only index %d of %d", w.Name, w.Received(), response.Index)
+					t.Errorf("the drain has ended, but %s has received only index %d of %d", w.Name, w.Received(),
+						response.Index)
 				}
 			}
 			wantDrained(t, response, 200)
@@ -159,12 +161,16 @@ func TestCallsAndWatchersOfAllNodes(t *testing.T) {
 		nodes[0].register("p1")
 		startWatchers(t, nodes[:2], 2)
 		for i, n := range nodes[:2] {
-			c, err := apiclient.NewWith(apiclient.Options{Addresses: []string{n.HTTPAddr()}, Transport: network.client.Transport})
+			c, err := apiclient.NewWith(apiclient.Options{
+				Addresses: []string{n.HTTPAddr()}, Transport: network.client.Transport,
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(c.Close)
-			report := api.CallReport{From: "web", To: "payments", Period: registry.Duration(time.Minute), Count: 2, Failed: uint64(i)}
+			report := api.CallReport{
+				From: "web", To: "payments", Period: registry.Duration(time.Minute), Count: 2, Failed: uint64(i),
+			}
 			if _, err := apiclient.Do(t.Context(), c, apiclient.ReportCalls(report)); err != nil {
 				t.Fatal(err)
 			}
@@ -200,7 +206,9 @@ func TestCallsAboutOneNodeAreRelayed(t *testing.T) {
 		}
 		defer opened.Close()
 		var hello api.Hello
-		_ = opened.Run(ctx, func(events ...watch.Event) error { return errors.Join(io.EOF, json.Unmarshal(events[0].Data, &hello)) })
+		_ = opened.Run(ctx, func(events ...watch.Event) error {
+			return errors.Join(io.EOF, json.Unmarshal(events[0].Data, &hello))
+		})
 		want := func(what string, got, want error) {
 			t.Helper()
 			if !errors.Is(got, want) {

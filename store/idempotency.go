@@ -12,11 +12,12 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// idempotencyBytes is the memory of a record without its key and its effects, with its entry in the index of the state machine.
+// idempotencyBytes is the memory of a record without its key and its effects, with its entry in the index of the state
+// machine.
 const idempotencyBytes = 160
 
-// IdempotencyRecords holds the results of writes with an idempotency key. Records do not expire by time, because a leader whose
-// clock is ahead would delete them on all nodes.
+// IdempotencyRecords holds the results of writes with an idempotency key. Records do not expire by time, because a
+// leader whose clock is ahead would delete them on all nodes.
 //
 // A value is immutable: its methods return a changed copy, which shares memory with the original. It can be read by any
 // number of goroutines, but only one at a time may call Add.
@@ -40,7 +41,8 @@ func (r IdempotencyRecords) Add(added *IdempotencyRecord) IdempotencyRecords {
 	return r
 }
 
-// Trim removes the oldest records that exceed the size limit of a registry with a number of instances, and returns them.
+// Trim removes the oldest records that exceed the size limit of a registry with a number of instances, and returns
+// them.
 func (r IdempotencyRecords) Trim(instances int) (_ IdempotencyRecords, removed []*IdempotencyRecord) {
 	for r.bytes > memlimit.Idempotency.Bytes(instances) && r.Len() > 1 {
 		first := r.First()
@@ -75,9 +77,9 @@ func idempotencyHash(number uint64, r *IdempotencyRecord) codec.Hash {
 	return sha256.Sum256(appendIdempotencyRecord(table.AppendNumber(b, number), r))
 }
 
-// IdempotencyRecord has the result of a write with an idempotency key, so that the same write can get the same result again.
-// It has codes instead of error messages, because two versions of Muster may use different messages, and the hash of the state
-// covers the record.
+// IdempotencyRecord has the result of a write with an idempotency key, so that the same write can get the same result
+// again. It has codes instead of error messages, because two versions of Muster may use different messages, and the
+// hash of the state covers the record.
 type IdempotencyRecord struct {
 	Key     string
 	Request RequestHash // of the operations

@@ -41,7 +41,8 @@ func TestOldestIdempotencyRecordIsRemoved(t *testing.T) {
 	}
 	next, removed := full.Trim(0)
 	if len(removed) == 0 || removed[0].Key != "k0" || next.First() != uint64(len(removed)) || next.Next() != records {
-		t.Fatalf("removed %d records, left are %d to %d; want the oldest removed", len(removed), next.First(), next.Next())
+		t.Fatalf("removed %d records, left are %d to %d; want the oldest removed", len(removed), next.First(),
+			next.Next())
 	}
 	if free := memlimit.Idempotency.Bytes(0) - next.bytes; free < 0 || free >= removed[len(removed)-1].size() {
 		t.Errorf("%d bytes of the size limit are free, want less than one record", free)
@@ -63,7 +64,8 @@ func TestIdempotencyRecordsAreImmutable(t *testing.T) {
 	want := recordKeys(base)
 	one := base.Add(newRecord("one"))
 	other := base.Add(newRecord("other"))
-	if !slices.Equal(recordKeys(base), want) || recordKeys(one)[300] != "300 one" || recordKeys(other)[300] != "300 other" {
+	if !slices.Equal(recordKeys(base), want) || recordKeys(one)[300] != "300 one" ||
+		recordKeys(other)[300] != "300 other" {
 		t.Error("the copies share a changed slot")
 	}
 }

@@ -20,8 +20,8 @@ const (
 	MaxStagedChunks = 4096
 )
 
-// RestoreStaging holds the chunks of a backup that an operator is restoring. Chunks arrive through the Raft log, and the
-// last step replaces the state. It also holds the result of the last restore, for operators who did not receive the
+// RestoreStaging holds the chunks of a backup that an operator is restoring. Chunks arrive through the Raft log, and
+// the last step replaces the state. It also holds the result of the last restore, for operators who did not receive the
 // response.
 //
 // A value is immutable: its methods return a changed copy. Do not modify the bytes of a chunk.
@@ -130,7 +130,7 @@ func (s RestoreStaging) Load(key, value []byte) (RestoreStaging, error) {
 		return s.Finish(last), err
 	}
 	id, isNext := strings.CutPrefix(string(key), chunkKey(len(s.chunks), ""))
-	if !isNext || id == "" || s.id != "" && id != s.id || len(value) == 0 || !s.HasRoom(value) {
+	if !isNext || id == "" || (s.id != "" && id != s.id) || len(value) == 0 || !s.HasRoom(value) {
 		return s, fmt.Errorf("the chunk %q belongs to no restore", key)
 	}
 	return s.Add(id, bytes.Clone(value)), nil

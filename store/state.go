@@ -24,7 +24,8 @@ type State struct {
 	Term      uint64 // of this entry
 	Commands  int    // the highest version of the commands that led to this state
 
-	// Registry holds the tables of instances, services, maintenances and policies, which one transaction changes together.
+	// Registry holds the tables of instances, services, maintenances and policies, which one transaction changes
+	// together.
 	Registry *catalog.State
 
 	tables   []Table
@@ -136,8 +137,8 @@ type Loader struct {
 // Loader returns a loader for another state with the same tables.
 func (s State) Loader() *Loader { return &Loader{Registry: catalog.NewLoader(), state: s.empty()} }
 
-// Add adds a record. The records must be sorted by table and key. An unknown kind is an error: a node that skipped the record
-// would have another state than the others.
+// Add adds a record. The records must be sorted by table and key. An unknown kind is an error: a node that skipped the
+// record would have another state than the others.
 func (l *Loader) Add(kind byte, key, value []byte) error {
 	tables := l.state.tables
 	n := slices.IndexFunc(tables, func(t Table) bool { return t.Kind == kind })

@@ -6,8 +6,8 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// tables lists all tables of the state. The kinds, the names and the order are stored, so they must not change. Snapshots use
-// the kinds 'H' and 'T' themselves, and checkpoints the name "meta".
+// tables lists all tables of the state. The kinds, the names and the order are stored, so they must not change.
+// Snapshots use the kinds 'H' and 'T' themselves, and checkpoints the name "meta".
 func tables() []Table {
 	return []Table{
 		registryTable('I', "instances", catalog.InstanceTable, (*catalog.Loader).AddInstance),
@@ -53,8 +53,8 @@ type Table struct {
 type Loadable[T any] interface {
 	table.Content
 
-	// Load checks a record and returns the content with it. Records come in the order of their keys, but may have any bytes.
-	// Load must limit the size of the table, and must keep no part of key and value.
+	// Load checks a record and returns the content with it. Records come in the order of their keys, but may have any
+	// bytes. Load must limit the size of the table, and must keep no part of key and value.
 	Load(key, value []byte) (T, error)
 }
 

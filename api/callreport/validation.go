@@ -92,13 +92,14 @@ func ValidateListener(r *api.ListenerReport) error {
 func validateCaller(c api.SeenCaller) *registry.InvalidError {
 	ip, err := netip.ParseAddr(c.Address)
 	named, plain := c.Address == "" && registry.ValidateIdentity("", c.Name) == nil, c.Name == "" && err == nil && ip.Zone() == ""
-	if !named && !plain || c.Age < 0 || time.Duration(c.Age) > api.CallerRetention {
+	if (!named && !plain) || c.Age < 0 || time.Duration(c.Age) > api.CallerRetention {
 		return invalid("", "must have either a name or an IP address, and an age of at most %s", api.CallerRetention)
 	}
 	return nil
 }
 
-// validateList checks the length of a list and its elements. The field of the error begins with the position of the element.
+// validateList checks the length of a list and its elements.
+// The field of the error begins with the position of the element.
 func validateList[T any](field string, list []T, limit int, validate func(T) *registry.InvalidError) *registry.InvalidError {
 	if len(list) > limit {
 		return invalid(field, "must have at most %d elements, not %d", limit, len(list))

@@ -1,5 +1,5 @@
-// Package fault defines the errors of a cluster that cannot respond. Server and clients use the same values: package api
-// translates them to HTTP responses and back, so [errors.Is] also works in a client.
+// Package fault defines the errors of a cluster that cannot respond. Server and clients use the same values: package
+// api translates them to HTTP responses and back, so [errors.Is] also works in a client.
 //
 // Errors about invalid requests are in package registry.
 package fault
@@ -27,13 +27,13 @@ var (
 	// ErrOutcomeUnknown matches the errors that were marked with [Unknown].
 	ErrOutcomeUnknown = errors.New("it is unknown whether the write was applied")
 
-	// ErrNotLeader means that a node got a request for the leader and is not the leader. Nothing was done. Clients never see
-	// this error, because the other node sends the request to the next leader.
+	// ErrNotLeader means that a node got a request for the leader and is not the leader. Nothing was done. Clients
+	// never see this error, because the other node sends the request to the next leader.
 	ErrNotLeader = errors.New("this node is not the leader")
 )
 
-// Unknown marks the error of a write that may have been applied. After any other error the write was not applied, and it can
-// be sent again.
+// Unknown marks the error of a write that may have been applied.
+// After any other error the write was not applied, and it can be sent again.
 func Unknown(err error) error { return fmt.Errorf("%w (%w)", err, ErrOutcomeUnknown) }
 
 // IsUnknown reports whether err or an error that it wraps was marked with [Unknown].

@@ -1,4 +1,5 @@
-// Package strictjson decodes the documents of the API. The nodes and muster apply share it, so that a file has the rules of a request.
+// Package strictjson decodes the documents of the API.
+// The nodes and muster apply share it, so that a file has the rules of a request.
 package strictjson
 
 import (
@@ -20,8 +21,9 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// Decode decodes one JSON object into v. It refuses unknown and duplicate fields, and a zero that would stand for a missing field. The
-// error is or wraps a [registry.InvalidError]. The caller must have checked that the body is valid UTF-8.
+// Decode decodes one JSON object into v. It refuses unknown and duplicate fields, and a zero that would stand for a
+// missing field. The error is or wraps a [registry.InvalidError]. The caller must have checked that the body is valid
+// UTF-8.
 func Decode(body []byte, v any) error {
 	decoder := jsontext.NewDecoder(bytes.NewBuffer(body), options)
 	if decoder.PeekKind() != '{' {
@@ -55,8 +57,8 @@ var options = json.JoinOptions(
 	)),
 )
 
-// limitElements stops the decoding at the first element of an array that exceeds the limit. The validation would be too late:
-// the three bytes "{}," become a whole struct, so one body could take hundreds of megabytes.
+// limitElements stops the decoding at the first element of an array that exceeds the limit. The validation would be too
+// late: the three bytes "{}," become a whole struct, so one body could take hundreds of megabytes.
 func limitElements[T any](limit int64) *json.Unmarshalers {
 	return json.UnmarshalFromFunc(func(decoder *jsontext.Decoder, _ *T) error {
 		if kind, decoded := decoder.StackIndex(decoder.StackDepth()); kind == '[' && decoded >= limit {
@@ -66,7 +68,8 @@ func limitElements[T any](limit int64) *json.Unmarshalers {
 	})
 }
 
-// allowLoneSurrogates decodes an escape such as \ud83d as U+FFFD. Clients send it if they have shortened an output in UTF-16.
+// allowLoneSurrogates decodes an escape such as \ud83d as U+FFFD.
+// Clients send it if they have shortened an output in UTF-16.
 var allowLoneSurrogates = jsontext.AllowInvalidUTF8(true)
 
 // refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a map. A field
@@ -148,7 +151,8 @@ func explainJSON(err error) error {
 	}
 }
 
-// invalidAt returns an error for a field such as "checks[0].port". An error in a batch has the position of the operation.
+// invalidAt returns an error for a field such as "checks[0].port".
+// An error in a batch has the position of the operation.
 func invalidAt(at jsontext.Pointer, format string, args ...any) error {
 	field, previous, position := "", "", -1
 	for token := range at.Tokens() {

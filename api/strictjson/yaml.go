@@ -10,8 +10,8 @@ import (
 // textFields have only strings in their values.
 var textFields = []string{"service", "id", "name", "zone", "tags", "metadata", "headers"}
 
-// FromYAML converts a value to JSON. Keys, names, tags and metadata stay as they are written, so the version 2.10 does not become the
-// number 2.1. FromYAML changes the tags of the nodes.
+// FromYAML converts a value to JSON. Keys, names, tags and metadata stay as they are written, so the version 2.10 does
+// not become the number 2.1. FromYAML changes the tags of the nodes.
 func FromYAML(n *yaml.Node) (json.RawMessage, error) {
 	keepText(n, false)
 	var value any

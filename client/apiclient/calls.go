@@ -44,7 +44,8 @@ func (q Query) values() url.Values {
 
 func (q Query) read(path string) request {
 	r := request{
-		method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, hedgeDelay: localHedgeDelay, sessionRead: true,
+		method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, hedgeDelay: localHedgeDelay,
+		sessionRead: true,
 	}
 	if q.Linearizable {
 		return r.throughLeader()
@@ -60,7 +61,9 @@ func ListServices(q Query) Call[api.ServiceList] {
 
 // Discover returns the instances of a service.
 func Discover(service string, q Query) Call[api.DiscoverResponse] {
-	return validated(q.read(api.PathService(service)), func(d api.DiscoverResponse) bool { return isService(service, d) })
+	return validated(q.read(api.PathService(service)), func(d api.DiscoverResponse) bool {
+		return isService(service, d)
+	})
 }
 
 // Discovered is an [api.DiscoverResponse] whose policy is still encoded, so that the SDK notices unknown fields.
@@ -71,7 +74,9 @@ type Discovered struct {
 
 // DiscoverEncoded is like [Discover], but does not decode the policy.
 func DiscoverEncoded(service string, q Query) Call[Discovered] {
-	return validated(q.read(api.PathService(service)), func(d Discovered) bool { return isService(service, d.DiscoverResponse) })
+	return validated(q.read(api.PathService(service)), func(d Discovered) bool {
+		return isService(service, d.DiscoverResponse)
+	})
 }
 
 func isService(service string, d api.DiscoverResponse) bool {
@@ -99,7 +104,9 @@ type TransitionQuery struct {
 // GetTransitions returns the transitions of many instances.
 func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
 	r := Query{Linearizable: q.Linearizable}.read(api.PathTransitions)
-	selection := map[string]string{api.ParamService: q.Service, api.ParamID: q.ID, api.ParamSince: q.Since, api.ParamUntil: q.Until}
+	selection := map[string]string{
+		api.ParamService: q.Service, api.ParamID: q.ID, api.ParamSince: q.Since, api.ParamUntil: q.Until,
+	}
 	maps.Copy(r.query, queryOf(selection))
 	if q.Limit > 0 {
 		r.query.Set(api.ParamLimit, strconv.Itoa(q.Limit))
@@ -124,9 +131,11 @@ func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 // server owns, such as the status, are not sent.
 func Register(i registry.Instance) Call[registry.Instance] {
 	if i.ID == "" {
-		return validated(write(http.MethodPost, api.PathInstances(i.Spelling()), registrationOf(i)), isInstance(i.Service, ""))
+		return validated(write(http.MethodPost, api.PathInstances(i.Spelling()), registrationOf(i)),
+			isInstance(i.Service, ""))
 	}
-	return validated(write(http.MethodPut, api.PathInstance(i.Spelling(), i.ID), registrationOf(i)), isInstance(i.Service, i.ID))
+	return validated(write(http.MethodPut, api.PathInstance(i.Spelling(), i.ID), registrationOf(i)),
+		isInstance(i.Service, i.ID))
 }
 
 // RegisterAll registers or replaces up to [api.MaxOperations] instances. Either all are registered or none.
@@ -150,8 +159,8 @@ func RegisterAll(instances ...registry.Instance) Call[api.BatchResponse] {
 	})
 }
 
-// BatchOwn applies up to [api.MaxOperations] operations, either all or none. It fails with [api.CodeSuperseded] if an instance has another
-// registration ID than its operation.
+// BatchOwn applies up to [api.MaxOperations] operations, either all or none. It fails with [api.CodeSuperseded] if an
+// instance has another registration ID than its operation.
 func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
 	r := write(http.MethodPost, api.PathBatch, api.BatchRequest{Operations: operations})
 	return validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }).Again(true, false)
@@ -199,7 +208,8 @@ func SetMaintenance(service, id string, m registry.Maintenance) Call[registry.In
 	return validated(write(http.MethodPut, api.PathMaintenance(service, id), body), isInstance(service, id))
 }
 
-// SetHostMaintenance starts or ends the maintenance of a host. After a start, the node waits for a drain as for [Deregister].
+// SetHostMaintenance starts or ends the maintenance of a host.
+// After a start, the node waits for a drain as for [Deregister].
 func SetHostMaintenance(host string, m registry.Maintenance, drain time.Duration) Call[api.HostMaintenanceResponse] {
 	path := api.PathHosts + "/" + url.PathEscape(host) + "/maintenance"
 	r := writeWithoutKey(http.MethodPut, path, api.MaintenanceRequest{Enabled: &m.Enabled, Reason: m.Reason})
@@ -259,7 +269,9 @@ func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
 	r.idempotent, r.kind, r.prefer = true, heartbeat, preferWatched
 	r.timeout, r.hedgeDelay = timeout, timeout // All clients send heartbeats, so they hedge as late as possible.
-	return validated(r, func(h api.HeartbeatResponse) bool { return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances) })
+	return validated(r, func(h api.HeartbeatResponse) bool {
+		return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances)
+	})
 }
 
 // GetCluster returns the members of the cluster and the state of Raft.
@@ -267,10 +279,13 @@ func GetCluster() Call[api.Cluster] {
 	return Call[api.Cluster]{request{method: http.MethodGet, path: api.PathCluster}.throughLeader()}
 }
 
-// getAddresses returns the addresses of the nodes. The node serves them from memory. It is a background call, so it is not hedged.
+// getAddresses returns the addresses of the nodes. The node serves them from memory.
+// It is a background call, so it is not hedged.
 func getAddresses() Call[api.ClusterAddresses] {
 	query := url.Values{api.ParamAddresses: {"true"}}
-	return Call[api.ClusterAddresses]{request{method: http.MethodGet, path: api.PathCluster, query: query, timeout: localTimeout}}
+	return Call[api.ClusterAddresses]{
+		request{method: http.MethodGet, path: api.PathCluster, query: query, timeout: localTimeout},
+	}
 }
 
 // GetSelf describes the node with a name or Raft id. If node is empty, it describes the node that responds.
@@ -282,22 +297,29 @@ func GetSelf(node string) Call[api.Self] {
 // GetDiagnosis makes a node measure its disk and contact the other nodes. The node is given as for [GetSelf].
 func GetDiagnosis(node string) Call[api.Diagnosis] {
 	query := queryOf(map[string]string{api.ParamNode: node})
-	return Call[api.Diagnosis]{request{method: http.MethodGet, path: api.PathDiagnosis, query: query, timeout: 2 * localTimeout}}
+	return Call[api.Diagnosis]{
+		request{method: http.MethodGet, path: api.PathDiagnosis, query: query, timeout: 2 * localTimeout},
+	}
 }
 
-// GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in RFC 3339
-// or durations before now. Zero values set no limit.
+// GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in
+// RFC 3339 or durations before now. Zero values set no limit.
 func GetClusterEvents(since, until string, limit uint) Call[api.ClusterEventList] {
 	query := queryOf(map[string]string{api.ParamSince: since, api.ParamUntil: until})
 	if limit > 0 {
 		query.Set(api.ParamLimit, strconv.FormatUint(uint64(limit), 10))
 	}
-	return Call[api.ClusterEventList]{request{method: http.MethodGet, path: api.PathEvents, query: query, timeout: localTimeout}}
+	return Call[api.ClusterEventList]{
+		request{method: http.MethodGet, path: api.PathEvents, query: query, timeout: localTimeout},
+	}
 }
 
-// InitCluster forms a new cluster of the nodes that wait for one. With force, it does so even if they have seen another cluster.
+// InitCluster forms a new cluster of the nodes that wait for one.
+// With force, it does so even if they have seen another cluster.
 func InitCluster(force bool) Call[api.InitClusterResponse] {
-	return Call[api.InitClusterResponse]{writeWithoutKey(http.MethodPost, api.PathCluster, api.InitClusterRequest{Force: force})}
+	return Call[api.InitClusterResponse]{
+		writeWithoutKey(http.MethodPost, api.PathCluster, api.InitClusterRequest{Force: force}),
+	}
 }
 
 // TransferLeadership makes a node the leader, given by its name or Raft id. If to is empty, the cluster chooses one.
@@ -317,12 +339,15 @@ func RemoveNode(node string, force bool) Call[api.RemoveNodeResponse] {
 
 // GetMe returns the name and the permissions of the caller.
 func GetMe() Call[api.Me] {
-	return Call[api.Me]{request{method: http.MethodGet, path: api.PathMe, timeout: localTimeout, hedgeDelay: localHedgeDelay}}
+	return Call[api.Me]{
+		request{method: http.MethodGet, path: api.PathMe, timeout: localTimeout, hedgeDelay: localHedgeDelay},
+	}
 }
 
 // CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is lost.
 func CreateToken(r api.CreateTokenRequest) Call[api.CreatedToken] {
-	return validated(writeWithoutKey(http.MethodPost, api.PathTokens, r), func(t api.CreatedToken) bool { return t.Secret != "" })
+	return validated(writeWithoutKey(http.MethodPost, api.PathTokens, r),
+		func(t api.CreatedToken) bool { return t.Secret != "" })
 }
 
 // ListTokens returns all tokens.
@@ -332,5 +357,6 @@ func ListTokens() Call[api.TokenList] {
 
 // RevokeToken removes the token with an id.
 func RevokeToken(id string) Call[api.Token] {
-	return validated(writeWithoutKey(http.MethodDelete, api.PathTokens+"/"+url.PathEscape(id), nil), func(t api.Token) bool { return t.ID == id })
+	return validated(writeWithoutKey(http.MethodDelete, api.PathTokens+"/"+url.PathEscape(id), nil),
+		func(t api.Token) bool { return t.ID == id })
 }

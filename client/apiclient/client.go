@@ -45,11 +45,12 @@ type Client struct {
 
 // Options configure a [Client]. Only Addresses is required.
 type Options struct {
-	Addresses []string          // see [New]
-	Scatter   bool              // shuffle the addresses, so that many clients spread over the nodes
-	Pinned    bool              // use no other addresses; see [Client.Pin]
-	Session   bool              // reads never show older data than the client has already seen, on any node
-	Hedge     bool              // for the SDK: calls also ask the next node while one is unresponsive; see hedge.go and dial.go
+	Addresses []string // see [New]
+	Scatter   bool     // shuffle the addresses, so that many clients spread over the nodes
+	Pinned    bool     // use no other addresses; see [Client.Pin]
+	Session   bool     // reads never show older data than the client has already seen, on any node
+	// for the SDK: calls also ask the next node while one is unresponsive; see hedge.go and dial.go
+	Hedge     bool
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
 	TLS       *tls.Config       // for HTTPS, unless Transport is set
 	Transport http.RoundTripper // nil for a transport of its own
@@ -71,13 +72,14 @@ func NewWith(o Options) (*Client, error) {
 	return newClient(o, credentials, nil)
 }
 
-// Pin returns a client for requests about the node at one address, with the [Credentials] of c. Other clients fail over to the leader if
-// their nodes fail. The address counts as a discovered one unless c was configured with it.
+// Pin returns a client for requests about the node at one address, with the [Credentials] of c. Other clients fail over
+// to the leader if their nodes fail. The address counts as a discovered one unless c was configured with it.
 func (c *Client) Pin(address string) (*Client, error) {
 	return newClient(Options{Addresses: []string{address}, Pinned: true}, c.credentials, c.endpoints.configuredURLs())
 }
 
-// newClient returns a client. The addresses that the user has configured are those of the options, unless others are given.
+// newClient returns a client. The addresses that the user has configured are those of the options, unless others are
+// given.
 func newClient(o Options, credentials *credentials, configured []*url.URL) (*Client, error) {
 	c := &Client{
 		endpoints:   endpoints{pinned: o.Pinned, check: credentials.checkAddress},
@@ -122,21 +124,24 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 	}
 	if o.Hedge {
 		c.dialer = &dialer{
-			connect: (&net.Dialer{Timeout: sharedDialTimeout}).DialContext, balancer: c.endpoints.mayBeBalancer(), open: c.open,
+			connect: (&net.Dialer{Timeout: sharedDialTimeout}).DialContext, balancer: c.endpoints.mayBeBalancer(),
+			open:  c.open,
 			nodes: map[string]*nodeDials{}, changed: make(chan struct{}),
 		}
 	}
 	c.base = newTransport(o.TLS)
 	if slices.ContainsFunc(*nodes, func(n *endpoint) bool { return n.url.Scheme == "https" }) {
-		c.http.Transport = &tlsTransport{base: c.base, credentials: credentials, configured: configured, dialer: c.dialer}
+		c.http.Transport = &tlsTransport{
+			base: c.base, credentials: credentials, configured: configured, dialer: c.dialer,
+		}
 	} else {
 		c.http.Transport = c.dialer.attach(c.base)
 	}
 	return c, nil
 }
 
-// userAgent names the application, its user and the host, such as "muster (anna@bastion)". The registry shows it in the history
-// of the instances that the client changes.
+// userAgent names the application, its user and the host, such as "muster (anna@bastion)". The registry shows it in the
+// history of the instances that the client changes.
 func userAgent() string {
 	host, _ := os.Hostname()
 	host, _, _ = strings.Cut(host, ".")
@@ -175,7 +180,7 @@ func parseAddress(address, defaultScheme string) (*url.URL, error) {
 		return nil, fmt.Errorf("%q is not a node address: it must have no user, query or fragment", address)
 	}
 	port, err := strconv.ParseUint(u.Port(), 10, 16)
-	if strings.HasSuffix(u.Host, ":") || u.Port() != "" && (err != nil || port == 0) {
+	if strings.HasSuffix(u.Host, ":") || (u.Port() != "" && (err != nil || port == 0)) {
 		return nil, fmt.Errorf("%q is not a node address: the port must be a number from 1 to 65535", address)
 	}
 	return u, nil
@@ -223,7 +228,8 @@ func (c *Client) roundTripWith(
 	}
 	defer func() {
 		_ = response.Body.Close()
-		// If no node of the client's cluster has responded, the name must be resolved again: it may have another address by now.
+		// If no node of the client's cluster has responded, the name must be resolved again: it may have another
+		// address by now.
 		if cluster, _ := c.LastSeen(); c.open.Err() != nil || response.Header.Get(api.HeaderCluster) != cluster {
 			c.http.CloseIdleConnections()
 		}

@@ -81,7 +81,9 @@ func TestUserAgentNamesApplicationAndUser(t *testing.T) {
 }
 
 func TestIPv4AddressMayHaveBrackets(t *testing.T) {
-	for address, want := range map[string]string{"[127.0.0.1]:7300": "http://127.0.0.1:7300", "http://[::1]:7300": "http://[::1]:7300"} {
+	for address, want := range map[string]string{
+		"[127.0.0.1]:7300": "http://127.0.0.1:7300", "http://[::1]:7300": "http://[::1]:7300",
+	} {
 		if u, err := ParseAddress(address); err != nil || u.String() != want {
 			t.Errorf("%s is %v (%v), want %s", address, u, err, want)
 		}

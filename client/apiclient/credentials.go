@@ -25,8 +25,8 @@ const (
 	EnvTLSDir    = "MUSTER_TLS_DIR"
 )
 
-// Credentials say who a client is, and which nodes it trusts. The zero value is for an insecure cluster. A client reads the files again
-// when they change.
+// Credentials say who a client is, and which nodes it trusts. The zero value is for an insecure cluster. A client reads
+// the files again when they change.
 type Credentials struct {
 	Token     auth.Secret
 	TokenFile string // takes precedence over Token
@@ -67,7 +67,8 @@ const refusalWarningInterval = time.Minute
 func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err error) {
 	c := &credentials{
 		source: source, log: log,
-		reloading: rate.Sometimes{Interval: auth.ReloadInterval}, warning: rate.Sometimes{Interval: refusalWarningInterval},
+		reloading: rate.Sometimes{Interval: auth.ReloadInterval},
+		warning:   rate.Sometimes{Interval: refusalWarningInterval},
 	}
 	if source.TokenFile != "" {
 		c.tokenFile, err = auth.OpenTokenFile(source.TokenFile)
@@ -75,7 +76,8 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 		c.source.Token, err = auth.ParseSecret(string(source.Token))
 	}
 	if auth.Secret(source.TokenFile).WellFormed() && err != nil {
-		err = errors.New("the file can't be used, and its name looks like a secret; give the name of a file that contains the secret")
+		err = errors.New("the file can't be used, and its name looks like a secret; give the name of a file that " +
+			"contains the secret")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the token: %w", err)
@@ -120,8 +122,8 @@ func (c *credentials) reload() {
 	c.keyPair.Reload(c.log)
 }
 
-// changedAfterRefusal reports whether the files have other credentials than those that a node has refused. So an old token can be
-// revoked as soon as the file has the new one. Otherwise it logs the refusal.
+// changedAfterRefusal reports whether the files have other credentials than those that a node has refused. So an old
+// token can be revoked as soon as the file has the new one. Otherwise it logs the refusal.
 func (c *credentials) changedAfterRefusal(refused credentialsVersion, refusal error) bool {
 	if c.reload(); c.current() != refused {
 		return true
@@ -147,7 +149,8 @@ func (c *credentials) checkAddress(node *url.URL) error {
 	if !c.source.hasToken() || node.Scheme == "https" || ip.IsLoopback() || node.Hostname() == "localhost" {
 		return nil
 	}
-	return fmt.Errorf("the token would be sent to %s without encryption: use https://, or no token if the cluster is insecure", node)
+	return fmt.Errorf(
+		"the token would be sent to %s without encryption: use https://, or no token if the cluster is insecure", node)
 }
 
 // CertificateExpiry returns when the client's own certificate expires, or the zero time if it has none.

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// sharedDialTimeout is longer than dialTimeout, because a client that hedges does not wait for an unresponsive node.
+	// sharedDialTimeout is longer than dialTimeout, because a client that hedges does not wait for an unresponsive
+	// node.
 	sharedDialTimeout = 5 * time.Second
 
 	// The limit of a node's backoff is low, because a node that has started expects heartbeats within a TTL.
@@ -30,15 +31,19 @@ const (
 	balancerSpacing  = 400 * time.Millisecond // A load balancer leads the next connection to another node.
 )
 
-// dialer makes the connections of all calls of a client. net/http alone starts a dial for each request that finds no idle connection. When
-// many clients do that, handshakes wait until the nodes give up on them, and the cluster never recovers. So there are four rules:
+// dialer makes the connections of all calls of a client. net/http alone starts a dial for each request that finds no
+// idle connection. When many clients do that, handshakes wait until the nodes give up on them, and the cluster never
+// recovers. So there are four rules:
 //
 //  1. A node has one dial at a time, including its handshake. A load balancer gets a second one if the first hangs.
 //  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new connection fail immediately.
-//  3. Without a recent quick response, a client has two TLS dials at a time, for a try and its first hedged try. After an outage it has one.
-//  4. After a slow handshake, the dials to all nodes are about three such times apart, until a dial or a response is quick again.
+//  3. Without a recent quick response, a client has two TLS dials at a time, for a try and its first hedged try.
+//     After an outage it has one.
+//  4. After a slow handshake, the dials to all nodes are about three such times apart, until a dial or a response is
+//     quick again.
 //
-// A request that waits can get a connection that becomes free. If it ends during its dial, net/http keeps the new connection.
+// A request that waits can get a connection that becomes free.
+// If it ends during its dial, net/http keeps the new connection.
 type dialer struct {
 	connect    func(ctx context.Context, network, address string) (net.Conn, error)
 	balancer   bool            // see [endpoints.mayBeBalancer]
@@ -66,8 +71,12 @@ type nodeDials struct {
 func (d *dialer) attach(t *http.Transport) *http.Transport {
 	if d != nil {
 		config := cmp.Or(t.TLSClientConfig, new(tls.Config))
-		t.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) { return d.dial(ctx, address, nil) }
-		t.DialTLSContext = func(ctx context.Context, _, address string) (net.Conn, error) { return d.dial(ctx, address, config) }
+		t.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
+			return d.dial(ctx, address, nil)
+		}
+		t.DialTLSContext = func(ctx context.Context, _, address string) (net.Conn, error) {
+			return d.dial(ctx, address, config)
+		}
 	}
 	return t
 }
@@ -77,7 +86,8 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 	request := ctx.Value(connRequestKey{}).(*connRequest)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(d.open, func() { context.AfterFunc(request.ctx, cancel) })() // After Close, a dial ends with its request.
+	// After Close, a dial ends with its request.
+	defer context.AfterFunc(d.open, func() { context.AfterFunc(request.ctx, cancel) })()
 	node, err := d.reserve(request, address, config != nil)
 	if err != nil {
 		return nil, err
@@ -139,7 +149,7 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 
 // spacingFor returns how long after the client's last dial a dial to a node may begin. The caller must hold d.mu.
 func (d *dialer) spacingFor(node *nodeDials, secure bool) time.Duration {
-	switch busy := d.running >= 2 || d.handshakes.Load() > 0 && node.err != nil; {
+	switch busy := d.running >= 2 || (d.handshakes.Load() > 0 && node.err != nil); {
 	case node.running && !d.balancer:
 		return time.Hour // until the dial ends
 	case busy && secure && time.Since(d.quickAt) > handshakeSpacing:
@@ -190,11 +200,13 @@ type connRequest struct {
 
 type connRequestKey struct{}
 
-// followConnection returns the context for the HTTP request of a try. It ends with ctx, unless the request was sent and another try has
-// overtaken it. To cancel it would close its connection, and a new one costs a slow node much more than the response.
+// followConnection returns the context for the HTTP request of a try. It ends with ctx, unless the request was sent and
+// another try has overtaken it. To cancel it would close its connection, and a new one costs a slow node much more than
+// the response.
 func (c *Client) followConnection(ctx context.Context) (_ context.Context, request *connRequest, release func()) {
 	request = new(connRequest)
-	detached, cancel := context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx), connRequestKey{}, request))
+	detached, cancel := context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx),
+		connRequestKey{}, request))
 	request.ctx = detached
 	stop := context.AfterFunc(ctx, func() {
 		if request.connected.Load() && errors.Is(context.Cause(ctx), errOvertaken) {

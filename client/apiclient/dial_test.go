@@ -28,7 +28,9 @@ type tlsNodes struct {
 func startTLSNodes(t *testing.T, handshakeDelays ...time.Duration) *tlsNodes {
 	nodes, options := &tlsNodes{}, Options{Hedge: true, TLS: &tls.Config{InsecureSkipVerify: true}}
 	for _, delay := range handshakeDelays {
-		server := &httptest.Server{Listener: network.Listen(), Config: &http.Server{ErrorLog: log.New(io.Discard, "", 0)}}
+		server := &httptest.Server{
+			Listener: network.Listen(), Config: &http.Server{ErrorLog: log.New(io.Discard, "", 0)},
+		}
 		server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			concurrent.Sleep(r.Context(), time.Duration(nodes.responseDelay.Load()))
 			respondOK(w, r)
@@ -70,7 +72,8 @@ func TestCallsShareSlowHandshakes(t *testing.T) {
 		nodes := startTLSNodes(t, 3*time.Second, 3*time.Second, 3*time.Second)
 		nodes.responseDelay.Store(int64(100 * time.Millisecond))
 		if failed := nodes.read(t, 20, time.Minute); failed > 0 || nodes.dials.Load() != 2 {
-			t.Errorf("%d of 20 calls failed, with %d dials; want none, and the dials of a try and a hedged try", failed, nodes.dials.Load())
+			t.Errorf("%d of 20 calls failed, with %d dials; want none, and the dials of a try and a hedged try", failed,
+				nodes.dials.Load())
 		}
 	})
 }
@@ -93,7 +96,8 @@ func TestUnresponsiveNodeDoesNotHoldUpOtherDials(t *testing.T) {
 		nodes.responseDelay.Store(int64(100 * time.Millisecond))
 		for calls := range 60 {
 			start := time.Now()
-			if failed := nodes.read(t, calls%12, time.Minute); failed > 0 || time.Since(start) > localHedgeDelay+100*time.Millisecond {
+			if failed := nodes.read(t, calls%12, time.Minute); failed > 0 ||
+				time.Since(start) > localHedgeDelay+100*time.Millisecond {
 				t.Fatalf("%d calls failed after %s, want success after the hedge delay", failed, time.Since(start))
 			}
 			time.Sleep(time.Second)

@@ -1,4 +1,5 @@
-// Package apiclient calls the HTTP API of a cluster, and fails over between its nodes. The SDK and the command line share it.
+// Package apiclient calls the HTTP API of a cluster, and fails over between its nodes.
+// The SDK and the command line share it.
 //
 // Functions such as [Register] and [Discover] return a [Call]. [Do] sends the call to one node after the other until
 // one responds, and [Retry] repeats this until a deadline. Writes go to the leader first and carry an idempotency key,

@@ -58,8 +58,9 @@ const (
 	preferNone preference = iota
 	preferLeader
 
-	// preferWatched is for calls that a client repeats all the time. They share a connection with the acknowledgements of its watch.
-	// So the connections of all clients spread over the nodes, and a new leader does not get a handshake from each client.
+	// preferWatched is for calls that a client repeats all the time. They share a connection with the acknowledgements
+	// of its watch. So the connections of all clients spread over the nodes, and a new leader does not get a handshake
+	// from each client.
 	preferWatched
 )
 
@@ -68,7 +69,8 @@ func (e *endpoints) all() []*endpoint { return slices.Concat(e.configured, e.dis
 
 // order returns all endpoints in the order in which to ask them. Failed nodes come last until their penalty ends.
 // After that, only one caller tries such a node first; the others wait for its result, which can take up to timeout.
-// A discovered address that has only failed stays behind those that work: a client behind a load balancer may never reach it.
+// A discovered address that has only failed stays behind those that work: a client behind a load balancer may never
+// reach it.
 func (e *endpoints) order(prefer preference, timeout time.Duration) []*endpoint {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -109,8 +111,8 @@ func (e *endpoints) setWatched(n *endpoint) {
 	e.watched = n
 }
 
-// stayAt sends all calls to the node of the last response, if that was slow. The client has a connection to it, and an overloaded
-// cluster can't afford more handshakes.
+// stayAt sends all calls to the node of the last response, if that was slow. The client has a connection to it, and an
+// overloaded cluster can't afford more handshakes.
 func (e *endpoints) stayAt(n *endpoint, slow bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -120,8 +122,8 @@ func (e *endpoints) stayAt(n *endpoint, slow bool) {
 	}
 }
 
-// failed records a failure of a node. If all nodes have failed since one has named a leader, it returns the other clusters that
-// have responded at configured addresses. Any cluster may have got a discovered address.
+// failed records a failure of a node. If all nodes have failed since one has named a leader, it returns the other
+// clusters that have responded at configured addresses. Any cluster may have got a discovered address.
 func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -170,7 +172,8 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 // over HTTP. The caller must hold e.mu.
 func (e *endpoints) add(address string) *endpoint {
 	u, err := ParseAddress(address)
-	if err != nil || u.Path != "" || !slices.ContainsFunc(e.configured, func(n *endpoint) bool { return n.url.Scheme == u.Scheme }) {
+	if err != nil || u.Path != "" ||
+		!slices.ContainsFunc(e.configured, func(n *endpoint) bool { return n.url.Scheme == u.Scheme }) {
 		return nil
 	}
 	for _, n := range e.all() {
@@ -199,7 +202,8 @@ func (e *endpoints) setDiscovered(addresses []string) {
 	e.discovered = slices.DeleteFunc(e.discovered, func(n *endpoint) bool { return !slices.Contains(current, n) })
 }
 
-// mayBeBalancer reports whether the client may reach all nodes through one address, so that only a new connection leads to another node.
+// mayBeBalancer reports whether the client may reach all nodes through one address, so that only a new connection leads
+// to another node.
 func (e *endpoints) mayBeBalancer() bool { return len(e.configured) == 1 }
 
 func (e *endpoints) configuredURLs() (urls []*url.URL) {
@@ -249,8 +253,8 @@ func refreshEndpoints(ctx context.Context, c *Client) error {
 	return nil
 }
 
-// KeepEndpointsFresh calls [refreshEndpoints] at the first use of the client, regularly and after the failure of a node, until
-// ctx ends. It makes no calls while the client is not used.
+// KeepEndpointsFresh calls [refreshEndpoints] at the first use of the client, regularly and after the failure of a
+// node, until ctx ends. It makes no calls while the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	delay, afterFailure := rand.N(minRefreshDelay), backoff.New(minRefreshDelay, maxRefreshDelay)
 	for refreshed := false; concurrent.Sleep(ctx, delay) && c.awaitQuickResponse(ctx); {
@@ -278,7 +282,8 @@ func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	}
 }
 
-// awaitQuickResponse waits until the client is used, and for longer if the cluster is slow. It returns false if ctx ends first.
+// awaitQuickResponse waits until the client is used, and for longer if the cluster is slow.
+// It returns false if ctx ends first.
 func (c *Client) awaitQuickResponse(ctx context.Context) bool {
 	for start := time.Now(); concurrent.Receive(ctx, c.refresher.used); {
 		if c.latencies.expected(heartbeat) < localHedgeDelay || time.Since(start) > latencyLifetime {

@@ -85,7 +85,9 @@ func TestUnreachableLeaderIsNotTriedForEveryWrite(t *testing.T) {
 }
 
 func TestInvalidLeaderAddressIsIgnored(t *testing.T) {
-	for _, hint := range []string{"https://n2:7300", "ftp://n2", "n2 n3", "http://n2:7300/elsewhere", "http://user@n2:7300"} {
+	for _, hint := range []string{
+		"https://n2:7300", "ftp://n2", "n2 n3", "http://n2:7300/elsewhere", "http://user@n2:7300",
+	} {
 		first := serve(t, pointing(&hint))
 		c := client(t, first.url)
 		do(t, c, ListServices(Query{}))
@@ -145,7 +147,8 @@ func TestFailedNodeIsAskedLastUntilItsPenaltyEnds(t *testing.T) {
 			c.endpoints.failed(n1, io.EOF)
 			behind := time.Until(n1.penaltyUntil)
 			if firstAsked() != "n2" || behind > most || behind < most/4 || behind <= before/8 {
-				t.Fatalf("%s is asked; the penalty of n1 is %s, want n2 and a growing penalty of at most %s", firstAsked(), behind, most)
+				t.Fatalf("%s is asked; the penalty of n1 is %s, want n2 and a growing penalty of at most %s",
+					firstAsked(), behind, most)
 			}
 			before = behind
 			time.Sleep(behind)
@@ -227,12 +230,15 @@ func TestFirstRefreshIsRetriedSoonUntilItSucceeds(t *testing.T) {
 // While the registry is down, the refreshes of all clients would add to the calls that overload it when it returns.
 func TestOnlyAFailureThatAnotherNodeCoversRefreshesEndpoints(t *testing.T) {
 	for down, want := range map[string]int{"": 0, "n1": 1, "n1 n2": 0} {
-		c, err := NewWith(Options{Addresses: []string{"n1", "n2"}, Transport: responder(func(r *http.Request) *http.Response {
-			if strings.Contains(down, r.URL.Host) {
-				return &http.Response{StatusCode: http.StatusBadGateway, Body: http.NoBody}
-			}
-			return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewBufferString(`{"id": "C1"}`))}
-		})})
+		c, err := NewWith(Options{Addresses: []string{"n1", "n2"},
+			Transport: responder(func(r *http.Request) *http.Response {
+				if strings.Contains(down, r.URL.Host) {
+					return &http.Response{StatusCode: http.StatusBadGateway, Body: http.NoBody}
+				}
+				return &http.Response{
+					StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewBufferString(`{"id": "C1"}`)),
+				}
+			})})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ func is[E error](err error) bool {
 // isNodeFailure reports whether an error was caused by the node, and not by the call.
 func isNodeFailure(call request, err error) bool {
 	problem, ok := errors.AsType[*api.Problem](err)
-	return !ok || problem.Code == "" || problem.Code.Retryable() && canTryNext(call, err)
+	return !ok || problem.Code == "" || (problem.Code.Retryable() && canTryNext(call, err))
 }
 
 // canTryNext reports whether it is safe and useful to send a failed call to another node.
@@ -44,7 +44,8 @@ func canTryNext(call request, err error) bool {
 	}
 }
 
-// isFinal reports whether the state machine rejected a write. All tries with the same idempotency key get the same result.
+// isFinal reports whether the state machine rejected a write.
+// All tries with the same idempotency key get the same result.
 func isFinal(err error) bool {
 	refusals := []error{
 		registry.ErrInvalid, registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound,
@@ -138,7 +139,8 @@ func (e *TooLargeError) Error() string {
 	if e.Service == "" {
 		return fmt.Sprintf("the response is %v: it has more than %d MiB", ErrTooLarge, e.Limit>>20)
 	}
-	return fmt.Sprintf("service %q is %v: it has more than %d MiB; register fewer instances, or less metadata", e.Service, ErrTooLarge, e.Limit>>20)
+	return fmt.Sprintf("service %q is %v: it has more than %d MiB; register fewer instances, or less metadata",
+		e.Service, ErrTooLarge, e.Limit>>20)
 }
 
 // Unwrap returns [ErrTooLarge].

@@ -18,9 +18,9 @@ import (
 // slowAfter is the minimum time that a try must have run for an expired deadline to count as a node failure.
 const slowAfter = 500 * time.Millisecond
 
-// Do tries the nodes in order until one responds. All reads, and writes that have an idempotency key, fail over after any node failure.
-// Other calls fail over only if the failed node definitely did not apply them. With [Options.Hedge], Do tries the next node without waiting
-// for an unresponsive node to time out.
+// Do tries the nodes in order until one responds. All reads, and writes that have an idempotency key, fail over after
+// any node failure. Other calls fail over only if the failed node definitely did not apply them. With [Options.Hedge],
+// Do tries the next node without waiting for an unresponsive node to time out.
 //
 // The error is a [*api.Problem] if a node returned one, or an [*UnreachableError] if no node was reached. It is marked
 // with [fault.Unknown] if a write may have been applied. Index, Cluster and Age of the response are also set after a
@@ -42,14 +42,16 @@ func (c *Client) nodesFor(call request) []*endpoint {
 }
 
 // sendToNodes is like [Do] for the given nodes. It also returns the node of the last try.
-func sendToNodes[T any](ctx context.Context, c *Client, call request, nodes []*endpoint) (Response[T], *endpoint, error) {
+func sendToNodes[T any](
+	ctx context.Context, c *Client, call request, nodes []*endpoint,
+) (Response[T], *endpoint, error) {
 	return tryNodes(ctx, c, call, nodes, func(ctx context.Context, node *endpoint) (Response[T], error) {
 		return send[T](ctx, c, node.url, call)
 	})
 }
 
-// failover is one call with its tries. This file decides which node is tried next, and what a try says about its node. hedge.go decides when
-// to hedge, and errors.go which errors allow another try.
+// failover is one call with its tries. This file decides which node is tried next, and what a try says about its node.
+// hedge.go decides when to hedge, and errors.go which errors allow another try.
 type failover[T any] struct {
 	client *Client
 	call   request
@@ -76,12 +78,15 @@ var errOvertaken = fmt.Errorf("another node was faster: %w", context.Canceled)
 type tryFunc[T any] func(context.Context, *endpoint) (T, error)
 
 // tryNodes calls try for one node after the other, until one responds or the error rules out a failover.
-func tryNodes[T any](ctx context.Context, c *Client, call request, nodes []*endpoint, try tryFunc[T]) (T, *endpoint, error) {
+func tryNodes[T any](
+	ctx context.Context, c *Client, call request, nodes []*endpoint, try tryFunc[T],
+) (T, *endpoint, error) {
 	f := &failover[T]{client: c, call: call, try: try, untried: nodes, ended: make(chan *nodeTry[T], 2*len(nodes)+1)}
 	last := f.run(ctx)
 	f.recordUnresponsive(ctx, last)
 	f.recordLatency(last)
-	for n := len(f.running); n > 0 && last.err != nil; n-- { // They were canceled. Their errors tell whether a write was sent.
+	// They were canceled. Their errors tell whether a write was sent.
+	for n := len(f.running); n > 0 && last.err != nil; n-- {
 		if t := <-f.ended; t.err == nil {
 			last = t
 		} else {
@@ -94,8 +99,8 @@ func tryNodes[T any](ctx context.Context, c *Client, call request, nodes []*endp
 	return last.response, last.node, nil
 }
 
-// run starts tries until one decides the call, and returns that one. Earlier tries keep running until then, because the whole cluster may be
-// slow. If ctx ends first, run waits for one try, so that it has an error to report.
+// run starts tries until one decides the call, and returns that one. Earlier tries keep running until then, because the
+// whole cluster may be slow. If ctx ends first, run waits for one try, so that it has an error to report.
 func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 	tries, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -124,8 +129,9 @@ func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 				return t
 			}
 			if is[*api.Problem](t.err) && plan.delay > 0 && time.Now().Before(usualEnd) {
-				plan.repeated = []*endpoint{t.node}       // It may have a leader by then.
-				giveUp = time.After(time.Until(usualEnd)) // The cluster responds, so an unresponsive node gets no extra time.
+				plan.repeated = []*endpoint{t.node} // It may have a leader by then.
+				// The cluster responds, so an unresponsive node gets no extra time.
+				giveUp = time.After(time.Until(usualEnd))
 			}
 		}
 	}
@@ -148,7 +154,7 @@ func (f *failover[T]) recordEnd(ctx context.Context, t *nodeTry[T]) {
 		return
 	}
 	f.failed = append(f.failed, FailedTry{Node: t.node.url.String(), Err: t.err})
-	if wasSlow(ctx, t.start) || ctx.Err() == nil && isNodeFailure(f.call, t.err) {
+	if wasSlow(ctx, t.start) || (ctx.Err() == nil && isNodeFailure(f.call, t.err)) {
 		if switched := f.client.nodeFailed(t.node, t.err); switched != nil {
 			f.untried = slices.Insert(f.untried, 0, switched)
 		}
@@ -173,7 +179,8 @@ func (f *failover[T]) recordLatency(last *nodeTry[T]) {
 		c.latencies.responded(f.call.kind, took, last == f.first && len(f.running) > 0)
 		c.endpoints.stayAt(last.node, c.hedge && took > overloadLatency)
 		c.dialer.responded(took)
-		if last.err == nil && len(f.failed) > 0 && took <= overloadLatency { // Refreshes from every client would add to an overload.
+		// Refreshes from every client would add to an overload.
+		if last.err == nil && len(f.failed) > 0 && took <= overloadLatency {
 			concurrent.Notify(c.refresher.failed)
 		}
 	case len(f.running)+len(f.failed) > 1 && errors.Is(mostSpecific(f.failed), fault.ErrTimeout):
@@ -186,8 +193,8 @@ func wasSlow(ctx context.Context, start time.Time) bool {
 	return errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= slowAfter
 }
 
-// nodeFailed records that a node failed or belongs to another cluster. If the client switches to another cluster, nodeFailed
-// returns a node of the new cluster.
+// nodeFailed records that a node failed or belongs to another cluster. If the client switches to another cluster,
+// nodeFailed returns a node of the new cluster.
 func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
 	return c.session.chooseCluster(c.endpoints.failed(node, err))
 }
@@ -204,8 +211,8 @@ const (
 // Retry calls [Do] until it succeeds, another try is useless or unsafe, or the context reaches its deadline. If
 // the context has no deadline, the timeout of the client applies.
 //
-// If no node has reached the index that the session has seen, Retry switches to a linearizable read. If that read is also behind, the
-// cluster was restored from older data, and the session resets to the lower index.
+// If no node has reached the index that the session has seen, Retry switches to a linearizable read. If that read is
+// also behind, the cluster was restored from older data, and the session resets to the lower index.
 func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -213,7 +220,8 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 		defer cancel()
 	}
 	deadline, _ := ctx.Deadline()
-	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2) // A caller with a long timeout can wait for slow nodes.
+	// A caller with a long timeout can wait for slow nodes.
+	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2)
 
 	var response Response[T]
 	err := Repeat(ctx, func() (retry bool, err error) {
@@ -228,8 +236,8 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 	return response, err
 }
 
-// Repeat calls try with growing delays until it succeeds or wants no retry, the credentials are refused, or ctx ends. The outcome of the
-// error is unknown if that of any try was.
+// Repeat calls try with growing delays until it succeeds or wants no retry, the credentials are refused, or ctx ends.
+// The outcome of the error is unknown if that of any try was.
 func Repeat(ctx context.Context, try func() (retry bool, err error)) error {
 	delays := backoff.New(minRetryDelay, maxRetryDelay)
 	var last error
@@ -238,7 +246,8 @@ func Repeat(ctx context.Context, try func() (retry bool, err error)) error {
 		if err == nil || isFinal(err) {
 			return err
 		}
-		if last == nil || !retry || ctx.Err() == nil { // An interrupted try does not tell what is wrong with the cluster.
+		// An interrupted try does not tell what is wrong with the cluster.
+		if last == nil || !retry || ctx.Err() == nil {
 			last = err
 		}
 		if unknown = unknown || fault.IsUnknown(err); unknown && !fault.IsUnknown(last) {

@@ -31,7 +31,8 @@ func TestHeartbeatsMoveToTheNextNodeAfterAnyFailure(t *testing.T) {
 		})
 		c := client(t, unresponsive.url, broken.url, leaderless.url, good.url)
 		began := time.Now()
-		if _, err := Do(t.Context(), c, SendHeartbeats(200*time.Millisecond, api.Heartbeat{Service: "payments", ID: "p1"})); err != nil {
+		if _, err := Do(t.Context(),
+			c, SendHeartbeats(200*time.Millisecond, api.Heartbeat{Service: "payments", ID: "p1"})); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > 5*time.Second {
@@ -71,7 +72,8 @@ func TestWhichErrorsMoveACallToTheNextNode(t *testing.T) {
 					first.asked.Store(0)
 					second.asked.Store(0)
 					_, err := Do(t.Context(), client(t, first.url, second.url), Call[api.DeregisterResponse]{call})
-					if went := second.asked.Load() == 1; went != want || (err == nil) != want || first.asked.Load() != 1 {
+					if went := second.asked.Load() == 1; went != want || (err == nil) != want ||
+						first.asked.Load() != 1 {
 						t.Errorf(
 							"%s: continued: %v (%v), want %v; the first node was asked %d times",
 							what,
@@ -229,7 +231,8 @@ func TestRetryUntilANodeResponds(t *testing.T) {
 			}
 			respondOK(w, r)
 		})
-		if _, err := Retry(t.Context(), client(t, node.url), Deregister("payments", "p1", 0)); err != nil || asked != 4 {
+		if _, err := Retry(t.Context(), client(t, node.url), Deregister("payments", "p1", 0)); err != nil ||
+			asked != 4 {
 			t.Errorf("%v after %d tries, want success after 4", err, asked)
 		}
 		for _, key := range keys {
@@ -270,7 +273,8 @@ func TestRetriedWriteDoesNotBecomeLinearizable(t *testing.T) {
 		defer cancel()
 		_, err := Retry(ctx, client(t, node.url), Deregister("payments", "p1", 0))
 		if api.ErrorCode(err) != api.CodeIndexNotReached || query != "" || node.asked.Load() < 2 {
-			t.Errorf("%v after %d tries, the last with %q, want index_not_reached after several tries without parameters",
+			t.Errorf(
+				"%v after %d tries, the last with %q, want index_not_reached after several tries without parameters",
 				err, node.asked.Load(), query)
 		}
 	})
@@ -284,7 +288,8 @@ func TestRetryStopsAtTheDeadline(t *testing.T) {
 		began := time.Now()
 		_, err := Retry(ctx, client(t, node.url), ListServices(Query{}))
 		if api.ErrorCode(err) != api.CodeNotReady || time.Since(began) > time.Second || node.asked.Load() < 2 {
-			t.Errorf("%v after %s and %d tries, want not_ready within 1 s and several tries", err, time.Since(began), node.asked.Load())
+			t.Errorf("%v after %s and %d tries, want not_ready within 1 s and several tries", err, time.Since(began),
+				node.asked.Load())
 		}
 	})
 }
@@ -296,7 +301,8 @@ func TestRetryReportsTheProblemInsteadOfTheLastTimeout(t *testing.T) {
 			concurrent.Sleep(r.Context(), 2*time.Second)
 			failing(api.CodeNoLeader, "")(w, r)
 		})
-		if _, err := Retry(t.Context(), client(t, node.url), ListServices(Query{Linearizable: true})); !errors.Is(err, fault.ErrNoLeader) {
+		if _, err := Retry(t.Context(), client(t, node.url), ListServices(Query{Linearizable: true})); !errors.Is(err,
+			fault.ErrNoLeader) {
 			t.Errorf("got %v, want %v", err, fault.ErrNoLeader)
 		}
 	})
@@ -310,7 +316,8 @@ func TestHedgedWriteLeavesAnUnresponsiveNodeBehind(t *testing.T) {
 			do(t, c, Deregister("payments", "p1", 0))
 		}
 		if took := time.Since(began); took != leaderHedgeDelay || first.asked.Load() != 1 {
-			t.Errorf("three writes took %s and asked the unresponsive node %d times, want 1s and once", took, first.asked.Load())
+			t.Errorf("three writes took %s and asked the unresponsive node %d times, want 1s and once", took,
+				first.asked.Load())
 		}
 	})
 }
@@ -319,7 +326,8 @@ func TestWritesWithoutKeyAreNotHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := serve(t, unresponsive), serve(t, respondOK)
 		c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true})
-		if _, err := Do(t.Context(), c, RemoveNode("n2", false)); !fault.IsUnknown(err) || first.asked.Load()+second.asked.Load() != 1 {
+		if _, err := Do(t.Context(), c, RemoveNode("n2", false)); !fault.IsUnknown(err) ||
+			first.asked.Load()+second.asked.Load() != 1 {
 			t.Errorf("got %v, want an unknown outcome after one request", err)
 		}
 	})
@@ -329,7 +337,8 @@ func TestWritesWithoutKeyAreNotHedged(t *testing.T) {
 func TestRefusalOfANodeDoesNotDecideAHedgedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		addresses := []string{serve(t, unresponsive).url, serve(t, failing(api.CodeUnauthorized, api.NotApplied)).url}
-		_, err := Do(t.Context(), clientWith(t, Options{Addresses: addresses, Hedge: true}), Deregister("payments", "p1", 0))
+		_, err := Do(t.Context(), clientWith(t, Options{Addresses: addresses, Hedge: true}),
+			Deregister("payments", "p1", 0))
 		if api.ErrorCode(err) != api.CodeUnauthorized || !fault.IsUnknown(err) {
 			t.Errorf("got %v, want unauthorized with an unknown outcome", err)
 		}
@@ -351,10 +360,13 @@ func TestOneNodeIsAskedAgainAfterHalfOfTheTime(t *testing.T) {
 		}
 		for name, addresses := range map[string][]string{
 			"a load balancer": {recovering(unresponsive)},
-			"an election":     {serve(t, unresponsive).url, recovering(failing(api.CodeNoLeader, api.NotApplied)), unreachable(t)},
+			"an election": {
+				serve(t, unresponsive).url, recovering(failing(api.CodeNoLeader, api.NotApplied)), unreachable(t),
+			},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			if _, err := Do(ctx, clientWith(t, Options{Addresses: addresses, Hedge: true}), Deregister("payments", "p1", 0)); err != nil {
+			if _, err := Do(ctx, clientWith(t, Options{Addresses: addresses, Hedge: true}),
+				Deregister("payments", "p1", 0)); err != nil {
 				t.Errorf("%s: %v, want success", name, err)
 			}
 			cancel()

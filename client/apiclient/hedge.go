@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// One unresponsive node and a slow cluster look the same at first, but need opposite reactions. A hedged try gets around the node, and only
-// adds to the load of the cluster. So a client hedges quickly until it has seen that this does not help. From then on it waits twice as
-// long as the last response took.
+// One unresponsive node and a slow cluster look the same at first, but need opposite reactions. A hedged try gets
+// around the node, and only adds to the load of the cluster. So a client hedges quickly until it has seen that this
+// does not help. From then on it waits twice as long as the last response took.
 
 // callKind separates calls that can be slow for different reasons. For example, a slow disk delays only writes.
 type callKind int
@@ -21,13 +21,14 @@ const (
 )
 
 const (
-	// How long a node may be unresponsive before a hedged call also asks the next one. A short deadline shortens these times.
+	// How long a node may be unresponsive before a hedged call also asks the next one.
+	// A short deadline shortens these times.
 	localHedgeDelay  = 250 * time.Millisecond
 	leaderHedgeDelay = time.Second // Each try adds to the leader's load.
 	minHedgeDelay    = 10 * time.Millisecond
 
-	// slowClusterTimeout is the least time limit of a try if the client hedges. A try that is given up closes its connection, and
-	// the next one costs a slow node a handshake and the same work again.
+	// slowClusterTimeout is the least time limit of a try if the client hedges. A try that is given up closes its
+	// connection, and the next one costs a slow node a handshake and the same work again.
 	slowClusterTimeout = 10 * time.Second
 
 	// overloadLatency is the time of a response or a handshake above which the client saves connections.
@@ -37,7 +38,8 @@ const (
 	latencyLifetime = 2 * time.Minute
 )
 
-// hedgePlan says when a call starts tries while earlier ones have no response. It is zero if the call must not be hedged.
+// hedgePlan says when a call starts tries while earlier ones have no response.
+// It is zero if the call must not be hedged.
 type hedgePlan struct {
 	delay, laterDelay time.Duration // before the first hedged try, and before each further one
 	repeatAfter       time.Duration // half of the call's time, unless the cluster is slow
@@ -53,7 +55,9 @@ func (c *Client) planHedges(ctx context.Context, call request, nodes []*endpoint
 		half = min(half, time.Until(deadline)/2)
 	}
 	delay := max(min(call.hedgeDelay, half/time.Duration(len(nodes))), 2*c.latencies.expected(call.kind), minHedgeDelay)
-	plan := hedgePlan{delay: delay, laterDelay: delay, repeatAfter: max(half, delay*time.Duration(len(nodes))), repeated: nodes[:1]}
+	plan := hedgePlan{
+		delay: delay, laterDelay: delay, repeatAfter: max(half, delay*time.Duration(len(nodes))), repeated: nodes[:1],
+	}
 	// Heartbeats are most of the load, so they get fewer hedged tries if their lease has the time.
 	if call.kind == heartbeat && delay > overloadLatency && !c.endpoints.mayBeBalancer() {
 		plan.laterDelay, plan.repeated = 2*delay, nil
@@ -106,8 +110,8 @@ func (l *latencies) responded(kind callKind, took time.Duration, hedgedInVain bo
 	l.last, l.byKind[kind] = took, latency{took, time.Now()}
 }
 
-// timedOut records that no node has responded to a call in this time. Unless a response has shown that the cluster is slow, the network may
-// have failed. Then the next such call still gets one hedged try, after half of its time.
+// timedOut records that no node has responded to a call in this time. Unless a response has shown that the cluster is
+// slow, the network may have failed. Then the next such call still gets one hedged try, after half of its time.
 func (l *latencies) timedOut(kind callKind, waited time.Duration) {
 	expected := l.expected(kind)
 	l.mu.Lock()

@@ -10,10 +10,12 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-// RequestCertificate has a node sign a certificate request. If that node has no CA for services, it asks each of the others.
+// RequestCertificate has a node sign a certificate request.
+// If that node has no CA for services, it asks each of the others.
 func RequestCertificate(ctx context.Context, c *Client, body api.CertificateRequest) (auth.IssuedCertificate, error) {
 	r := request{
-		method: http.MethodPost, path: api.PathCertificates, body: body, idempotent: true, timeout: localTimeout, hedgeDelay: localHedgeDelay,
+		method: http.MethodPost, path: api.PathCertificates, body: body, idempotent: true, timeout: localTimeout,
+		hedgeDelay: localHedgeDelay,
 	}
 	response, err := Do(ctx, c, Call[auth.IssuedCertificate]{r})
 	if errors.Is(err, fault.ErrConflict) {

@@ -21,8 +21,8 @@ func GetPolicy(service string, q Query) Call[registry.Policy] {
 	return validated(r, func(p registry.Policy) bool { return p.ModifyIndex > 0 })
 }
 
-// SetPolicy replaces the policy that has p.ModifyIndex. If that is 0, the service must have no policy. The node waits for a drain as
-// for [Deregister].
+// SetPolicy replaces the policy that has p.ModifyIndex. If that is 0, the service must have no policy. The node waits
+// for a drain as for [Deregister].
 func SetPolicy(p registry.Policy, drain time.Duration) Call[api.PolicyResponse] {
 	return ReplacePolicy(p, p.Normalize(), drain)
 }
@@ -34,7 +34,8 @@ func ReplacePolicy(old registry.Policy, body any, drain time.Duration) Call[api.
 	return validated(r, func(p api.PolicyResponse) bool { return p.ModifyIndex > 0 })
 }
 
-// DeletePolicy deletes a policy, unless it has changed since it was read. The node waits for a drain as for [Deregister].
+// DeletePolicy deletes a policy, unless it has changed since it was read.
+// The node waits for a drain as for [Deregister].
 func DeletePolicy(p registry.Policy, drain time.Duration) Call[api.DeregisterResponse] {
 	r := write(http.MethodDelete, api.PathPolicy(p.Service), nil).withDrain(drain)
 	r.ifMatch = p.ModifyIndex
@@ -44,5 +45,9 @@ func DeletePolicy(p registry.Policy, drain time.Duration) Call[api.DeregisterRes
 // GetTryCounters returns the tries that callers have reported under a policy.
 func GetTryCounters(p registry.Policy) Call[api.TryCounters] {
 	query := url.Values{api.ParamPolicy: {strconv.FormatUint(p.ModifyIndex, 10)}}
-	return Call[api.TryCounters]{request{method: http.MethodGet, path: api.PathPolicy(p.Service) + "/tries", query: query, timeout: localTimeout}}
+	return Call[api.TryCounters]{
+		request{
+			method: http.MethodGet, path: api.PathPolicy(p.Service) + "/tries", query: query, timeout: localTimeout,
+		},
+	}
 }

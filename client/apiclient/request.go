@@ -53,8 +53,8 @@ func (c Call[T]) WithKey(key string) Call[T] {
 	return c
 }
 
-// Again returns a registration with [api.ParamAgain], if again is true. If a node has just said that the instance is missing, the call is not
-// hedged: that node responds, and all other clients may be registering again, too.
+// Again returns a registration with [api.ParamAgain], if again is true. If a node has just said that the instance is
+// missing, the call is not hedged: that node responds, and all other clients may be registering again, too.
 func (c Call[T]) Again(again, missing bool) Call[T] {
 	if again {
 		c.query = url.Values{api.ParamAgain: {"true"}}
@@ -232,7 +232,8 @@ func exchange[T any](ctx context.Context, c *Client, node *url.URL, call request
 			err = fmt.Errorf("unexpected content: %.80q", data)
 		}
 		if err != nil {
-			return withUnknownOutcome(call, fmt.Errorf("%s sent an invalid response; is it a Muster node? %w", node, err))
+			return withUnknownOutcome(call,
+				fmt.Errorf("%s sent an invalid response; is it a Muster node? %w", node, err))
 		}
 		response.Body, response.Created = body, result.StatusCode == http.StatusCreated
 		return nil
@@ -253,20 +254,24 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 	if call.isRead() {
 		problem.Outcome = ""
 	}
-	if strings.Contains(problem.Detail, "HTTP request to an HTTPS server") { // from net/http, before it has read the request
+	// from net/http, before it has read the request
+	if strings.Contains(problem.Detail, "HTTP request to an HTTPS server") {
 		return &notSentError{errPlainHTTP}
 	}
 	switch response.StatusCode {
 	case http.StatusRequestEntityTooLarge:
 		const advice = "raise its limit (client_max_body_size in nginx), or use the address of a node"
-		problem = api.NewProblem(api.CodeTooLarge, fmt.Sprintf("a proxy at %s refused the body with HTTP 413; %s", node, advice))
+		problem = api.NewProblem(api.CodeTooLarge,
+			fmt.Sprintf("a proxy at %s refused the body with HTTP 413; %s", node, advice))
 		problem.Outcome = api.NotApplied
 		return problem
 	case http.StatusBadGateway, http.StatusGatewayTimeout:
-		return fmt.Errorf("a proxy at %s got no response from a node (HTTP %d); check the nodes, and the time limit of the proxy: %w",
+		return fmt.Errorf(
+			"a proxy at %s got no response from a node (HTTP %d); check the nodes, and the time limit of the proxy: %w",
 			node, response.StatusCode, problem)
 	}
-	return fmt.Errorf("%s responded with HTTP %d, but not like a Muster node; is it one? %w", node, response.StatusCode, problem)
+	return fmt.Errorf("%s responded with HTTP %d, but not like a Muster node; is it one? %w", node,
+		response.StatusCode, problem)
 }
 
 func readBody(ctx context.Context, node *url.URL, call request, response *http.Response) ([]byte, error) {
@@ -327,8 +332,10 @@ func startTry(ctx context.Context, node *url.URL, call request) (context.Context
 	if !parent.SpanContext().IsValid() {
 		return ctx, span.None()
 	}
-	attributes := trace.WithAttributes(semconv.HTTPRequestMethodKey.String(call.method), semconv.ServerAddress(node.Hostname()))
-	ctx, try := parent.TracerProvider().Tracer(span.Scope).Start(ctx, call.method, trace.WithSpanKind(trace.SpanKindClient), attributes)
+	attributes := trace.WithAttributes(semconv.HTTPRequestMethodKey.String(call.method),
+		semconv.ServerAddress(node.Hostname()))
+	ctx, try := parent.TracerProvider().Tracer(span.Scope).
+		Start(ctx, call.method, trace.WithSpanKind(trace.SpanKindClient), attributes)
 	if port, err := strconv.Atoi(node.Port()); err == nil {
 		try.SetAttributes(semconv.ServerPort(port))
 	}

@@ -30,7 +30,8 @@ func TestRequestsOfCalls(t *testing.T) {
 		got != want {
 		t.Errorf("%v, created %v\n%s\n%s", err, result.Created, got, want)
 	}
-	if _, err = Do(t.Context(), c, Discover("a/b", Query{Filter: `id == "x&y"`, Tags: []string{"a", "b"}})); err != nil {
+	if _, err = Do(t.Context(), c,
+		Discover("a/b", Query{Filter: `id == "x&y"`, Tags: []string{"a", "b"}})); err != nil {
 		t.Error(err)
 	}
 	if want := "GET /v1/services/a%2Fb?filter=id+%3D%3D+%22x%26y%22&tag=a&tag=b"; got != want {
@@ -75,7 +76,8 @@ func TestUnexpectedResponseBodiesAreRejected(t *testing.T) {
 		} {
 			if err == nil || !strings.Contains(err.Error(), "is it a Muster node?") ||
 				fault.IsUnknown(err) == (what == "discovery") {
-				t.Errorf("%s, with the response %q: %v, want an error that asks whether this is a Muster node", what, body, err)
+				t.Errorf("%s, with the response %q: %v, want an error that asks whether this is a Muster node",
+					what, body, err)
 			}
 		}
 	}

@@ -18,8 +18,8 @@ import (
 // localTimeout, so that a node that is behind can say so.
 const sessionWait = time.Second
 
-// session keeps all calls of a client in one cluster: the first that responds, until [session.chooseCluster] changes it. If ordered is
-// set, it also ensures that reads never show older data than the client has already seen.
+// session keeps all calls of a client in one cluster: the first that responds, until [session.chooseCluster] changes
+// it. If ordered is set, it also ensures that reads never show older data than the client has already seen.
 type session struct {
 	ordered bool
 
@@ -114,7 +114,7 @@ func (s *session) check(node *url.URL, call request, required requirement, respo
 	}
 	// The session may have changed its cluster since the request was sent.
 	refused := response.StatusCode == http.StatusConflict && required.cluster != "" && required.cluster != actual
-	if refused || call.isRead() && actual != s.cluster {
+	if refused || (call.isRead() && actual != s.cluster) {
 		return &clusterMismatchError{node: node.String(), actual: actual, expected: cmp.Or(required.cluster, s.cluster)}
 	}
 	return nil
@@ -126,7 +126,7 @@ func (s *session) responded(call request, required requirement, response *http.R
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	committed := call.key != "" && response.StatusCode < 300
-	if !call.sessionRead && !committed || !s.ordered || cluster == "" || cluster != s.cluster || index == 0 {
+	if (!call.sessionRead && !committed) || !s.ordered || cluster == "" || cluster != s.cluster || index == 0 {
 		return
 	}
 	if call.isLinearizable() && index < required.index {
@@ -139,8 +139,9 @@ func (s *session) responded(call request, required requirement, response *http.R
 	}
 }
 
-// replacedAfter is how long another cluster must respond at a configured address before the client takes it for the replacement
-// of its own. A name may still have the address of a node that is gone, and another cluster may have got that address.
+// replacedAfter is how long another cluster must respond at a configured address before the client takes it for the
+// replacement of its own. A name may still have the address of a node that is gone, and another cluster may have got
+// that address.
 const replacedAfter = 30 * time.Second
 
 // otherCluster is a cluster that has responded to a client at a configured address.
@@ -149,9 +150,9 @@ type otherCluster struct {
 	endpoint *endpoint
 }
 
-// chooseCluster decides whether the client switches to one of the other clusters, which have responded while all nodes have
-// failed. It returns the endpoint of that cluster, or nil. The client does not wait for a cluster that was recovered from its own,
-// because its leases run there.
+// chooseCluster decides whether the client switches to one of the other clusters, which have responded while all nodes
+// have failed. It returns the endpoint of that cluster, or nil. The client does not wait for a cluster that was
+// recovered from its own, because its leases run there.
 func (s *session) chooseCluster(others []otherCluster) *endpoint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -180,8 +181,8 @@ func (s *session) switchTo(other otherCluster) *endpoint {
 	return other.endpoint
 }
 
-// ReplacedAt returns when the client has last switched to a cluster that does not have the data of the one before. It is the zero
-// time if that has not happened.
+// ReplacedAt returns when the client has last switched to a cluster that does not have the data of the one before. It
+// is the zero time if that has not happened.
 func (c *Client) ReplacedAt() time.Time {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()

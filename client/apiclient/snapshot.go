@@ -21,23 +21,24 @@ func SaveSnapshot(
 	ctx context.Context, c *Client, stale bool, idleTimeout time.Duration, save func(snapshot io.Reader) error,
 ) error {
 	call := saveRequest(stale)
-	saveErr, _, err := tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (saveErr, err error) {
-		ctx, idle := newIdleTimer(ctx, call.timeout)
-		defer idle.stop()
-		_, err = c.roundTrip(ctx, node.url, call, func(response *http.Response) error {
-			saveErr = save(readerFunc(func(b []byte) (int, error) {
-				idle.reset(idleTimeout)
-				defer idle.pause() // The caller may wait for the reader of a pipe, which is no fault of the node.
-				n, err := response.Body.Read(b)
-				if err != nil && !errors.Is(err, io.EOF) {
-					err = noResponse(ctx, node.url, call, err)
-				}
-				return n, err
-			}))
-			return nil // The node has responded, so do not try another one.
+	saveErr, _, err := tryNodes(ctx, c, call, c.nodesFor(call),
+		func(ctx context.Context, node *endpoint) (saveErr, err error) {
+			ctx, idle := newIdleTimer(ctx, call.timeout)
+			defer idle.stop()
+			_, err = c.roundTrip(ctx, node.url, call, func(response *http.Response) error {
+				saveErr = save(readerFunc(func(b []byte) (int, error) {
+					idle.reset(idleTimeout)
+					defer idle.pause() // The caller may wait for the reader of a pipe, which is no fault of the node.
+					n, err := response.Body.Read(b)
+					if err != nil && !errors.Is(err, io.EOF) {
+						err = noResponse(ctx, node.url, call, err)
+					}
+					return n, err
+				}))
+				return nil // The node has responded, so do not try another one.
+			})
+			return saveErr, err
 		})
-		return saveErr, err
-	})
 	return cmp.Or(err, saveErr)
 }
 
@@ -56,20 +57,21 @@ func RestoreSnapshot(
 ) (Response[api.RestoreResponse], error) {
 	call := restoreRequest(tokens)
 	call.snapshotSize = size
-	response, _, err := tryNodes(ctx, c, call, c.nodesFor(call), func(ctx context.Context, node *endpoint) (Response[api.RestoreResponse], error) {
-		ctx, idle := newIdleTimer(ctx, idleTimeout)
-		defer idle.stop()
-		upload := io.NewSectionReader(snapshot, 0, size)
-		call.snapshot = readerFunc(func(b []byte) (int, error) {
-			n, err := upload.Read(b)
-			idle.reset(idleTimeout)
-			if err != nil {
-				idle.reset(call.timeout) // The upload is complete; the restore begins.
-			}
-			return n, err
+	response, _, err := tryNodes(ctx, c, call, c.nodesFor(call),
+		func(ctx context.Context, node *endpoint) (Response[api.RestoreResponse], error) {
+			ctx, idle := newIdleTimer(ctx, idleTimeout)
+			defer idle.stop()
+			upload := io.NewSectionReader(snapshot, 0, size)
+			call.snapshot = readerFunc(func(b []byte) (int, error) {
+				n, err := upload.Read(b)
+				idle.reset(idleTimeout)
+				if err != nil {
+					idle.reset(call.timeout) // The upload is complete; the restore begins.
+				}
+				return n, err
+			})
+			return exchange[api.RestoreResponse](ctx, c, node.url, call)
 		})
-		return exchange[api.RestoreResponse](ctx, c, node.url, call)
-	})
 	return response, err
 }
 

@@ -131,8 +131,10 @@ func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				first, next := serve(t, c.first), serve(t, restoring)
 				result, err := restore(t, first.url, next.url)
-				if (next.asked.Load() > 0) != c.next || (err == nil) != c.next || !errors.Is(err, c.want) && c.want != nil {
-					t.Fatalf("the next one was asked %d times, error %v, want it asked: %t", next.asked.Load(), err, c.next)
+				if (next.asked.Load() > 0) != c.next || (err == nil) != c.next ||
+					(!errors.Is(err, c.want) && c.want != nil) {
+					t.Fatalf("the next one was asked %d times, error %v, want it asked: %t", next.asked.Load(),
+						err, c.next)
 				}
 				if want := (api.RestoreResponse{Index: 42, Instances: 7, Services: 3}); c.next &&
 					(result.Body != want || result.Index != 42) {
@@ -148,7 +150,8 @@ func TestRefusedRestoreSendsNoBody(t *testing.T) {
 		refusing := serve(t, failing(api.CodeConflict, api.NotApplied))
 		sent := 0
 		size := int64(64 << 20)
-		_, err := RestoreSnapshot(t.Context(), client(t, refusing.url), "", stall, readerAt(func(b []byte) { sent += len(b) }), size)
+		_, err := RestoreSnapshot(t.Context(), client(t, refusing.url), "", stall,
+			readerAt(func(b []byte) { sent += len(b) }), size)
 		if !errors.Is(err, fault.ErrConflict) || fault.IsUnknown(err) {
 			t.Errorf("error %v, want a conflict, not applied", err)
 		}
@@ -187,7 +190,8 @@ func TestStalledRestoreHasUnknownOutcome(t *testing.T) {
 		})
 		defer close(given)
 		snapshot := make([]byte, 1<<20) // more than the buffers of client and server hold
-		_, err := RestoreSnapshot(t.Context(), client(t, stuck.url), "", stall, bytes.NewReader(snapshot), int64(len(snapshot)))
+		_, err := RestoreSnapshot(t.Context(), client(t, stuck.url), "", stall, bytes.NewReader(snapshot),
+			int64(len(snapshot)))
 		if !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
 			t.Errorf("error %v, want a timeout with an unknown outcome", err)
 		}

@@ -19,14 +19,16 @@ import (
 )
 
 const (
-	dialTimeout      = 2 * time.Second
-	handshakeTimeout = 10 * time.Second // long, because many clients may connect at the same time; each call has its own limit
-	continueTimeout  = 2 * time.Second  // for the response to Expect: 100-continue
+	dialTimeout = 2 * time.Second
+	// long, because many clients may connect at the same time; each call has its own limit
+	handshakeTimeout = 10 * time.Second
+	continueTimeout  = 2 * time.Second // for the response to Expect: 100-continue
 	idleConnTimeout  = 90 * time.Second
 	maxIdleConns     = 8 // for each node, so that concurrent calls do not need new handshakes all the time
 )
 
-// newTransport returns a transport that uses only HTTP/1, where a request that times out closes its connection. So it needs no pings.
+// newTransport returns a transport that uses only HTTP/1, where a request that times out closes its connection.
+// So it needs no pings.
 func newTransport(secure *tls.Config) *http.Transport {
 	return &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
@@ -41,9 +43,9 @@ func newTransport(secure *tls.Config) *http.Transport {
 
 // tlsTransport sends the requests of a client that has HTTPS addresses.
 //
-// It verifies a configured address by its name, as usual. It verifies a discovered address by the identity in the certificate: a node
-// of the same cluster as those at the configured addresses. The certificate of a node need not contain the address that it advertises,
-// and another cluster with the same CA may have got that address.
+// It verifies a configured address by its name, as usual. It verifies a discovered address by the identity in the
+// certificate: a node of the same cluster as those at the configured addresses. The certificate of a node need not
+// contain the address that it advertises, and another cluster with the same CA may have got that address.
 type tlsTransport struct {
 	base        *http.Transport
 	credentials *credentials
@@ -69,7 +71,8 @@ func (t *tlsTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// transports returns the transports for the current files. After a change of the files, no request uses an old connection.
+// transports returns the transports for the current files.
+// After a change of the files, no request uses an old connection.
 func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -80,11 +83,14 @@ func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 	t.closeIdle()
 	t.files, t.byName, t.byIdentity = files, t.base.Clone(), t.base.Clone()
 	config := cmp.Or(t.byName.TLSClientConfig, new(tls.Config)) // a copy
-	config.NextProtos = nil                                     // A configuration that another transport has used may offer HTTP/2.
+	// A configuration that another transport has used may offer HTTP/2.
+	config.NextProtos = nil
 	config.RootCAs = cmp.Or(files.caPool, config.RootCAs)
 	if files.keyPair != nil {
 		// With Certificates, Go would send none if the node has another CA, and the node's refusal would not say why.
-		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return files.keyPair, nil }
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return files.keyPair, nil
+		}
 	}
 	t.byName.TLSClientConfig, t.byIdentity.TLSClientConfig = config, t.verifyingIdentity(config)
 	return t.dialer.attach(t.byName), t.dialer.attach(t.byIdentity)
@@ -137,7 +143,9 @@ func (e *TLSError) Error() string { return e.Err.Error() + "; " + e.Advice }
 
 func (e *TLSError) Unwrap() error { return e.Err }
 
-var errPlainHTTP = &TLSError{errors.New("the node requires TLS"), "use https:// with --ca-file, and a token or --tls-dir"}
+var errPlainHTTP = &TLSError{
+	errors.New("the node requires TLS"), "use https:// with --ca-file, and a token or --tls-dir",
+}
 
 // explainTLS returns a [TLSError] for the usual errors of TLS, and otherwise the error itself.
 func explainTLS(err error) error {
@@ -147,7 +155,9 @@ func explainTLS(err error) error {
 	case is[x509.HostnameError](err):
 		return &TLSError{err, "use a name that the certificate has, or add this one with 'muster tls issue'"}
 	case is[x509.CertificateInvalidError](err):
-		return &TLSError{err, "renew the node's certificate with 'muster tls issue', or correct the clock of this machine"}
+		return &TLSError{
+			err, "renew the node's certificate with 'muster tls issue', or correct the clock of this machine",
+		}
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return &TLSError{err, "the node does not use TLS, so use http://"}
 	case alert != nil && alert.Op == "remote error":
@@ -159,10 +169,11 @@ func explainTLS(err error) error {
 	}
 }
 
-// nameProxy adds the proxy of a request to its error, unless a node has sent the error. The proxy usually comes from the
-// environment, so the user may not know of it and would look for the fault at the node.
+// nameProxy adds the proxy of a request to its error, unless a node has sent the error. The proxy usually comes from
+// the environment, so the user may not know of it and would look for the fault at the node.
 func (c *Client) nameProxy(r *http.Request, err error) error {
-	if problem, _ := errors.AsType[*api.Problem](err); c.base == nil || c.base.Proxy == nil || problem != nil && problem.Code != "" {
+	if problem, _ := errors.AsType[*api.Problem](err); c.base == nil || c.base.Proxy == nil ||
+		(problem != nil && problem.Code != "") {
 		return err
 	}
 	proxy, _ := c.base.Proxy(r)

@@ -40,9 +40,12 @@ func serveTLS(t *testing.T, dir string) (url string, requests *atomic.Int64) {
 
 func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 	pki := testutil.NewPKI(t)
-	elsewhere := testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4", Hosts: []string{"muster.internal"}})
+	elsewhere := testutil.Issue(t, pki, "",
+		auth.Subject{Role: auth.RoleNode, Name: "n4", Hosts: []string{"muster.internal"}})
 	newClient := func(address string) *Client {
-		c, err := NewWith(Options{Addresses: []string{address}, Credentials: Credentials{Token: "secret", CAFile: pki + "/ca.crt"}})
+		c, err := NewWith(Options{
+			Addresses: []string{address}, Credentials: Credentials{Token: "secret", CAFile: pki + "/ca.crt"},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,12 +122,16 @@ func TestErrorsNameTheProxy(t *testing.T) {
 			"forbidden tunnel":  {serve(t, forbidding).url, "https://n1:7300", true},
 			"error of the node": {serve(t, failing(api.CodeNoLeader, api.NotApplied)).url, "http://n1:7300", false},
 		} {
-			proxy := &url.URL{Scheme: "http", Host: strings.TrimPrefix(test.proxy, "http://"), User: url.UserPassword("u", "secret")}
+			proxy := &url.URL{
+				Scheme: "http", Host: strings.TrimPrefix(test.proxy, "http://"), User: url.UserPassword("u", "secret"),
+			}
 			c := client(t, test.node)
 			c.base.Proxy = http.ProxyURL(proxy)
 			_, err := Do(t.Context(), c, ListServices(Query{}))
-			if err == nil || strings.Contains(err.Error(), "proxy "+proxy.Host) != test.named || strings.Contains(err.Error(), "secret") {
-				t.Errorf("%s: got %v, want an error without the password that names the proxy: %t", name, err, test.named)
+			if err == nil || strings.Contains(err.Error(), "proxy "+proxy.Host) != test.named ||
+				strings.Contains(err.Error(), "secret") {
+				t.Errorf("%s: got %v, want an error without the password that names the proxy: %t", name,
+					err, test.named)
 			}
 		}
 	})

@@ -36,8 +36,8 @@ const (
 	minWatchDelay = 100 * time.Millisecond
 	maxWatchDelay = 5 * time.Second
 
-	// The delay starts at minWatchDelay again if the ends of two streams are more than stableAfter apart. Opening a stream is not enough:
-	// a proxy may accept each one and close it immediately.
+	// The delay starts at minWatchDelay again if the ends of two streams are more than stableAfter apart. Opening a
+	// stream is not enough: a proxy may accept each one and close it immediately.
 	stableAfter = maxWatchDelay
 
 	// MaxWatchAge is how old the state of the watch's node may be before the client looks for a better node.
@@ -78,7 +78,9 @@ func (w WatchRequest) request(after Position) request {
 		query.Set(api.ParamMinIndex, strconv.FormatUint(w.MinIndex, 10))
 		query.Set(api.ParamWait, sessionWait.String())
 	}
-	return request{method: http.MethodGet, path: api.PathWatch, query: query, accept: api.TypeNDJSON, timeout: localTimeout}
+	return request{
+		method: http.MethodGet, path: api.PathWatch, query: query, accept: api.TypeNDJSON, timeout: localTimeout,
+	}
 }
 
 // probe returns a read that shows whether a node can serve the watch. A maxStale of 0 accepts a state of any age.
@@ -90,8 +92,8 @@ func (w WatchRequest) probe(maxStale time.Duration) Call[struct{}] {
 	return Call[struct{}]{query.read(api.PathService(w.Services[0]))}
 }
 
-// Watcher reads the event stream of one node after the other. It is the reconnect loop of the SDK and of the command line. It is not safe for
-// concurrent use.
+// Watcher reads the event stream of one node after the other. It is the reconnect loop of the SDK and of the command
+// line. It is not safe for concurrent use.
 type Watcher struct {
 	Client  *Client
 	Request WatchRequest
@@ -138,7 +140,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 		switched := w.Client.nodeFailed(w.node, err)
 		next := cmp.Or(switched, append(w.otherNodes(), w.node)[0]) // the same node only if there is no other
 		i := Interruption{Err: err, Next: next.url.String(), AllFailed: w.failures >= nodes}
-		i.Permanent = !canTryNext(w.Request.request(w.At), err) || i.AllFailed && errors.Is(err, api.ErrUnauthorized)
+		i.Permanent = !canTryNext(w.Request.request(w.At), err) || (i.AllFailed && errors.Is(err, api.ErrUnauthorized))
 		if err := w.Interrupted(i); err != nil {
 			return err
 		}
@@ -158,7 +160,7 @@ type watchDelays struct {
 }
 
 func (d *watchDelays) next(opened bool, nodes int) time.Duration {
-	if d.tries == 0 || opened && time.Since(d.streamEnded) > stableAfter {
+	if d.tries == 0 || (opened && time.Since(d.streamEnded) > stableAfter) {
 		d.backoff, d.tries = backoff.New(minWatchDelay/2, maxWatchDelay/2).WithJitter(1), 0
 	}
 	if opened {
@@ -172,18 +174,21 @@ func (d *watchDelays) next(opened bool, nodes int) time.Duration {
 }
 
 func (w *Watcher) otherNodes() []*endpoint {
-	return slices.DeleteFunc(w.Client.endpoints.order(preferNone, localTimeout), func(n *endpoint) bool { return n == w.node })
+	return slices.DeleteFunc(w.Client.endpoints.order(preferNone, localTimeout),
+		func(n *endpoint) bool { return n == w.node })
 }
 
 // errStopped ends a watch whose consumer has stopped the iteration.
 var errStopped = errors.New("the consumer stopped")
 
 // Watch yields events until ctx ends. If a node fails, it calls interrupted and continues on another node after the
-// last event with an id. Events without an id may be repeated; applying them again does no harm. If the client switches to
-// another cluster, the events start again after an [api.EventReset].
+// last event with an id. Events without an id may be repeated; applying them again does no harm. If the client switches
+// to another cluster, the events start again after an [api.EventReset].
 //
 // The last element has an error if the watch would fail on every node, or if no node responded at the start.
-func Watch(ctx context.Context, c *Client, request WatchRequest, interrupted func(Interruption)) iter.Seq2[api.Event, error] {
+func Watch(
+	ctx context.Context, c *Client, request WatchRequest, interrupted func(Interruption),
+) iter.Seq2[api.Event, error] {
 	return func(yield func(api.Event, error) bool) {
 		started := false
 		var failedTries []FailedTry // before the first event
@@ -204,7 +209,8 @@ func Watch(ctx context.Context, c *Client, request WatchRequest, interrupted fun
 				interrupted(i)
 				return nil
 			}
-			if failedTries = append(failedTries, FailedTry{Node: w.Node(), Err: i.Err}); len(failedTries) == len(c.endpoints.configured) {
+			if failedTries = append(failedTries,
+				FailedTry{Node: w.Node(), Err: i.Err}); len(failedTries) == len(c.endpoints.configured) {
 				return mostSpecific(failedTries)
 			}
 			return nil
@@ -216,7 +222,8 @@ func Watch(ctx context.Context, c *Client, request WatchRequest, interrupted fun
 	}
 }
 
-// restartInNewCluster starts the watch again if the client has switched to another cluster. Indexes of two clusters can't be compared.
+// restartInNewCluster starts the watch again if the client has switched to another cluster.
+// Indexes of two clusters can't be compared.
 func (w *Watcher) restartInNewCluster() error {
 	if cluster, _ := w.Client.LastSeen(); !w.At.Known || w.At.Cluster == cluster {
 		return nil
@@ -249,8 +256,8 @@ func (c *Client) callWatchNode(ctx context.Context, node string, call request) e
 	return err
 }
 
-// readPastUnresponsiveNode is like read, but changes to another node if that responds before w.node does. It asks the others with a
-// read: a second stream would be one more watch for drains to wait for.
+// readPastUnresponsiveNode is like read, but changes to another node if that responds before w.node does. It asks the
+// others with a read: a second stream would be one more watch for drains to wait for.
 func (w *Watcher) readPastUnresponsiveNode(ctx context.Context) (opened bool, err error) {
 	first, leave := context.WithCancel(ctx)
 	defer leave()
@@ -270,7 +277,8 @@ func (w *Watcher) readPastUnresponsiveNode(ctx context.Context) (opened bool, er
 	return w.read(ctx, func() {})
 }
 
-// findFasterNode waits for the hedge delay, and then returns the first node besides w.node that responds to a read, or nil.
+// findFasterNode waits for the hedge delay, and then returns the first node besides w.node that responds to a read, or
+// nil.
 func (w *Watcher) findFasterNode(ctx context.Context) *endpoint {
 	call := w.Request.probe(0).WithTimeout(slowClusterTimeout).request
 	delay := w.Client.planHedges(ctx, call, []*endpoint{w.node}).delay
@@ -285,7 +293,7 @@ func (w *Watcher) findFasterNode(ctx context.Context) *endpoint {
 		return nil
 	}
 	response, node, err := sendToNodes[struct{}](ctx, w.Client, call, others)
-	if response.Cluster == "" || err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
+	if response.Cluster == "" || (err != nil && !errors.Is(err, registry.ErrServiceNotFound)) {
 		return nil
 	}
 	return node
@@ -295,7 +303,8 @@ func (w *Watcher) findFasterNode(ctx context.Context) *endpoint {
 func (w *Watcher) read(ctx context.Context, onOpen func()) (opened bool, err error) {
 	node, call := w.node.url, w.Request.request(w.At)
 	timeout := w.Client.tryTimeout(call)
-	if w.Client.endpoints.mayBeBalancer() && w.failures <= 1 && w.Client.latencies.expected(localRead) < localHedgeDelay {
+	if w.Client.endpoints.mayBeBalancer() && w.failures <= 1 &&
+		w.Client.latencies.expected(localRead) < localHedgeDelay {
 		timeout = call.timeout // The search for a faster node does not help behind a load balancer.
 	}
 	ctx, idle := newIdleTimer(ctx, timeout)
@@ -372,8 +381,8 @@ func splitLines(progress func()) bufio.SplitFunc {
 	}
 }
 
-// checkAge returns an error if an event says that the state of the node is old, and another node has a recent one. Without
-// such a node the watch stays where it is, because all nodes have lost the leader.
+// checkAge returns an error if an event says that the state of the node is old, and another node has a recent one.
+// Without such a node the watch stays where it is, because all nodes have lost the leader.
 func (w *Watcher) checkAge(ctx context.Context, e api.Event) error {
 	var bookmark api.Bookmark
 	if e.Event == api.EventBookmark {

@@ -94,7 +94,8 @@ func drips(pause time.Duration, parts iter.Seq[string]) func() (*http.Response, 
 
 func refuses(code api.Code) func() (*http.Response, error) {
 	return func() (*http.Response, error) {
-		body := fmt.Sprintf(`{"type": "about:blank", "status": %d, "code": %q, "detail": "said so"}`, code.Status(), code)
+		body := fmt.Sprintf(`{"type": "about:blank", "status": %d, "code": %q, "detail": "said so"}`,
+			code.Status(), code)
 		return &http.Response{
 			StatusCode: code.Status(),
 			Header:     http.Header{},
@@ -205,12 +206,14 @@ func TestUnstableWatchesBackOff(t *testing.T) {
 		t.Errorf("the last twenty took %s, want %v to %v", last, 5*time.Second, 20*maxWatchDelay)
 	}
 	if pause := f.at[61].Sub(f.at[60]); pause > 3*stableAfter+minWatchDelay {
-		t.Errorf("after a stable watch, the next one started %s later, want at most %v", pause, 3*stableAfter+minWatchDelay)
+		t.Errorf("after a stable watch, the next one started %s later, want at most %v", pause,
+			3*stableAfter+minWatchDelay)
 	}
 }
 
 func TestInvalidWatchEnds(t *testing.T) {
-	if f := follow(t, 1, refuses(api.CodeInvalidRequest)); len(f.asked) != 1 || api.ErrorCode(f.err) != api.CodeInvalidRequest {
+	if f := follow(t, 1, refuses(api.CodeInvalidRequest)); len(f.asked) != 1 ||
+		api.ErrorCode(f.err) != api.CodeInvalidRequest {
 		t.Errorf("asked %v, error %v, want one request and invalid_request", f.asked, f.err)
 	}
 	f := follow(t, 2, sends(nil, snapshot4), refuses(api.CodeConflict))
@@ -226,7 +229,8 @@ func TestWatchLeavesUnresponsiveNode(t *testing.T) {
 			t.Fatalf("events %v, error %v, want %d events", f.events, f.err, len(said)+1)
 		}
 		if waited := f.at[1].Sub(f.at[0]); waited < watchIdleTimeout || waited > watchIdleTimeout+2*time.Second {
-			t.Errorf("the client waited for %s, want %v to %v", waited, watchIdleTimeout, watchIdleTimeout+2*time.Second)
+			t.Errorf("the client waited for %s, want %v to %v", waited, watchIdleTimeout,
+				watchIdleTimeout+2*time.Second)
 		}
 	}
 }
@@ -265,7 +269,8 @@ func TestWatchAcceptsSlowProgress(t *testing.T) {
 	}
 	f := follow(t, 5, drips(15*time.Second, parts))
 	if len(f.events) != 5 || f.err != nil || len(f.asked) != 1 {
-		t.Errorf("events %v, error %v, asked %v, interruptions %v, want 5 events from one request", f.events, f.err, f.asked, f.lost)
+		t.Errorf("events %v, error %v, asked %v, interruptions %v, want 5 events from one request", f.events, f.err,
+			f.asked, f.lost)
 	}
 }
 
@@ -306,7 +311,8 @@ func TestInvalidEventsAreRejected(t *testing.T) {
 	for _, line := range []string{"<html>", "{}", `{"event": 7}`, ""} {
 		f := follow(t, 1, sends(nil, line), sends(nil, line), sends(nil, line))
 		if f.err == nil || !strings.Contains(f.err.Error(), "is it a Muster node?") || len(f.asked) != 3 {
-			t.Errorf("%q: asked %v, error %v, want an error that asks whether this is a Muster node", line, f.asked, f.err)
+			t.Errorf("%q: asked %v, error %v, want an error that asks whether this is a Muster node", line,
+				f.asked, f.err)
 		}
 	}
 }
@@ -339,7 +345,8 @@ func TestWatchStartsAgainInARecoveredCluster(t *testing.T) {
 		fmt.Fprintln(w, `{"event": "snapshot", "id": 7, "data": {}}`)
 	})
 	var got []api.EventType
-	for e, err := range Watch(t.Context(), client(t, node.url), WatchRequest{Services: []string{"web"}}, func(Interruption) {}) {
+	for e, err := range Watch(t.Context(), client(t, node.url), WatchRequest{Services: []string{"web"}},
+		func(Interruption) {}) {
 		if got = append(got, e.Event); err != nil {
 			t.Fatal(err)
 		}

@@ -30,7 +30,8 @@ func (balancerBuilder) Name() string { return balancerName }
 // Build lets a pick_first balancer of gRPC manage the connection to each instance.
 func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer.Balancer {
 	pickFirst := balancer.Get(pickfirst.Name)
-	if opts.Target.URL.Scheme != Scheme { // DialOptions selects this balancer for any target. The others get gRPC's default.
+	// DialOptions selects this balancer for any target. The others get gRPC's default.
+	if opts.Target.URL.Scheme != Scheme {
 		return pickFirst.Build(cc, opts)
 	}
 	b := &clientBalancer{ClientConn: cc, options: opts}
@@ -82,7 +83,8 @@ type connState struct {
 func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
 	state, ok := s.ResolverState.Attributes.Value(stateKey{}).(*resolverState)
 	if !ok {
-		return fmt.Errorf("balancer %q needs the resolver of package grpcresolver: %w", balancerName, balancer.ErrBadResolverState)
+		return fmt.Errorf("balancer %q needs the resolver of package grpcresolver: %w", balancerName,
+			balancer.ErrBadResolverState)
 	}
 	s.ResolverState.Endpoints = state.endpoints // With HTTPS_PROXY, gRPC has replaced them with the proxy.
 	if err := b.beginUpdate(state); err != nil {
@@ -112,8 +114,8 @@ func (b *clientBalancer) beginUpdate(state *resolverState) (err error) {
 	return nil
 }
 
-// UpdateState is called for each change of a connection. A new state is published immediately, unless it only adds a few
-// connections to many.
+// UpdateState is called for each change of a connection.
+// A new state is published immediately, unless it only adds a few connections to many.
 func (b *clientBalancer) UpdateState(s balancer.State) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -182,13 +184,15 @@ func (b *clientBalancer) publishAfter(delay time.Duration) {
 	})
 }
 
-// updateInstances passes the instances to the [lb.Balancer]. Those without a ready connection are unhealthy. The caller must hold b.mu.
+// updateInstances passes the instances to the [lb.Balancer]. Those without a ready connection are unhealthy.
+// The caller must hold b.mu.
 func (b *clientBalancer) updateInstances() {
 	instances, awaited := make([]registry.Instance, len(b.state.children)), b.awaitedInstances()
 	for n, c := range b.state.children {
 		instances[n] = *instanceOf(c.Endpoint)
 		if c.State.ConnectivityState != connectivity.Ready && !awaited[instances[n].ID] {
-			instances[n].Status, instances[n].Expired = registry.Unhealthy, false // With Expired, the balancer could keep it in use.
+			// With Expired, the balancer could keep it in use.
+			instances[n].Status, instances[n].Expired = registry.Unhealthy, false
 		}
 	}
 	b.service.SetSnapshot(registry.Snapshot{Instances: instances, Policy: b.policy})

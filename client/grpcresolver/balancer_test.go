@@ -93,7 +93,8 @@ func TestBreakerOpens(t *testing.T) {
 		}
 		callMany(t, client, 1, 50)
 		_, err := call(t.Context(), client)
-		if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "last failure: rpc error: code = Unavailable desc = test") {
+		if status.Code(err) != codes.Unavailable ||
+			!strings.Contains(err.Error(), "last failure: rpc error: code = Unavailable desc = test") {
 			t.Errorf("with all breakers open: %v, want Unavailable with the last failure", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
@@ -121,7 +122,8 @@ func TestDefaultBreakerRejectsOnlyTheBrokenMethod(t *testing.T) {
 	})
 }
 
-// openBreaker returns a client with retries whose only instance has an open circuit breaker. New connections take a second.
+// openBreaker returns a client with retries whose only instance has an open circuit breaker.
+// New connections take a second.
 func openBreaker(t *testing.T, reg *registry.Registry) healthpb.HealthClient {
 	t.Helper()
 	startServers(t, reg, "broken")[0].handle(fail(codes.Unavailable))
@@ -303,7 +305,8 @@ func TestWaitForReadyWaitsForBreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg := registry.New()
 		servers := startServers(t, reg, "a", "b")
-		client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy("round-robin"), withBreaker(300*time.Millisecond))
+		client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy("round-robin"),
+			withBreaker(300*time.Millisecond))
 		waitForServers(t, client, servers...)
 		for _, s := range servers {
 			s.handle(fail(codes.Unavailable))
@@ -352,7 +355,8 @@ func TestHangingInstanceDoesNotBlockAllClients(t *testing.T) {
 				for range clients {
 					wg.Go(func() {
 						for ctx.Err() == nil {
-							if _, err := client.Check(ctx, &healthpb.HealthCheckRequest{}); err == nil && successful.Add(1) == 400 {
+							if _, err := client.Check(ctx, &healthpb.HealthCheckRequest{}); err == nil &&
+								successful.Add(1) == 400 {
 								close(enough)
 							}
 						}

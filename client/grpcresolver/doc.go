@@ -13,7 +13,8 @@
 //   - When a watch of the source is asked for the next snapshot, no call chooses an instance that the last one removed.
 //     Running calls continue.
 //   - If the source fails, the last instances stay in use.
-//   - If most leases of a service expire together, its instances stay in use until a connection to them fails; see package lb.
+//   - If most leases of a service expire together, its instances stay in use until a connection to them fails; see
+//     package lb.
 //
 // Retries are configured in the service config of gRPC, see [WithServiceConfig].
 package grpcresolver

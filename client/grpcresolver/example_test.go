@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// An application that calls a service by its name. Client and server are traced by otelgrpc's handlers: one span a call, and the
-// trace goes on in the server.
+// An application that calls a service by its name. Client and server are traced by otelgrpc's handlers: one span a
+// call, and the trace goes on in the server.
 func Example() {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	if err != nil {

@@ -170,7 +170,8 @@ func waitForServers(t testing.TB, client healthpb.HealthClient, servers ...*serv
 	t.Helper()
 	start := time.Now()
 	for seen := map[string]bool{}; ; time.Sleep(time.Millisecond) {
-		// If the first call to a server was slow, adaptive avoids it until the others are busy. So add load each second.
+		// If the first call to a server was slow, adaptive avoids it until the others are busy.
+		// So add load each second.
 		addresses := make(chan string, 1<<int(time.Since(start).Seconds()))
 		for range cap(addresses) {
 			go func() {
@@ -248,7 +249,9 @@ func (s *manualSource) Watch(ctx context.Context, service string) iter.Seq2[regi
 }
 
 // connectManually returns a client that has started to watch the source.
-func connectManually(t *testing.T, opts ...grpcresolver.Option) (*manualSource, *grpc.ClientConn, healthpb.HealthClient) {
+func connectManually(
+	t *testing.T, opts ...grpcresolver.Option,
+) (*manualSource, *grpc.ClientConn, healthpb.HealthClient) {
 	t.Helper()
 	source := newManualSource()
 	conn := connect(t, source, nil, opts...)

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// CallerOf returns the service that has made a call, in the handler of a server that uses client.Client.Listener. It returns "" for a caller
-// without an identity, and for a health check.
+// CallerOf returns the service that has made a call, in the handler of a server that uses client.Client.Listener. It
+// returns "" for a caller without an identity, and for a health check.
 func CallerOf(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
 		return mtls.CallerAt(p.LocalAddr)
@@ -23,13 +23,14 @@ func CallerOf(ctx context.Context) string {
 
 type mutualTLSKey struct{}
 
-// mutualTLS is an attribute of the address of an instance with an identity. If it changes, gRPC moves to a new connection, and lets the
-// calls on the old one finish.
+// mutualTLS is an attribute of the address of an instance with an identity. If it changes, gRPC moves to a new
+// connection, and lets the calls on the old one finish.
 type mutualTLS struct {
 	id         *mtls.Identity
 	service    string
 	generation int
-	refused    bool // Without it, a caller that is allowed again would wait for gRPC's backoff, which grows to two minutes.
+	// Without it, a caller that is allowed again would wait for gRPC's backoff, which grows to two minutes.
+	refused bool
 }
 
 // mutualTLS returns the attribute for now. The caller must hold r.mu.
@@ -54,11 +55,13 @@ func (r *serviceResolver) followIdentity(ctx context.Context) {
 	}
 }
 
-// NewSubConn puts mutual TLS beneath the credentials of the application. A dial option could do that too, but an application that leaves it
-// out or has a dialer of its own would then send plain text.
+// NewSubConn puts mutual TLS beneath the credentials of the application. A dial option could do that too, but an
+// application that leaves it out or has a dialer of its own would then send plain text.
 //
 //nolint:staticcheck // CredsBundle is deprecated, but its replacement works only if the application chooses special credentials.
-func (b *clientBalancer) NewSubConn(addresses []resolver.Address, o balancer.NewSubConnOptions) (balancer.SubConn, error) {
+func (b *clientBalancer) NewSubConn(
+	addresses []resolver.Address, o balancer.NewSubConnOptions,
+) (balancer.SubConn, error) {
 	if m, ok := addresses[0].Attributes.Value(mutualTLSKey{}).(mutualTLS); ok {
 		bundle := secureBundle{transport: secureCredentials{b.options.DialCreds, m}}
 		if own := b.options.CredsBundle; own != nil {
@@ -85,7 +88,9 @@ type secureCredentials struct {
 	mutualTLS
 }
 
-func (c secureCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (c secureCredentials) ClientHandshake(
+	ctx context.Context, authority string, raw net.Conn,
+) (net.Conn, credentials.AuthInfo, error) {
 	conn, err := c.id.Secure(ctx, raw, c.service, mtls.HTTP2)
 	if err != nil {
 		return nil, nil, err

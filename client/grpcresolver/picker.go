@@ -38,7 +38,10 @@ type picker struct {
 
 // newPicker returns a picker for the connections. The caller must hold b.mu.
 func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picker {
-	p := &picker{balancer: b, resolver: b.resolver, service: b.service, policy: b.policy, conns: make(map[string]balancer.Picker, len(children))}
+	p := &picker{
+		balancer: b, resolver: b.resolver, service: b.service, policy: b.policy,
+		conns: make(map[string]balancer.Picker, len(children)),
+	}
 	p.final.Store(true)
 	for _, c := range children {
 		switch c.State.ConnectivityState {
@@ -99,8 +102,11 @@ func (p *picker) reject(err error) error {
 	return err
 }
 
-// doneFunc returns the function with which gRPC ends a call. connDone is that of the connection's picker, and can be nil.
-func (p *picker) doneFunc(ctx context.Context, call lb.Call, stream bool, connDone func(balancer.DoneInfo)) func(balancer.DoneInfo) {
+// doneFunc returns the function with which gRPC ends a call.
+// connDone is that of the connection's picker, and can be nil.
+func (p *picker) doneFunc(
+	ctx context.Context, call lb.Call, stream bool, connDone func(balancer.DoneInfo),
+) func(balancer.DoneInfo) {
 	start := time.Now()
 	return func(info balancer.DoneInfo) {
 		deadline, _ := ctx.Deadline()
@@ -112,7 +118,8 @@ func (p *picker) doneFunc(ctx context.Context, call lb.Call, stream bool, connDo
 		if result != lb.Neutral {
 			code := strconv.Itoa(int(status.Code(info.Err)))
 			try := traffic.Try{
-				Outcome: traffic.OutcomeOfGRPC(code), Instance: call.Instance(), Latency: time.Since(start), Policy: call.Policy(), Pinned: call.Pinned(),
+				Outcome: traffic.OutcomeOfGRPC(code), Instance: call.Instance(), Latency: time.Since(start),
+				Policy: call.Policy(), Pinned: call.Pinned(),
 			}
 			if stream {
 				try.Latency = traffic.NotMeasured
@@ -125,7 +132,8 @@ func (p *picker) doneFunc(ctx context.Context, call lb.Call, stream bool, connDo
 	}
 }
 
-// isStream reports whether a call is a stream. gRPC does not tell balancers, but the interceptors and generated code know it.
+// isStream reports whether a call is a stream.
+// gRPC does not tell balancers, but the interceptors and generated code know it.
 func isStream(info balancer.PickInfo) bool {
 	if o := callOptionsOf(info.Ctx); o.stream || o.tried != nil { // Only the interceptors set tried.
 		return o.stream

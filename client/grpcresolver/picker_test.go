@@ -86,7 +86,9 @@ func startBalancer(
 	tb.Helper()
 	var list []registry.Instance
 	for n := range instances {
-		list = append(list, registry.Instance{Service: "payments", ID: fmt.Sprint(n), Address: "10.0.0.1", Port: 1 + n, Status: registry.Healthy})
+		list = append(list, registry.Instance{
+			Service: "payments", ID: fmt.Sprint(n), Address: "10.0.0.1", Port: 1 + n, Status: registry.Healthy,
+		})
 	}
 	cc := &fakeClientConn{}
 	b := policy.Build(cc, balancer.BuildOptions{Target: resolver.Target{URL: url.URL{Scheme: Scheme}}})
@@ -264,7 +266,9 @@ func TestResultOfStatus(t *testing.T) {
 		}
 	}
 	late := balancer.DoneInfo{Err: status.Error(codes.DeadlineExceeded, "test"), BytesSent: true}
-	for want, deadline := range map[lb.Result]time.Time{lb.Expired: time.Now(), lb.ServerError: time.Now().Add(time.Hour)} {
+	for want, deadline := range map[lb.Result]time.Time{
+		lb.Expired: time.Now(), lb.ServerError: time.Now().Add(time.Hour),
+	} {
 		if got := resultOf(&late, deadline); got != want {
 			t.Errorf("DeadlineExceeded %v before the deadline: result %d, want %d", time.Until(deadline), got, want)
 		}
@@ -274,10 +278,12 @@ func TestResultOfStatus(t *testing.T) {
 		info balancer.DoneInfo
 		want lb.Result
 	}{
-		"success":           {balancer.DoneInfo{BytesSent: true}, lb.Success},
-		"not sent":          {balancer.DoneInfo{}, lb.Neutral},
-		"no credentials":    {balancer.DoneInfo{Err: unavailable}, lb.Neutral},
-		"request too large": {balancer.DoneInfo{Err: status.Error(codes.ResourceExhausted, "test"), BytesSent: true}, lb.Neutral},
+		"success":        {balancer.DoneInfo{BytesSent: true}, lb.Success},
+		"not sent":       {balancer.DoneInfo{}, lb.Neutral},
+		"no credentials": {balancer.DoneInfo{Err: unavailable}, lb.Neutral},
+		"request too large": {
+			balancer.DoneInfo{Err: status.Error(codes.ResourceExhausted, "test"), BytesSent: true}, lb.Neutral,
+		},
 		"broken connection": {balancer.DoneInfo{Err: unavailable, BytesSent: true}, lb.Failure},
 		"pushback":          {balancer.DoneInfo{Err: unavailable, BytesSent: true, Trailer: pushback}, lb.Rejected},
 	} {

@@ -142,17 +142,22 @@ func TestSameResponsesAsPlainGRPC(t *testing.T) {
 		methods := map[string]method{}
 		for n := range 3 {
 			m := method{
-				Name:    fmt.Sprint("/test.Service/Method", n),
-				Code:    rapid.OneOf(rapid.Just(codes.OK), rapid.Just(codes.Unavailable), rapid.Map(rapid.Uint32Max(16), toCode)).Draw(t, "code"),
-				Latency: rapid.SampledFrom([]time.Duration{0, 10 * time.Millisecond, 3 * time.Second, 40 * time.Second}).Draw(t, "latency"),
+				Name: fmt.Sprint("/test.Service/Method", n),
+				Code: rapid.OneOf(rapid.Just(codes.OK), rapid.Just(codes.Unavailable),
+					rapid.Map(rapid.Uint32Max(16), toCode)).Draw(t, "code"),
+				Latency: rapid.SampledFrom([]time.Duration{
+					0, 10 * time.Millisecond, 3 * time.Second, 40 * time.Second,
+				}).Draw(t, "latency"),
 			}
 			list, methods[m.Name] = append(list, m), m
 		}
 		bursts := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) burst {
 			return burst{
-				Method:  rapid.SampledFrom(list).Draw(t, "method"),
-				Calls:   rapid.SampledFrom([]int{1, 12, 35}).Draw(t, "calls"),
-				Timeout: rapid.SampledFrom([]time.Duration{time.Minute, 4 * time.Second, 2 * time.Second, time.Millisecond}).Draw(t, "timeout"),
+				Method: rapid.SampledFrom(list).Draw(t, "method"),
+				Calls:  rapid.SampledFrom([]int{1, 12, 35}).Draw(t, "calls"),
+				Timeout: rapid.SampledFrom([]time.Duration{
+					time.Minute, 4 * time.Second, 2 * time.Second, time.Millisecond,
+				}).Draw(t, "timeout"),
 				Mistake: rapid.OneOf(rapid.Just(""), rapid.SampledFrom(mistakes)).Draw(t, "mistake"),
 				Stream:  rapid.Bool().Draw(t, "stream"), WaitForReady: rapid.Bool().Draw(t, "wait"),
 			}
@@ -161,7 +166,8 @@ func TestSameResponsesAsPlainGRPC(t *testing.T) {
 		instances := rapid.IntRange(1, 3).Draw(t, "instances")
 		rapid.SyncTest(t, func(t *rapid.T) {
 			var repeated atomic.Int64
-			s := grpc.NewServer(grpc.UnknownServiceHandler(serveMethods(methods, &repeated)), grpc.WaitForHandlers(true))
+			s := grpc.NewServer(grpc.UnknownServiceHandler(serveMethods(methods, &repeated)),
+				grpc.WaitForHandlers(true))
 			defer s.Stop()
 			reg := registry.New()
 			var last *server
@@ -174,7 +180,8 @@ func TestSameResponsesAsPlainGRPC(t *testing.T) {
 				}
 			}
 			run := func(target string, opts ...grpc.DialOption) map[string]string {
-				conn, err := grpc.NewClient(target, append(opts, inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+				conn, err := grpc.NewClient(target,
+					append(opts, inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -15,10 +15,11 @@ import (
 // maxConnectWait is how long calls wait for a connection to their version, before they go to another one.
 const maxConnectWait = time.Second
 
-// awaitedInstances returns the IDs of the instances that get calls although their connections are not ready. Those calls wait or fail.
-// Otherwise the version that connects first would get all calls, even with a share of 0. The caller must hold b.mu.
+// awaitedInstances returns the IDs of the instances that get calls although their connections are not ready. Those
+// calls wait or fail. Otherwise the version that connects first would get all calls, even with a share of 0. The caller
+// must hold b.mu.
 func (b *clientBalancer) awaitedInstances() map[string]bool {
-	if b.policy == nil || len(b.policy.Split) == 0 && b.policy.PinHeader == "" {
+	if b.policy == nil || (len(b.policy.Split) == 0 && b.policy.PinHeader == "") {
 		return nil
 	}
 	ready, shareIsReady := map[string]bool{}, false
@@ -38,7 +39,7 @@ func (b *clientBalancer) awaitedInstances() map[string]bool {
 		if connecting {
 			b.publishAfter(breakerRetryDelay) // to end the wait in time
 		}
-		awaited[i.ID] = connecting || !shareIsReady && b.policy.Split.Share(i.Version()) > 0
+		awaited[i.ID] = connecting || (!shareIsReady && b.policy.Split.Share(i.Version()) > 0)
 		unreadySince[i.Version()] = since
 	}
 	b.unreadySince = unreadySince
@@ -47,7 +48,7 @@ func (b *clientBalancer) awaitedInstances() map[string]bool {
 
 // headerFor returns the metadata of a call that a policy asks for. The policy can be nil.
 func headerFor(ctx context.Context, policy *registry.Policy) http.Header {
-	if policy == nil || policy.PinHeader == "" && policy.Sticky == (registry.Sticky{}) {
+	if policy == nil || (policy.PinHeader == "" && policy.Sticky == (registry.Sticky{})) {
 		return nil
 	}
 	md, _ := metadata.FromOutgoingContext(ctx)

@@ -81,7 +81,10 @@ func TestShareOfZeroGetsNoCallsWhileOthersHaveNoConnection(t *testing.T) {
 func TestMetadataPinsAndIsSticky(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hidden, hung := startLate(t, "hidden", 100*time.Millisecond), startLate(t, "hung", time.Minute)
-		policy := registry.Policy{Split: registry.Split{"a": 50, "b": 50}, PinHeader: "Muster-Version", Sticky: registry.Sticky{Header: "X-User"}}
+		policy := registry.Policy{
+			Split: registry.Split{"a": 50, "b": 50}, PinHeader: "Muster-Version",
+			Sticky: registry.Sticky{Header: "X-User"},
+		}
 		client := newClient(t, withPolicy(t, policy, startServer(t, "a"), startServer(t, "b"), hidden, hung))
 		callWith := func(key, value string) string {
 			address, err := call(metadata.AppendToOutgoingContext(t.Context(), key, value), client)

@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/client/traffic"
 )
 
-// callReport collects the tries of a unary call, so that the call counts once in the reports to the registry. It is safe for concurrent use.
+// callReport collects the tries of a unary call, so that the call counts once in the reports to the registry.
+// It is safe for concurrent use.
 type callReport struct {
 	mu       sync.Mutex
 	resolver *serviceResolver // nil until the first try
@@ -18,7 +19,8 @@ type callReport struct {
 	sent     bool // whether a try has gone to an instance
 }
 
-// record counts a try. Only [UnaryInterceptor] knows which tries belong together. Otherwise call is nil, and each try counts as a call.
+// record counts a try. Only [UnaryInterceptor] knows which tries belong together.
+// Otherwise call is nil, and each try counts as a call.
 func (r *serviceResolver) record(call *callReport, try traffic.Try) {
 	counter := r.options.counter
 	if counter == nil {
@@ -43,7 +45,7 @@ func (c *callReport) end(latency time.Duration, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := c.resolver
-	if r == nil || status.Code(err) == codes.Canceled || !c.sent && !isUnreachable(err) {
+	if r == nil || status.Code(err) == codes.Canceled || (!c.sent && !isUnreachable(err)) {
 		return
 	}
 	if !c.sent {
@@ -55,7 +57,8 @@ func (c *callReport) end(latency time.Duration, err error) {
 	r.options.counter.AddCall(r.service, latency, err != nil && c.last.Result.Failed())
 }
 
-// isUnreachable tells a call that got no connection from one that gRPC has refused to send, for example because it is too large.
+// isUnreachable tells a call that got no connection from one that gRPC has refused to send, for example because it is
+// too large.
 func isUnreachable(err error) bool {
 	return status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded
 }

@@ -60,7 +60,10 @@ func TestCallThatWaitsInVainIsReported(t *testing.T) {
 		reg := registry.New()
 		startServers(t, reg, "a")
 		source := &countingSource{Source: lb.Local(reg)}
-		hang := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() })
+		hang := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, _ = call(ctx, dialWithOptions(t, "muster:///payments", source, []grpc.DialOption{hang}))

@@ -50,7 +50,8 @@ type options struct {
 // newBalancer returns a balancer with the same defaults as that of package mesh.
 func (o *options) newBalancer() (*lb.Balancer, error) {
 	opts := []lb.Option{lb.WithBreaker(breaker.DefaultConfig())}
-	if o.strategy != lb.Strategies()[0] { // The others do not avoid an instance that responds with errors, however many.
+	// The others do not avoid an instance that responds with errors, however many.
+	if o.strategy != lb.Strategies()[0] {
 		opts = append(opts, lb.WithEjection(lb.Ejection{}))
 	}
 	return lb.New(o.strategy, nil, append(opts, o.balancing...)...)
@@ -70,9 +71,9 @@ func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
 
-// DialOptions returns the options for [grpc.NewClient], except for credentials: the resolver of [New], both interceptors,
-// and keepalive. Its errors are those of New. Of these, only keepalive affects targets with other schemes. Put your own
-// options last: these replace an earlier [grpc.WithDefaultServiceConfig].
+// DialOptions returns the options for [grpc.NewClient], except for credentials: the resolver of [New], both
+// interceptors, and keepalive. Its errors are those of New. Of these, only keepalive affects targets with other
+// schemes. Put your own options last: these replace an earlier [grpc.WithDefaultServiceConfig].
 //
 // On Linux, keepalive closes a connection whose data is not acknowledged within 15 s. Pings are sent only every 5 min,
 // because gRPC servers by default disconnect clients that send more. Append [grpc.WithKeepaliveParams] to change that.
@@ -85,7 +86,8 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 	b.balancerIsDefault = true
 	return []grpc.DialOption{
 		grpc.WithResolvers(b),
-		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":` + balancerConfig + `}`), // for grpc.WithDisableServiceConfig
+		// for grpc.WithDisableServiceConfig
+		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":` + balancerConfig + `}`),
 		grpc.WithChainUnaryInterceptor(UnaryInterceptor, b.explainDeadline),
 		grpc.WithChainStreamInterceptor(StreamInterceptor),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 15 * time.Second}),
@@ -94,7 +96,8 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 
 // explainDeadline adds the error of an outdated cache to a call that has timed out. Its instance may be long gone.
 func (b *builder) explainDeadline(
-	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker, opts ...grpc.CallOption,
+	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
+	opts ...grpc.CallOption,
 ) error {
 	err := invoker(ctx, method, req, reply, cc, opts...)
 	if status.Code(err) == codes.DeadlineExceeded && isService(cc) {
@@ -152,14 +155,17 @@ type builder struct {
 func (b *builder) Scheme() string { return Scheme }
 
 // Build starts to watch the service.
-func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions) (resolver.Resolver, error) {
+func (b *builder) Build(
+	target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions,
+) (resolver.Resolver, error) {
 	if o.DisableServiceConfig && !b.balancerIsDefault { // gRPC would send all calls to one instance.
 		return nil, errors.New("grpc.WithDisableServiceConfig turns off the muster balancer: " +
 			"remove the option, or use grpcresolver.DialOptions")
 	}
 	service := registry.FoldName(withoutPort(target.Endpoint()))
 	if target.URL.Host != "" || target.URL.RawQuery != "" || !registry.ValidName(service) {
-		return nil, fmt.Errorf("invalid target %q: use %s:///SERVICE, without host and query", target.URL.String(), Scheme)
+		return nil,
+			fmt.Errorf("invalid target %q: use %s:///SERVICE, without host and query", target.URL.String(), Scheme)
 	}
 	config := cc.ParseServiceConfig(b.serviceConfig)
 	if config.Err != nil {
@@ -216,7 +222,8 @@ func (r *serviceResolver) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		for snapshot, err := range lb.Watch(ctx, r.source, r.service) {
 			switch {
-			case err == nil, errors.Is(err, registry.ErrServiceNotFound), errors.Is(err, registry.ErrNoHealthyInstances):
+			case err == nil, errors.Is(err, registry.ErrServiceNotFound),
+				errors.Is(err, registry.ErrNoHealthyInstances):
 				r.mu.Lock()
 				r.instances, r.policy, r.emptyErr, known = snapshot.Instances, snapshot.Policy, err, true
 				r.mu.Unlock()
@@ -229,7 +236,8 @@ func (r *serviceResolver) run(ctx context.Context) {
 	}
 }
 
-// setUnreachable records which instances can't be reached, and drops those of them whose lease has expired. The balancer calls it.
+// setUnreachable records which instances can't be reached, and drops those of them whose lease has expired.
+// The balancer calls it.
 func (r *serviceResolver) setUnreachable(instances []*registry.Instance) {
 	r.unreachable.Store(&instances)
 	if slices.ContainsFunc(instances, func(i *registry.Instance) bool { return i.Expired }) {

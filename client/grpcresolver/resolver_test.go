@@ -114,9 +114,12 @@ func TestTargetsNameServices(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, target := range []string{"payments", "payments:8080", "team:payments", "team:payments:8080", "payments.eu:443"} {
+	for _, target := range []string{
+		"payments", "payments:8080", "team:payments", "team:payments:8080", "payments.eu:443",
+	} {
 		conn, err := grpc.NewClient("muster:///"+target,
-			grpc.WithResolvers(r), grpc.WithNoProxy(), inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()))
+			grpc.WithResolvers(r), grpc.WithNoProxy(), inMemory,
+			grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -133,9 +136,11 @@ func TestInvalidTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, target := range []string{
-		"muster:///", "muster://registry/payment", "muster:///.hidden", "muster:///pay%20ments", "muster:///payments?tag=v2",
+		"muster:///", "muster://registry/payment", "muster:///.hidden", "muster:///pay%20ments",
+		"muster:///payments?tag=v2",
 	} {
-		conn, err := grpc.NewClient(target, grpc.WithResolvers(r), inMemory, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		conn, err := grpc.NewClient(target, grpc.WithResolvers(r), inMemory,
+			grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err == nil {
 			_, err = call(t.Context(), healthpb.NewHealthClient(conn))
 			_ = conn.Close()
@@ -188,7 +193,8 @@ func TestDialOptionsDoNotChangeOtherTargets(t *testing.T) {
 		})
 		other := manual.NewBuilderWithScheme("other")
 		other.InitialState(resolver.State{Addresses: []resolver.Address{{Addr: a.address}, {Addr: b.address}}})
-		client := dialWithOptions(t, "other:///host", polledSource{}, []grpc.DialOption{inMemory, grpc.WithResolvers(other)},
+		client := dialWithOptions(t, "other:///host", polledSource{},
+			[]grpc.DialOption{inMemory, grpc.WithResolvers(other)},
 			grpcresolver.WithServiceConfig(`{"methodConfig":[{"name":[{}],"timeout":"1s"}]}`))
 		for range 10 {
 			if address, err := call(t.Context(), client); err != nil || address != a.address {
@@ -198,7 +204,8 @@ func TestDialOptionsDoNotChangeOtherTargets(t *testing.T) {
 	})
 }
 
-// TestOnlyOtherTargetsUseTheProxy: Go reads HTTPS_PROXY once. No other test causes that, because they have their own dialer.
+// TestOnlyOtherTargetsUseTheProxy: Go reads HTTPS_PROXY once.
+// No other test causes that, because they have their own dialer.
 func TestOnlyOtherTargetsUseTheProxy(t *testing.T) {
 	const proxy = "127.0.0.1:1" // refuses connections
 	t.Setenv("HTTPS_PROXY", "http://"+proxy)
@@ -260,7 +267,8 @@ func TestRemovedInstanceIsNotChosenAfterConfirmation(t *testing.T) {
 		source.send(nil, a)
 		before := b.calls.Load()
 		if failed := callMany(t, client, 1, 20); failed > 0 || b.calls.Load() != before {
-			t.Fatalf("after the removal, %d calls failed and %d went to the instance, want none", failed, b.calls.Load()-before)
+			t.Fatalf("after the removal, %d calls failed and %d went to the instance, want none", failed,
+				b.calls.Load()-before)
 		}
 	}
 }
@@ -303,7 +311,8 @@ func TestChangesAreUsedSoon(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		before := servers[0].calls.Load()
 		if failed := callMany(t, client, 1, 100); failed > 0 || servers[0].calls.Load() != before {
-			t.Errorf("after the removal, %d calls failed and %d went to the instance, want none", failed, servers[0].calls.Load()-before)
+			t.Errorf("after the removal, %d calls failed and %d went to the instance, want none", failed,
+				servers[0].calls.Load()-before)
 		}
 	})
 }
@@ -366,7 +375,8 @@ func TestNewProcessIsConnectedAtOnce(t *testing.T) {
 // newFullClient returns a client with DialOptions that does not accept service configs from resolvers.
 func newFullClient(t *testing.T, reg *registry.Registry, opts ...grpcresolver.Option) healthpb.HealthClient {
 	t.Helper()
-	return dialWithOptions(t, "muster:///payments", lb.Local(reg), []grpc.DialOption{grpc.WithDisableServiceConfig(), inMemory}, opts...)
+	return dialWithOptions(t, "muster:///payments", lb.Local(reg),
+		[]grpc.DialOption{grpc.WithDisableServiceConfig(), inMemory}, opts...)
 }
 
 func TestDisabledServiceConfig(t *testing.T) {
@@ -453,10 +463,12 @@ func TestDeadlineCarriesTheErrorOfTheCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg := registry.New()
 		startServers(t, reg, "a")[0].handle(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
-		client := dialWithOptions(t, "muster:///payments:80", outdatedSource{Source: lb.Local(reg)}, []grpc.DialOption{inMemory})
+		client := dialWithOptions(t, "muster:///payments:80", outdatedSource{Source: lb.Local(reg)},
+			[]grpc.DialOption{inMemory})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := call(ctx, client); status.Code(err) != codes.DeadlineExceeded || !strings.Contains(err.Error(), "payments is outdated") {
+		if _, err := call(ctx, client); status.Code(err) != codes.DeadlineExceeded ||
+			!strings.Contains(err.Error(), "payments is outdated") {
 			t.Errorf("got %v, want DeadlineExceeded with the error of the cache", err)
 		}
 	})

@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
-// BenchmarkCall compares the CPU time of calls through the mesh with that of net/http alone, with the default options and
-// without an SDK of OpenTelemetry. Both call three instances over loopback. The instances run in this process, so their time is
-// included. The two clients alternate, so that other work on the machine affects both alike.
+// BenchmarkCall compares the CPU time of calls through the mesh with that of net/http alone, with the default options
+// and without an SDK of OpenTelemetry. Both call three instances over loopback. The instances run in this process, so
+// their time is included. The two clients alternate, so that other work on the machine affects both alike.
 func BenchmarkCall(b *testing.B) {
 	s := newTestService(b)
 	var urls []string
@@ -47,14 +47,16 @@ func BenchmarkCall(b *testing.B) {
 	}
 }
 
-// BenchmarkReports compares the CPU time of calls that are counted for the reports to the registry with that of calls that are not.
+// BenchmarkReports compares the CPU time of calls that are counted for the reports to the registry with that of calls
+// that are not.
 func BenchmarkReports(b *testing.B) {
 	s := newTestService(b)
 	for range 3 {
 		s.serve(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })
 	}
 	with, _ := s.reportingTransport()
-	without := NewTransport(struct{ lb.Source }{lb.Local(s.registry)}) // The balancer treats an unwrapped local source differently.
+	// The balancer treats an unwrapped local source differently.
+	without := NewTransport(struct{ lb.Source }{lb.Local(s.registry)})
 	defer without.Close()
 	for _, callers := range []int{1, 16} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {

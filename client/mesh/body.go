@@ -17,8 +17,8 @@ import (
 // errBodyReturned is what a try reads if another try has the body.
 var errBodyReturned = errors.New("mesh: another try uses the request body")
 
-// requestBody gives each try of a call its own request body. With GetBody, the first try gets the original, and later tries a
-// new one. Without it, all tries borrow the original, and the first that reads it keeps it.
+// requestBody gives each try of a call its own request body. With GetBody, the first try gets the original, and later
+// tries a new one. Without it, all tries borrow the original, and the first that reads it keeps it.
 type requestBody struct {
 	original io.ReadCloser                 // can be nil
 	getBody  func() (io.ReadCloser, error) // can be nil
@@ -74,7 +74,8 @@ func (b *requestBody) close() {
 	}
 }
 
-// takeIfUnused reports whether no try can read the original any more. The caller must hold b.mu, and then close the original.
+// takeIfUnused reports whether no try can read the original any more.
+// The caller must hold b.mu, and then close the original.
 func (b *requestBody) takeIfUnused() bool {
 	unused := !b.taken && b.done && len(b.borrowers) == 0
 	b.taken = b.taken || unused
@@ -117,8 +118,8 @@ func (l *borrowedBody) Close() error {
 	return nil
 }
 
-// maxSmallBody is the length up to which a body with GetBody is not wrapped. net/http recognizes a body in memory by its type,
-// and then sends it in one packet with the headers.
+// maxSmallBody is the length up to which a body with GetBody is not wrapped. net/http recognizes a body in memory by
+// its type, and then sends it in one packet with the headers.
 const maxSmallBody = 4 << 10
 
 // setBody sets the body of the request of a try. If GetBody has failed, reading the body returns that error.
@@ -145,8 +146,8 @@ func (t *try) setBody(body io.ReadCloser, err error) {
 	}
 }
 
-// tryBody watches how net/http reads a request body, and closes it when the context of its try ends. Over HTTP/1, net/http
-// waits for a pending Read even if the context has ended, and Close unblocks the Read.
+// tryBody watches how net/http reads a request body, and closes it when the context of its try ends. Over HTTP/1,
+// net/http waits for a pending Read even if the context has ended, and Close unblocks the Read.
 type tryBody struct {
 	io.ReadCloser
 	timer   *tryTimer
@@ -242,8 +243,8 @@ func (b *upgradedBody) Close() error {
 // maxPrefetch is how many bytes of a response body prefetch reads.
 const maxPrefetch = 64 << 10
 
-// prefetch reads the body of a response in the background, while its call waits for a better one. So the connection can be
-// reused, and the caller can still read the body if the deadline passes in the meantime.
+// prefetch reads the body of a response in the background, while its call waits for a better one. So the connection can
+// be reused, and the caller can still read the body if the deadline passes in the meantime.
 func prefetch(r *http.Response) {
 	if _, started := r.Body.(*prefetchedBody); started || r.Body == http.NoBody {
 		return

@@ -53,7 +53,9 @@ func TestOriginalBodyIsAlwaysClosed(t *testing.T) {
 		"late close": func(b *requestBody) { r, _ := b.next(); b.close(); r.Close() },
 		"read":       func(b *requestBody) { r, _ := b.next(); _, _ = r.Read(make([]byte, 1)); r.Close(); b.close() },
 	} {
-		for _, getBody := range []func() (io.ReadCloser, error){nil, func() (io.ReadCloser, error) { return http.NoBody, nil }} {
+		for _, getBody := range []func() (io.ReadCloser, error){
+			nil, func() (io.ReadCloser, error) { return http.NoBody, nil },
+		} {
 			source := newStreamBody("ten")
 			use(newTestBody(source, getBody))
 			if !source.closed.Load() {
@@ -97,7 +99,8 @@ func TestFailingBodyDoesNotCountAgainstInstance(t *testing.T) {
 	c := s.client(sensitiveBreaker)
 	broken := errors.New("disk error")
 	for range 3 {
-		if _, err := post(t, c, io.MultiReader(strings.NewReader("ten"), errorReader{broken})); !errors.Is(err, broken) {
+		if _, err := post(t,
+			c, io.MultiReader(strings.NewReader("ten"), errorReader{broken})); !errors.Is(err, broken) {
 			t.Errorf("got %v, want %v", err, broken)
 		}
 	}
@@ -122,8 +125,8 @@ func TestClosingBodyDuringReadIsNoFailure(t *testing.T) {
 }
 
 // TestBlockedBodyDoesNotBlockCall: the caller starts to write a body and stops, while the server waits for the rest or
-// closes the connection. By itself, net/http waits for a Read over HTTP/1 even if the connection is closed or the context
-// has ended.
+// closes the connection. By itself, net/http waits for a Read over HTTP/1 even if the connection is closed or the
+// context has ended.
 func TestBlockedBodyDoesNotBlockCall(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, p *protocol) {
 		for name, serverCloses := range map[string]bool{"server waits": false, "server closes": true} {
@@ -135,7 +138,8 @@ func TestBlockedBodyDoesNotBlockCall(t *testing.T) {
 					if serverCloses && r.ContentLength != 0 {
 						panic(http.ErrAbortHandler)
 					}
-					// A client shuts down TLS before it closes its socket. If the handler returned, the client could still receive 200.
+					// A client shuts down TLS before it closes its socket.
+					// If the handler returned, the client could still receive 200.
 					if _, err := io.Copy(io.Discard, r.Body); err != nil {
 						panic(http.ErrAbortHandler)
 					}

@@ -89,15 +89,15 @@ func (p *pool) release() {
 	}
 }
 
-// maxDrainTime limits how long the acknowledgement of a removal waits for running requests. It is long enough for a busy
-// server to read a request that was sent before the removal. A slow response must not delay the drain of the instance
-// for longer.
+// maxDrainTime limits how long the acknowledgement of a removal waits for running requests. It is long enough for a
+// busy server to read a request that was sent before the removal. A slow response must not delay the drain of the
+// instance for longer.
 const maxDrainTime = 5 * time.Second
 
 // remove closes the idle connections now, and the others when the last try has ended.
 //
-// If there is a cache, it acknowledges the removal only when no try waits for a response. Otherwise a server that shuts down after its
-// drain could close a connection that looks idle, although a request is in flight.
+// If there is a cache, it acknowledges the removal only when no try waits for a response. Otherwise a server that shuts
+// down after its drain could close a connection that looks idle, although a request is in flight.
 func (p *pool) remove(cache lb.Cache, service string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -113,8 +113,8 @@ func (p *pool) remove(cache lb.Cache, service string) {
 	}
 }
 
-// close closes all connections. [http.Transport] can't do that: an HTTP/2 connection whose last request was canceled is not idle
-// yet, nor is a connection that is still being dialed.
+// close closes all connections. [http.Transport] can't do that: an HTTP/2 connection whose last request was canceled is
+// not idle yet, nor is a connection that is still being dialed.
 func (p *pool) close() {
 	p.transport.CloseIdleConnections() // This closes HTTP/2 connections gracefully.
 	p.closeAll()
@@ -240,7 +240,9 @@ func dialFuncs(t *http.Transport) (dial, dialTLS dialFunc) {
 		dial = new(net.Dialer).DialContext
 	}
 	if dialTLS == nil && t.DialTLS != nil {
-		dialTLS = func(_ context.Context, network, address string) (net.Conn, error) { return t.DialTLS(network, address) }
+		dialTLS = func(_ context.Context, network, address string) (net.Conn, error) {
+			return t.DialTLS(network, address)
+		}
 	}
 	return dial, dialTLS
 }
@@ -266,8 +268,8 @@ func detach(t *http.Transport) {
 	}
 }
 
-// defaultBase returns a transport like [http.DefaultTransport], but with more idle connections for each host: all calls to a
-// service share a few instances.
+// defaultBase returns a transport like [http.DefaultTransport], but with more idle connections for each host: all calls
+// to a service share a few instances.
 func defaultBase() *http.Transport {
 	return &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,

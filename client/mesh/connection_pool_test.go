@@ -156,9 +156,9 @@ func waitForState(t *testing.T, states <-chan http.ConnState, want http.ConnStat
 	}
 }
 
-// TestDeregisteredServerCanShutDown: a connection is accepted before the server shuts down, but its handshake ends later,
-// and its call was canceled. The server of net/http does not consider this HTTP/2 connection idle. So the client has to
-// close it.
+// TestDeregisteredServerCanShutDown: a connection is accepted before the server shuts down, but its handshake ends
+// later, and its call was canceled. The server of net/http does not consider this HTTP/2 connection idle. So the client
+// has to close it.
 func TestDeregisteredServerCanShutDown(t *testing.T) {
 	s := newTestService(t)
 	var server *http.Server
@@ -397,8 +397,8 @@ func (s *testServer) shutDown(t *testing.T) error {
 	return err
 }
 
-// TestRollingRestartLosesNoPost replaces one server after the other, while POSTs continue at a constant rate. Each server
-// is drained: it shuts down when the source has confirmed its removal.
+// TestRollingRestartLosesNoPost replaces one server after the other, while POSTs continue at a constant rate. Each
+// server is drained: it shuts down when the source has confirmed its removal.
 func TestRollingRestartLosesNoPost(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, p *protocol) {
 		testRollingRestart(t, p, func(s *testService, server *testServer, source *confirmingSource) {
@@ -412,14 +412,15 @@ func TestRollingRestartLosesNoPost(t *testing.T) {
 	})
 }
 
-// TestHTTP2RestartWithoutDrainLosesNoPost: with GOAWAY, the server tells which requests it has not handled. HTTP/1 can't
-// do that.
+// TestHTTP2RestartWithoutDrainLosesNoPost: with GOAWAY, the server tells which requests it has not handled.
+// HTTP/1 can't do that.
 func TestHTTP2RestartWithoutDrainLosesNoPost(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, p *protocol) {
 		if p.major == 2 {
 			t.Parallel() // Each shutdown waits for up to a second after its GOAWAY.
 			testRollingRestart(t, p, func(s *testService, server *testServer, _ *confirmingSource) {
-				// An unused connection that was opened during the shutdown can delay it until the instance is deregistered.
+				// An unused connection that was opened during the shutdown can delay it until the instance is
+				// deregistered.
 				if err := server.shutDown(t); err != nil {
 					t.Logf("a server did not shut down: %v", err)
 				}
@@ -462,7 +463,8 @@ func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *test
 				}
 				defer r.Body.Close()
 				if b, err := io.ReadAll(r.Body); err != nil || string(b) != "got ten" || r.ProtoMajor != p.major {
-					t.Errorf("got %s %d %q, %v, want the echo of the body over HTTP/%d", r.Proto, r.StatusCode, b, err, p.major)
+					t.Errorf("got %s %d %q, %v, want the echo of the body over HTTP/%d", r.Proto, r.StatusCode, b,
+						err, p.major)
 				}
 			})
 		}

@@ -22,7 +22,8 @@ import (
 
 // Dialer opens TCP connections to services by name, for databases, WebSockets and everything else that is not called
 // with a [Transport]. It chooses the instance to which it has the fewest open connections. An instance that can't be
-// reached is avoided by a circuit breaker. The split of a policy divides the connections. Its methods are safe for concurrent use.
+// reached is avoided by a circuit breaker. The split of a policy divides the connections.
+// Its methods are safe for concurrent use.
 type Dialer struct {
 	// Base opens the connections. Change it only before the first dial.
 	Base net.Dialer
@@ -51,8 +52,8 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 // If an instance can't be reached, DialContext tries the others. If it is slow, its dial continues beside the next one.
 // The errors are those of [Transport.RoundTrip].
 //
-// The connection to a service has all methods of a [net.TCPConn]. With mutual TLS, it has CloseWrite and SetLinger. It counts as open
-// until it is closed, even if the instance is removed from the registry.
+// The connection to a service has all methods of a [net.TCPConn]. With mutual TLS, it has CloseWrite and SetLinger. It
+// counts as open until it is closed, even if the instance is removed from the registry.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -100,7 +101,10 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 		}
 	}()
 	o := callOptionsOf(ctx)
-	q := lb.Query{Tried: new(lb.Tried), Key: o.key, Zone: o.zone, Filter: o.filter, Tag: tag, Stream: true, Dial: true, Route: network}
+	q := lb.Query{
+		Tried: new(lb.Tried), Key: o.key, Zone: o.zone, Filter: o.filter, Tag: tag, Stream: true, Dial: true,
+		Route: network,
+	}
 	var failed *TryError
 	for {
 		var slow <-chan time.Time
@@ -113,7 +117,8 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 				r := d.dialInstance(ctx, network, service, call)
 				if d.counter != nil {
 					d.counter.AddTry(service, traffic.Try{
-						Outcome: r.outcome, Instance: call.Instance(), Latency: traffic.NotMeasured, Retry: retry, Policy: call.Policy(),
+						Outcome: r.outcome, Instance: call.Instance(), Latency: traffic.NotMeasured, Retry: retry,
+						Policy: call.Policy(),
 					})
 				}
 				results <- r
@@ -134,7 +139,7 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 			failed = r.err
 			failed.Service, failed.Tries = service, q.Tried.Len()
 			failed.Err = lb.AddCacheError(failed.Err, d.source, service)
-			if ctx.Err() != nil || isIdentityError(failed) && failed.Tries >= maxRefusedTries {
+			if ctx.Err() != nil || (isIdentityError(failed) && failed.Tries >= maxRefusedTries) {
 				return nil, failed
 			}
 		}
@@ -149,12 +154,13 @@ func (d *Dialer) dialInstance(ctx context.Context, network, service string, call
 		return dialResult{conn: conn, outcome: traffic.Outcome{Result: api.ResultSuccess}}
 	}
 	result, outcome := lb.Failure, traffic.OutcomeOfError(err, false)
-	interrupted := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+	interrupted := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) ||
+		errors.Is(err, os.ErrDeadlineExceeded)
 	fairTime := lb.FairTime
 	if errors.Is(context.Cause(ctx), errLost) { // Another instance has connected in the time that the caller had.
 		fairTime = slowAfter(ctx, start, slowConnection)
 	}
-	if isLocal(err) || interrupted && time.Since(start) < fairTime {
+	if isLocal(err) || (interrupted && time.Since(start) < fairTime) {
 		result, outcome = lb.Neutral, traffic.Outcome{}
 	}
 	call.Done(lb.Outcome{Result: result, Err: err})

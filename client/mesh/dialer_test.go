@@ -158,11 +158,13 @@ func TestDialerLeavesTimeForAnotherInstance(t *testing.T) {
 			}
 			defer c.Close()
 			if waited := time.Since(start); waited != test.waits || c.RemoteAddr().String() == hangs {
-				t.Errorf("connected to %s after %s; %s hangs, want the other instance after %s", c.RemoteAddr(), waited, hangs, test.waits)
+				t.Errorf("connected to %s after %s; %s hangs, want the other instance after %s", c.RemoteAddr(), waited,
+					hangs, test.waits)
 			}
 			synctest.Wait()
 			for _, e := range d.balancer.Service("payments").Endpoints() {
-				if address := net.JoinHostPort(e.Instance.Address, strconv.Itoa(e.Instance.Port)); address == hangs && e.State != test.state {
+				if address := net.JoinHostPort(e.Instance.Address, strconv.Itoa(e.Instance.Port)); address == hangs &&
+					e.State != test.state {
 					t.Errorf("timeout %s: the instance that hangs is %s", test.timeout, e.State)
 				}
 			}

@@ -23,7 +23,9 @@ func Example() {
 	defer server.Close()
 	address := netip.MustParseAddrPort(server.Listener.Addr().String())
 	reg := registry.New()
-	if _, err := reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: address.Addr().String(), Port: int(address.Port())}); err != nil {
+	if _, err := reg.Register(registry.Instance{
+		Service: "payments", ID: "p1", Address: address.Addr().String(), Port: int(address.Port()),
+	}); err != nil {
 		log.Fatal(err)
 	}
 
@@ -73,7 +75,9 @@ func ExampleDialer() {
 	}()
 	reg := registry.New()
 	port := listener.Addr().(*net.TCPAddr).Port
-	if _, err := reg.Register(registry.Instance{Service: "sessions", ID: "s1", Address: "127.0.0.1", Port: port}); err != nil {
+	if _, err := reg.Register(registry.Instance{
+		Service: "sessions", ID: "s1", Address: "127.0.0.1", Port: port,
+	}); err != nil {
 		log.Fatal(err)
 	}
 

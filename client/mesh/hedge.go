@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// Hedging sends a call to another instance if the first one is slow, and uses the first response with a status below 400.
-// A call is hedged only if it is idempotent, has no trailer, and has either an empty body or GetBody. Hedged tries count against the retry
-// budget.
+// Hedging sends a call to another instance if the first one is slow, and uses the first response with a status
+// below 400. A call is hedged only if it is idempotent, has no trailer, and has either an empty body or GetBody. Hedged
+// tries count against the retry budget.
 type Hedging struct {
 	// After is the time to wait for a response before each additional try.
 	After time.Duration
@@ -26,7 +26,8 @@ const (
 	slowResponse   = 15 * time.Second
 )
 
-// minSlowResponse is the shortest time after which a response is slow. A shorter delay does not suggest a hung instance.
+// minSlowResponse is the shortest time after which a response is slow.
+// A shorter delay does not suggest a hung instance.
 const minSlowResponse = 50 * time.Millisecond
 
 // never is an infinite delay.
@@ -42,11 +43,12 @@ func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.D
 
 func halfTime(start, end time.Time) time.Duration { return max(end.Sub(start)/2, time.Millisecond) }
 
-// tryGroup is a try together with the hedged tries that start because it is slow. A slow try keeps running, because the other instances may
-// be just as slow.
+// tryGroup is a try together with the hedged tries that start because it is slow. A slow try keeps running, because the
+// other instances may be just as slow.
 //
-// A try needs a permit to send its request, and takes it when it gets a connection. A group begins with one permit. So if several tries are
-// connecting, only the first to connect sends its request. A hedged try for a slow response adds a permit.
+// A try needs a permit to send its request, and takes it when it gets a connection. A group begins with one permit. So
+// if several tries are connecting, only the first to connect sends its request. A hedged try for a slow response adds a
+// permit.
 type tryGroup struct {
 	call               *call
 	first              result         // valid after firstDone
@@ -112,11 +114,12 @@ func (g *tryGroup) hasFreePermit() bool {
 	return g.free > 0
 }
 
-// canHedge reports whether a request may be sent to several instances at the same time. The caller sets the values of a trailer while
-// the body is read, so only one try at a time can read them.
+// canHedge reports whether a request may be sent to several instances at the same time. The caller sets the values of a
+// trailer while the body is read, so only one try at a time can read them.
 func (c *call) canHedge() bool { return c.idempotent && c.body.repeatable() && c.req.Trailer == nil }
 
-// The next three delays are measured from the start of the latest try. A delay is infinite if that kind of try is not allowed.
+// The next three delays are measured from the start of the latest try.
+// A delay is infinite if that kind of try is not allowed.
 
 func (g *tryGroup) connectDelay() time.Duration {
 	if c := g.call; c.maxRetries > 0 && c.req.Trailer == nil {
@@ -159,7 +162,8 @@ func (g *tryGroup) hedge() {
 		case <-due:
 		case r := <-g.results:
 			g.running = slices.DeleteFunc(g.running, func(t *try) bool { return t == r.try })
-			if isGood(r) || g.best.try == nil || r.try.permit.Load() < g.best.try.permit.Load() { // In a tie, the earlier result wins.
+			// In a tie, the earlier result wins.
+			if isGood(r) || g.best.try == nil || r.try.permit.Load() < g.best.try.permit.Load() {
 				g.best = better(r, g.best)
 			} else {
 				g.best = better(g.best, r)
@@ -180,8 +184,9 @@ func isGood(r result) bool {
 	return r.response != nil && r.try.call.statusOf(r.response) < http.StatusBadRequest
 }
 
-// decides reports whether the best result so far is final. After an error status, the group waits for earlier tries, which may have caused
-// the error. For example, an earlier try may have deleted the resource, or may hold the idempotency key.
+// decides reports whether the best result so far is final. After an error status, the group waits for earlier tries,
+// which may have caused the error. For example, an earlier try may have deleted the resource, or may hold the
+// idempotency key.
 func (g *tryGroup) decides(best result) bool {
 	if isGood(best) {
 		return true
@@ -196,7 +201,8 @@ func (g *tryGroup) decides(best result) bool {
 	})
 }
 
-// startIfDue starts another try if the latest one is slow or has failed to connect. It returns the time until the next check.
+// startIfDue starts another try if the latest one is slow or has failed to connect.
+// It returns the time until the next check.
 func (g *tryGroup) startIfDue() time.Duration {
 	c := g.call
 	if g.full || c.ended() != nil || c.timedOut() {
@@ -256,7 +262,8 @@ func (g *tryGroup) startWithPermit() bool {
 	return true
 }
 
-// cancelOthers cancels the losing tries. A loser counts as a failure of its instance only if it was slow and the winner was not.
+// cancelOthers cancels the losing tries. A loser counts as a failure of its instance only if it was slow and the winner
+// was not.
 func (g *tryGroup) cancelOthers(winner result) {
 	for _, t := range g.running {
 		if t.slow && winner.response != nil && !winner.try.slow {

@@ -93,8 +93,8 @@ func TestUnreadStreamIsNotHedged(t *testing.T) {
 	}
 }
 
-// TestHedgesOwnTheirHeaders: the caller may change its request after the response, while another try is still running. The
-// race detector finds a try that reads it.
+// TestHedgesOwnTheirHeaders: the caller may change its request after the response, while another try is still running.
+// The race detector finds a try that reads it.
 func TestHedgesOwnTheirHeaders(t *testing.T) {
 	s := newTestService(t)
 	var n counter
@@ -142,7 +142,8 @@ func TestBudgetLimitsHedges(t *testing.T) {
 			r.Body.Close()
 		}
 		if tries := slow.Load() + fast.Load(); tries != 7 || failed != slow.Load()-1 {
-			t.Errorf("with a budget of 1, 6 calls made %d tries; %d calls failed, %d tries were slow", tries, failed, slow.Load())
+			t.Errorf("with a budget of 1, 6 calls made %d tries; %d calls failed, %d tries were slow", tries, failed,
+				slow.Load())
 		}
 	})
 }
@@ -248,7 +249,8 @@ func TestOnlyReadsAreHedged(t *testing.T) {
 				w.WriteHeader(status)
 			}
 			start := time.Now()
-			r, err := s.client(WithBase(s.serveInMemory(p, h, h, h))).Do(newRequest(t, c.method, p.url(), nil, "Idempotency-Key", "1"))
+			r, err := s.client(WithBase(s.serveInMemory(p, h, h, h))).
+				Do(newRequest(t, c.method, p.url(), nil, "Idempotency-Key", "1"))
 			checkResponse(t, r, err, c.status, "")
 			if waited := time.Since(start); n.Load() != c.tries || waited != time.Duration(c.wait)*time.Second {
 				t.Errorf("%d tries in %v, want %+v", n.Load(), waited, c)

@@ -51,7 +51,9 @@ func (s *testService) register(address string) string {
 	host, port := splitHostPort(address)
 	s.instances++
 	id := "p" + strconv.Itoa(s.instances)
-	if _, err := s.registry.Register(registry.Instance{Service: "payments", ID: id, Address: host, Port: port}); err != nil {
+	if _, err := s.registry.Register(registry.Instance{
+		Service: "payments", ID: id, Address: host, Port: port,
+	}); err != nil {
 		s.t.Fatal(err)
 	}
 	return id

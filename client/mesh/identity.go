@@ -9,10 +9,12 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// ErrRefused means that the access rules of the service do not allow this caller. Nothing was sent, and no circuit breaker counts it.
+// ErrRefused means that the access rules of the service do not allow this caller.
+// Nothing was sent, and no circuit breaker counts it.
 var ErrRefused = mtls.ErrRefused
 
-// maxRefusedTries limits the tries of a call that is refused. One instance may have older rules, but each try costs a handshake.
+// maxRefusedTries limits the tries of a call that is refused.
+// One instance may have older rules, but each try costs a handshake.
 const maxRefusedTries = 3
 
 // isIdentityError reports whether a dial has failed because of who the caller is. That says nothing about the instance.
@@ -44,8 +46,8 @@ func (p *pool) secure(id *mtls.Identity, service string, dial dialFunc) dialFunc
 	}
 }
 
-// refuseIfPlain returns an [ErrRefused] if a request would go in plain text to a service that accepts none. The listener would only close
-// the connection, which tells the caller nothing.
+// refuseIfPlain returns an [ErrRefused] if a request would go in plain text to a service that accepts none. The
+// listener would only close the connection, which tells the caller nothing.
 func (c *call) refuseIfPlain(picked *lb.Call) error {
 	if c.transport.pools.identity == nil && c.req.URL.Scheme == "http" && picked.Policy().AccessRules().Enforced() {
 		picked.Done(lb.Outcome{Result: lb.Neutral})

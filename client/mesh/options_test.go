@@ -48,7 +48,9 @@ func TestFilterAndZone(t *testing.T) {
 	}
 	defer d.Close()
 	request := newRequest(t, "GET", "http://payments/", nil)
-	contexts := map[string]context.Context{"p2": WithZone(t.Context(), "p2"), "p3": WithFilter(t.Context(), `zone == "p3"`)}
+	contexts := map[string]context.Context{
+		"p2": WithZone(t.Context(), "p2"), "p3": WithFilter(t.Context(), `zone == "p3"`),
+	}
 	for want, ctx := range contexts {
 		for range 4 {
 			r, err := c.Do(request.WithContext(ctx))

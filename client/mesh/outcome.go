@@ -20,7 +20,8 @@ func (e statusError) Error() string { return "response with status " + escape.Li
 
 // isUnavailable reports whether a status says that the instance can't handle a request now. Another instance may.
 func isUnavailable(status int) bool {
-	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable ||
+		status == http.StatusGatewayTimeout
 }
 
 // resultOf returns what an error instead of a response says about the instance.
@@ -36,7 +37,8 @@ func (t *try) resultOf(err error) lb.Result {
 		return lb.Expired // Like a deadline, the short timeout of one call must not open the breaker for all calls.
 	case errors.Is(err, errTryTimeout):
 		return lb.TimedOut
-	case errors.Is(err, errLost) || errors.Is(err, errClosedAgain) || errors.Is(ended, context.Canceled) || t.isInvalid(err) || isLocal(err):
+	case errors.Is(err, errLost) || errors.Is(err, errClosedAgain) || errors.Is(ended, context.Canceled) ||
+		t.isInvalid(err) || isLocal(err):
 		return lb.Neutral
 	case errors.Is(err, net.ErrClosed):
 		return lb.Neutral // net/http or the pool has closed the connection. The error does not tell why.
@@ -51,13 +53,13 @@ func (t *try) resultOf(err error) lb.Result {
 	}
 }
 
-// isInvalid reports whether a try has failed because of its request. The errors of net/http have no types for that. But it
-// either rejects such a request before it asks for a connection, or fails to write it although the connection works.
+// isInvalid reports whether a try has failed because of its request. The errors of net/http have no types for that. But
+// it either rejects such a request before it asks for a connection, or fails to write it although the connection works.
 func (t *try) isInvalid(err error) bool {
 	if t.request.Context().Err() != nil || t.call.ended() != nil {
 		return false
 	}
-	return t.body.failed() || !t.sending.asked || t.sending.writeFailed() && !isNetworkError(err)
+	return t.body.failed() || !t.sending.asked || (t.sending.writeFailed() && !isNetworkError(err))
 }
 
 func isNetworkError(err error) bool {
@@ -72,7 +74,8 @@ func isReadError(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// isLocal reports whether a dial has failed because of this machine or the caller, for example for lack of file descriptors.
+// isLocal reports whether a dial has failed because of this machine or the caller, for example for lack of file
+// descriptors.
 func isLocal(err error) bool {
 	_, wrongNetwork := errors.AsType[*net.AddrError](err)
 	return wrongNetwork || isIdentityError(err) ||
@@ -86,7 +89,8 @@ func (t *try) outcomeOf(r *http.Response) lb.Outcome {
 	}
 	o := lb.Outcome{Result: lb.Success}
 	switch code := statusOf(r); {
-	case code == http.StatusTooManyRequests || code == http.StatusServiceUnavailable && r.Header.Get("Retry-After") != "":
+	case code == http.StatusTooManyRequests ||
+		(code == http.StatusServiceUnavailable && r.Header.Get("Retry-After") != ""):
 		o.Result = lb.Rejected
 	case isUnavailable(code):
 		o.Result = lb.Failure
@@ -107,7 +111,7 @@ func (t *try) outcomeOf(r *http.Response) lb.Outcome {
 // restarts. That says nothing about new ones.
 func (t *try) resultOfBody() lb.Result {
 	stalled := t.response.ContentLength > 0 && errors.Is(t.call.ended(), context.DeadlineExceeded)
-	if stalled || t.request.Context().Err() == nil && !t.call.isAbandoned() && time.Since(t.start) < lb.FairTime {
+	if stalled || (t.request.Context().Err() == nil && !t.call.isAbandoned() && time.Since(t.start) < lb.FairTime) {
 		return lb.ServerError
 	}
 	return lb.Neutral
@@ -116,8 +120,8 @@ func (t *try) resultOfBody() lb.Result {
 // grpcStatusHeader is in the trailers of a response of gRPC, or in its headers if the response has no messages.
 const grpcStatusHeader = "Grpc-Status"
 
-// statusOf returns the status by which a response is judged. gRPC has the status 200 even for errors. If only that counted, an
-// instance that fails immediately would look like the fastest one, and get all calls.
+// statusOf returns the status by which a response is judged. gRPC has the status 200 even for errors. If only that
+// counted, an instance that fails immediately would look like the fastest one, and get all calls.
 func statusOf(r *http.Response) int {
 	if r.StatusCode != http.StatusOK {
 		return r.StatusCode
@@ -125,8 +129,8 @@ func statusOf(r *http.Response) int {
 	return grpcStatus(r.Header)
 }
 
-// grpcStatus translates the codes of gRPC that say something about the instance, as package grpcresolver judges them. It returns
-// 200 for all others.
+// grpcStatus translates the codes of gRPC that say something about the instance, as package grpcresolver judges them.
+// It returns 200 for all others.
 func grpcStatus(h http.Header) int {
 	switch h.Get(grpcStatusHeader) {
 	case "14": // UNAVAILABLE

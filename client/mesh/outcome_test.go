@@ -26,7 +26,9 @@ func TestBrokenPathBlocksNoOther(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newServiceInMemory(t)
 				mux := http.NewServeMux()
-				mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "charged") })
+				mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+					_, _ = io.WriteString(w, "charged")
+				})
 				mux.HandleFunc("/report", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) })
 				mux.HandleFunc("/slow", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 				for range 3 {
@@ -41,7 +43,8 @@ func TestBrokenPathBlocksNoOther(t *testing.T) {
 						}
 					}
 					ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-					if r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/slow", nil).WithContext(ctx)); err == nil {
+					if r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/slow", nil).
+						WithContext(ctx)); err == nil {
 						r.Body.Close()
 					}
 					cancel()
@@ -62,7 +65,8 @@ func TestBadInstance(t *testing.T) {
 					s.serve(func(http.ResponseWriter, *http.Request) { time.Sleep(2 * time.Millisecond) })
 				}
 				var bad counter
-				// Without the time of a round trip, a caller could make all its calls before another instance has responded once.
+				// Without the time of a round trip, a caller could make all its calls before another instance has
+				// responded once.
 				s.serve(delayed(200*time.Microsecond, bad.respond(500)))
 				c := s.client(WithStrategy(strategy))
 				var callers sync.WaitGroup
@@ -184,7 +188,8 @@ func TestLongPollsAreNoLoad(t *testing.T) {
 		defer cancel()
 		for range 40 {
 			polls.Go(func() {
-				if r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/poll", nil).WithContext(WithStream(ctx))); err == nil {
+				if r, err := tr.RoundTrip(newRequest(t, "GET", "http://payments/poll", nil).
+					WithContext(WithStream(ctx))); err == nil {
 					r.Body.Close()
 				}
 			})
@@ -220,9 +225,16 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		is      error
 		cause   string
 	}{
-		"TLS":    {"https://payments/", nil, []Option{sensitiveBreaker}, breaker.ErrOpen, "HTTP response to HTTPS client"},
-		"status": {"http://payments/", new(counter).respond(503), []Option{sensitiveBreaker}, breaker.ErrOpen, "status 503 Service Unavailable"},
-		"exhausted budget": {"http://payments/", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+		"TLS": {
+			"https://payments/", nil, []Option{sensitiveBreaker}, breaker.ErrOpen, "HTTP response to HTTPS client",
+		},
+		"status": {
+			"http://payments/", new(counter).respond(503), []Option{sensitiveBreaker}, breaker.ErrOpen,
+			"status 503 Service Unavailable",
+		},
+		"exhausted budget": {"http://payments/", func(http.ResponseWriter, *http.Request) {
+			panic(http.ErrAbortHandler)
+		},
 			[]Option{noBreaker, WithBudget(Budget{Floor: -1, Share: -1})}, io.EOF, "retry budget is exhausted"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -378,12 +390,13 @@ func TestInstanceThatBreaksOffIsAvoided(t *testing.T) {
 		inVirtualTime(t, name, func(t *testing.T, s *testService, p *protocol) {
 			var bad counter
 			good := delayed(5*time.Millisecond, new(counter).respond(200))
-			base := s.serveInMemory(p, good, good, delayed(200*time.Microsecond, func(w http.ResponseWriter, r *http.Request) {
-				bad.Add(1)
-				w.Header().Set("Content-Length", "10")
-				w.(http.Flusher).Flush()
-				end(r)
-			}))
+			base := s.serveInMemory(p, good, good,
+				delayed(200*time.Microsecond, func(w http.ResponseWriter, r *http.Request) {
+					bad.Add(1)
+					w.Header().Set("Content-Length", "10")
+					w.(http.Flusher).Flush()
+					end(r)
+				}))
 			c := s.client(WithBase(base), WithStrategy("adaptive"))
 			for range 200 {
 				step{Method: "POST", Path: "/", Timeout: 500 * time.Millisecond}.call(t.Context(), c, "")
@@ -401,7 +414,9 @@ func TestResetDuringUploadIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestService(t)
 		reset := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
-		c := s.client(WithBase(s.serveInMemory(p, reset, func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+		c := s.client(WithBase(s.serveInMemory(p, reset, func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+		})))
 		for range 2 {
 			r, err := c.Do(newRequest(t, "PUT", p.url(), strings.NewReader(strings.Repeat("a", 2<<20))))
 			checkResponse(t, r, err, 200, "")

@@ -43,13 +43,16 @@ type step struct {
 var (
 	anyStep = rapid.Custom(func(t *rapid.T) step {
 		paths := []string{"/200", "/200", "/404", "/429", "/500", "/502", "/503", "/panic", "/60ms", "/2s", "/20s"}
-		timeouts := []time.Duration{0, 100 * time.Millisecond, 1500 * time.Millisecond, 3 * time.Second, 30 * time.Second}
+		timeouts := []time.Duration{
+			0, 100 * time.Millisecond, 1500 * time.Millisecond, 3 * time.Second, 30 * time.Second,
+		}
 		return step{
-			Method:   rapid.SampledFrom([]string{"GET", "DELETE", "POST", "HEAD", "PUT", "PATCH"}).Draw(t, "method"),
-			Path:     rapid.SampledFrom(paths).Draw(t, "path"),
-			Body:     rapid.SampledFrom([]int{0, 10, 5000}).Draw(t, "body"),
-			Stream:   rapid.Bool().Draw(t, "stream"),
-			Mistake:  rapid.SampledFrom([]string{"", "", "", "", "", "header", "length", "body", "upgrade"}).Draw(t, "mistake"),
+			Method: rapid.SampledFrom([]string{"GET", "DELETE", "POST", "HEAD", "PUT", "PATCH"}).Draw(t, "method"),
+			Path:   rapid.SampledFrom(paths).Draw(t, "path"),
+			Body:   rapid.SampledFrom([]int{0, 10, 5000}).Draw(t, "body"),
+			Stream: rapid.Bool().Draw(t, "stream"),
+			Mistake: rapid.SampledFrom([]string{"", "", "", "", "", "header", "length", "body", "upgrade"}).
+				Draw(t, "mistake"),
 			Timeout:  rapid.SampledFrom(timeouts).Draw(t, "timeout"),
 			Times:    rapid.SampledFrom([]int{1, 3, 35}).Draw(t, "times"),
 			Parallel: rapid.Bool().Draw(t, "parallel"),
@@ -77,11 +80,12 @@ func TestMeshIsNoWorseThanPlain(t *testing.T) {
 		for id, want := range plain {
 			got := meshed[id]
 			if want.err == nil && got != want && !(want.status >= 500 && errors.Is(got.err, breaker.ErrOpen)) {
-				rt.Fatalf("call %s: got %d %.40q, %v; want %d %.40q", id, got.status, got.text, got.err, want.status, want.text)
+				rt.Fatalf("call %s: got %d %.40q, %v; want %d %.40q", id, got.status, got.text, got.err,
+					want.status, want.text)
 			}
 		}
 		for id, n := range app.received {
-			if n > 4 || n > 1 && (strings.HasPrefix(id, "POST") || strings.HasPrefix(id, "PATCH")) {
+			if n > 4 || (n > 1 && (strings.HasPrefix(id, "POST") || strings.HasPrefix(id, "PATCH"))) {
 				rt.Fatalf("call %s was handled %d times", id, n)
 			}
 		}
@@ -131,7 +135,9 @@ type callerResponse struct {
 
 // run returns the responses by call.
 func (sc scenario) run(t *testing.T, p *protocol, meshed bool) (responses map[string]callerResponse, app *application) {
-	responses, app = map[string]callerResponse{}, &application{received: map[string]int{}, first: map[string]time.Time{}}
+	responses, app = map[string]callerResponse{}, &application{
+		received: map[string]int{}, first: map[string]time.Time{},
+	}
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestService(t)
 		var handlers []http.HandlerFunc
@@ -198,7 +204,8 @@ func (st step) repeat(call func(int)) {
 
 func (st step) call(ctx context.Context, client *http.Client, id string) callerResponse {
 	if st.Timeout == 0 && (st.Mistake == "length" || st.Path == "/panic") {
-		// Such a call always fails. net/http retries it as long as it gets connections from earlier dials, which may never end.
+		// Such a call always fails. net/http retries it as long as it gets connections from earlier dials, which may
+		// never end.
 		st.Timeout = time.Minute
 	}
 	if st.Timeout > 0 {

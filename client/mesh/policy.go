@@ -13,22 +13,26 @@ import (
 
 // This file applies the timeouts, retries and routes of a [registry.Policy]. Package lb applies its split.
 
-// ErrPolicyTimeout means that a call had no response within the timeout in the policy of its service. It matches [context.DeadlineExceeded].
-var ErrPolicyTimeout = fmt.Errorf("no response within the timeout of the service's policy: %w", context.DeadlineExceeded)
+// ErrPolicyTimeout means that a call had no response within the timeout in the policy of its service. It matches
+// [context.DeadlineExceeded].
+var ErrPolicyTimeout = fmt.Errorf("no response within the timeout of the service's policy: %w",
+	context.DeadlineExceeded)
 
 // The defaults of [WithRetries].
 const defaultRetries, defaultStatusRetries = 3, 1
 
-// configure sets the limits of a call when it has its first instance. The policy can be nil. A setting of the call wins over an option of the
-// transport, that over the policy, and that over the default.
+// configure sets the limits of a call when it has its first instance. The policy can be nil. A setting of the call wins
+// over an option of the transport, that over the policy, and that over the default.
 func (c *call) configure(policy *registry.Policy) {
 	var route registry.Route
 	if policy != nil {
 		route = policy.RouteFor(cmp.Or(c.req.URL.Path, "/"))
-		route.Idempotent = route.Idempotent && !strings.Contains(c.req.URL.Path, "/../") // The instance may resolve it to another route.
+		// The instance may resolve it to another route.
+		route.Idempotent = route.Idempotent && !strings.Contains(c.req.URL.Path, "/../")
 	}
 	if route.Timeout > 0 {
-		c.timeout = time.Since(c.start) + time.Duration(route.Timeout) // The first call of a service has waited for the registry.
+		// The first call of a service has waited for the registry.
+		c.timeout = time.Since(c.start) + time.Duration(route.Timeout)
 	}
 	o := &c.transport.options
 	c.tryTimeout = *cmp.Or(c.options.tryTimeout, o.tryTimeout, new(time.Duration(route.TryTimeout)))
@@ -43,7 +47,8 @@ func (c *call) configure(policy *registry.Policy) {
 	}
 }
 
-// timedOut reports whether the timeout of the policy has passed. It is no deadline of the context, which would also end the response body.
+// timedOut reports whether the timeout of the policy has passed.
+// It is no deadline of the context, which would also end the response body.
 func (c *call) timedOut() bool { return c.timeout > 0 && time.Since(c.start) >= c.timeout }
 
 // slowAfter treats the timeout of the policy like a deadline; see [slowAfter].

@@ -36,7 +36,9 @@ func TestPolicyLimitsTimeAndTries(t *testing.T) {
 	type policy = registry.Policy
 	unavailable, grpcUnavailable := new(counter).respond(503), new(counter).respond(200, grpcStatusHeader, "14")
 	idempotent := []registry.Route{{Prefix: "/prices/", Idempotent: true}}
-	routes := []registry.Route{{Prefix: "/"}, {Prefix: "/prices/", Timeout: seconds(9)}, {Prefix: "/p", Timeout: seconds(1)}}
+	routes := []registry.Route{
+		{Prefix: "/"}, {Prefix: "/prices/", Timeout: seconds(9)}, {Prefix: "/p", Timeout: seconds(1)},
+	}
 	shortTries := func(ctx context.Context) context.Context { return TryTimeout(ctx, time.Second) }
 	for name, test := range map[string]struct {
 		policy   policy
@@ -48,25 +50,49 @@ func TestPolicyLimitsTimeAndTries(t *testing.T) {
 
 		tries, seconds int64
 	}{
-		"timeout":                      {policy: policy{Timeout: seconds(5)}, tries: 1, seconds: 5},
-		"timeout of all tries":         {policy: policy{Timeout: seconds(5), TryTimeout: seconds(2)}, method: "PUT", tries: 3, seconds: 5},
-		"a slow read is hedged":        {policy: policy{Timeout: seconds(4), Retries: new(1)}, method: "GET", tries: 2, seconds: 4},
-		"an earlier deadline":          {policy: policy{Timeout: seconds(5)}, deadline: time.Second, tries: 1, seconds: 1},
-		"the longest prefix":           {policy: policy{Timeout: seconds(5), Routes: routes}, tries: 1, seconds: 9},
-		"a POST that times out":        {policy: policy{TryTimeout: seconds(2), Retries: new(2)}, tries: 1, seconds: 2},
-		"an idempotent POST":           {policy: policy{TryTimeout: seconds(2), Retries: new(2), Routes: idempotent}, tries: 3, seconds: 6},
-		"the try timeout of an option": {policy: policy{TryTimeout: seconds(2)}, options: []Option{WithTryTimeout(0)}, tries: 1, seconds: 60},
-		"the try timeout of a call":    {policy: policy{TryTimeout: seconds(2)}, context: shortTries, tries: 1, seconds: 1},
+		"timeout": {policy: policy{Timeout: seconds(5)}, tries: 1, seconds: 5},
+		"timeout of all tries": {
+			policy: policy{Timeout: seconds(5), TryTimeout: seconds(2)}, method: "PUT", tries: 3, seconds: 5,
+		},
+		"a slow read is hedged": {
+			policy: policy{Timeout: seconds(4), Retries: new(1)}, method: "GET", tries: 2, seconds: 4,
+		},
+		"an earlier deadline": {
+			policy: policy{Timeout: seconds(5)}, deadline: time.Second, tries: 1, seconds: 1,
+		},
+		"the longest prefix":    {policy: policy{Timeout: seconds(5), Routes: routes}, tries: 1, seconds: 9},
+		"a POST that times out": {policy: policy{TryTimeout: seconds(2), Retries: new(2)}, tries: 1, seconds: 2},
+		"an idempotent POST": {
+			policy: policy{TryTimeout: seconds(2), Retries: new(2), Routes: idempotent}, tries: 3, seconds: 6,
+		},
+		"the try timeout of an option": {
+			policy: policy{TryTimeout: seconds(2)}, options: []Option{WithTryTimeout(0)}, tries: 1, seconds: 60,
+		},
+		"the try timeout of a call": {
+			policy: policy{TryTimeout: seconds(2)}, context: shortTries, tries: 1, seconds: 1,
+		},
 
-		"default retries":       {policy: policy{Routes: idempotent}, handler: unavailable, tries: 2},
-		"retries":               {policy: policy{Retries: new(2)}, method: "GET", handler: unavailable, tries: 3},
-		"no retries":            {policy: policy{Retries: new(0)}, method: "GET", handler: unavailable, tries: 1},
-		"a POST with 503":       {policy: policy{Retries: new(2)}, handler: unavailable, tries: 1},
-		"retries of an option":  {policy: policy{Retries: new(0)}, options: []Option{WithRetries(2)}, method: "GET", handler: unavailable, tries: 3},
-		"no retries for a call": {policy: policy{Retries: new(2)}, context: NoRetry, method: "GET", handler: unavailable, tries: 1},
-		"the budget":            {policy: policy{Retries: new(2)}, options: []Option{WithBudget(Budget{Floor: -1})}, method: "GET", handler: unavailable, tries: 1},
-		"gRPC":                  {policy: policy{Retries: new(2)}, context: Retryable, handler: grpcUnavailable, tries: 1},
-		"idempotent gRPC":       {policy: policy{Retries: new(2), Routes: idempotent}, handler: grpcUnavailable, tries: 3},
+		"default retries": {policy: policy{Routes: idempotent}, handler: unavailable, tries: 2},
+		"retries":         {policy: policy{Retries: new(2)}, method: "GET", handler: unavailable, tries: 3},
+		"no retries":      {policy: policy{Retries: new(0)}, method: "GET", handler: unavailable, tries: 1},
+		"a POST with 503": {policy: policy{Retries: new(2)}, handler: unavailable, tries: 1},
+		"retries of an option": {
+			policy: policy{Retries: new(0)}, options: []Option{WithRetries(2)}, method: "GET",
+			handler: unavailable, tries: 3,
+		},
+		"no retries for a call": {
+			policy: policy{Retries: new(2)}, context: NoRetry, method: "GET", handler: unavailable, tries: 1,
+		},
+		"the budget": {
+			policy: policy{Retries: new(2)}, options: []Option{WithBudget(Budget{Floor: -1})}, method: "GET",
+			handler: unavailable, tries: 1,
+		},
+		"gRPC": {
+			policy: policy{Retries: new(2)}, context: Retryable, handler: grpcUnavailable, tries: 1,
+		},
+		"idempotent gRPC": {
+			policy: policy{Retries: new(2), Routes: idempotent}, handler: grpcUnavailable, tries: 3,
+		},
 	} {
 		inVirtualTime(t, name, func(t *testing.T, s *testService, p *protocol) {
 			var tries counter
@@ -86,8 +112,10 @@ func TestPolicyLimitsTimeAndTries(t *testing.T) {
 				ctx = test.context(ctx)
 			}
 			start := time.Now()
-			callAndRead(transport, newRequest(t, cmp.Or(test.method, "POST"), "http://payments/prices/7", strings.NewReader("x")).WithContext(ctx))
-			if took := time.Since(start); tries.Load() != test.tries || took != time.Duration(test.seconds)*time.Second {
+			callAndRead(transport, newRequest(t, cmp.Or(test.method, "POST"), "http://payments/prices/7",
+				strings.NewReader("x")).WithContext(ctx))
+			if took := time.Since(start); tries.Load() != test.tries ||
+				took != time.Duration(test.seconds)*time.Second {
 				t.Errorf("%d tries in %s, want %d in %d s", tries.Load(), took, test.tries, test.seconds)
 			}
 		})
@@ -96,13 +124,14 @@ func TestPolicyLimitsTimeAndTries(t *testing.T) {
 
 func TestPolicyTimeoutEndsWithTheHeaders(t *testing.T) {
 	inVirtualTime(t, "", func(t *testing.T, s *testService, p *protocol) {
-		transport, source := s.reportingTransport(WithBase(s.serveInMemory(p, func(w http.ResponseWriter, r *http.Request) {
-			if r.Method == http.MethodGet {
-				_ = http.NewResponseController(w).Flush()
-			}
-			time.Sleep(time.Minute)
-			_, _ = io.WriteString(w, "late")
-		})))
+		transport, source := s.reportingTransport(
+			WithBase(s.serveInMemory(p, func(w http.ResponseWriter, r *http.Request) {
+				if r.Method == http.MethodGet {
+					_ = http.NewResponseController(w).Flush()
+				}
+				time.Sleep(time.Minute)
+				_, _ = io.WriteString(w, "late")
+			})))
 		s.setPolicy(registry.Policy{Timeout: seconds(1)})
 		c := &http.Client{Transport: transport}
 		get(t, c, 200, "late")

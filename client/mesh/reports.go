@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
-// This file counts calls and tries for the reports to the registry. The rules differ from those in outcome.go. A circuit breaker asks
-// whether the instance is at fault, and a report whether the caller got what it asked for.
+// This file counts calls and tries for the reports to the registry. The rules differ from those in outcome.go. A
+// circuit breaker asks whether the instance is at fault, and a report whether the caller got what it asked for.
 
 // callReport is what the reports need to know about a call.
 type callReport struct {
@@ -32,8 +32,8 @@ type tryReport struct {
 	retry           bool
 	counted, failed bool // by the response headers
 
-	// waitsForBody means that the response began well, so the try counts at the end of its body. The body can still break off, and gRPC
-	// has its status there. A known stream counts when it begins; see also [call.mayBeStream].
+	// waitsForBody means that the response began well, so the try counts at the end of its body. The body can still
+	// break off, and gRPC has its status there. A known stream counts when it begins; see also [call.mayBeStream].
 	waitsForBody bool
 	endsCall     bool // whether the caller gets that response, so that the call counts then too
 
@@ -44,7 +44,8 @@ type tryReport struct {
 func (t *try) record(o traffic.Outcome, latency time.Duration) {
 	c := t.call
 	c.transport.counter.AddTry(c.service.name, traffic.Try{
-		Outcome: o, Instance: t.picked.Instance(), Latency: latency, Retry: t.report.retry, Policy: t.picked.Policy(), Pinned: t.picked.Pinned(),
+		Outcome: o, Instance: t.picked.Instance(), Latency: latency, Retry: t.report.retry, Policy: t.picked.Policy(),
+		Pinned: t.picked.Pinned(),
 	})
 }
 
@@ -64,7 +65,7 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 	}
 	r.latency = c.latencySince(t.start)
 	var o traffic.Outcome
-	switch canceled := c.isAbandoned() || err != nil && errors.Is(c.ended(), context.Canceled); {
+	switch canceled := c.isAbandoned() || (err != nil && errors.Is(c.ended(), context.Canceled)); {
 	case errors.Is(err, errLost) || errors.Is(err, errStreamRefused): // Another try has taken its place.
 	case err != nil && c.grpcDeadlineIsOver():
 		o = traffic.OutcomeOfError(context.DeadlineExceeded, t.sending.connected)
@@ -74,7 +75,8 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 		}
 	case err == nil:
 		o = withGRPCStatus(traffic.OutcomeOfStatus(t.response.StatusCode), t.response.Header)
-		r.waitsForBody = o.Result == api.ResultSuccess && r.latency != traffic.NotMeasured && t.response.Body != http.NoBody
+		r.waitsForBody = o.Result == api.ResultSuccess && r.latency != traffic.NotMeasured &&
+			t.response.Body != http.NoBody
 	case judged == lb.Expired: // The error can be a cause that the caller has chosen.
 		o = traffic.OutcomeOfError(context.DeadlineExceeded, t.sending.connected)
 	case errors.Is(err, errClosedAgain):
@@ -88,14 +90,14 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 	}
 }
 
-// minCallerTimeout is a little less than the shortest common timeout of HTTP clients. A caller that leaves earlier has probably canceled
-// its call, or closed only its sending side.
+// minCallerTimeout is a little less than the shortest common timeout of HTTP clients. A caller that leaves earlier has
+// probably canceled its call, or closed only its sending side.
 const minCallerTimeout = 400 * time.Millisecond
 
 var callerTimeout = traffic.Outcome{Result: api.ResultTimeout, Cause: "the caller stopped waiting"}
 
-// isCallerTimeout reports whether a caller that leaves now counts as a timeout. Only gRPC tells a proxy the deadline of its caller.
-// Without this rule, a service that hangs would seem to get no calls.
+// isCallerTimeout reports whether a caller that leaves now counts as a timeout. Only gRPC tells a proxy the deadline of
+// its caller. Without this rule, a service that hangs would seem to get no calls.
 func (t *try) isCallerTimeout() bool {
 	c := t.call
 	return c.options.abandoned != nil && !c.isGRPC && c.latencySince(t.start) >= minCallerTimeout && !t.body.blocked()
@@ -115,13 +117,14 @@ func grpcTimeoutOf(r *http.Request) (timeout time.Duration, isGRPC bool) {
 	return timeout, true
 }
 
-// grpcDeadlineIsOver allows for the time that the request took to get here. At the deadline, both sides only reset the stream.
+// grpcDeadlineIsOver allows for the time that the request took to get here.
+// At the deadline, both sides only reset the stream.
 func (c *call) grpcDeadlineIsOver() bool {
 	return c.grpcTimeout > 0 && time.Since(c.start) >= c.grpcTimeout/4*3
 }
 
-// mayBeStream reports whether nothing limits a response. It then counts as a success after [lb.FairTime]. Otherwise an open
-// stream would be missing from the reports, and each restart of its server would be a failure.
+// mayBeStream reports whether nothing limits a response. It then counts as a success after [lb.FairTime]. Otherwise an
+// open stream would be missing from the reports, and each restart of its server would be a failure.
 func (c *call) mayBeStream(r *http.Response) bool {
 	if r.ContentLength >= 0 || c.grpcTimeout > 0 {
 		return false
@@ -130,7 +133,8 @@ func (c *call) mayBeStream(r *http.Response) bool {
 	return !hasDeadline
 }
 
-// recordAbandoned counts a timeout as soon as the caller leaves, because the try can wait much longer. Any goroutine may call it.
+// recordAbandoned counts a timeout as soon as the caller leaves, because the try can wait much longer.
+// Any goroutine may call it.
 func (t *try) recordAbandoned() {
 	c, counter := t.call, t.call.transport.counter
 	if counter == nil || t.report.decided.Load() || !t.isCallerTimeout() || t.report.decided.Swap(true) {
@@ -150,8 +154,8 @@ func withGRPCStatus(o traffic.Outcome, h http.Header) traffic.Outcome {
 	return o
 }
 
-// recordBody is called with the error that has ended the response body: io.EOF if it is complete, and nil if it was closed.
-// Only the first call has an effect.
+// recordBody is called with the error that has ended the response body: io.EOF if it is complete, and nil if it was
+// closed. Only the first call has an effect.
 func (t *try) recordBody(err error) {
 	c, r := t.call, &t.report
 	if !r.waitsForBody || r.bodyEnded.Swap(true) {

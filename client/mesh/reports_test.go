@@ -56,27 +56,41 @@ func TestReportedResults(t *testing.T) {
 		grpcTimeout string
 		want        string
 	}{
-		"200":                   {handler: respond(200), want: "0 of 1 failed, 1 success"},
-		"304":                   {handler: respond(304), want: "0 of 1 failed, 1 success"},
-		"404":                   {handler: respond(404), want: "0 of 1 failed, 1 4xx"},
-		"429":                   {handler: respond(429), want: "1 of 1 failed, 1 429, p1: status 429"},
-		"500":                   {handler: respond(500), want: "1 of 1 failed, 1 5xx, p1: status 500"},
-		"gRPC NOT_FOUND":        {handler: respond(200, grpcStatusHeader, "5"), want: "0 of 1 failed, 1 4xx"},
-		"gRPC in the headers":   {handler: respond(200, grpcStatusHeader, "14"), want: "1 of 1 failed, 1 5xx, p1: gRPC status UNAVAILABLE"},
-		"gRPC in the trailers":  {handler: afterHeaders(trailer), want: "1 of 1 failed, 1 5xx, p1: gRPC status INTERNAL"},
-		"no response":           {handler: abort, want: "1 of 1 failed, 1 broken, p1: connection broken"},
-		"body breaks off":       {handler: afterHeaders(abort), want: "1 of 1 failed, 1 broken, p1: incomplete response"},
-		"body stalls":           {handler: afterHeaders(hang, "10"), want: "1 of 1 failed, 1 timeout, p1: timeout during the response"},
-		"chunked body stalls":   {handler: afterHeaders(hang), want: "1 of 1 failed, 1 timeout, p1: timeout during the response"},
-		"stream breaks off":     {handler: afterHeaders(abort), proxy: true, want: "0 of 1 failed, 1 success"},
-		"gRPC is canceled":      {handler: hang, cancelAfter: time.Second, proxy: true, grpcTimeout: "1M"},
-		"gRPC deadline":         {handler: hang, cancelAfter: 195 * time.Millisecond, proxy: true, grpcTimeout: "200m", want: "1 of 1 failed, 1 timeout, p1: timeout"},
+		"200":            {handler: respond(200), want: "0 of 1 failed, 1 success"},
+		"304":            {handler: respond(304), want: "0 of 1 failed, 1 success"},
+		"404":            {handler: respond(404), want: "0 of 1 failed, 1 4xx"},
+		"429":            {handler: respond(429), want: "1 of 1 failed, 1 429, p1: status 429"},
+		"500":            {handler: respond(500), want: "1 of 1 failed, 1 5xx, p1: status 500"},
+		"gRPC NOT_FOUND": {handler: respond(200, grpcStatusHeader, "5"), want: "0 of 1 failed, 1 4xx"},
+		"gRPC in the headers": {
+			handler: respond(200, grpcStatusHeader, "14"), want: "1 of 1 failed, 1 5xx, p1: gRPC status UNAVAILABLE",
+		},
+		"gRPC in the trailers": {
+			handler: afterHeaders(trailer), want: "1 of 1 failed, 1 5xx, p1: gRPC status INTERNAL",
+		},
+		"no response": {handler: abort, want: "1 of 1 failed, 1 broken, p1: connection broken"},
+		"body breaks off": {
+			handler: afterHeaders(abort), want: "1 of 1 failed, 1 broken, p1: incomplete response",
+		},
+		"body stalls": {
+			handler: afterHeaders(hang, "10"), want: "1 of 1 failed, 1 timeout, p1: timeout during the response",
+		},
+		"chunked body stalls": {
+			handler: afterHeaders(hang), want: "1 of 1 failed, 1 timeout, p1: timeout during the response",
+		},
+		"stream breaks off": {handler: afterHeaders(abort), proxy: true, want: "0 of 1 failed, 1 success"},
+		"gRPC is canceled":  {handler: hang, cancelAfter: time.Second, proxy: true, grpcTimeout: "1M"},
+		"gRPC deadline": {
+			handler: hang, cancelAfter: 195 * time.Millisecond, proxy: true, grpcTimeout: "200m",
+			want: "1 of 1 failed, 1 timeout, p1: timeout",
+		},
 		"deadline":              {handler: hang, want: "1 of 1 failed, 1 timeout, p1: timeout"},
 		"dial hangs":            {want: "1 of 1 failed, 1 timeout, p1: timeout while connecting"},
 		"canceled":              {handler: hang, cancelAfter: 2 * time.Second},
 		"proxy's caller leaves": {handler: hang, cancelAfter: time.Millisecond, proxy: true},
 		"proxy's caller gives up": {
-			handler: hang, cancelAfter: 2 * time.Second, proxy: true, want: "1 of 1 failed, 1 timeout, p1: the caller stopped waiting",
+			handler: hang, cancelAfter: 2 * time.Second, proxy: true,
+			want: "1 of 1 failed, 1 timeout, p1: the caller stopped waiting",
 		},
 	} {
 		inVirtualTime(t, name, func(t *testing.T, s *testService, p *protocol) {

@@ -87,7 +87,10 @@ func better(a, b result) result {
 }
 
 func newCall(t *Transport, s *service, req *http.Request) *call {
-	c := &call{transport: t, service: s, ctx: req.Context(), req: req, body: requestBody{original: req.Body, getBody: req.GetBody}}
+	c := &call{
+		transport: t, service: s, ctx: req.Context(), req: req,
+		body: requestBody{original: req.Body, getBody: req.GetBody},
+	}
 	c.options = callOptionsOf(c.ctx)
 	if tag, name := splitDomainName(req.URL.Hostname()); registry.FoldName(name) == s.name {
 		c.tag = tag
@@ -147,7 +150,10 @@ func (c *call) errorOf(r result) error {
 	if !errors.Is(err, breaker.ErrOpen) { // The errors of the balancer have it already.
 		err = lb.AddCacheError(err, c.transport.source, c.service.name)
 	}
-	return &TryError{Service: c.service.name, Instance: r.try.picked.Instance().ID, Address: r.try.pool.address, Tries: c.tries, Err: err}
+	return &TryError{
+		Service: c.service.name, Instance: r.try.picked.Instance().ID, Address: r.try.pool.address,
+		Tries: c.tries, Err: err,
+	}
 }
 
 // prepareRetry decides whether to retry after a result, and prepares the retry.
@@ -189,8 +195,8 @@ func (c *call) isAbandoned() bool {
 	return c.options.abandoned != nil && c.options.abandoned.done.Load()
 }
 
-// ended returns an error if the call was canceled or abandoned, or has expired. The timeout of an [http.Client] can close Request.Cancel
-// just before the context ends.
+// ended returns an error if the call was canceled or abandoned, or has expired. The timeout of an [http.Client] can
+// close Request.Cancel just before the context ends.
 func (c *call) ended() error {
 	if c.isAbandoned() {
 		return context.Canceled
@@ -217,7 +223,7 @@ func (c *call) spendBudget() bool {
 // pick chooses an instance that the call has not tried. If all were tried, each may be tried once more after a pause.
 func (c *call) pick() (lb.Call, error) {
 	picked, err := c.pickUntried()
-	if c.noRepeat || c.tried.Len() == 0 || !errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen) {
+	if c.noRepeat || c.tried.Len() == 0 || (!errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen)) {
 		return picked, err
 	}
 	if !concurrent.Sleep(c.ctx, repeatPause/2+rand.N(repeatPause)) || c.timedOut() {
@@ -230,8 +236,9 @@ func (c *call) pick() (lb.Call, error) {
 
 func (c *call) pickUntried() (lb.Call, error) {
 	picked, err := c.service.balancer.Acquire(c.ctx, lb.Query{
-		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tag: c.tag, Tried: &c.tried, Stream: c.stream,
-		Route: c.req.Method + " " + c.req.URL.Scheme + "://" + c.req.URL.Host + c.req.URL.Path, Header: c.req.Header,
+		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tag: c.tag, Tried: &c.tried,
+		Stream: c.stream,
+		Route:  c.req.Method + " " + c.req.URL.Scheme + "://" + c.req.URL.Host + c.req.URL.Path, Header: c.req.Header,
 	})
 	c.transport.telemetry.picked(c.ctx, c.service.name, err)
 	return picked, err

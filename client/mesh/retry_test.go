@@ -57,7 +57,8 @@ func TestPostIsRetriedOnlyIfAllowed(t *testing.T) {
 			var n counter
 			s.serve(n.respond(503))
 			s.serve(n.respond(503))
-			r, err := s.client(WithRetries(1)).Do(c.change(newRequest(t, "POST", "http://payments/", strings.NewReader("ten"))))
+			r, err := s.client(WithRetries(1)).
+				Do(c.change(newRequest(t, "POST", "http://payments/", strings.NewReader("ten"))))
 			checkResponse(t, r, err, 503, "503 ten")
 			if n.Load() != c.tries {
 				t.Errorf("%d tries, want %d", n.Load(), c.tries)
@@ -199,7 +200,8 @@ func TestEverySendingCounts(t *testing.T) {
 	}
 }
 
-// TestAllIdleConnectionsAreBroken: the instance has restarted, and the client learns that only when it uses a connection.
+// TestAllIdleConnectionsAreBroken: the instance has restarted, and the client learns that only when it uses a
+// connection.
 func TestAllIdleConnectionsAreBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServiceInMemory(t)

@@ -41,8 +41,8 @@ var durationBuckets = []float64{0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5,
 
 // telemetry records the spans and metrics of a transport. Each try has a span, and so has a call without a try.
 //
-// The transport of otelhttp does not fit here: it records the values of query parameters, and hides CloseWrite of an upgraded
-// connection.
+// The transport of otelhttp does not fit here: it records the values of query parameters, and hides CloseWrite of an
+// upgraded connection.
 type telemetry struct {
 	tracer       trace.Tracer
 	clientSpan   []trace.SpanStartOption
@@ -66,16 +66,18 @@ func newTelemetry(o *options, id *mtls.Identity, services iter.Seq[*service]) (*
 	}
 	t := &telemetry{
 		tracer: o.tracers.Tracer(scope), propagator: o.propagator, visibleQuery: o.visibleQuery, onChange: o.onChange,
-		clientSpan:          []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindClient)},
-		picks:               counter("lb.picks", "{pick}", "Choices of an instance; failed ones have an error.type."),
-		rejected:            counter("breaker.rejected", "{pick}", "Picks that found only open circuit breakers."),
-		exhausted:           counter("retry.budget.exhausted", "{try}", "Retries and hedges that the budget did not allow."),
+		clientSpan: []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindClient)},
+		picks:      counter("lb.picks", "{pick}", "Choices of an instance; failed ones have an error.type."),
+		rejected:   counter("breaker.rejected", "{pick}", "Picks that found only open circuit breakers."),
+		exhausted: counter("retry.budget.exhausted", "{try}",
+			"Retries and hedges that the budget did not allow."),
 		ejections:           counter("lb.ejections", "{ejection}", "Instances ejected as outliers."),
 		breakerStateChanges: counter("breaker.transitions", "{transition}", "New states of circuit breakers."),
 	}
 	var err error
 	t.duration, err = meter.Float64Histogram("http.client.request.duration", metric.WithUnit("s"),
-		metric.WithDescription("Duration of HTTP client requests."), metric.WithExplicitBucketBoundaries(durationBuckets...))
+		metric.WithDescription("Duration of HTTP client requests."),
+		metric.WithExplicitBucketBoundaries(durationBuckets...))
 	errs = append(errs, err)
 	gauge, err := meter.Int64ObservableGauge("lb.endpoints", metric.WithUnit("{endpoint}"),
 		metric.WithDescription("Known instances by state."))
@@ -93,7 +95,8 @@ func newTelemetry(o *options, id *mtls.Identity, services iter.Seq[*service]) (*
 				counts[e.State]++
 			}
 			for state, count := range counts {
-				o.ObserveInt64(gauge, count, metric.WithAttributes(serviceKey.String(s.name), stateKey.String(string(state))))
+				o.ObserveInt64(gauge, count,
+					metric.WithAttributes(serviceKey.String(s.name), stateKey.String(string(state))))
 			}
 		}
 		return nil
@@ -322,8 +325,8 @@ func redactQuery(query string, visible []string) string {
 	return strings.Join(parameters, "&")
 }
 
-// Handler returns a handler that continues the trace of the client and records metrics with otelhttp. Only the options about telemetry
-// have an effect.
+// Handler returns a handler that continues the trace of the client and records metrics with otelhttp. Only the options
+// about telemetry have an effect.
 func Handler(h http.Handler, opts ...Option) http.Handler {
 	o := newOptions(opts)
 	described := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -331,10 +334,11 @@ func Handler(h http.Handler, opts ...Option) http.Handler {
 		h.ServeHTTP(w, r)
 	})
 	traced := otelhttp.NewHandler(described, "",
-		otelhttp.WithTracerProvider(o.tracers), otelhttp.WithMeterProvider(o.meters), otelhttp.WithPropagators(o.propagator))
+		otelhttp.WithTracerProvider(o.tracers), otelhttp.WithMeterProvider(o.meters),
+		otelhttp.WithPropagators(o.propagator))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// otelhttp replaces the body. net/http must find its own there, or it waits for a body that it never asked for with
-		// 100 Continue. It must find the form, too, to remove its files.
+		// otelhttp replaces the body. net/http must find its own there, or it waits for a body that it never asked for
+		// with 100 Continue. It must find the form, too, to remove its files.
 		c := r.WithContext(r.Context())
 		defer func() { r.MultipartForm = c.MultipartForm }()
 		traced.ServeHTTP(w, c)

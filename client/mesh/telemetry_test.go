@@ -93,7 +93,8 @@ func (m testMeter) read(t *testing.T) map[string]int64 {
 				for _, p := range d.DataPoints {
 					add(m.Name, p.Attributes, int64(p.Count))
 					if !slices.Equal(p.Bounds, durationBuckets) || m.Unit != "s" {
-						t.Errorf("%s in %s has the buckets %v, want %v in seconds", m.Name, m.Unit, p.Bounds, durationBuckets)
+						t.Errorf("%s in %s has the buckets %v, want %v in seconds", m.Name, m.Unit, p.Bounds,
+							durationBuckets)
 					}
 				}
 			}
@@ -266,7 +267,8 @@ func TestUnknownMethod(t *testing.T) {
 	s := newTestService(t)
 	s.serve(new(counter).respond(200))
 	provider, spans := newTracer(t)
-	r, err := s.client(WithTracerProvider(provider)).Do(newRequest(t, "CHARGE", "http://payments/", strings.NewReader("")))
+	r, err := s.client(WithTracerProvider(provider)).
+		Do(newRequest(t, "CHARGE", "http://payments/", strings.NewReader("")))
 	checkResponse(t, r, err, 200, "200 ")
 	span := spans.GetSpans()[0]
 	checkAttributes(t, &span, map[attribute.Key]string{
@@ -300,13 +302,16 @@ func TestRedactURL(t *testing.T) {
 func TestSpansHaveNoSecrets(t *testing.T) {
 	provider, spans := newTracer(t)
 	s := newTestService(t)
-	server := serveHandler(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), WithTracerProvider(provider), WithVisibleQuery("of"))
+	server := serveHandler(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}),
+		WithTracerProvider(provider), WithVisibleQuery("of"))
 	s.register(server.Listener.Addr().String())
 	r, err := s.client(WithTracerProvider(provider)).Get("http://ann:pw@payments/charge?sig=secret&of=1")
 	checkResponse(t, r, err, 200, "")
 	server.Close() // This waits for the span of the server.
 	for _, span := range spans.GetSpans() {
-		want := map[attribute.Key]string{"url.full": "http://REDACTED:REDACTED@payments/charge?sig=REDACTED&of=REDACTED"}
+		want := map[attribute.Key]string{
+			"url.full": "http://REDACTED:REDACTED@payments/charge?sig=REDACTED&of=REDACTED",
+		}
 		if span.SpanKind == trace.SpanKindServer {
 			want = map[attribute.Key]string{"url.query": "sig=REDACTED&of=1"}
 		}
@@ -330,7 +335,8 @@ func TestCallWithoutATryHasASpan(t *testing.T) {
 		t.Fatalf("got %+v, want a span with an error and one without", got)
 	}
 	checkResponse(t, r, err, 200, fmt.Sprintf("00-%s-%s-01", got[1].SpanContext.TraceID(), got[1].SpanContext.SpanID()))
-	checkAttributes(t, &got[1], map[attribute.Key]string{"url.full": host.URL + "?key=REDACTED", "server.address": "127.0.0.1"})
+	checkAttributes(t, &got[1],
+		map[attribute.Key]string{"url.full": host.URL + "?key=REDACTED", "server.address": "127.0.0.1"})
 }
 
 // TestGlobalPropagatorIsUsed sets it after the transport was created.
@@ -344,7 +350,8 @@ func TestGlobalPropagatorIsUsed(t *testing.T) {
 	otel.SetTextMapPropagator(propagation.Baggage{})
 	defer otel.SetTextMapPropagator(propagation.NewCompositeTextMapPropagator())
 	bag, _ := baggage.Parse("user=ann")
-	r, err := c.Do(newRequest(t, "GET", "http://payments/", nil).WithContext(baggage.ContextWithBaggage(t.Context(), bag)))
+	r, err := c.Do(newRequest(t, "GET", "http://payments/", nil).
+		WithContext(baggage.ContextWithBaggage(t.Context(), bag)))
 	checkResponse(t, r, err, 200, "user=ann")
 }
 
@@ -381,7 +388,8 @@ func TestServerSpanContinuesTrace(t *testing.T) {
 	checkAttributes(t, &serverSpan, map[attribute.Key]string{
 		"http.request.method": "GET", "url.path": "/charge/7", "url.query": "of=REDACTED", "url.scheme": "http",
 		"http.route": "/charge/{id}", "server.address": "payments", "client.address": "127.0.0.1",
-		"network.peer.address": "127.0.0.1", "network.protocol.version": "1.1", "user_agent.original": "Go-http-client/1.1",
+		"network.peer.address": "127.0.0.1", "network.protocol.version": "1.1",
+		"user_agent.original":       "Go-http-client/1.1",
 		"http.response.status_code": "500",
 	})
 	m.check(t, map[string]int64{
@@ -392,7 +400,8 @@ func TestServerSpanContinuesTrace(t *testing.T) {
 
 func TestPanicIsRecordedAndContinues(t *testing.T) {
 	provider, spans := newTracer(t)
-	h := Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("oh") }), WithTracerProvider(provider))
+	h := Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("oh") }),
+		WithTracerProvider(provider))
 	func() {
 		defer func() {
 			if r := recover(); r != "oh" {
@@ -460,9 +469,11 @@ func TestHandlerKeepsOptionalMethods(t *testing.T) {
 
 // TestServerSeesMultipartForm: net/http removes the temporary files of the form that it finds in its own request.
 func TestServerSeesMultipartForm(t *testing.T) {
-	r := httptest.NewRequest("POST", "/", strings.NewReader("--x\r\nContent-Disposition: form-data; name=a\r\n\r\n1\r\n--x--\r\n"))
+	r := httptest.NewRequest("POST", "/",
+		strings.NewReader("--x\r\nContent-Disposition: form-data; name=a\r\n\r\n1\r\n--x--\r\n"))
 	r.Header.Set("Content-Type", "multipart/form-data; boundary=x")
-	Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { r.FormValue("a") })).ServeHTTP(httptest.NewRecorder(), r)
+	Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { r.FormValue("a") })).
+		ServeHTTP(httptest.NewRecorder(), r)
 	if r.MultipartForm == nil {
 		t.Error("the request of the server has no form")
 	}

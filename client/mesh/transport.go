@@ -40,7 +40,8 @@ func (e *TryError) Error() string {
 	if e.Tries > 1 {
 		tries = fmt.Sprintf("%d tries", e.Tries)
 	}
-	return escape.Line(fmt.Sprintf("mesh: service %s, instance %s at %s, after %s: %v", e.Service, e.Instance, e.Address, tries, e.Err))
+	return escape.Line(fmt.Sprintf("mesh: service %s, instance %s at %s, after %s: %v", e.Service, e.Instance,
+		e.Address, tries, e.Err))
 }
 
 // Unwrap returns the error of the last try.
@@ -55,8 +56,8 @@ func (e *TryError) Timeout() bool {
 	return ok && t.Timeout()
 }
 
-// Transport is an [http.RoundTripper] that calls services by the host of a URL; see [WithServices]. Its methods are safe
-// for concurrent use.
+// Transport is an [http.RoundTripper] that calls services by the host of a URL; see [WithServices].
+// Its methods are safe for concurrent use.
 type Transport struct {
 	options   options
 	source    lb.Source
@@ -99,7 +100,9 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 		t.direct.TLSClientConfig = o.tls.Clone()
 		detach(t.direct)
 	}
-	t.pools = &pools{base: t.direct.Clone(), identity: mtls.IdentityOf(source), services: map[string]map[endpoint]*pool{}}
+	t.pools = &pools{
+		base: t.direct.Clone(), identity: mtls.IdentityOf(source), services: map[string]map[endpoint]*pool{},
+	}
 	t.pools.cache, _ = source.(lb.Cache)
 	t.counter = traffic.CounterOf(source)
 	var err error
@@ -107,7 +110,8 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 		return nil, err
 	}
 	balancing := []lb.Option{lb.WithBreaker(breaker.DefaultConfig()), lb.WithOnChange(t.telemetry.balancerChanged)}
-	if o.strategy != lb.Strategies()[0] { // The others do not avoid an instance that responds with errors, however many.
+	// The others do not avoid an instance that responds with errors, however many.
+	if o.strategy != lb.Strategies()[0] {
 		balancing = append(balancing, lb.WithEjection(lb.Ejection{}))
 	}
 	balancing = append(balancing, o.balancing...)
@@ -120,8 +124,8 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 }
 
 // RoundTrip makes a call. It returns a [*TryError] if an instance was called. Otherwise nothing was sent, and the error
-// is [ErrClosed], [ErrRefused], or one of packages lb and registry. A response with an error status is not an error. If the cache of the
-// source may be outdated, the error also says why; see [lb.AddCacheError].
+// is [ErrClosed], [ErrRefused], or one of packages lb and registry. A response with an error status is not an error. If
+// the cache of the source may be outdated, the error also says why; see [lb.AddCacheError].
 //
 // RoundTrip returns when the context of the request ends, even while the request body is being read: it closes the body
 // then, as documented for [http.Request]. Over HTTP/1, this works only if Close unblocks a pending Read of the body.
@@ -150,8 +154,8 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// callHost passes a request for a host that is no service to the base transport. It adds only a span, which ends with the
-// response headers.
+// callHost passes a request for a host that is no service to the base transport.
+// It adds only a span, which ends with the response headers.
 func (t *Transport) callHost(req *http.Request) (*http.Response, error) {
 	if !isHTTP(req.URL) {
 		return t.options.base.RoundTrip(req) // A copy does not have the schemes of RegisterProtocol.
@@ -220,8 +224,8 @@ func originOf(r *http.Response) (o *origin) {
 	return o
 }
 
-// InstanceOf returns the instance that sent a response. It returns false if the call did not go to a service. The tags and
-// metadata of the instance are shared, so do not change them.
+// InstanceOf returns the instance that sent a response. It returns false if the call did not go to a service. The tags
+// and metadata of the instance are shared, so do not change them.
 func InstanceOf(r *http.Response) (registry.Instance, bool) {
 	if o := originOf(r); o != nil {
 		return *o.instance, true
@@ -229,7 +233,8 @@ func InstanceOf(r *http.Response) (registry.Instance, bool) {
 	return registry.Instance{}, false
 }
 
-// TriesOf returns how many tries the call of a response had, like [TryError.Tries]. It returns 0 if the call did not go to a service.
+// TriesOf returns how many tries the call of a response had, like [TryError.Tries].
+// It returns 0 if the call did not go to a service.
 func TriesOf(r *http.Response) int {
 	if o := originOf(r); o != nil {
 		return o.tries
@@ -240,9 +245,9 @@ func TriesOf(r *http.Response) int {
 // serviceDomain follows the name of a service in a host.
 const serviceDomain = ".service.muster"
 
-// ServiceOf returns the service that a host without a port names by default; see [WithServices]. Only the host decides. If the
-// registry were asked, calls to other hosts would depend on it, and a service named api.example.com would get the calls to that host.
-// The result is in lower case.
+// ServiceOf returns the service that a host without a port names by default; see [WithServices]. Only the host decides.
+// If the registry were asked, calls to other hosts would depend on it, and a service named api.example.com would get
+// the calls to that host. The result is in lower case.
 func ServiceOf(host string) (service string, ok bool) {
 	host = registry.FoldName(host)
 	if _, service := splitDomainName(host); service != "" {
@@ -251,7 +256,8 @@ func ServiceOf(host string) (service string, ok bool) {
 	return host, !strings.ContainsAny(host, ".:") && host != "localhost" && registry.ValidName(host)
 }
 
-// TagOf returns the tag in a host of the form TAG.NAME.service.muster, or "" for another host. As in DNS, a tag can have dots.
+// TagOf returns the tag in a host of the form TAG.NAME.service.muster, or "" for another host.
+// As in DNS, a tag can have dots.
 func TagOf(host string) string {
 	tag, _ := splitDomainName(host)
 	return tag
@@ -270,8 +276,8 @@ func splitDomainName(host string) (tag, service string) {
 	return "", host[:end]
 }
 
-// HostOf returns the shortest host that names a service. It is the inverse of [ServiceOf]. It returns "" for a name with a dot,
-// which no host names by default.
+// HostOf returns the shortest host that names a service. It is the inverse of [ServiceOf]. It returns "" for a name
+// with a dot, which no host names by default.
 func HostOf(service string) string {
 	if strings.Contains(service, ".") {
 		return ""

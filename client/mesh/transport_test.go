@@ -54,7 +54,9 @@ func TestWithServices(t *testing.T) {
 func TestRedirects(t *testing.T) {
 	host := httptest.NewServer(new(counter).respond(200))
 	t.Cleanup(host.Close)
-	for target, ok := range map[string]bool{"http://payments/there": true, host.URL: true, "https://elsewhere/": false} {
+	for target, ok := range map[string]bool{
+		"http://payments/there": true, host.URL: true, "https://elsewhere/": false,
+	} {
 		s := newTestService(t)
 		s.serve(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/here" {
@@ -185,7 +187,8 @@ func TestLatencyEndsWithHeaders(t *testing.T) {
 			get(t, c, 200, "")
 		}
 		if slowBody.Load() < slowHeaders.Load() {
-			t.Errorf("%d calls with slow bodies, %d with slow headers, want more with slow bodies", slowBody.Load(), slowHeaders.Load())
+			t.Errorf("%d calls with slow bodies, %d with slow headers, want more with slow bodies", slowBody.Load(),
+				slowHeaders.Load())
 		}
 	})
 }
@@ -243,7 +246,9 @@ func TestWhereHostsGo(t *testing.T) {
 	const instance, notFound = "10.0.0.7:9000", ""
 	reg := registry.New()
 	for _, service := range []string{"payments", "payments.eu"} {
-		if _, err := reg.Register(registry.Instance{Service: service, ID: "p1", Address: "10.0.0.7", Port: 9000, Tags: []string{"V1.2"}}); err != nil {
+		if _, err := reg.Register(registry.Instance{
+			Service: service, ID: "p1", Address: "10.0.0.7", Port: 9000, Tags: []string{"V1.2"},
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -72,7 +72,8 @@ func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err 
 	ctx = c.transport.telemetry.startTry(ctx, t, c.tries)
 	t.sending.canMove = c.maxRetries > 0 && c.tries == 0
 	t.request = c.req.WithContext(t.withHooks(ctx))
-	if c.tries > 0 || c.hedging != nil { // The caller may change its request while a try that has lost is still running.
+	// The caller may change its request while a try that has lost is still running.
+	if c.tries > 0 || c.hedging != nil {
 		t.request = t.request.Clone(t.request.Context())
 		t.request.Trailer = c.req.Trailer // The caller can set its values while the body is read.
 	}
@@ -94,9 +95,10 @@ func (t *try) send() result {
 	if err != nil {
 		r := result{try: t, err: err, sent: t.sending.connected || t.sending.resent, invalid: t.isInvalid(err)}
 		judged := t.resultOf(err)
-		timedOut := judged == lb.TimedOut || judged == lb.Expired && time.Since(t.start) >= lb.FairTime
+		timedOut := judged == lb.TimedOut || (judged == lb.Expired && time.Since(t.start) >= lb.FairTime)
 		if timedOut && t.sending.http2 && t.pool.responses.Load() == responses {
-			// The connection may be dead. Over HTTP/1, a canceled request closes it. Over HTTP/2, it would be used until TCP gives up.
+			// The connection may be dead. Over HTTP/1, a canceled request closes it.
+			// Over HTTP/2, it would be used until TCP gives up.
 			t.call.transport.pools.replace(t.call.service.name, t.pool)
 		}
 		t.recordHeaders(err, judged)
@@ -112,7 +114,8 @@ func (t *try) send() result {
 		}
 	}
 	t.picked.ResponseStarted(t.outcomeOf(response))
-	if conn, ok := response.Body.(io.ReadWriteCloser); ok { // An upgraded connection can be written after the last Read.
+	// An upgraded connection can be written after the last Read.
+	if conn, ok := response.Body.(io.ReadWriteCloser); ok {
 		response.Body = &upgradedBody{conn, t}
 	} else if response.Body == http.NoBody {
 		t.end(nil, lb.Success)
@@ -156,11 +159,11 @@ func (t *try) roundTrip() (*http.Response, error) {
 	return response, err
 }
 
-// hiddenWriteError returns why net/http has refused to write the request, if net/http has returned another error instead.
-// Otherwise it returns nil.
+// hiddenWriteError returns why net/http has refused to write the request, if net/http has returned another error
+// instead. Otherwise it returns nil.
 //
-// Over HTTP/1, net/http closes the connection after a failed write, which makes its pending read fail too. RoundTrip returns
-// whichever of the two errors it notices first. Only the error of the write tells that the request is invalid.
+// Over HTTP/1, net/http closes the connection after a failed write, which makes its pending read fail too. RoundTrip
+// returns whichever of the two errors it notices first. Only the error of the write tells that the request is invalid.
 func (t *try) hiddenWriteError(err error) error {
 	hasHTTP1Connection := t.sending.connected && !t.sending.http2
 	if !hasHTTP1Connection || !isReadError(err) {
@@ -189,8 +192,8 @@ func (t *try) end(err error, r lb.Result) {
 	})
 }
 
-// sending follows what net/http does with the request of a try. In doubt, the instance has received the request: it counts as
-// not sent only if it got no connection, or if net/http knows that the instance did not handle it.
+// sending follows what net/http does with the request of a try. In doubt, the instance has received the request: it
+// counts as not sent only if it got no connection, or if net/http knows that the instance did not handle it.
 //
 // net/http can send a request again by itself, to the same instance:
 //
@@ -217,8 +220,8 @@ type sending struct {
 	writeError atomic.Pointer[error] // on the last connection; nil unless net/http has failed to write the request
 }
 
-// withHooks returns a context with the hooks of the try, which call those of the caller. Package httptrace would join the two by
-// reflection, which takes 5% of the CPU time of a call through the proxy.
+// withHooks returns a context with the hooks of the try, which call those of the caller. Package httptrace would join
+// the two by reflection, which takes 5% of the CPU time of a call through the proxy.
 func (t *try) withHooks(ctx context.Context) context.Context {
 	s := &t.sending
 	if s.outer = httptrace.ContextClientTrace(ctx); s.outer != nil {
@@ -277,8 +280,8 @@ func (t *try) gotConn(info httptrace.GotConnInfo) {
 	}
 }
 
-// abort ends a try that has just got a connection, before anything is sent. Over HTTP/2, net/http looks at the context before
-// it writes. Over HTTP/1 it does not, so the connection is closed.
+// abort ends a try that has just got a connection, before anything is sent. Over HTTP/2, net/http looks at the context
+// before it writes. Over HTTP/1 it does not, so the connection is closed.
 func (t *try) abort(conn net.Conn, cause error) {
 	t.cancel(cause)
 	t.sending.connected = false
@@ -301,8 +304,8 @@ func (t *try) wroteRequest(info httptrace.WroteRequestInfo) {
 	}
 }
 
-// writeFailed reports whether net/http could not write the request. Over HTTP/2, an error of a write can also be a reset by the
-// instance. So only headers count there that net/http has rejected on a connection that worked before.
+// writeFailed reports whether net/http could not write the request. Over HTTP/2, an error of a write can also be a
+// reset by the instance. So only headers count there that net/http has rejected on a connection that worked before.
 func (s *sending) writeFailed() bool {
 	if s.http2 {
 		return s.connected && s.reused && !s.wrote.Load()
@@ -322,8 +325,8 @@ func (p *pool) isHTTP2(conn net.Conn) bool {
 // errTryTimeout ends a try that has waited too long.
 var errTryTimeout = fmt.Errorf("no response in time: %w", context.DeadlineExceeded)
 
-// tryTimer ends a try that has waited too long for its instance without progress. It is safe for concurrent use. The zero
-// value has no limit.
+// tryTimer ends a try that has waited too long for its instance without progress. It is safe for concurrent use.
+// The zero value has no limit.
 type tryTimer struct {
 	mu      sync.Mutex
 	limit   time.Duration

@@ -74,7 +74,10 @@ func checkMisbehavingInstance(t *testing.T, s *testService, serve func(net.Conn)
 
 func TestIncompleteResponseBodyIsAFailure(t *testing.T) {
 	s := newTestService(t)
-	s.serveConns(func(c net.Conn) { readRequest(c); fmt.Fprint(c, "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nfour") })
+	s.serveConns(func(c net.Conn) {
+		readRequest(c)
+		fmt.Fprint(c, "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nfour")
+	})
 	tr := s.transport(WithStrategy("adaptive"))
 	r, err := (&http.Client{Transport: tr}).Get("http://payments/")
 	if err != nil {
@@ -108,10 +111,11 @@ func TestPostOnClosedIdleConnection(t *testing.T) {
 	s := newTestService(t)
 	server := s.serve(new(counter).respond(200))
 	var closed atomic.Int64
-	c := s.client(WithBase(&http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		return &closeNotifier{conn, &closed}, err
-	}}))
+	c := s.client(
+		WithBase(&http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, address)
+			return &closeNotifier{conn, &closed}, err
+		}}))
 	for range 200 {
 		r, err := post(t, c, strings.NewReader("ten"))
 		checkResponse(t, r, err, 200, "200 ten")
@@ -155,7 +159,8 @@ func TestPostIsDeliveredAtMostOnce(t *testing.T) {
 		})
 	}
 	s.refuse()
-	c := s.client(WithTryTimeout(30*time.Millisecond), WithRetries(6), WithHedging(Hedging{After: time.Millisecond, Max: 3}))
+	c := s.client(WithTryTimeout(30*time.Millisecond), WithRetries(6),
+		WithHedging(Hedging{After: time.Millisecond, Max: 3}))
 	calls := 0
 	rapid.Check(t, func(rt *rapid.T) {
 		calls++
@@ -187,8 +192,8 @@ func http2Frame(kind, flags byte, stream uint32, payload ...byte) []byte {
 	return append(binary.BigEndian.AppendUint32(append(f, flags), stream), payload...)
 }
 
-// serveHTTP2Frames adds an instance that responds to each request with the frames from respond. It closes the connection
-// if there are none.
+// serveHTTP2Frames adds an instance that responds to each request with the frames from respond. It closes the
+// connection if there are none.
 func (s *testService) serveHTTP2Frames(respond func(stream uint32) []byte) {
 	config := protocols()["HTTP2 with TLS"].tls
 	config.NextProtos = []string{"h2"}
@@ -222,8 +227,8 @@ func (s *testService) serveHTTP2Frames(respond func(stream uint32) []byte) {
 	})
 }
 
-// TestPostRefusedByHTTP2IsRetried: an instance responds to the first request on a connection, and fails the later ones. A
-// POST is retried only if HTTP/2 says that it was not handled.
+// TestPostRefusedByHTTP2IsRetried: an instance responds to the first request on a connection, and fails the later ones.
+// A POST is retried only if HTTP/2 says that it was not handled.
 func TestPostRefusedByHTTP2IsRetried(t *testing.T) {
 	reset := func(code byte) func(uint32) []byte {
 		return func(stream uint32) []byte { return http2Frame(frameReset, 0, stream, 0, 0, 0, code) }
@@ -256,11 +261,14 @@ func TestPostRefusedByHTTP2IsRetried(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer time.AfterFunc(30*time.Second, cancel).Stop()
 				post := func() (*http.Response, error) {
-					return client.Do(newRequest(t, "POST", "https://payments/charge", strings.NewReader(body)).WithContext(ctx))
+					return client.Do(newRequest(t, "POST", "https://payments/charge", strings.NewReader(body)).
+						WithContext(ctx))
 				}
 				r, err := post()
 				checkResponse(t, r, err, 200, "")
-				s.serveHTTP2(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }), nil)
+				s.serveHTTP2(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					_, _ = io.Copy(w, r.Body)
+				}), nil)
 				for range 20 { // until the first instance is called again
 					if requests.Load() > 1 {
 						break
@@ -307,7 +315,8 @@ func TestCancel(t *testing.T) {
 					if r.Method == http.MethodPost {
 						reached <- struct{}{}
 						handle(w, r)
-						// A return would complete the response. With TLS, the client can still receive it while it closes the connection.
+						// A return would complete the response. With TLS, the client can still receive it while it
+						// closes the connection.
 						panic(http.ErrAbortHandler)
 					}
 				}), p)
@@ -352,13 +361,18 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// TestExpectContinue: an instance rejects the request before the body is sent. Then the body can be sent to another one.
+// TestExpectContinue: an instance rejects the request before the body is sent.
+// Then the body can be sent to another one.
 func TestExpectContinue(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, p *protocol) {
-		for status, retried := range map[int]bool{http.StatusServiceUnavailable: true, http.StatusRequestEntityTooLarge: false} {
+		for status, retried := range map[int]bool{
+			http.StatusServiceUnavailable: true, http.StatusRequestEntityTooLarge: false,
+		} {
 			t.Run(fmt.Sprint(status), func(t *testing.T) {
 				s := newTestService(t)
-				rejects := s.start(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }), p)
+				rejects := s.start(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					w.WriteHeader(status)
+				}), p)
 				defer rejects.kill()
 				base := p.base()
 				base.ExpectContinueTimeout = time.Minute

@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// TestBodyMayTakeLongerThanTryTimeout: failsafe-go canceled the context of a try before its body was read (issues #65 and
+// TestBodyMayTakeLongerThanTryTimeout: failsafe-go canceled the context of a try before its body was read (issues #65
+// and
 // #123).
 func TestBodyMayTakeLongerThanTryTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -33,7 +34,10 @@ func TestBodyMayTakeLongerThanTryTimeout(t *testing.T) {
 func TestTryTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServiceInMemory(t)
-		s.serve(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body); <-r.Context().Done() })
+		s.serve(func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			<-r.Context().Done()
+		})
 		_, err := post(t, s.client(WithTryTimeout(20*time.Millisecond)), strings.NewReader("ten"))
 		var timeout interface{ Timeout() bool }
 		if !errors.As(err, &timeout) || !timeout.Timeout() || !errors.Is(err, context.DeadlineExceeded) {
@@ -61,7 +65,8 @@ func TestUploads(t *testing.T) {
 			}
 			_ = feed.Close()
 		}()
-		r, err := post(t, s.client(WithBase(s.serveInMemory(p, new(counter).respond(200))), WithTryTimeout(15*time.Second)), body)
+		r, err := post(t,
+			s.client(WithBase(s.serveInMemory(p, new(counter).respond(200))), WithTryTimeout(15*time.Second)), body)
 		checkResponse(t, r, err, 200, "200 aaa")
 	})
 	inVirtualTime(t, "slow instance", func(t *testing.T, s *testService, p *protocol) {
@@ -82,7 +87,8 @@ func TestUploads(t *testing.T) {
 		}
 	})
 	inVirtualTime(t, "instance does not read", func(t *testing.T, s *testService, p *protocol) {
-		c := s.client(WithBase(s.serveInMemory(p, new(counter).respondAfter(time.Minute))), WithTryTimeout(15*time.Second))
+		c := s.client(WithBase(s.serveInMemory(p, new(counter).respondAfter(time.Minute))),
+			WithTryTimeout(15*time.Second))
 		if _, err := post(t, c, bytes.NewReader(large)); !errors.Is(err, errTryTimeout) {
 			t.Errorf("got %v, want %v", err, errTryTimeout)
 		}

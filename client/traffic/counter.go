@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Counting gives a [Counter] to the type that embeds it, and adds nothing to the public API of that type. The client of the SDK embeds it.
+// Counting gives a [Counter] to the type that embeds it, and adds nothing to the public API of that type.
+// The client of the SDK embeds it.
 type Counting struct{ calls Counter }
 
 func (c *Counting) counter() *Counter { return &c.calls }
@@ -48,22 +49,26 @@ func NoInstance() Try {
 }
 
 const (
-	// These limit the memory of a [Counter]. Calls to further services are not counted, and further instances of a service are not named.
+	// These limit the memory of a [Counter]. Calls to further services are not counted, and further instances of a
+	// service are not named.
 	maxServices       = 1_000
 	maxTriedInstances = 10_000
 
-	// forgetUnused is the time without calls after which a service or an instance is forgotten. By default, a circuit breaker
-	// allows a try earlier.
+	// forgetUnused is the time without calls after which a service or an instance is forgotten. By default, a circuit
+	// breaker allows a try earlier.
 	forgetUnused = 10 * time.Minute
 
-	// failingAfter is how many failed tries in a row make an instance failing. It is low, because the default balancer avoids an
-	// instance for many seconds after each failure. For an instance that has never succeeded, one try is enough.
+	// failingAfter is how many failed tries in a row make an instance failing. It is low, because the default balancer
+	// avoids an instance for many seconds after each failure. For an instance that has never succeeded, one try is
+	// enough.
 	failingAfter = 2
 )
 
-// Counter counts the calls and tries of one client. The zero value is ready to use. Its methods are safe for concurrent use.
+// Counter counts the calls and tries of one client. The zero value is ready to use.
+// Its methods are safe for concurrent use.
 type Counter struct {
-	// ReportSoon is notified of the first call to each service, and of new callers of a listener. It can be nil. Set it before the first use.
+	// ReportSoon is notified of the first call to each service, and of new callers of a listener. It can be nil.
+	// Set it before the first use.
 	ReportSoon chan struct{}
 
 	// Identity is that of the client, or "". Set it before the first use.
@@ -122,7 +127,8 @@ func (c *counts) add(latency time.Duration) {
 
 // instanceTries describes the tries at an instance.
 type instanceTries struct {
-	// The last try since the last report, and where it was counted. The next one is usually the same, which saves two lookups.
+	// The last try since the last report, and where it was counted.
+	// The next one is usually the same, which saves two lookups.
 	instance *registry.Instance
 	kind     tryKind
 	tries    *counts
@@ -143,7 +149,9 @@ func (c *Counter) service(name string) *serviceCounts {
 		if c.len.Load() >= maxServices || !registry.ValidName(name) {
 			return nil
 		}
-		s := &serviceCounts{since: time.Now(), usedAt: time.Now(), tries: map[tryKey]*counts{}, instances: map[string]*instanceTries{}}
+		s := &serviceCounts{
+			since: time.Now(), usedAt: time.Now(), tries: map[tryKey]*counts{}, instances: map[string]*instanceTries{},
+		}
 		if value, known = c.services.LoadOrStore(strings.Clone(name), s); !known {
 			c.len.Add(1)
 		}
@@ -196,7 +204,8 @@ func (s *serviceCounts) triesOf(k tryKey) *counts {
 	if tries := s.tries[k]; tries != nil {
 		return tries
 	}
-	if other := (tryKey{callreport.OtherVersions, tryKind{result: k.result}}); k != other && len(s.tries) >= callreport.MaxTryReports-len(api.Results) {
+	if other := (tryKey{callreport.OtherVersions, tryKind{result: k.result}}); k != other &&
+		len(s.tries) >= callreport.MaxTryReports-len(api.Results) {
 		return s.triesOf(other)
 	}
 	s.tries[k] = &counts{}
@@ -204,7 +213,8 @@ func (s *serviceCounts) triesOf(k tryKey) *counts {
 }
 
 func (s *serviceCounts) addToInstance(try *Try) {
-	s.withIdentity, s.withoutIdentity = s.withIdentity || try.Instance.Identity, s.withoutIdentity || !try.Instance.Identity
+	s.withIdentity, s.withoutIdentity = s.withIdentity || try.Instance.Identity, s.withoutIdentity ||
+		!try.Instance.Identity
 	id := try.Instance.ID
 	i := s.instances[id]
 	if i == nil {
@@ -252,13 +262,15 @@ func (s *serviceCounts) takeReport() api.CallReport {
 		return api.CallReport{}
 	}
 	r := api.CallReport{
-		Period: registry.Duration(period), Count: s.calls.count, Failed: s.failed, Retries: s.retries, Latencies: callreport.BucketsOf(&s.calls.latencies),
+		Period: registry.Duration(period), Count: s.calls.count, Failed: s.failed, Retries: s.retries,
+		Latencies: callreport.BucketsOf(&s.calls.latencies),
 		Instances: s.takeInstances(), Encrypted: s.withIdentity && !s.withoutIdentity,
 	}
 	for k, tries := range s.tries {
 		r.Tries = append(r.Tries, api.TryReport{
-			Version: shorten(k.version), Result: k.result, Count: tries.count, Latencies: callreport.BucketsOf(&tries.latencies),
-			Policy: k.policy, Pinned: k.pinned, Retry: k.retry,
+			Version: shorten(k.version), Result: k.result, Count: tries.count,
+			Latencies: callreport.BucketsOf(&tries.latencies),
+			Policy:    k.policy, Pinned: k.pinned, Retry: k.retry,
 		})
 	}
 	s.usedAt, s.calls, s.failed, s.retries = now, counts{}, 0, 0
@@ -267,19 +279,21 @@ func (s *serviceCounts) takeReport() api.CallReport {
 	return r
 }
 
-// takeInstances returns the instances that fail most. A failing instance is named again and again, also while it gets no tries. Otherwise
-// it would disappear from the reports as soon as its circuit breaker opens.
+// takeInstances returns the instances that fail most. A failing instance is named again and again, also while it gets
+// no tries. Otherwise it would disappear from the reports as soon as its circuit breaker opens.
 func (s *serviceCounts) takeInstances() (named []api.InstanceFailures) {
 	for id, i := range s.instances {
 		if i.failed == 0 && s.since.Sub(i.triedAt) > forgetUnused {
 			delete(s.instances, id)
 		} else if i.failed > 0 || i.failing() {
-			named = append(named, api.InstanceFailures{ID: id, FailedTries: i.failed, Cause: shorten(i.cause), Failing: i.failing()})
+			named = append(named,
+				api.InstanceFailures{ID: id, FailedTries: i.failed, Cause: shorten(i.cause), Failing: i.failing()})
 		}
 		i.instance, i.tries, i.failed = nil, nil, 0
 	}
 	slices.SortFunc(named, func(a, b api.InstanceFailures) int {
-		return cmp.Or(cmp.Compare(b.FailedTries, a.FailedTries), s.instances[b.ID].triedAt.Compare(s.instances[a.ID].triedAt))
+		return cmp.Or(cmp.Compare(b.FailedTries, a.FailedTries),
+			s.instances[b.ID].triedAt.Compare(s.instances[a.ID].triedAt))
 	})
 	return named[:min(len(named), callreport.MaxInstances)]
 }

@@ -13,12 +13,13 @@ import (
 	"github.com/musterhq/muster/api"
 )
 
-// Outcome says how a try has ended. The zero value means that the try says nothing about the service, for example because it was canceled.
+// Outcome says how a try has ended. The zero value means that the try says nothing about the service, for example
+// because it was canceled.
 type Outcome struct {
 	Result api.Result
 
-	// Cause describes a failure. Everybody who may read the service sees it. So it is never the text of an error, which can have the
-	// address of the caller or parts of a request.
+	// Cause describes a failure. Everybody who may read the service sees it. So it is never the text of an error, which
+	// can have the address of the caller or parts of a request.
 	Cause string
 }
 
@@ -56,7 +57,7 @@ func OutcomeOfGRPC(code string) Outcome {
 // OutcomeOfError returns the outcome of a try that has ended with an error, before or after it got a connection.
 func OutcomeOfError(err error, connected bool) Outcome {
 	netErr, _ := errors.AsType[net.Error](err)
-	timedOut := errors.Is(err, context.DeadlineExceeded) || netErr != nil && netErr.Timeout()
+	timedOut := errors.Is(err, context.DeadlineExceeded) || (netErr != nil && netErr.Timeout())
 	errno, isErrno := errors.AsType[syscall.Errno](err)
 	_, isDNS := errors.AsType[*net.DNSError](err)
 	_, isCertificate := errors.AsType[*tls.CertificateVerificationError](err)

@@ -16,20 +16,22 @@ const (
 	// maxQueued limits how many commands wait in a batcher. Any more would wait longer than their callers do.
 	maxQueued = 16384
 
-	// A command above smallCommand bytes may only fill three quarters of the queue, so that it can't lock out small ones.
+	// A command above smallCommand bytes may only fill three quarters of the queue, so that it can't lock out small
+	// ones.
 	smallCommand = 16 << 10
 
 	// maxBatchSize limits the bytes of a batch with several commands.
 	maxBatchSize = 512 << 10
 
-	// A batch waits for the previous one, because each costs disk syncs on all nodes. After overlapAfter it starts anyway, so
-	// that a slow disk or network does not delay a write twice. At most maxInFlight batches are in progress.
+	// A batch waits for the previous one, because each costs disk syncs on all nodes. After overlapAfter it starts
+	// anyway, so that a slow disk or network does not delay a write twice. At most maxInFlight batches are in progress.
 	overlapAfter = 20 * time.Millisecond
 	maxInFlight  = 2
 )
 
-// batcher combines commands in batches. Commands that arrive during a batch or shortly after it share the next one. An idle
-// batcher sends a command immediately. On the leader a batch becomes a log entry, and on a follower a call to the leader.
+// batcher combines commands in batches. Commands that arrive during a batch or shortly after it share the next one. An
+// idle batcher sends a command immediately. On the leader a batch becomes a log entry, and on a follower a call to the
+// leader.
 type batcher struct {
 	send     func(ctx context.Context, batch []*proposal) // must finish each proposal; the batch is in progress until it returns
 	maxKeys  int                                          // limits the keys of a batch with several commands
@@ -87,7 +89,7 @@ func (b *batcher) enqueue(commands ...EncodedCommand) []*proposal {
 		switch {
 		case b.closed:
 			p.finish(nil, fault.ErrNotLeader)
-		case len(b.queue) >= maxQueued || len(b.queue) > 0 && len(c.Data) > room:
+		case len(b.queue) >= maxQueued || (len(b.queue) > 0 && len(c.Data) > room):
 			b.refusals.Add(1)
 			p.finish(nil, fmt.Errorf("%w: limit queued_writes: %d writes with %d KiB are queued %s",
 				fault.ErrOverloaded, len(b.queue), b.bytes>>10, b.where))
@@ -100,8 +102,8 @@ func (b *batcher) enqueue(commands ...EncodedCommand) []*proposal {
 	return proposals
 }
 
-// await returns the result of a proposal. If ctx ends before the command is in a batch, the command is withdrawn. After that
-// the outcome is unknown.
+// await returns the result of a proposal. If ctx ends before the command is in a batch, the command is withdrawn. After
+// that the outcome is unknown.
 func (b *batcher) await(ctx context.Context, p *proposal) (any, error) {
 	select {
 	case r := <-p.done:
@@ -154,11 +156,12 @@ func (b *batcher) run(ctx context.Context) {
 	}
 }
 
-// awaitMore waits until n more commands are queued, but no longer than limit. It returns immediately if n is 1, so that a
-// light load never waits, or if the last batch has left commands in the queue.
+// awaitMore waits until n more commands are queued, but no longer than limit. It returns immediately if n is 1, so that
+// a light load never waits, or if the last batch has left commands in the queue.
 //
-// The callers of a finished batch often send their next commands immediately. Without the wait, they and the callers in the queue
-// would use alternate batches, which costs twice the disk syncs. MySQL's group commit also waits for a count or a time.
+// The callers of a finished batch often send their next commands immediately. Without the wait, they and the callers in
+// the queue would use alternate batches, which costs twice the disk syncs. MySQL's group commit also waits for a count
+// or a time.
 func (b *batcher) awaitMore(n int, limit time.Duration) {
 	queued, backlog := b.queued()
 	if backlog || n == 1 {

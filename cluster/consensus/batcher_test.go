@@ -97,13 +97,16 @@ func TestBatcherSharesEntriesWithoutDelayingSingleCommands(t *testing.T) {
 
 func TestBatchWaitsForThePreviousOneUnlessThatIsSlow(t *testing.T) {
 	t.Parallel()
-	for delay, wait := range map[time.Duration]time.Duration{overlapAfter / 2: overlapAfter / 2, 10 * overlapAfter: overlapAfter} {
+	for delay, wait := range map[time.Duration]time.Duration{
+		overlapAfter / 2: overlapAfter / 2, 10 * overlapAfter: overlapAfter,
+	} {
 		batching(t, &batchLog{delay: delay}, func(t *testing.T, b *batcher) {
 			b.enqueue(commandOf("first"))
 			synctest.Wait()
 			start := time.Now()
 			if _, err := b.propose(t.Context(), commandOf("second")); err != nil || time.Since(start) != wait+delay {
-				t.Errorf("entries take %s: error %v after %s, want success after %s", delay, err, time.Since(start), wait+delay)
+				t.Errorf("entries take %s: error %v after %s, want success after %s", delay, err,
+					time.Since(start), wait+delay)
 			}
 		})
 	}
@@ -121,7 +124,7 @@ func TestCallersThatWriteAgainShareOneBatch(t *testing.T) {
 				for n := range writes {
 					start := time.Now()
 					_, err := b.propose(t.Context(), commandOf(fmt.Sprint(caller)))
-					if took := time.Since(start); err != nil || n == writes/2 && took != log.delay {
+					if took := time.Since(start); err != nil || (n == writes/2 && took != log.delay) {
 						t.Errorf("write %d took %s, error %v, want %s", n, took, err, log.delay)
 					}
 					time.Sleep(roundTrip)
@@ -221,7 +224,8 @@ func TestBatcherWithdrawsAQueuedCommandWhoseCallerGivesUp(t *testing.T) {
 
 		ctx, cancel = context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if _, err := b.propose(ctx, commandOf("in flight")); !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
+		if _, err := b.propose(ctx, commandOf("in flight")); !errors.Is(err, fault.ErrTimeout) ||
+			!fault.IsUnknown(err) {
 			t.Errorf("after the command is in an entry: error %v, want ErrTimeout with an unknown outcome", err)
 		}
 		time.Sleep(2 * time.Second)

@@ -11,8 +11,8 @@ import (
 // errStopping is the error of requests to a closed coalescer.
 var errStopping = fmt.Errorf("%w: this node is stopping", fault.ErrNoLeader)
 
-// coalescer serves concurrent requests with few rounds of one function. A request gets the result of a round that started
-// after the request.
+// coalescer serves concurrent requests with few rounds of one function.
+// A request gets the result of a round that started after the request.
 type coalescer[T any] struct {
 	do func(context.Context) (T, error)
 

@@ -83,7 +83,8 @@ func TestCoalescerRespondsWithARoundThatStartedAfterTheRequest(t *testing.T) {
 			case a.err == nil && a.took > 2*longest:
 				rt.Errorf("request %d took %v, longer than two rounds", i, a.took)
 			case a.err != nil && (!errors.Is(a.err, context.DeadlineExceeded) || a.took != requests[i].timeout):
-				rt.Errorf("request %d failed after %v with %v, want a timeout after %v", i, a.took, a.err, requests[i].timeout)
+				rt.Errorf("request %d failed after %v with %v, want a timeout after %v", i, a.took, a.err,
+					requests[i].timeout)
 			}
 		}
 		if done > len(requests) {

@@ -29,7 +29,8 @@ func TestFollowerDoesNotForwardACommandThatIsTooNew(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(3, supporting(2))
 		follower := c.others(c.leader())[0]
-		if _, err := follower.Propose(testContext(t), EncodedCommand{Data: []byte("x"), Version: 3}); !errors.Is(err, fault.ErrNodeTooOld) {
+		if _, err := follower.Propose(testContext(t), EncodedCommand{Data: []byte("x"), Version: 3}); !errors.Is(err,
+			fault.ErrNodeTooOld) {
 			t.Errorf("error %v, want ErrNodeTooOld", err)
 		}
 	})

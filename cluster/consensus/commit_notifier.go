@@ -12,10 +12,10 @@ import (
 
 // commitNotifier tells the followers immediately that an entry is committed.
 //
-// Raft tells them with the next entry, or up to 100 ms later if there is none. Until then, a client that wrote on one node might
-// not find its write on another. A shorter CommitTimeout would send empty messages all the time. The notifier sends one
-// message per commit, with the same content as Raft's: an AppendEntries request without entries. A follower that does not
-// have the entry refuses the request. The response is ignored.
+// Raft tells them with the next entry, or up to 100 ms later if there is none. Until then, a client that wrote on one
+// node might not find its write on another. A shorter CommitTimeout would send empty messages all the time. The
+// notifier sends one message per commit, with the same content as Raft's: an AppendEntries request without entries. A
+// follower that does not have the entry refuses the request. The response is ignored.
 type commitNotifier struct {
 	node    *Node
 	pending chan raft.Log // the newest committed entry that was not sent yet

@@ -24,9 +24,9 @@ type Config struct {
 	// network are slow. A high value delays the detection of a failed leader.
 	Multiplier int
 
-	// SnapshotThreshold is the number of log entries between two snapshots, and TrailingLogs the number of entries that are
-	// kept before a snapshot. A follower that is further behind gets a snapshot. Only tests need other values than the
-	// defaults.
+	// SnapshotThreshold is the number of log entries between two snapshots, and TrailingLogs the number of entries that
+	// are kept before a snapshot. A follower that is further behind gets a snapshot. Only tests need other values than
+	// the defaults.
 	SnapshotThreshold, TrailingLogs uint64
 
 	MemoryLimit memlimit.Node // of this node
@@ -35,12 +35,13 @@ type Config struct {
 	// Disk returns the space on the disk of the log. Nil means unknown.
 	Disk func() diskspace.Usage
 
-	// Stalls watches the writes of this node. While one hangs, the node is not ready. It fails if the other nodes can continue
-	// without it.
+	// Stalls watches the writes of this node. While one hangs, the node is not ready.
+	// It fails if the other nodes can continue without it.
 	Stalls *diskstall.Monitor
 
-	// CheckCanLead returns why this node should currently not be the leader, for example because its disk is full. It returns nil
-	// if the node can lead. A leader that can't lead transfers leadership. Without the function, the node can always lead.
+	// CheckCanLead returns why this node should currently not be the leader, for example because its disk is full. It
+	// returns nil if the node can lead. A leader that can't lead transfers leadership. Without the function, the node
+	// can always lead.
 	CheckCanLead func() error
 
 	// ReadIndexInterval is how often a node asks for a read index, to know the age of its state. Default: 500 ms.
@@ -61,8 +62,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// StateMachine applies the commands in the log. Raft calls the methods of [raft.BatchingFSM] on one goroutine. The other
-// methods are called concurrently.
+// StateMachine applies the commands in the log. Raft calls the methods of [raft.BatchingFSM] on one goroutine. The
+// other methods are called concurrently.
 type StateMachine interface {
 	raft.BatchingFSM
 	CommandCodec
@@ -74,7 +75,8 @@ type StateMachine interface {
 	WaitForIndex(ctx context.Context, index uint64) error
 }
 
-// Storage keeps the log, the term, the vote and the snapshots of Raft. Recover, StartRaft and Close are not called concurrently.
+// Storage keeps the log, the term, the vote and the snapshots of Raft.
+// Recover, StartRaft and Close are not called concurrently.
 type Storage interface {
 	// Recover reports whether the checkpoint of the state machine, which is at index applied, includes the newest Raft
 	// snapshot. See [raftlog.Store.Recover].

@@ -17,16 +17,16 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// callLeaderGone asks a voter to confirm that a leader is gone. The voter responds as soon as it agrees or is in a later term, and
-// otherwise not at all.
+// callLeaderGone asks a voter to confirm that a leader is gone. The voter responds as soon as it agrees or is in a
+// later term, and otherwise not at all.
 const callLeaderGone rpc.Method[leaderTerm, pollResponse] = "leader-gone"
 
 const (
 	// pollTimeout is how long a poll waits for voters that are unresponsive or disagree, before the multiplier.
 	pollTimeout = 100 * time.Millisecond
 
-	// probeInterval is the pause between two probes of a leader. The kernel closes the sockets of a process one by one, so the port
-	// may be open for a moment after the connections have ended.
+	// probeInterval is the pause between two probes of a leader. The kernel closes the sockets of a process one by one,
+	// so the port may be open for a moment after the connections have ended.
 	probeInterval = 5 * time.Millisecond
 )
 
@@ -45,10 +45,10 @@ type pollResponse struct {
 
 // watchLeaderProcess starts an election without waiting for Raft's timeout if the process of the leader has exited.
 //
-// A voter that loses its last Raft connection from the leader polls the other voters. If a majority finds the leader gone, the
-// voter with the most recent log becomes a candidate. The poll takes the place of the pre-vote, which voters refuse while they
-// have a leader. The vote itself is Raft's, so a wrong poll can only cause a needless election. If the poll or the election
-// fails, Raft's timeouts apply.
+// A voter that loses its last Raft connection from the leader polls the other voters. If a majority finds the leader
+// gone, the voter with the most recent log becomes a candidate. The poll takes the place of the pre-vote, which voters
+// refuse while they have a leader. The vote itself is Raft's, so a wrong poll can only cause a needless election. If
+// the poll or the election fails, Raft's timeouts apply.
 func (n *Node) watchLeaderProcess(ctx context.Context) {
 	for concurrent.Receive(ctx, n.peers.Port.RaftDisconnected()) {
 		if l := n.currentLeader(); l.Leader != "" && l.Leader != n.id && slices.Contains(n.peers.Voters(), n.id) {
@@ -62,7 +62,8 @@ func (n *Node) currentLeader() leaderTerm {
 	return leaderTerm{string(leader), n.raft.CurrentTerm()}
 }
 
-// replaceIfGone polls the voters until a majority responds, the leader has changed or is connected, or Raft's own timeout is due.
+// replaceIfGone polls the voters until a majority responds, the leader has changed or is connected, or Raft's own
+// timeout is due.
 func (n *Node) replaceIfGone(ctx context.Context, l leaderTerm) {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(workaround.HeartbeatTimeout))
 	defer cancel()
@@ -80,7 +81,8 @@ func (n *Node) replaceIfGone(ctx context.Context, l leaderTerm) {
 	}
 }
 
-// poll returns the responses of the voters by Raft id. It waits for all of them, so that they all choose the same candidate.
+// poll returns the responses of the voters by Raft id.
+// It waits for all of them, so that they all choose the same candidate.
 func (n *Node) poll(ctx context.Context, l leaderTerm) map[string]pollResponse {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(pollTimeout))
 	defer cancel()
@@ -88,8 +90,8 @@ func (n *Node) poll(ctx context.Context, l leaderTerm) map[string]pollResponse {
 	return concurrent.AskAll(followers, func(id string) (pollResponse, error) { return callLeaderGone.Call(ctx, n.peers, id, l) })
 }
 
-// chooseCandidate returns the voter with the most recent log, and among those the one with the highest Raft id. It returns "" if
-// a voter is in a later term: an election has begun, and a second candidate would split the votes.
+// chooseCandidate returns the voter with the most recent log, and among those the one with the highest Raft id. It
+// returns "" if a voter is in a later term: an election has begun, and a second candidate would split the votes.
 func chooseCandidate(responses map[string]pollResponse, term uint64) (candidate string) {
 	for id, a := range responses {
 		if a.Term > term {
@@ -112,17 +114,18 @@ func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse
 	return pollResponse{n.raft.CurrentTerm(), workaround.LastTerm(n.raft), n.raft.LastIndex()}, nil
 }
 
-// isGone reports whether the process that was the leader has exited. A closed port is not enough: a firewall may reject this node's
-// connections while those of the leader pass. And a leader that has restarted has an open port.
+// isGone reports whether the process that was the leader has exited. A closed port is not enough: a firewall may reject
+// this node's connections while those of the leader pass. And a leader that has restarted has an open port.
 func (n *Node) isGone(ctx context.Context, leader string) bool {
 	if n.peers.Port.HasRaftConnection(leader) {
 		return false
 	}
 	e := n.peers.Ask(ctx, leader)
-	return errors.Is(e.Err, syscall.ECONNREFUSED) || errors.Is(e.Err, fault.ErrNotLeader) || e.Responds() && !e.Leads()
+	return errors.Is(e.Err, syscall.ECONNREFUSED) || errors.Is(e.Err, fault.ErrNotLeader) || (e.Responds() && !e.Leads())
 }
 
-// becomeCandidate sends Raft on this node the message with which a leader transfers its leadership. Raft has no method for this.
+// becomeCandidate sends Raft on this node the message with which a leader transfers its leadership.
+// Raft has no method for this.
 func (n *Node) becomeCandidate(l leaderTerm) {
 	n.log.Info("a majority finds that the leader has stopped; this node starts an election",
 		"leader", n.peers.NameOf(l.Leader), "term", l.Term)

@@ -190,7 +190,8 @@ func TestLeaderBehindAOneWayFirewallStays(t *testing.T) {
 		w.Block(leader.config.Name, cutOff.config.Name)
 		time.Sleep(5 * time.Second)
 		if !leader.IsLeader() || leader.Term() != term {
-			t.Errorf("the previous leader is a %s in term %d, want the leader in term %d", leader.RaftState(), leader.Term(), term)
+			t.Errorf("the previous leader is a %s in term %d, want the leader in term %d", leader.RaftState(),
+				leader.Term(), term)
 		}
 	})
 }

@@ -44,11 +44,13 @@ func simulate(t *testing.T, test func(t *testing.T, w *testNetwork)) {
 	clustertest.Simulate(t, func(t *testing.T, w *clustertest.Network) { test(t, &testNetwork{Network: w, t: t}) })
 }
 
-// loopback returns a network of sockets, in real time. It can't disconnect nodes, and the leader may change at any time.
+// loopback returns a network of sockets, in real time.
+// It can't disconnect nodes, and the leader may change at any time.
 func loopback(t *testing.T) *testNetwork { return &testNetwork{t: t} }
 
 func TestMain(m *testing.M) {
-	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/hashicorp/raft.(*deferError).Error")) // see [Node.await]
+	// see [Node.await]
+	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/hashicorp/raft.(*deferError).Error"))
 }
 
 // testConfig is the configuration of a test node.
@@ -121,17 +123,22 @@ func (n *testNode) open() *testNode {
 	n.machine = clustertest.NewMachine()
 	c.Machine, c.Stalls = n.machine, diskstall.NewMonitor(1, log)
 	store, err := raftlog.Open(raftlog.Config{
-		DataDir: c.DataDir, RaftID: n.RaftID(), New: n.Node == nil, OnFailure: func(err error) { n.t.Error(err) }, Stalls: c.Stalls,
+		DataDir: c.DataDir, RaftID: n.RaftID(), New: n.Node == nil, OnFailure: func(err error) { n.t.Error(err) },
+		Stalls: c.Stalls,
 		Logger: log, RaftLogger: RaftLogger(log),
 	})
 	n.must(err)
-	port := peer.Config{Network: peer.TCP{}, Listen: "127.0.0.1:0", RaftID: n.RaftID(), ClusterID: func() string { return "A" }, Log: log}
+	port := peer.Config{
+		Network: peer.TCP{}, Listen: "127.0.0.1:0", RaftID: n.RaftID(),
+		ClusterID: func() string { return "A" }, Log: log,
+	}
 	if n.network.Network != nil {
 		access := n.network.Connect(c.Name, n.host)
 		port.Network, port.Listen = access, access.PeerAddr
 	}
 	noHint := func(string) (peer.Info, bool) { return peer.Info{}, false }
-	directory, err := peer.OpenDirectory(n.t.Context(), port, peer.Member{Name: c.Name, CommandVersion: c.CommandVersion}, noHint)
+	directory, err := peer.OpenDirectory(n.t.Context(), port,
+		peer.Member{Name: c.Name, CommandVersion: c.CommandVersion}, noHint)
 	n.must(err)
 	table := peer.NewTable(directory, time.Second, func() peer.Status { return peer.Status{RaftStatus: n.Status()} })
 	n.Node = New(c.Config, slowStorage{store, *c}, table, log)

@@ -19,8 +19,8 @@ import (
 // callPropose asks the leader to apply commands. Each has an outcome of its own.
 const callPropose rpc.Method[commandBatch, outcomeBatch] = "propose"
 
-// forward sends the commands of a follower to the leader. It returns when the leader has responded, or when the route has changed. So
-// a leader that is paused does not delay the commands for its successor.
+// forward sends the commands of a follower to the leader. It returns when the leader has responded, or when the route
+// has changed. So a leader that is paused does not delay the commands for its successor.
 func (n *Node) forward(ctx context.Context, batch []*proposal) {
 	to, changed := n.route()
 	done := make(chan struct{})

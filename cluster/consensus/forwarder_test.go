@@ -47,7 +47,8 @@ func TestEachWriteOfAForwardedBatchHasItsOwnOutcome(t *testing.T) {
 		leader := c.leader()
 		follower := c.others(leader)[0]
 		batch := follower.forwards.enqueue(
-			commandOf("a"), EncodedCommand{Keys: []string{"empty"}}, commandOf(clustertest.RefusedPrefix), commandOf(clustertest.NewerPrefix), commandOf("b"))
+			commandOf("a"), EncodedCommand{Keys: []string{"empty"}}, commandOf(clustertest.RefusedPrefix),
+			commandOf(clustertest.NewerPrefix), commandOf("b"))
 		for i, want := range []struct {
 			result  any
 			err     error
@@ -57,11 +58,14 @@ func TestEachWriteOfAForwardedBatchHasItsOwnOutcome(t *testing.T) {
 			{err: fault.ErrNodeTooOld}, {result: "applied b"},
 		} {
 			result, err := follower.forwards.await(testContext(t), batch[i])
-			if result != want.result || !errors.Is(err, want.err) || fault.IsUnknown(err) || (fault.IndexOf(err) > 0) != want.decided {
-				t.Errorf("write %d: result %v, error %v at index %d, want %+v", i, result, err, fault.IndexOf(err), want)
+			if result != want.result || !errors.Is(err, want.err) || fault.IsUnknown(err) ||
+				(fault.IndexOf(err) > 0) != want.decided {
+				t.Errorf("write %d: result %v, error %v at index %d, want %+v", i, result, err,
+					fault.IndexOf(err), want)
 			}
 		}
-		if got, want := leader.machine.Entries(), []string{clustertest.CommandPrefix + "a\nrefused\nb"}; !slices.Equal(got, want) {
+		if got, want := leader.machine.Entries(),
+			[]string{clustertest.CommandPrefix + "a\nrefused\nb"}; !slices.Equal(got, want) {
 			t.Errorf("the log has %q, want %q", got, want)
 		}
 	})
@@ -78,7 +82,8 @@ func TestWriteThatAFollowerHasNotSentIsNotApplied(t *testing.T) {
 		sent := follower.fillCalls()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := follower.Propose(ctx, commandOf("queued")); !errors.Is(err, fault.ErrTimeout) || fault.IsUnknown(err) {
+		if _, err := follower.Propose(ctx, commandOf("queued")); !errors.Is(err, fault.ErrTimeout) ||
+			fault.IsUnknown(err) {
 			t.Errorf("error %v, want ErrTimeout with a known outcome", err)
 		}
 		release()
@@ -86,7 +91,8 @@ func TestWriteThatAFollowerHasNotSentIsNotApplied(t *testing.T) {
 			t.Errorf("the writes that were sent: %v", err)
 		}
 		if _, err := follower.Propose(testContext(t), commandOf("later")); err != nil || leader.isApplied("queued") {
-			t.Errorf("a later write: error %v and the log %q, want no error and no withdrawn write", err, leader.machine.Entries())
+			t.Errorf("a later write: error %v and the log %q, want no error and no withdrawn write", err,
+				leader.machine.Entries())
 		}
 	})
 }
@@ -150,7 +156,9 @@ func TestOverloadedLeaderDoesNotGetWritesOneByOne(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		leader := w.newNode("leader").open()
-		leader.peers.Handle(string(callPropose), func(context.Context, []byte) ([]byte, error) { return nil, fault.ErrOverloaded })
+		leader.peers.Handle(string(callPropose), func(context.Context, []byte) ([]byte, error) {
+			return nil, fault.ErrOverloaded
+		})
 		leader.run()
 		c := w.bootstrap(leader)
 		b := c.addReplica("follower").forwards
@@ -164,7 +172,9 @@ func TestOverloadedLeaderDoesNotGetWritesOneByOne(t *testing.T) {
 }
 
 func FuzzOutcomes(f *testing.F) {
-	seed := outcomeBatch{encodeOutcome(clustertest.NewMachine(), "a", nil), encodeOutcome(nil, nil, fault.Unknown(fault.ErrTimeout))}
+	seed := outcomeBatch{
+		encodeOutcome(clustertest.NewMachine(), "a", nil), encodeOutcome(nil, nil, fault.Unknown(fault.ErrTimeout)),
+	}
 	f.Add(codec.Append(nil, seed.Fields))
 	f.Fuzz(func(_ *testing.T, b []byte) {
 		var outcomes outcomeBatch

@@ -21,26 +21,26 @@ const (
 	// leaderRetryInterval is the pause before the next try if the known leader did not accept a call.
 	leaderRetryInterval = 20 * time.Millisecond
 
-	// lateResponseWait is how long a call waits for the response of a leader after another node has become the leader. A leader
-	// that transfers leadership responds before that.
+	// lateResponseWait is how long a call waits for the response of a leader after another node has become the leader.
+	// A leader that transfers leadership responds before that.
 	lateResponseWait = 250 * time.Millisecond
 )
 
-// CallLeader has the leader handle a request, and returns the response. If this node is the leader, its handler is called
-// directly. The handler must return [fault.ErrNotLeader] if its node is not, or no longer, the leader.
+// CallLeader has the leader handle a request, and returns the response. If this node is the leader, its handler is
+// called directly. The handler must return [fault.ErrNotLeader] if its node is not, or no longer, the leader.
 //
-// CallLeader waits for a leader for up to 7 s. It tries again as long as nothing was done: the node was not the leader or
-// could not be reached. It stops waiting for a response soon after another node has become the leader, because the previous
-// leader may be paused or cut off. If only other nodes reach the leader, one of them relays the request.
+// CallLeader waits for a leader for up to 7 s. It tries again as long as nothing was done: the node was not the leader
+// or could not be reached. It stops waiting for a response soon after another node has become the leader, because the
+// previous leader may be paused or cut off. If only other nodes reach the leader, one of them relays the request.
 //
-// The error is that of the handler, or [fault.ErrNoLeader] or [fault.ErrTimeout]. If the leader may have handled the request
-// although no response came, [fault.IsUnknown] is true.
+// The error is that of the handler, or [fault.ErrNoLeader] or [fault.ErrTimeout]. If the leader may have handled the
+// request although no response came, [fault.IsUnknown] is true.
 func (n *Node) CallLeader(ctx context.Context, name string, request []byte) ([]byte, error) {
 	return n.callLeader(ctx, name, request, false)
 }
 
-// CallLeaderIdempotent is like [Node.CallLeader], for requests that may be handled more than once: it also tries again if
-// the leader may have handled the request but did not respond.
+// CallLeaderIdempotent is like [Node.CallLeader], for requests that may be handled more than once: it also tries again
+// if the leader may have handled the request but did not respond.
 func (n *Node) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
 	return n.callLeader(ctx, name, request, true)
 }
@@ -59,7 +59,8 @@ func (n *Node) newCall(try func(context.Context, route) error) leaderCall {
 	return leaderCall{route: n.route, writeError: n.WriteError, try: try}
 }
 
-// sender returns a function that makes one try of a call to the leader. It returns [fault.ErrNotLeader] if nothing was done.
+// sender returns a function that makes one try of a call to the leader.
+// It returns [fault.ErrNotLeader] if nothing was done.
 func (n *Node) sender(to route) rpc.Sender {
 	return func(ctx context.Context, name string, request []byte) (response []byte, err error) {
 		switch to.leader {
@@ -91,8 +92,8 @@ type leaderCall struct {
 	writeError func() error
 	idempotent bool
 
-	// try calls a node that is said to be the leader. [fault.ErrNotLeader] means that nothing was done, [fault.IsUnknown] that the
-	// call may have taken effect.
+	// try calls a node that is said to be the leader. [fault.ErrNotLeader] means that nothing was done,
+	// [fault.IsUnknown] that the call may have taken effect.
 	try func(ctx context.Context, to route) error
 }
 
@@ -106,7 +107,7 @@ func (c leaderCall) run(ctx context.Context) error {
 		if to.leader != "" {
 			err = c.try(ctx, to)
 		}
-		retry := errors.Is(err, fault.ErrNotLeader) || c.idempotent && fault.IsUnknown(err) && ctx.Err() == nil
+		retry := errors.Is(err, fault.ErrNotLeader) || (c.idempotent && fault.IsUnknown(err) && ctx.Err() == nil)
 		if !retry {
 			if ctx.Err() != nil && errors.Is(err, fault.ErrTimeout) {
 				err = c.explainTimeout(err)
@@ -134,8 +135,8 @@ func (c leaderCall) explainTimeout(err error) error {
 	return err
 }
 
-// afterTries returns the error of the last try. Unless the state machine has decided, that error does not say whether an
-// earlier try took effect.
+// afterTries returns the error of the last try. Unless the state machine has decided, that error does not say whether
+// an earlier try took effect.
 func afterTries(err error, uncertain bool) error {
 	if err != nil && uncertain && !fault.IsUnknown(err) && fault.IndexOf(err) == 0 {
 		return fault.Unknown(err)
@@ -197,7 +198,8 @@ func (n *Node) callVia(ctx context.Context, to route, name string, request []byt
 	return response.body, err
 }
 
-// handleRelay tries the leader once, and only directly, so a request is relayed at most once. The caller retries it if necessary.
+// handleRelay tries the leader once, and only directly, so a request is relayed at most once.
+// The caller retries it if necessary.
 func (n *Node) handleRelay(ctx context.Context, request relayed) (relayed, error) {
 	leader, _ := n.Leader()
 	body, err := n.sender(route{leader: leader})(ctx, request.name, request.body)

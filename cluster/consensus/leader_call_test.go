@@ -59,11 +59,18 @@ func TestLeaderCall(t *testing.T) {
 		{name: "nothing was done", old: fault.ErrNotLeader, tries: retries, took: time.Second},
 		{name: "lost", old: errLost, want: fault.ErrNoLeader, unknown: true, tries: 1},
 		{name: "lost and idempotent", old: errLost, idempotent: true, tries: retries, took: time.Second},
-		{name: "paused", old: noResponse, want: fault.ErrNoLeader, unknown: true, tries: 1, took: time.Second + lateResponseWait},
-		{name: "paused and idempotent", old: noResponse, idempotent: true, tries: 2, took: time.Second + lateResponseWait},
 		{
-			name: "a later refusal says nothing of the first try", old: noResponse, new: fault.ErrOverloaded, idempotent: true,
-			want: fault.ErrOverloaded, unknown: true, tries: 2, took: time.Second + lateResponseWait,
+			name: "paused", old: noResponse, want: fault.ErrNoLeader, unknown: true, tries: 1,
+			took: time.Second + lateResponseWait,
+		},
+		{
+			name: "paused and idempotent", old: noResponse, idempotent: true, tries: 2,
+			took: time.Second + lateResponseWait,
+		},
+		{
+			name: "a later refusal says nothing of the first try", old: noResponse, new: fault.ErrOverloaded,
+			idempotent: true,
+			want:       fault.ErrOverloaded, unknown: true, tries: 2, took: time.Second + lateResponseWait,
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -106,7 +113,9 @@ func TestLeaderCallWaitsForAnElection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeLeaderSource("")
-		call := leaderCall{route: cluster.route, writeError: noError, try: func(context.Context, route) error { return nil }}
+		call := leaderCall{
+			route: cluster.route, writeError: noError, try: func(context.Context, route) error { return nil },
+		}
 		start := time.Now()
 		err := call.run(t.Context())
 		if !errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) || time.Since(start) != leaderWait {

@@ -31,8 +31,9 @@ func newLeadership() *leadership {
 	}
 }
 
-// observeLeader starts to receive observations. Raft drops observations if the channel is full, because waiting for the receiver
-// could block its shutdown. That does no harm: after each observation, updateLeader asks Raft for the current leader.
+// observeLeader starts to receive observations. Raft drops observations if the channel is full, because waiting for the
+// receiver could block its shutdown. That does no harm: after each observation, updateLeader asks Raft for the current
+// leader.
 func (n *Node) observeLeader() {
 	n.raft.RegisterObserver(raft.NewObserver(n.observations, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
@@ -89,8 +90,8 @@ func (l *leadership) currentView() leaderView {
 // IsLeader reports whether Raft considers this node the leader. Another node may have been elected already.
 func (n *Node) IsLeader() bool { return n.raft.State() == raft.Leader }
 
-// ReadyTerm returns the term in which this node is the leader and has applied all entries of earlier terms, or 0. Another
-// node may have been elected already.
+// ReadyTerm returns the term in which this node is the leader and has applied all entries of earlier terms, or 0.
+// Another node may have been elected already.
 func (n *Node) ReadyTerm() uint64 {
 	if term := n.readyTerm.Load(); term > 0 && n.IsLeader() && n.Term() == term {
 		return term
@@ -101,8 +102,8 @@ func (n *Node) ReadyTerm() uint64 {
 // Elected receives a value after [Node.ReadyTerm] has got a new term. It is for a single receiver.
 func (l *leadership) Elected() <-chan struct{} { return l.elected }
 
-// Leader returns the Raft id of the leader that this node follows, or "" if there is none. The channel is closed when the
-// leader changes, and sometimes without a change.
+// Leader returns the Raft id of the leader that this node follows, or "" if there is none. The channel is closed when
+// the leader changes, and sometimes without a change.
 func (l *leadership) Leader() (raftID string, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,8 +130,8 @@ func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 // RaftState returns this node's role in Raft: leader, follower, candidate or shutdown.
 func (n *Node) RaftState() string { return strings.ToLower(n.raft.State().String()) }
 
-// becomeReady sets readyTerm after each election that this node wins, when a barrier has passed its state machine. All entries of
-// earlier terms are applied then. It returns when ctx ends.
+// becomeReady sets readyTerm after each election that this node wins, when a barrier has passed its state machine. All
+// entries of earlier terms are applied then. It returns when ctx ends.
 func (n *Node) becomeReady(ctx context.Context) {
 	for concurrent.Receive(ctx, n.raft.LeaderCh()) {
 		for n.IsLeader() && n.ReadyTerm() == 0 {
@@ -145,7 +146,8 @@ func (n *Node) becomeReady(ctx context.Context) {
 	}
 }
 
-// KnownLeader returns the Raft id of the leader to which this node sends requests, or "". This node may not get new writes from it.
+// KnownLeader returns the Raft id of the leader to which this node sends requests, or "".
+// This node may not get new writes from it.
 func (l *leadership) KnownLeader() string { return l.currentView().leader }
 
 // watchLeadership follows the changes of the leader until ctx ends.

@@ -39,7 +39,8 @@ func startRaftsWith(t *testing.T, n int, wrap func(raft.LogStore) raft.LogStore)
 		config := raft.DefaultConfig()
 		config.LocalID, config.Logger = servers.Servers[i].ID, hclog.NewNullLogger()
 		store := raft.NewInmemStore()
-		r, err := raft.NewRaft(config, clustertest.NewMachine(), wrap(store), store, raft.NewInmemSnapshotStore(), transport)
+		r, err := raft.NewRaft(config, clustertest.NewMachine(), wrap(store), store,
+			raft.NewInmemSnapshotStore(), transport)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -37,9 +37,9 @@ func (n *Node) logLimit() (bytes int64, snapshot uint64) {
 
 // limitLog limits the log in bytes, until ctx ends. Raft limits it only in entries.
 //
-// Every node takes a snapshot after half of the limit, and deletes the oldest entries beyond the limit. So a follower that
-// receives the newest snapshot has the other half to install it. If the entries after the newest snapshot alone reach the
-// limit, the leader refuses large writes. A node also takes a snapshot to replace a corrupted one.
+// Every node takes a snapshot after half of the limit, and deletes the oldest entries beyond the limit. So a follower
+// that receives the newest snapshot has the other half to install it. If the entries after the newest snapshot alone
+// reach the limit, the leader refuses large writes. A node also takes a snapshot to replace a corrupted one.
 func (n *Node) limitLog(ctx context.Context) {
 	for concurrent.Sleep(ctx, logCheckInterval) {
 		limit, snapshot := n.logLimit()
@@ -58,8 +58,8 @@ func (n *Node) limitLog(ctx context.Context) {
 	}
 }
 
-// withinLogLimit returns a function for [batcher.send] that passes only the accepted commands to send. It refuses commands instead of
-// delaying them, because small writes would wait behind them.
+// withinLogLimit returns a function for [batcher.send] that passes only the accepted commands to send. It refuses
+// commands instead of delaying them, because small writes would wait behind them.
 func (n *Node) withinLogLimit(send func(context.Context, []*proposal)) func(context.Context, []*proposal) {
 	return func(ctx context.Context, batch []*proposal) {
 		accepted := make([]*proposal, 0, len(batch))

@@ -19,8 +19,8 @@ import (
 type EncodedCommand struct {
 	Data []byte // encoded; a [CommandCodec] can read it
 
-	// Keys names what the command changes. Two commands with a common key never share a log entry, because the index of the
-	// entry must identify one version of what was changed. A command without keys gets an entry of its own.
+	// Keys names what the command changes. Two commands with a common key never share a log entry, because the index of
+	// the entry must identify one version of what was changed. A command without keys gets an entry of its own.
 	Keys []string
 
 	// Version is the lowest command version that a node must support to apply the command.
@@ -34,11 +34,12 @@ type EncodedCommand struct {
 
 // CommandCodec is what a [Node] must know about the commands of the state machine. It is used concurrently.
 type CommandCodec interface {
-	// CheckCommand validates a command that another node sent, and returns its [EncodedCommand.Keys] and [EncodedCommand.Version].
+	// CheckCommand validates a command that another node sent, and returns its [EncodedCommand.Keys] and
+	// [EncodedCommand.Version].
 	CheckCommand(data []byte) (keys []string, version int, err error)
 
-	// EncodeEntry returns a log entry with the commands, of which version is the highest [EncodedCommand.Version]. The response of
-	// the state machine to the entry is an []any with a result or an error for each command.
+	// EncodeEntry returns a log entry with the commands, of which version is the highest [EncodedCommand.Version]. The
+	// response of the state machine to the entry is an []any with a result or an error for each command.
 	EncodeEntry(version int, leader string, commands [][]byte) []byte
 
 	// EncodeResult and DecodeResult carry a result to the node that has sent the command.
@@ -46,8 +47,9 @@ type CommandCodec interface {
 	DecodeResult(data []byte) (any, error)
 }
 
-// Propose has the leader apply a command, and returns the result of the state machine. It can be called on any node. Like
-// [Node.CallLeader] it waits for a leader. If the outcome is unknown, it tries again only if the command is idempotent.
+// Propose has the leader apply a command, and returns the result of the state machine. It can be called on any node.
+// Like [Node.CallLeader] it waits for a leader. If the outcome is unknown, it tries again only if the command is
+// idempotent.
 //
 // The error is that of the state machine, see [fault.IndexOf], or one of package fault.
 func (n *Node) Propose(ctx context.Context, c EncodedCommand) (result any, err error) {
@@ -77,7 +79,8 @@ func (n *Node) ProposeAsLeader(ctx context.Context, c EncodedCommand) (result an
 	return n.entries.propose(ctx, c)
 }
 
-// newEntryBatcher returns the batcher that appends each batch to the log as one entry. The parameter leader is this node's Raft id.
+// newEntryBatcher returns the batcher that appends each batch to the log as one entry.
+// The parameter leader is this node's Raft id.
 func newEntryBatcher(codec CommandCodec, leader string, maxBytes int, appendEntry func(context.Context, []byte) (any, error)) *batcher {
 	commit := func(ctx context.Context, batch []*proposal) {
 		commands := make([][]byte, len(batch))
@@ -117,8 +120,8 @@ const (
 	enqueueTryTimeout = 50 * time.Millisecond
 )
 
-// appendEntry appends an entry to the log. It returns the response of the state machine, after a majority has stored the
-// entry and this node has applied it. It returns [fault.ErrNotLeader] if this node is not the leader.
+// appendEntry appends an entry to the log. It returns the response of the state machine, after a majority has stored
+// the entry and this node has applied it. It returns [fault.ErrNotLeader] if this node is not the leader.
 //
 // If [fault.IsUnknown] is true for an error, the entry may be or become committed. Otherwise it is not in the log.
 func (n *Node) appendEntry(ctx context.Context, entry []byte) (any, error) {
@@ -149,7 +152,8 @@ func (n *Node) appendEntry(ctx context.Context, entry []byte) (any, error) {
 	}
 }
 
-// leaderRefusal returns why this leader takes no writes, or nil. It is [fault.ErrNotLeader] if another node is about to take over.
+// leaderRefusal returns why this leader takes no writes, or nil.
+// It is [fault.ErrNotLeader] if another node is about to take over.
 func (n *Node) leaderRefusal() error {
 	err := n.stepDown.refusal()
 	if err == nil || errors.Is(err, fault.ErrNotLeader) {

@@ -96,7 +96,8 @@ func TestAppendEntryEndsWithItsContext(t *testing.T) {
 		n := w.startCluster(1).leader()
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		if _, err := n.appendEntry(ended, []byte("never proposed")); !errors.Is(err, fault.ErrTimeout) || fault.IsUnknown(err) {
+		if _, err := n.appendEntry(ended, []byte("never proposed")); !errors.Is(err, fault.ErrTimeout) ||
+			fault.IsUnknown(err) {
 			t.Errorf("before the entry was proposed: %v", err)
 		}
 
@@ -107,14 +108,15 @@ func TestAppendEntryEndsWithItsContext(t *testing.T) {
 			<-n.machine.Held
 			cancel()
 		}()
-		if _, err := n.appendEntry(ctx, []byte("in flight")); !errors.Is(err, fault.ErrTimeout) || !fault.IsUnknown(err) {
+		if _, err := n.appendEntry(ctx, []byte("in flight")); !errors.Is(err, fault.ErrTimeout) ||
+			!fault.IsUnknown(err) {
 			t.Errorf("while the entry is replicated: %v, want ErrTimeout with an unknown outcome", err)
 		}
 	})
 }
 
-// After a shutdown, Raft leaves the futures of some committed entries without a result. Their callers and the stop must not
-// wait for them. Goroutines stay behind for these futures, which synctest does not allow.
+// After a shutdown, Raft leaves the futures of some committed entries without a result. Their callers and the stop must
+// not wait for them. Goroutines stay behind for these futures, which synctest does not allow.
 func TestCloseEndsPendingEntries(t *testing.T) {
 	t.Parallel()
 	w := loopback(t)

@@ -1,6 +1,6 @@
-// Package consensus replicates a log of opaque commands with hashicorp/raft. It elects a leader, takes commands and other calls to that
-// leader, and confirms how current a read is. Package membership decides who takes part, and package workaround corrects the faults
-// of the library.
+// Package consensus replicates a log of opaque commands with hashicorp/raft. It elects a leader, takes commands and
+// other calls to that leader, and confirms how current a read is. Package membership decides who takes part, and
+// package workaround corrects the faults of the library.
 //
 // This package is part of the Muster server. It is not a stable API.
 package consensus
@@ -79,7 +79,8 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	n.logGrown = make(chan struct{}, 1)
 	n.entries = newEntryBatcher(c.Machine, n.id, queueBytes, n.appendEntry)
 	n.entries.send = n.withinLogLimit(n.entries.send)
-	// The response has each instance that was changed. With this limit, it is no larger than the response to a single write can be.
+	// The response has each instance that was changed.
+	// With this limit, it is no larger than the response to a single write can be.
 	n.forwards = newBatcher(n.forward, api.MaxOperations, queueBytes, "for the leader")
 	n.notifier = &commitNotifier{node: n, pending: make(chan raft.Log, 1)}
 	n.stepDown = &stepDownMonitor{cluster: n, checkCanLead: c.CheckCanLead, log: log, refused: make(chan struct{}, 1)}
@@ -115,8 +116,8 @@ func (n *Node) Start(membership Membership) error {
 	return n.electOnlyVoter()
 }
 
-// Run does the background work until ctx ends. It calls fail with a [diskstall.ErrStalled] if the disk of this node hangs and the
-// other nodes can continue.
+// Run does the background work until ctx ends. It calls fail with a [diskstall.ErrStalled] if the disk of this node
+// hangs and the other nodes can continue.
 func (n *Node) Run(ctx context.Context, fail func(error)) {
 	defer n.forwarding.Wait()
 	defer concurrent.Start(ctx, n.watchLeadership, n.watchLeaderProcess, (&routeWatcher{Node: n}).run, n.entries.run, n.forwards.run,
@@ -140,8 +141,8 @@ func (n *Node) Bootstrap(voters []peer.Member) error {
 	return n.electOnlyVoter()
 }
 
-// ChangeMember changes the configuration, and waits for the commit. For a member that exists, [raft.AddNonvoter] only changes the
-// address. The errors are those of [Node.ProposeAsLeader].
+// ChangeMember changes the configuration, and waits for the commit. For a member that exists, [raft.AddNonvoter] only
+// changes the address. The errors are those of [Node.ProposeAsLeader].
 func (n *Node) ChangeMember(ctx context.Context, change raft.ConfigurationChangeCommand, m peer.Member) error {
 	var future raft.Future
 	switch id := raft.ServerID(m.RaftID); change {
@@ -174,8 +175,9 @@ func (n *Node) rpcHeader() raft.RPCHeader {
 	}
 }
 
-// await returns the result of a Raft future, or the error of ctx. After a shutdown, raft v1.8.0 leaves some futures without a
-// result: those of entries that it has passed to the goroutine of the state machine, which ends before it applies them.
+// await returns the result of a Raft future, or the error of ctx. After a shutdown, raft v1.8.0 leaves some futures
+// without a result: those of entries that it has passed to the goroutine of the state machine, which ends before it
+// applies them.
 func (n *Node) await(ctx context.Context, future raft.Future) error {
 	result := make(chan error, 1)
 	go func() { result <- future.Error() }() // may stay until the process exits
@@ -197,8 +199,8 @@ func (n *Node) await(ctx context.Context, future raft.Future) error {
 	}
 }
 
-// Stop stops Raft and closes the peer port. The context limits how long it waits for running calls. Further calls wait for the first
-// one, and return its result. Stop can be called without a start.
+// Stop stops Raft and closes the peer port. The context limits how long it waits for running calls. Further calls wait
+// for the first one, and return its result. Stop can be called without a start.
 func (n *Node) Stop(ctx context.Context) error {
 	if n.stopping.Swap(true) {
 		<-n.stopped
@@ -224,13 +226,14 @@ func (n *Node) Scaled(timeout time.Duration) time.Duration {
 	return timeout * time.Duration(n.config.Multiplier)
 }
 
-// electOnlyVoter starts an election if this node is the only voter. Otherwise it would first wait up to a second for the
-// heartbeats of a leader that can't exist.
+// electOnlyVoter starts an election if this node is the only voter. Otherwise it would first wait up to a second for
+// the heartbeats of a leader that can't exist.
 func (n *Node) electOnlyVoter() error {
 	if !slices.Equal(n.peers.Voters(), []string{n.id}) {
 		return nil
 	}
-	// Raft checks the heartbeats immediately when its timeout becomes shorter. It must not be shorter than the leader's lease.
+	// Raft checks the heartbeats immediately when its timeout becomes shorter.
+	// It must not be shorter than the leader's lease.
 	config := n.raft.ReloadableConfig()
 	longer := config
 	longer.HeartbeatTimeout += time.Millisecond

@@ -58,10 +58,10 @@ func (s *reads) close() {
 	s.confirmations.close()
 }
 
-// ReadIndex returns an index that includes every write that was acknowledged before the call. A node that has applied it can
-// serve a linearizable read. A majority of the voters has confirmed the leader since the call began, so a leader that was
-// isolated or paused can't return an old index. The index also includes every write that any node had applied: what one read
-// has shown, a later one on another node shows too. Concurrent calls share a round.
+// ReadIndex returns an index that includes every write that was acknowledged before the call. A node that has applied
+// it can serve a linearizable read. A majority of the voters has confirmed the leader since the call began, so a leader
+// that was isolated or paused can't return an old index. The index also includes every write that any node had applied:
+// what one read has shown, a later one on another node shows too. Concurrent calls share a round.
 //
 // ReadIndex waits for a leader for 2 s times the Raft multiplier. The error is [fault.ErrNoLeader] then.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
@@ -69,8 +69,8 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	return c.Command, err
 }
 
-// MaxCommitIndex returns an upper bound of the commit index at the time of the call: a client that has seen a later index
-// has seen the log of another cluster. See [Node.ReadIndex] for waiting and errors.
+// MaxCommitIndex returns an upper bound of the commit index at the time of the call: a client that has seen a later
+// index has seen the log of another cluster. See [Node.ReadIndex] for waiting and errors.
 //
 // It is not a read index: the last committed entry may never reach a state machine, so do not wait until it is applied.
 func (n *Node) MaxCommitIndex(ctx context.Context) (uint64, error) {
@@ -102,8 +102,8 @@ func (n *Node) confirm(ctx context.Context) (confirmation, error) {
 	return c, nil
 }
 
-// LeaderIndex is like [Node.ReadIndex], but no majority confirms the leader. So it needs one call, and none on the leader. A
-// leader that was paused or isolated can return an old index until it notices that.
+// LeaderIndex is like [Node.ReadIndex], but no majority confirms the leader. So it needs one call, and none on the
+// leader. A leader that was paused or isolated can return an old index until it notices that.
 func (n *Node) LeaderIndex(ctx context.Context) (uint64, error) {
 	if n.ReadyTerm() != 0 {
 		return n.config.Machine.Applied(), nil // A leader applies a write before it acknowledges it.
@@ -137,14 +137,15 @@ func (n *Node) handleReadIndex(ctx context.Context, _ rpc.None) (confirmation, e
 	return c, nil
 }
 
-// ConfirmLeadership returns [fault.ErrNotLeader] unless a majority confirms after the call that this node is the leader.
+// ConfirmLeadership returns [fault.ErrNotLeader] unless a majority confirms after the call that this node is the
+// leader.
 func (n *Node) ConfirmLeadership(ctx context.Context) error {
 	_, err := n.handleReadIndex(ctx, rpc.None{})
 	return err
 }
 
-// confirmAsLeader is a round of all nodes that ask this node as the leader. The position must be read first: a write that a
-// later leader acknowledges before the round makes the round fail.
+// confirmAsLeader is a round of all nodes that ask this node as the leader. The position must be read first: a write
+// that a later leader acknowledges before the round makes the round fail.
 func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	term := n.ReadyTerm()
 	if term == 0 {
@@ -166,8 +167,9 @@ func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	return confirmation{command, committed}, nil
 }
 
-// lastCommand returns the index of the last command up to a committed entry. Entries of other types never reach the state
-// machine. The index that the state machine of this leader has applied may be lower, and a follower may have applied more.
+// lastCommand returns the index of the last command up to a committed entry. Entries of other types never reach the
+// state machine. The index that the state machine of this leader has applied may be lower, and a follower may have
+// applied more.
 func (n *Node) lastCommand(committed uint64) (uint64, error) {
 	for index := committed; index > n.config.Machine.Applied(); index-- {
 		var entry raft.Log
@@ -185,11 +187,11 @@ func (n *Node) lastCommand(committed uint64) (uint64, error) {
 	return n.config.Machine.Applied(), nil
 }
 
-// confirmTerm asks all voters for their term, and returns nil when a majority is still in the given term. A voter stores a
-// higher term before it votes for another leader, so there was no other leader then.
+// confirmTerm asks all voters for their term, and returns nil when a majority is still in the given term. A voter
+// stores a higher term before it votes for another leader, so there was no other leader then.
 //
-// VerifyLeader of raft v1.8.0 is not enough: it counts the responses of nonvoters, and responses to heartbeats that were sent
-// before the call. A leader that had been paused could confirm a stale read.
+// VerifyLeader of raft v1.8.0 is not enough: it counts the responses of nonvoters, and responses to heartbeats that
+// were sent before the call. A leader that had been paused could confirm a stale read.
 func (n *Node) confirmTerm(ctx context.Context, term uint64) error {
 	voters := n.peers.Voters()
 	majority := len(voters)/2 + 1

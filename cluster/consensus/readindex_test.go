@@ -115,7 +115,8 @@ func TestReadReplicasDoNotConfirmALeader(t *testing.T) {
 		readers.Wait()
 		began := time.Now()
 		if read, err := old.confirmAsLeader(t.Context()); err == nil || time.Since(began) > confirmTimeout {
-			t.Errorf("a round returned %d (%v) after %v, want an error within %v", read, err, time.Since(began), confirmTimeout)
+			t.Errorf("a round returned %d (%v) after %v, want an error within %v", read, err, time.Since(began),
+				confirmTimeout)
 		}
 		if !old.IsLeader() {
 			t.Error("the old leader has stepped down, so the test proves nothing")
@@ -159,14 +160,16 @@ func TestReadIndexWaitsForALimitedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, _ := newReader()
 		start := time.Now()
-		if _, err := m.ReadIndex(t.Context()); !errors.Is(err, fault.ErrNoLeader) || time.Since(start) != readIndexWait {
+		if _, err := m.ReadIndex(t.Context()); !errors.Is(err, fault.ErrNoLeader) ||
+			time.Since(start) != readIndexWait {
 			t.Errorf("%v after %v, want ErrNoLeader after %v", err, time.Since(start), readIndexWait)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), readIndexWait/2)
 		defer cancel()
 		start = time.Now()
 		if _, err := m.ReadIndex(ctx); err == nil || time.Since(start) != readIndexWait/2 {
-			t.Errorf("with a shorter context: %v after %v, want an error after %v", err, time.Since(start), readIndexWait/2)
+			t.Errorf("with a shorter context: %v after %v, want an error after %v", err, time.Since(start),
+				readIndexWait/2)
 		}
 		m.reads.rounds.close()
 		start = time.Now()
@@ -176,7 +179,8 @@ func TestReadIndexWaitsForALimitedTime(t *testing.T) {
 	})
 }
 
-// A follower may apply an entry before the leader. A client that has seen it there must see it on all nodes from then on.
+// A follower may apply an entry before the leader.
+// A client that has seen it there must see it on all nodes from then on.
 func TestReadIndexCoversEntriesThatOnlyAFollowerHasApplied(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {

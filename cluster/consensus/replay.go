@@ -8,11 +8,11 @@ import (
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 )
 
-// recoverState prepares the storage and the state machine for the start of Raft. It reports whether the state machine includes the
-// newest snapshot. Otherwise Raft must restore that snapshot.
+// recoverState prepares the storage and the state machine for the start of Raft. It reports whether the state machine
+// includes the newest snapshot. Otherwise Raft must restore that snapshot.
 //
-// The state machine has loaded its checkpoint, which is often a little older than the snapshot. Raft replays only the entries after
-// the snapshot, so it would load the whole state a second time. The entries in between cost much less.
+// The state machine has loaded its checkpoint, which is often a little older than the snapshot. Raft replays only the
+// entries after the snapshot, so it would load the whole state a second time. The entries in between cost much less.
 func recoverState(storage Storage, machine StateMachine) (skipSnapshot bool, err error) {
 	// This comes first. Afterwards, the entries up to the snapshot are known to be committed.
 	if err := workaround.DeleteReplacedLog(storage.Log(), storage.Snapshots()); err != nil {

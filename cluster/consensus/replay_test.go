@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/store/raftlog"
 )
 
-// entriesOf returns a log from index 1 on. A digit is the term of a command, a b is a barrier in term 2, and a dash is a missing entry.
+// entriesOf returns a log from index 1 on. A digit is the term of a command, a b is a barrier in term 2, and a dash is
+// a missing entry.
 func entriesOf(terms string) (entries []*raft.Log) {
 	for n, term := range terms {
 		switch index := uint64(n + 1); term {
@@ -20,14 +21,16 @@ func entriesOf(terms string) (entries []*raft.Log) {
 		case 'b':
 			entries = append(entries, &raft.Log{Index: index, Term: 2, Type: raft.LogBarrier})
 		default:
-			entries = append(entries, &raft.Log{Index: index, Term: uint64(term - '0'), Data: fmt.Appendf(nil, "%d in %c", index, term)})
+			entries = append(entries,
+				&raft.Log{Index: index, Term: uint64(term - '0'), Data: fmt.Appendf(nil, "%d in %c", index, term)})
 		}
 	}
 	return entries
 }
 
-// The newest snapshot ends with entry 6 in term 2. If it is from the leader, the process may have been killed at any step of its
-// installation: it is written, then finished, then restored, then the replaced entries are deleted, and then a checkpoint follows.
+// The newest snapshot ends with entry 6 in term 2. If it is from the leader, the process may have been killed at any
+// step of its installation: it is written, then finished, then restored, then the replaced entries are deleted, and
+// then a checkpoint follows.
 func TestStartAppliesOnlyCommittedEntries(t *testing.T) {
 	for name, test := range map[string]struct {
 		checkpoint, log string
@@ -56,7 +59,8 @@ func TestStartAppliesOnlyCommittedEntries(t *testing.T) {
 			want.ApplyBatch(slices.Concat(entriesOf(test.checkpoint), entriesOf(test.want)))
 			skipSnapshot, err := recoverState(storageWith(t, entriesOf(test.log), !test.unfinished), machine)
 			if err != nil || skipSnapshot == test.wantRestore || !slices.Equal(machine.Entries(), want.Entries()) {
-				t.Errorf("got the state %q and restore %t, %v; want %q and %t", machine.Entries(), !skipSnapshot, err, want.Entries(), test.wantRestore)
+				t.Errorf("got the state %q and restore %t, %v; want %q and %t", machine.Entries(), !skipSnapshot, err,
+					want.Entries(), test.wantRestore)
 			}
 		})
 	}
@@ -71,7 +75,9 @@ func storageWith(t *testing.T, entries []*raft.Log, finishSnapshot bool) Storage
 		}
 	}
 	log := slog.New(slog.DiscardHandler)
-	config := raftlog.Config{DataDir: t.TempDir(), RaftID: "n1", New: true, OnFailure: must, Logger: log, RaftLogger: RaftLogger(log)}
+	config := raftlog.Config{
+		DataDir: t.TempDir(), RaftID: "n1", New: true, OnFailure: must, Logger: log, RaftLogger: RaftLogger(log),
+	}
 	store, err := raftlog.Open(config)
 	must(err)
 	must(store.Log().StoreLogs(entries))

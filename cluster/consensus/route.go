@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// route is the way of a request to the leader. A node that the leader can't reach sends its requests through another node.
+// route is the way of a request to the leader.
+// A node that the leader can't reach sends its requests through another node.
 type route struct {
 	leader string // Raft id; "" if no leader can be reached
 	via    string // Raft id of the node that relays the request; "" if it is sent directly
@@ -31,18 +32,19 @@ const (
 	// routeTimeout is how long they may take to respond, before the multiplier.
 	routeTimeout = 500 * time.Millisecond
 
-	// faultDelay is how long a fault between this node and one leader must last before it is reported, before the multiplier.
-	// Every change of the leader looks like such a fault for a moment: this node follows nobody, although another node leads.
+	// faultDelay is how long a fault between this node and one leader must last before it is reported, before the
+	// multiplier. Every change of the leader looks like such a fault for a moment: this node follows nobody, although
+	// another node leads.
 	faultDelay = workaround.HeartbeatTimeout
 
-	// Requests to the leader must fail for routeWarningDelay before the node logs it. The reason may change with every node
-	// that stops, and is logged every routeWarningInterval at most.
+	// Requests to the leader must fail for routeWarningDelay before the node logs it. The reason may change with every
+	// node that stops, and is logged every routeWarningInterval at most.
 	routeWarningDelay    = 2 * time.Second
 	routeWarningInterval = 10 * time.Second
 )
 
-// routeWatcher finds out how requests reach the leader. Raft only knows a leader that reaches this node. It is used by one
-// goroutine.
+// routeWatcher finds out how requests reach the leader. Raft only knows a leader that reaches this node.
+// It is used by one goroutine.
 type routeWatcher struct {
 	*Node
 
@@ -77,8 +79,8 @@ func (w *routeWatcher) run(ctx context.Context) {
 	}
 }
 
-// check reads the status of the leader, or asks all nodes if the leader is failing. It returns false if it has learned nothing: the
-// leader has missed a single request, and its response may be late.
+// check reads the status of the leader, or asks all nodes if the leader is failing. It returns false if it has learned
+// nothing: the leader has missed a single request, and its response may be late.
 func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderView, ok bool) {
 	if leader != w.follows {
 		w.follows, w.failing, w.found = leader, time.Time{}, ""
@@ -117,8 +119,9 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 	return view, true
 }
 
-// chooseRoute returns the way to the leader with the highest term. A node can relay requests if it has had contact with the leader
-// after the leader began to fail for this node. Otherwise the leader may have crashed, and the other node has not noticed it yet.
+// chooseRoute returns the way to the leader with the highest term. A node can relay requests if it has had contact with
+// the leader after the leader began to fail for this node. Otherwise the leader may have crashed, and the other node
+// has not noticed it yet.
 func chooseRoute(members peer.View, self string, failing time.Time) (best route) {
 	var term uint64
 	for _, e := range members.Filter(peer.Entry.Responds) {
@@ -131,8 +134,9 @@ func chooseRoute(members peer.View, self string, failing time.Time) (best route)
 		if r.leader == "" || r.leader == self || r.via == self || !reachesLeader {
 			continue
 		}
-		// The direct way comes first. Of the others it is always the same one, so that the way does not change needlessly.
-		if best.leader == "" || st.Term > term || st.Term == term && r.via < best.via {
+		// The direct way comes first. Of the others it is always the same one, so that the way does not change
+		// needlessly.
+		if best.leader == "" || st.Term > term || (st.Term == term && r.via < best.via) {
 			best, term = r, st.Term
 		}
 	}
@@ -162,8 +166,8 @@ func (w *routeWatcher) logView(view leaderView) {
 	}
 }
 
-// describeFault returns what is wrong between this node and the leader, or "". The parameter follows is the leader that this
-// node follows, if any.
+// describeFault returns what is wrong between this node and the leader, or "".
+// The parameter follows is the leader that this node follows, if any.
 func (w *routeWatcher) describeFault(follows string, r route) string {
 	leader := w.peers.LabelOf(r.leader)
 	switch {

@@ -116,7 +116,8 @@ func TestFirewallBetweenTheLeaderAndAnotherNode(t *testing.T) {
 	})
 }
 
-// During a transfer, the next leader follows nobody while the previous one still leads. It must not refuse watches for that.
+// During a transfer, the next leader follows nobody while the previous one still leads.
+// It must not refuse watches for that.
 func TestChangeOfTheLeaderIsNoNetworkFault(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
@@ -137,7 +138,8 @@ func TestChangeOfTheLeaderIsNoNetworkFault(t *testing.T) {
 	})
 }
 
-// A node that sends its own requests through another node does not do so with requests of others. They could go in circles.
+// A node that sends its own requests through another node does not do so with requests of others.
+// They could go in circles.
 func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
@@ -147,7 +149,8 @@ func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 		w.Disconnect(cutOff.config.Name, leader.config.Name)
 		cutOff.waitForError(cutOff.FollowError, "through "+between.config.Name)
 		request := relayed{name: string(callReadIndex)}
-		if _, err := callRelay.Call(testContext(t), between.peers, cutOff.RaftID(), request); !errors.Is(err, fault.ErrNotLeader) {
+		if _, err := callRelay.Call(testContext(t), between.peers, cutOff.RaftID(), request); !errors.Is(err,
+			fault.ErrNotLeader) {
 			t.Errorf("a node without a connection to the leader returned %v, want ErrNotLeader", err)
 		}
 		if _, err := callRelay.Call(testContext(t), cutOff.peers, between.RaftID(), request); err != nil {
@@ -156,7 +159,8 @@ func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 	})
 }
 
-// The other node has had contact with the leader after the check began. That does not show that the leader is still running.
+// The other node has had contact with the leader after the check began.
+// That does not show that the leader is still running.
 func TestLeaderThatStopsDuringACheckIsNotReachedThroughAnotherNode(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {

@@ -15,8 +15,8 @@ type freshness struct {
 	target atomic.Uint64             // the newest read index
 }
 
-// Age returns an upper bound of the age of this node's state: every write that was acknowledged before then is applied. It
-// returns false if the node has not caught up since its start.
+// Age returns an upper bound of the age of this node's state: every write that was acknowledged before then is applied.
+// It returns false if the node has not caught up since its start.
 func (n *Node) Age() (age time.Duration, ok bool) {
 	asked := n.reads.asked.Load()
 	if asked == nil || n.membership.Removed() != nil {
@@ -25,8 +25,8 @@ func (n *Node) Age() (age time.Duration, ok bool) {
 	return time.Since(*asked), true
 }
 
-// TargetIndex returns the index that this node must apply to have caught up since its start. It is 0 if the node has caught up
-// or does not know the index yet.
+// TargetIndex returns the index that this node must apply to have caught up since its start. It is 0 if the node has
+// caught up or does not know the index yet.
 func (n *Node) TargetIndex() uint64 {
 	if _, caughtUp := n.Age(); caughtUp {
 		return 0

@@ -56,15 +56,16 @@ func (n *Node) Problem() error {
 }
 
 const (
-	// diskProbeInterval is how often a node syncs its disk. Otherwise an idle node would not notice that the disk is slow or hangs.
+	// diskProbeInterval is how often a node syncs its disk.
+	// Otherwise an idle node would not notice that the disk is slow or hangs.
 	diskProbeInterval = 30 * time.Second
 
 	// slowSync is the limit for the average write, before the multiplier. A vote needs two within the election timeout.
 	slowSync = workaround.ElectionTimeout / 2
 )
 
-// MeasureDisk returns how long the disk takes to store a write. It returns 0 if the disk is full, because after a failed write the
-// process exits.
+// MeasureDisk returns how long the disk takes to store a write. It returns 0 if the disk is full, because after a
+// failed write the process exits.
 func (n *Node) MeasureDisk(ctx context.Context) (time.Duration, error) {
 	if n.config.Disk().Low {
 		return 0, nil
@@ -74,7 +75,8 @@ func (n *Node) MeasureDisk(ctx context.Context) (time.Duration, error) {
 	return time.Since(start), err
 }
 
-// probeDisk keeps a moving average of the time of a write, until ctx ends. So neither one slow write nor one fast write decides.
+// probeDisk keeps a moving average of the time of a write, until ctx ends.
+// So neither one slow write nor one fast write decides.
 func (n *Node) probeDisk(ctx context.Context) {
 	limit, average := n.Scaled(slowSync), time.Duration(0)
 	for pause := diskProbeInterval; concurrent.Sleep(ctx, pause); {
@@ -88,8 +90,8 @@ func (n *Node) probeDisk(ctx context.Context) {
 	}
 }
 
-// WriteError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do. It does not
-// ask other nodes; what it returns may be a second old.
+// WriteError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do. It
+// does not ask other nodes; what it returns may be a second old.
 func (n *Node) WriteError() error {
 	if err := n.membership.Removed(); err != nil {
 		return err
@@ -118,8 +120,8 @@ func (n *Node) leaderWriteError() error {
 	return err
 }
 
-// noLeaderError returns the error of a request that no leader has handled. The reason is [Node.WriteError]. If that does not
-// explain it, the error says only what no leader has done.
+// noLeaderError returns the error of a request that no leader has handled. The reason is [Node.WriteError]. If that
+// does not explain it, the error says only what no leader has done.
 func noLeaderError(reason error, missing string) error {
 	if errors.Is(reason, fault.ErrNoLeader) {
 		return reason
@@ -137,7 +139,8 @@ func (n *Node) FollowError() error {
 		return fmt.Errorf("%w: %s", fault.ErrNotReady, text)
 	}
 	if err := n.config.Stalls.Err(); err != nil {
-		// Not a [fault.ErrNotReady], which would end the watches. If the others can take writes without this node, it exits soon.
+		// Not a [fault.ErrNotReady], which would end the watches.
+		// If the others can take writes without this node, it exits soon.
 		return fmt.Errorf("%w: check the disk of this node", err)
 	}
 	if leader != "" {
@@ -146,8 +149,8 @@ func (n *Node) FollowError() error {
 	return cmp.Or(n.WriteError(), n.describeNoLeader("", nil))
 }
 
-// describeNoLeader returns the error of requests that find no leader. The parameter follows is the leader that this node
-// follows, if any. The members are nil if they have not been asked yet.
+// describeNoLeader returns the error of requests that find no leader. The parameter follows is the leader that this
+// node follows, if any. The members are nil if they have not been asked yet.
 func (n *Node) describeNoLeader(follows string, members peer.View) error {
 	voters := n.peers.Voters()
 	switch {

@@ -25,7 +25,8 @@ func TestWriteErrorNamesTheNodesThatDoNotRespond(t *testing.T) {
 		stopped.stop()
 		leader.stop()
 		left.waitForError(left.WriteError, "1 of 3 voters seen",
-			"no response from "+min(leader.config.Name, stopped.config.Name), max(leader.config.Name, stopped.config.Name)+" (", "2 voters")
+			"no response from "+min(leader.config.Name, stopped.config.Name),
+			max(leader.config.Name, stopped.config.Name)+" (", "2 voters")
 		want := left.WriteError().Error()
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
@@ -99,7 +100,8 @@ func TestIdleNodeNoticesASlowOrHangingDisk(t *testing.T) {
 			time.Sleep(diskProbeInterval + 10*time.Second)
 			for range 60 {
 				if time.Sleep(time.Second); (n.Problem() != nil) != test.wantProblem {
-					t.Fatalf("syncs take %d ms, and the problem is %v, want one: %t", test.milliseconds, n.Problem(), test.wantProblem)
+					t.Fatalf("syncs take %d ms, and the problem is %v, want one: %t", test.milliseconds, n.Problem(),
+						test.wantProblem)
 				}
 			}
 		})

@@ -79,7 +79,10 @@ func (p *fakeVoters) transferred() []string {
 func runStepDownMonitor(t *testing.T, f func(p *fakeVoters, r *stepDownMonitor)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakeVoters{leader: "n1", unableToLead: map[string]bool{}, down: map[string]bool{}}
-		r := &stepDownMonitor{cluster: p, checkCanLead: p.checkCanLead, log: slog.New(slog.DiscardHandler), refused: make(chan struct{}, 1)}
+		r := &stepDownMonitor{
+			cluster: p, checkCanLead: p.checkCanLead, log: slog.New(slog.DiscardHandler),
+			refused: make(chan struct{}, 1),
+		}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { r.run(ctx) })

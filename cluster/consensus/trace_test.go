@@ -37,12 +37,14 @@ func TestEachWriteOfABatchContinuesItsOwnTrace(t *testing.T) {
 			ctx, _ := tracer.Start(t.Context(), name)
 			return commandOf(name).traced(ctx)
 		}
-		batch := follower.forwards.enqueue(traced("a"), commandOf("untraced"), traced(clustertest.NewerPrefix), traced("b"))
+		batch := follower.forwards.enqueue(traced("a"), commandOf("untraced"), traced(clustertest.NewerPrefix),
+			traced("b"))
 		for _, p := range batch {
 			_, _ = follower.forwards.await(testContext(t), p)
 		}
 		time.Sleep(time.Second)
-		if got, want := leader.machine.Entries(), []string{clustertest.CommandPrefix + "a\nuntraced\nb"}; !slices.Equal(got, want) {
+		if got, want := leader.machine.Entries(),
+			[]string{clustertest.CommandPrefix + "a\nuntraced\nb"}; !slices.Equal(got, want) {
 			t.Errorf("the log has %q, want %q without trace context", got, want)
 		}
 		paths := map[string]string{} // by span ID
@@ -59,7 +61,8 @@ func TestEachWriteOfABatchContinuesItsOwnTrace(t *testing.T) {
 		}
 		slices.Sort(got)
 		want := []string{
-			"/a/propose ", "/a/propose/apply ", "/a/propose/commit ", "/b/propose ", "/b/propose/apply ", "/b/propose/commit ",
+			"/a/propose ", "/a/propose/apply ", "/a/propose/commit ", "/b/propose ", "/b/propose/apply ",
+			"/b/propose/commit ",
 			fmt.Sprintf("/%s/propose node_too_old", clustertest.NewerPrefix),
 		}
 		if !slices.Equal(got, want) {

@@ -34,8 +34,9 @@ func (n *Node) initTransfers() {
 	callTransfer.Handle(n.peers, n.handleTransfer)
 }
 
-// RequestTransfer makes the voter with a Raft id the leader, or any other voter for "", and returns its name. It can be called on any
-// node. The error is [fault.ErrNodeNotFound], [fault.ErrConflict] if the node can't become the leader, or one of [Node.CallLeader].
+// RequestTransfer makes the voter with a Raft id the leader, or any other voter for "", and returns its name. It can be
+// called on any node. The error is [fault.ErrNodeNotFound], [fault.ErrConflict] if the node can't become the leader, or
+// one of [Node.CallLeader].
 func (n *Node) RequestTransfer(ctx context.Context, to string) (leader string, err error) {
 	return callTransfer.Send(ctx, n.CallLeaderIdempotent, to)
 }
@@ -48,14 +49,14 @@ func (n *Node) handleTransfer(ctx context.Context, to string) (leader string, er
 	return n.peers.NameOf(to), n.transferToVoter(ctx, to, reason)
 }
 
-// TransferToAny transfers the leadership of this node to another voter, and returns its name. The reason is for the events. The error
-// is [fault.ErrNotLeader], [fault.ErrConflict] or [fault.ErrTimeout].
+// TransferToAny transfers the leadership of this node to another voter, and returns its name. The reason is for the
+// events. The error is [fault.ErrNotLeader], [fault.ErrConflict] or [fault.ErrTimeout].
 func (n *Node) TransferToAny(ctx context.Context, reason string) (leader string, err error) {
 	return n.transferLeadership(ctx, n.transferCandidates(n.peers.View()), reason)
 }
 
-// StepDown transfers the leadership to another voter, if this node is the leader. Call it before [Node.Stop], so that the
-// cluster needs no election timeout.
+// StepDown transfers the leadership to another voter, if this node is the leader. Call it before [Node.Stop], so that
+// the cluster needs no election timeout.
 func (n *Node) StepDown(ctx context.Context) {
 	candidates := n.transferCandidates(n.peers.View())
 	if !n.IsLeader() || len(candidates) == 0 {
@@ -80,8 +81,8 @@ func (n *Node) transferToVoter(ctx context.Context, raftID, reason string) error
 	return err
 }
 
-// transferCandidates returns the other voters that run. The healthy ones come first, and among them those with the longest logs,
-// because they can take over soonest.
+// transferCandidates returns the other voters that run. The healthy ones come first, and among them those with the
+// longest logs, because they can take over soonest.
 func (n *Node) transferCandidates(members peer.View) peer.View {
 	others := members.Filter(func(e peer.Entry) bool { return e.Voter && e.RaftID != n.id && !e.Unreachable() && !e.Status.Stopping })
 	slices.SortStableFunc(others, func(a, b peer.Entry) int { return cmp.Compare(b.Status.LastIndex, a.Status.LastIndex) })
@@ -162,8 +163,8 @@ func (n *Node) awaitLeader(ctx context.Context, id string) error {
 }
 
 // transferLock keeps new entries away from Raft during a transfer of the leadership, and lets the entries in progress
-// finish. Otherwise Raft would report an entry as lost that the next leader may commit. An entry that is refused goes to the
-// next leader.
+// finish. Otherwise Raft would report an entry as lost that the next leader may commit.
+// An entry that is refused goes to the next leader.
 type transferLock struct {
 	locked    atomic.Bool
 	appending *semaphore.Weighted // each entry holds 1
@@ -173,7 +174,8 @@ func newTransferLock() *transferLock {
 	return &transferLock{appending: semaphore.NewWeighted(math.MaxInt64)}
 }
 
-// beginAppend reports whether an entry may be appended. The caller must then call endAppend when the entry has a result.
+// beginAppend reports whether an entry may be appended.
+// The caller must then call endAppend when the entry has a result.
 func (l *transferLock) beginAppend() bool {
 	if !l.appending.TryAcquire(1) {
 		return false

@@ -50,7 +50,8 @@ func TestTransferWaitsForAnotherTransferUntilItsContextEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		began := time.Now()
-		if _, err := m.transferLeadership(ctx, nil, ""); !errors.Is(err, fault.ErrTimeout) || time.Since(began) != time.Second {
+		if _, err := m.transferLeadership(ctx, nil, ""); !errors.Is(err, fault.ErrTimeout) ||
+			time.Since(began) != time.Second {
 			t.Errorf("after %v: %v, want ErrTimeout after 1s", time.Since(began), err)
 		}
 		if !m.transfers.lock.beginAppend() {

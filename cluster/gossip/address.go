@@ -13,9 +13,9 @@ import (
 // resolveInterval is how often the name in [Config.Advertise] is resolved, and how long that may take.
 const resolveInterval = 2 * time.Second
 
-// advertiser runs gossip with the current IP address of [Config.Advertise]. Memberlist takes no name, and can't change its
-// address while it runs. The name of a new container is often unknown at first, or still has the address of the last one.
-// It is used by one goroutine at a time.
+// advertiser runs gossip with the current IP address of [Config.Advertise]. Memberlist takes no name, and can't change
+// its address while it runs. The name of a new container is often unknown at first, or still has the address of the
+// last one. It is used by one goroutine at a time.
 type advertiser struct {
 	*Gossip
 
@@ -23,8 +23,8 @@ type advertiser struct {
 	warned  bool
 }
 
-// Start opens the gossip port, or does so later if the name in [Config.Advertise] can't be resolved yet. Errors after Start has
-// returned go to fail. Call it once.
+// Start opens the gossip port, or does so later if the name in [Config.Advertise] can't be resolved yet. Errors after
+// Start has returned go to fail. Call it once.
 func (g *Gossip) Start(ctx context.Context, membership Membership, fail func(error)) error {
 	g.membership = membership
 	if g.config.Advertise == "" {
@@ -45,13 +45,15 @@ func (g *Gossip) Start(ctx context.Context, membership Membership, fail func(err
 	return nil
 }
 
-// Stop tells the other nodes that this one leaves, and closes the port. It can be called more than once, and without a start.
+// Stop tells the other nodes that this one leaves, and closes the port.
+// It can be called more than once, and without a start.
 func (g *Gossip) Stop() error {
 	g.stopAdvertiser() // It must not open the port again.
 	return g.leave()
 }
 
-// update resolves the name, and starts gossip again if its address has changed. A name that can't be resolved changes nothing.
+// update resolves the name, and starts gossip again if its address has changed.
+// A name that can't be resolved changes nothing.
 func (a *advertiser) update(ctx context.Context) error {
 	resolving, cancel := context.WithTimeout(ctx, resolveInterval)
 	defer cancel()

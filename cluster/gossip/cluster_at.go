@@ -9,9 +9,9 @@ import (
 
 // clusterAt returns the cluster of the node that responds at a gossip address, or "" if that node has none.
 //
-// The list of nodes can't tell this. It has whatever any node has sent, and the address may be that of a load balancer, which no
-// node advertises. Memberlist does not say from whom it has received a state either. So a second memberlist without a port
-// makes this one exchange, and takes no nodes from it.
+// The list of nodes can't tell this. It has whatever any node has sent, and the address may be that of a load balancer,
+// which no node advertises. Memberlist does not say from whom it has received a state either. So a second memberlist
+// without a port makes this one exchange, and takes no nodes from it.
 func (g *Gossip) clusterAt(address string) (string, error) {
 	query := &clusterQuery{gossipDelegate: gossipDelegate{g}}
 	config := g.memberlistConfig()
@@ -26,7 +26,8 @@ func (g *Gossip) clusterAt(address string) (string, error) {
 	return query.response, err
 }
 
-// clusterQuery is the transport and the delegates of the memberlist of [Gossip.clusterAt]. It can only open TCP connections.
+// clusterQuery is the transport and the delegates of the memberlist of [Gossip.clusterAt].
+// It can only open TCP connections.
 type clusterQuery struct {
 	gossipDelegate
 	response string

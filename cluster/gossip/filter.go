@@ -13,23 +13,24 @@ import (
 )
 
 const (
-	// maxUnlisted limits the nodes in the gossip of a member that are not in its configuration. It needs them only to learn that
-	// it was removed. A low limit keeps forged nodes from filling the gossip of a node that joins.
+	// maxUnlisted limits the nodes in the gossip of a member that are not in its configuration. It needs them only to
+	// learn that it was removed. A low limit keeps forged nodes from filling the gossip of a node that joins.
 	maxUnlisted = 8
 
-	// forgetAfter is how long a node that is gone and is no member counts for the limits. Memberlist keeps it about as long.
+	// forgetAfter is how long a node that is gone and is no member counts for the limits.
+	// Memberlist keeps it about as long.
 	forgetAfter = time.Minute
 )
 
 // errNotMember is why gossip ignores a node.
 var errNotMember = errors.New("the node is not a member of this cluster")
 
-// memberFilter keeps the gossip of a member to its own cluster. Otherwise two clusters that know one address of each other
-// would merge their lists of nodes. Memberlist calls it with its lock held, so it must not call memberlist.
+// memberFilter keeps the gossip of a member to its own cluster. Otherwise two clusters that know one address of each
+// other would merge their lists of nodes. Memberlist calls it with its lock held, so it must not call memberlist.
 type memberFilter struct{ g *Gossip }
 
-// NotifyAlive refuses nodes of other clusters, nodes without a cluster, and what [Gossip.accepts] refuses. A node without
-// a cluster accepts nodes of any cluster.
+// NotifyAlive refuses nodes of other clusters, nodes without a cluster, and what [Gossip.accepts] refuses. A node
+// without a cluster accepts nodes of any cluster.
 func (f memberFilter) NotifyAlive(node *memberlist.Node) error {
 	m, own := decodeNode(node), f.g.Self().ClusterID
 	if err := f.checkCluster(node); err != nil {
@@ -39,14 +40,14 @@ func (f memberFilter) NotifyAlive(node *memberlist.Node) error {
 		return err
 	}
 	valid := m.Name != "" && len(node.Meta) <= maxMeta && len(node.Name) <= maxMeta
-	if node.Name == f.g.raftID || valid && (own == "" || m.ClusterID == own) && f.g.accepts(m) {
+	if node.Name == f.g.raftID || (valid && (own == "" || m.ClusterID == own) && f.g.accepts(m)) {
 		return nil
 	}
 	return errNotMember
 }
 
-// NotifyMerge fails the exchange with a node that only knows members of other clusters. One of them is not enough for that:
-// a new node that knows two clusters must be able to talk to both.
+// NotifyMerge fails the exchange with a node that only knows members of other clusters. One of them is not enough for
+// that: a new node that knows two clusters must be able to talk to both.
 func (f memberFilter) NotifyMerge(nodes []*memberlist.Node) error {
 	var refusal error
 	for _, node := range nodes {

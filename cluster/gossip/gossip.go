@@ -1,5 +1,5 @@
-// Package gossip finds the other nodes and their addresses, with hashicorp/memberlist. What it knows is only a hint, and no sign of
-// life: see [peer.Table] for that.
+// Package gossip finds the other nodes and their addresses, with hashicorp/memberlist. What it knows is only a hint,
+// and no sign of life: see [peer.Table] for that.
 //
 // This package is part of the Muster server. It is not a stable API.
 package gossip
@@ -38,8 +38,8 @@ type Config struct {
 	Resolve   func(context.Context, string) ([]netip.AddrPort, error) // replaces [Resolve] for Advertise, in tests
 }
 
-// Membership decides what gossip believes, because a packet does not prove its sender. Its methods are called concurrently, and must
-// not wait for other nodes.
+// Membership decides what gossip believes, because a packet does not prove its sender. Its methods are called
+// concurrently, and must not wait for other nodes.
 type Membership interface {
 	// AcceptsNode reports whether a message about another node may be accepted.
 	AcceptsNode(peer.Info) bool
@@ -76,8 +76,8 @@ type knownNode struct {
 	hidden bool      // see [Gossip.forget]
 }
 
-// Gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two nodes
-// may have the same name. Its methods can be called concurrently, unless they say otherwise.
+// Gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two
+// nodes may have the same name. Its methods can be called concurrently, unless they say otherwise.
 type Gossip struct {
 	Connections *peer.Limit   // accepted over TCP
 	Refusals    atomic.Uint64 // of messages about nodes that are no members
@@ -90,7 +90,8 @@ type Gossip struct {
 	tls        *auth.NodeDir       // nil if the node is insecure
 	keyring    *memberlist.Keyring // empty unless gossip is encrypted
 
-	// list is nil while gossip does not run; see [advertiser]. A start and SetCluster hold starting, so that no update is lost.
+	// list is nil while gossip does not run; see [advertiser].
+	// A start and SetCluster hold starting, so that no update is lost.
 	list           atomic.Pointer[memberlist.Memberlist]
 	starting       sync.Mutex
 	startedAt      atomic.Pointer[time.Time] // nil before the first start
@@ -108,8 +109,8 @@ const (
 	// gossipTimeout limits an exchange over TCP. It can't be cancelled, so a stop may have to wait for it.
 	gossipTimeout = 2 * time.Second
 
-	// pushPullInterval is how often two nodes exchange all that they know. This repeats updates that were refused, such as
-	// the new address of a node that seemed to be alive at the old one.
+	// pushPullInterval is how often two nodes exchange all that they know. This repeats updates that were refused, such
+	// as the new address of a node that seemed to be alive at the old one.
 	pushPullInterval = 5 * time.Second
 
 	// leaveTimeout limits how long a stop waits until other nodes are told of it.
@@ -118,8 +119,8 @@ const (
 
 var errGossipStopped = errors.New("gossip does not run on this node")
 
-// New returns the gossip of a node, which has not started. It is encrypted unless tls is nil. New fails if the description of the
-// node is too large.
+// New returns the gossip of a node, which has not started. It is encrypted unless tls is nil. New fails if the
+// description of the node is too large.
 func New(c Config, self peer.Info, tls *auth.NodeDir, log *slog.Logger) (*Gossip, error) {
 	joined := self
 	joined.ClusterID = strings.Repeat("0", ulid.EncodedSize)
@@ -208,8 +209,8 @@ func (g *Gossip) RunningFor() (time.Duration, bool) {
 	return 0, false
 }
 
-// Nodes returns the nodes that memberlist lists, this one included, without members of other clusters. They are sorted by
-// their Raft ids.
+// Nodes returns the nodes that memberlist lists, this one included, without members of other clusters.
+// They are sorted by their Raft ids.
 func (g *Gossip) Nodes() []peer.Info {
 	members := []*memberlist.Node{{Name: g.raftID}}
 	if list := g.list.Load(); list != nil {
@@ -240,8 +241,8 @@ func (g *Gossip) Lists(raftID string) bool {
 	return slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.RaftID == raftID })
 }
 
-// Repair stores what a member has reported about itself, and contacts it if gossip lacks it or had something else. A contact alone
-// would not undo a forged message, because memberlist reports only what is new to it.
+// Repair stores what a member has reported about itself, and contacts it if gossip lacks it or had something else. A
+// contact alone would not undo a forged message, because memberlist reports only what is new to it.
 func (g *Gossip) Repair(member peer.Info) {
 	if known, _ := g.Node(member.RaftID); g.Lists(member.RaftID) && reflect.DeepEqual(known, member) {
 		return

@@ -19,19 +19,21 @@ import (
 )
 
 const (
-	// The pause before the addresses in Config.Join are contacted again: short while this node is alone or has no cluster, long to
-	// find nodes again that gossip has lost in a long partition. Memberlist does not do this.
+	// The pause before the addresses in Config.Join are contacted again: short while this node is alone or has no
+	// cluster, long to find nodes again that gossip has lost in a long partition. Memberlist does not do this.
 	shortJoinPause = 250 * time.Millisecond
 	longJoinPause  = 10 * time.Second
 
 	// joinWarningDelay is how long a node may be alone before it logs a warning.
 	joinWarningDelay = 5 * time.Second
 
-	// firstJoinWait is how long a new node waits for the responses of all join addresses before it decides which cluster to join.
+	// firstJoinWait is how long a new node waits for the responses of all join addresses before it decides which
+	// cluster to join.
 	firstJoinWait = time.Second
 )
 
-// JoinNames reports whether a member of a cluster responds at a join address. It is only updated while this node has no cluster.
+// JoinNames reports whether a member of a cluster responds at a join address.
+// It is only updated while this node has no cluster.
 func (g *Gossip) JoinNames(clusterID string) bool {
 	return slices.ContainsFunc(g.config.Join, func(address string) bool {
 		clusters, ok := g.joinClusters.Load(address)
@@ -81,7 +83,8 @@ func describeFailures(failures []joinFailure) string {
 	return strings.Join(texts, "; ")
 }
 
-// warnUnresolved logs names that can't be resolved, once until they can be resolved. Names that were logged are in the map.
+// warnUnresolved logs names that can't be resolved, once until they can be resolved.
+// Names that were logged are in the map.
 func (g *Gossip) warnUnresolved(failures []joinFailure, logged map[string]bool) {
 	unresolved := map[string]bool{}
 	for _, f := range failures {
@@ -127,8 +130,8 @@ func (g *Gossip) joinGossip(ctx context.Context) []joinFailure {
 	return slices.Concat(failures...)
 }
 
-// contact joins the gossip of the node at an IP address, unless gossip knows it. While this node has no cluster, it also
-// returns the cluster of that node.
+// contact joins the gossip of the node at an IP address, unless gossip knows it. While this node has no cluster, it
+// also returns the cluster of that node.
 func (g *Gossip) contact(endpoint string) (clusterID string, err error) {
 	if !slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.GossipAddr == endpoint }) {
 		err = g.Join(endpoint)
@@ -140,7 +143,8 @@ func (g *Gossip) contact(endpoint string) (clusterID string, err error) {
 	return g.clusterAt(endpoint)
 }
 
-// Resolve returns all IP addresses of a host:port. An empty host stands for all interfaces. The error names the address.
+// Resolve returns all IP addresses of a host:port. An empty host stands for all interfaces.
+// The error names the address.
 func Resolve(ctx context.Context, address string) ([]netip.AddrPort, error) {
 	host, portText, err := net.SplitHostPort(address)
 	if err != nil {
@@ -161,8 +165,8 @@ func Resolve(ctx context.Context, address string) ([]netip.AddrPort, error) {
 	return endpoints, nil
 }
 
-// AwaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new node must not take the first
-// cluster that it finds for the only one.
+// AwaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new node must not take the
+// first cluster that it finds for the only one.
 func (g *Gossip) AwaitFirstJoin(ctx context.Context) {
 	for start := time.Now(); len(g.config.Join) > 0 && g.joinFailures.Load() == nil && time.Since(start) < firstJoinWait; {
 		if !concurrent.Sleep(ctx, firstJoinWait/100) {

@@ -27,8 +27,11 @@ func TestResolve(t *testing.T) {
 			t.Errorf("localhost is resolved to %v, want loopback addresses", got)
 		}
 	}
-	for _, address := range []string{"", "nowhere", "127.0.0.1:", "127.0.0.1:http", "127.0.0.1:65536", "127.0.0.1:-1", "::1:7302"} {
-		if got, err := Resolve(t.Context(), address); err == nil || !strings.Contains(err.Error(), strconv.Quote(address)) {
+	for _, address := range []string{
+		"", "nowhere", "127.0.0.1:", "127.0.0.1:http", "127.0.0.1:65536", "127.0.0.1:-1", "::1:7302",
+	} {
+		if got, err := Resolve(t.Context(), address); err == nil ||
+			!strings.Contains(err.Error(), strconv.Quote(address)) {
 			t.Errorf("%q is %v (%v), want an error that names the address", address, got, err)
 		}
 	}

@@ -55,12 +55,13 @@ func (g *Gossip) create(config *memberlist.Config) (*memberlist.Memberlist, erro
 	return memberlist.Create(config)
 }
 
-// guardedTransport keeps from memberlist what it can't handle safely. It limits the number of accepted connections. On an insecure node,
-// it checks the size of messages; see [isPlainPacket].
+// guardedTransport keeps from memberlist what it can't handle safely. It limits the number of accepted connections. On
+// an insecure node, it checks the size of messages; see [isPlainPacket].
 //
-// On a secure node, it has mutual TLS on TCP, and drops UDP packets of another version of memberlist's encryption than the current
-// one. The keys alone are not enough. Memberlist v0.7.0 does not authenticate the version, and panics if it gets one of its own
-// messages with the old version. It also sends such a message to every unauthenticated client that connects.
+// On a secure node, it has mutual TLS on TCP, and drops UDP packets of another version of memberlist's encryption than
+// the current one. The keys alone are not enough. Memberlist v0.7.0 does not authenticate the version, and panics if it
+// gets one of its own messages with the old version. It also sends such a message to every unauthenticated client that
+// connects.
 type guardedTransport struct {
 	memberlist.Transport
 	tls         *auth.NodeDir // nil if the node is insecure
@@ -132,8 +133,9 @@ func relay[T any](from <-chan T, to chan<- T, convert func(T) (T, bool)) func(co
 	}
 }
 
-// isPlainPacket reports whether a packet of an insecure node is not compressed, and has all the bytes that it announces. Memberlist v0.7.0
-// allocates what a message announces, up to 4 GiB, and decompresses up to 40 MiB. A secure node authenticates messages first.
+// isPlainPacket reports whether a packet of an insecure node is not compressed, and has all the bytes that it
+// announces. Memberlist v0.7.0 allocates what a message announces, up to 4 GiB, and decompresses up to 40 MiB. A secure
+// node authenticates messages first.
 func isPlainPacket(b []byte) bool {
 	switch {
 	case len(b) < 2 || b[0] == compressedMessage:
@@ -158,7 +160,8 @@ func isPlainPacket(b []byte) bool {
 	}
 }
 
-// streamFields has all fields of the messages that memberlist sends over TCP: a ping, a list of nodes, and a message of its user.
+// streamFields has all fields of the messages that memberlist sends over TCP: a ping, a list of nodes, and a message of
+// its user.
 type streamFields struct {
 	Nodes, UserStateLen, UserMsgLen             uint64
 	SeqNo, SourcePort, Port, Incarnation, State uint64
@@ -167,7 +170,8 @@ type streamFields struct {
 	Join                                        bool
 }
 
-// checkedConn is an accepted connection of an insecure node. It checks a message before memberlist reads it; see [isPlainPacket].
+// checkedConn is an accepted connection of an insecure node.
+// It checks a message before memberlist reads it; see [isPlainPacket].
 type checkedConn struct {
 	net.Conn
 	message io.Reader // nil until it was checked
@@ -209,8 +213,8 @@ func isPlainStream(r io.Reader) bool {
 	return true
 }
 
-// UpdateKeys makes gossip use the current keys in the TLS directory, of which the first encrypts. The keyring is never empty in
-// between. It must not be called concurrently.
+// UpdateKeys makes gossip use the current keys in the TLS directory, of which the first encrypts. The keyring is never
+// empty in between. It must not be called concurrently.
 func (g *Gossip) UpdateKeys() error {
 	if g.tls == nil {
 		return nil

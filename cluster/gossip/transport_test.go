@@ -92,7 +92,8 @@ func FuzzGossipHeader(f *testing.F) {
 	f.Fuzz(func(t *testing.T, message []byte) {
 		isPlainPacket(message)
 		decodeNode(&memberlist.Node{Meta: message})
-		if got, err := readChecked(message); err == nil && !bytes.Equal(got, message[:min(len(message), maxGossipMessage)]) {
+		if got, err := readChecked(message); err == nil &&
+			!bytes.Equal(got, message[:min(len(message), maxGossipMessage)]) {
 			t.Errorf("memberlist gets %q, want %q", got, message)
 		}
 	})

@@ -28,15 +28,15 @@ const (
 // MaxInitialVoters is the largest number of voters that form a cluster.
 const MaxInitialVoters = 9
 
-// tryBootstrap forms a new cluster when as many voters have met as all of them expect. The one with the lowest Raft id forms
-// it; the others wait. The nodes must be sorted by their Raft ids.
+// tryBootstrap forms a new cluster when as many voters have met as all of them expect. The one with the lowest Raft id
+// forms it; the others wait. The nodes must be sorted by their Raft ids.
 //
-// Gossip is not enough for this decision, because each side of a network partition could form a cluster. So each voter must
-// first store its vote for exactly this cluster, and a data directory votes only once. Two clusters therefore never have a
-// common voter.
+// Gossip is not enough for this decision, because each side of a network partition could form a cluster. So each voter
+// must first store its vote for exactly this cluster, and a data directory votes only once. Two clusters therefore
+// never have a common voter.
 //
-// The voters may also be nodes that have lost their disks, while others still have the data of their cluster. So each voter
-// first listens for a while, and refuses its vote after it has seen a cluster.
+// The voters may also be nodes that have lost their disks, while others still have the data of their cluster. So each
+// voter first listens for a while, and refuses its vote after it has seen a cluster.
 func (m *Manager) tryBootstrap(ctx context.Context, nodes []peer.Info) error {
 	expect := m.gossip.Self().BootstrapExpect
 	voters := slices.DeleteFunc(slices.Clone(nodes), func(n peer.Info) bool {
@@ -57,7 +57,8 @@ func (m *Manager) tryBootstrap(ctx context.Context, nodes []peer.Info) error {
 	return err
 }
 
-// listeningLeft returns how much longer this node must listen for a cluster; see [Config.BootstrapDelay]. Gossip must run for that.
+// listeningLeft returns how much longer this node must listen for a cluster; see [Config.BootstrapDelay].
+// Gossip must run for that.
 func (m *Manager) listeningLeft() time.Duration {
 	if listened, ok := m.gossip.RunningFor(); ok {
 		return m.config.BootstrapDelay - listened
@@ -170,8 +171,8 @@ func (m *Manager) handleVote(_ context.Context, vote bootstrapVote) (rpc.None, e
 	return rpc.None{}, m.storeVote(vote)
 }
 
-// InitCluster forms a new cluster of the nodes that wait for one, whatever number of voters they expect. Only nodes that gossip
-// has found take part, and no read replicas. InitCluster can be called on any of them.
+// InitCluster forms a new cluster of the nodes that wait for one, whatever number of voters they expect. Only nodes
+// that gossip has found take part, and no read replicas. InitCluster can be called on any of them.
 //
 // The error is a [fault.ErrConflict] if this node or one of the others is a member of a cluster, or has seen one. The
 // parameter force forms a new cluster beside those that the nodes have seen.
@@ -220,7 +221,8 @@ func (m *Manager) handleInit(ctx context.Context, force bool) (formed api.InitCl
 	return formed, nil
 }
 
-// setCluster announces the membership by gossip and then stores it, so that the others know a joining node before it is ready.
+// setCluster announces the membership by gossip and then stores it, so that the others know a joining node before it is
+// ready.
 func (m *Manager) setCluster(clusterID string) error {
 	m.gossip.SetCluster(clusterID)
 	if err := m.storeCluster(clusterID); err != nil {

@@ -78,8 +78,9 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 	}
 }
 
-// joinableClusters returns the clusters of those nodes that this node may join. It is not enough that gossip has found a node: this
-// node may have an address that a member of any cluster had before. An operator must have connected the two.
+// joinableClusters returns the clusters of those nodes that this node may join. It is not enough that gossip has found
+// a node: this node may have an address that a member of any cluster had before. An operator must have connected the
+// two.
 func (m *Manager) joinableClusters(nodes []peer.Info) (clusters []string) {
 	if m.config.Rejoin.ClusterID != "" {
 		return []string{m.config.Rejoin.ClusterID}
@@ -116,7 +117,8 @@ func (m *Manager) WaitsFor() string {
 	return reason
 }
 
-// waitingError is why a node has no cluster yet although nothing is wrong, for example because other nodes have not started.
+// waitingError is why a node has no cluster yet although nothing is wrong, for example because other nodes have not
+// started.
 type waitingError struct{ error }
 
 // reasonFilter selects the reasons for having no cluster that are worth a warning.
@@ -125,14 +127,15 @@ type reasonFilter struct {
 	current, logged string
 }
 
-// shouldLog returns true once for a reason. A [waitingError] must last, because a node has several while a cluster forms.
+// shouldLog returns true once for a reason. A [waitingError] must last, because a node has several while a cluster
+// forms.
 func (f *reasonFilter) shouldLog(reason error, now time.Time) bool {
 	if reason.Error() != f.current {
 		f.current, f.changed = reason.Error(), now
 	}
 	_, waiting := errors.AsType[waitingError](reason)
 	lasts := now.Sub(f.start) >= joinWarningDelay && now.Sub(f.changed) >= reasonWarningDelay
-	if f.current == f.logged || waiting && !lasts {
+	if f.current == f.logged || (waiting && !lasts) {
 		return false
 	}
 	f.logged = f.current

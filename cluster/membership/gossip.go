@@ -8,9 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// AcceptsNode implements [gossip.Membership]. The configuration of Raft says who is a member, the [peer.Directory] says where its
-// peer port is, and the member itself says the rest in its status. A message that says something else is refused. That does no harm
-// if it is true, because gossip repeats its messages.
+// AcceptsNode implements [gossip.Membership]. The configuration of Raft says who is a member, the [peer.Directory] says
+// where its peer port is, and the member itself says the rest in its status. A message that says something else is
+// refused. That does no harm if it is true, because gossip repeats its messages.
 func (m *Manager) AcceptsNode(n peer.Info) bool {
 	if m.gossip.Self().ClusterID == "" {
 		return true
@@ -34,8 +34,8 @@ func (m *Manager) MemberIDs() (ids []string) {
 	return ids
 }
 
-// repairGossip joins the gossip of each member that responds, if gossip lacks it or differs from its status. So gossip does not depend
-// on --join, which may name only nodes that are gone.
+// repairGossip joins the gossip of each member that responds, if gossip lacks it or differs from its status. So gossip
+// does not depend on --join, which may name only nodes that are gone.
 func (m *Manager) repairGossip(ctx context.Context) {
 	for m.awaitStatuses(ctx) {
 		concurrent.ForEach(m.peers.View().Filter(peer.Entry.Responds), func(e peer.Entry) {

@@ -22,8 +22,8 @@ import (
 	"github.com/musterhq/muster/store/diskstall"
 )
 
-// Identity is the node's identity in the file node.json. The Raft id belongs to the data directory, because the log and the
-// votes do. The node's name may change. Its methods can be called concurrently.
+// Identity is the node's identity in the file node.json. The Raft id belongs to the data directory, because the log and
+// the votes do. The node's name may change. Its methods can be called concurrently.
 type Identity struct {
 	path   string
 	isNew  bool // the file does not exist yet
@@ -45,12 +45,13 @@ type identityRecord struct {
 	ClusterID string         `json:"cluster_id,omitempty"` // set when the node is a member
 	Vote      *bootstrapVote `json:"vote,omitempty"`       // until the cluster has formed
 
-	// SeenClusters has the clusters that the node has seen while it was a member of none. It does not form another beside
-	// them, even if their nodes are down: it may have lost its disk, and they may have its data.
+	// SeenClusters has the clusters that the node has seen while it was a member of none. It does not form another
+	// beside them, even if their nodes are down: it may have lost its disk, and they may have its data.
 	SeenClusters []string `json:"seen_clusters,omitempty"`
 }
 
-// maxSeenClusters limits identityRecord.SeenClusters, because everyone who reaches the ports can name clusters. One is enough.
+// maxSeenClusters limits identityRecord.SeenClusters, because everyone who reaches the ports can name clusters.
+// One is enough.
 const maxSeenClusters = 8
 
 // isNews reports whether the node must store that a cluster exists.
@@ -70,8 +71,9 @@ func (v bootstrapVote) equal(other bootstrapVote) bool {
 	return v.ClusterID == other.ClusterID && slices.Equal(v.Voters, other.Voters)
 }
 
-// OpenIdentity reads the identity in a data directory. If there is none, it returns a new one, which [Identity.Save] writes.
-// The function failed is called when a write fails, because the content of the file is unknown then. The monitor may be nil.
+// OpenIdentity reads the identity in a data directory. If there is none, it returns a new one, which [Identity.Save]
+// writes. The function failed is called when a write fails, because the content of the file is unknown then. The
+// monitor may be nil.
 func OpenIdentity(dir string, stalls *diskstall.Monitor, failed func(error), log *slog.Logger) (*Identity, error) {
 	id := &Identity{path: filepath.Join(dir, "node.json"), stalls: stalls, failed: failed, log: log}
 	// An interrupted write may have left a temporary file.
@@ -116,8 +118,8 @@ func (id *Identity) RaftID() string { return id.record().RaftID }
 // JoinedCluster returns the id of the cluster, or "" if the node is no member yet.
 func (id *Identity) JoinedCluster() string { return id.record().ClusterID }
 
-// ClusterID returns the id of the cluster that the node has joined, or has voted to form. A node that has done neither has
-// applied no entry, and the id is "".
+// ClusterID returns the id of the cluster that the node has joined, or has voted to form. A node that has done neither
+// has applied no entry, and the id is "".
 func (id *Identity) ClusterID() string {
 	rec := id.record()
 	if rec.ClusterID == "" && rec.Vote != nil {
@@ -126,7 +128,8 @@ func (id *Identity) ClusterID() string {
 	return rec.ClusterID
 }
 
-// canVote returns an error if the node must not vote to form a cluster: it has another cluster or vote, or it has seen another cluster.
+// canVote returns an error if the node must not vote to form a cluster: it has another cluster or vote, or it has seen
+// another cluster.
 func (r identityRecord) canVote(v bootstrapVote) error {
 	switch {
 	case r.ClusterID == v.ClusterID:
@@ -167,7 +170,8 @@ func (id *Identity) storeVote(v bootstrapVote) error {
 	})
 }
 
-// FormedCluster reports whether this process has voted to form its cluster. Then no earlier process of this node had clients.
+// FormedCluster reports whether this process has voted to form its cluster.
+// Then no earlier process of this node had clients.
 func (id *Identity) FormedCluster() bool {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -208,7 +212,7 @@ func (id *Identity) change(f func(*identityRecord) error) error {
 	}
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	id.formed = id.formed || id.rec.Vote == nil && rec.Vote != nil
+	id.formed = id.formed || (id.rec.Vote == nil && rec.Vote != nil)
 	id.rec = rec
 	return nil
 }

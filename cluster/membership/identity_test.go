@@ -57,13 +57,16 @@ func TestBootstrapVoteIsFinal(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	id := newIdentity(t, dir)
-	vote := bootstrapVote{ClusterID: "A", Voters: []peer.Member{{RaftID: "1", Name: "n1", PeerAddr: "p1"}, {RaftID: "2"}}}
+	vote := bootstrapVote{
+		ClusterID: "A", Voters: []peer.Member{{RaftID: "1", Name: "n1", PeerAddr: "p1"}, {RaftID: "2"}},
+	}
 	if id.FormedCluster() {
 		t.Error("the node has formed a cluster before it has voted")
 	}
 	for _, restarted := range []bool{false, true} {
 		if err := id.storeVote(vote); err != nil || id.FormedCluster() == restarted {
-			t.Errorf("restarted %t: error %v, formed the cluster: %t, want %t", restarted, err, id.FormedCluster(), !restarted)
+			t.Errorf("restarted %t: error %v, formed the cluster: %t, want %t", restarted, err,
+				id.FormedCluster(), !restarted)
 		}
 		for name, other := range map[string]bootstrapVote{
 			"another cluster": {ClusterID: "B", Voters: vote.Voters},
@@ -99,7 +102,8 @@ func TestIdentityKeepsItsCluster(t *testing.T) {
 			t.Errorf("the same cluster again: %v", err)
 		}
 		for name, err := range map[string]error{
-			"join": id.storeCluster("B"), "no id": id.storeCluster(""), "vote": id.storeVote(bootstrapVote{ClusterID: "B"}),
+			"join": id.storeCluster("B"), "no id": id.storeCluster(""),
+			"vote": id.storeVote(bootstrapVote{ClusterID: "B"}),
 		} {
 			if err == nil {
 				t.Errorf("%s: the node left its cluster", name)
@@ -114,7 +118,8 @@ func TestInterruptedIdentityWriteIsIgnored(t *testing.T) {
 	dir := t.TempDir()
 	id := newIdentity(t, dir)
 	temporary := id.path + ".new"
-	if err := os.WriteFile(temporary, []byte(`{"format":1,"raft_id":"half`+strings.Repeat("x", 4096)), 0o600); err != nil {
+	if err := os.WriteFile(temporary, []byte(`{"format":1,"raft_id":"half`+strings.Repeat("x", 4096)),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	again := newIdentity(t, dir)
@@ -257,7 +262,8 @@ func TestNodeNamesTheClusterThatItHasVotedFor(t *testing.T) {
 		err = id.storeVote(bootstrapVote{ClusterID: "A"})
 	}
 	if err != nil || id.ClusterID() != "A" || id.JoinedCluster() != "" {
-		t.Errorf("the node names the cluster %q and has joined %q (%v), want A and none", id.ClusterID(), id.JoinedCluster(), err)
+		t.Errorf("the node names the cluster %q and has joined %q (%v), want A and none", id.ClusterID(),
+			id.JoinedCluster(), err)
 	}
 }
 

@@ -53,7 +53,8 @@ func (m *Manager) handleJoin(ctx context.Context, node peer.Member) (clusterID s
 		return "", err
 	}
 	defer m.unlockMembers()
-	// Followers handle this call too, because the gossip of the new node has no room for all members and may lack the leader.
+	// Followers handle this call too, because the gossip of the new node has no room for all members and may lack the
+	// leader.
 	if _, err := m.peers.Member(node.RaftID); err != nil && len(m.peers.Members()) >= peer.MaxMembers {
 		m.RefusedJoins.Add(1)
 		return "", fault.Conflictf("the cluster has reached the limit of %d members: remove one with 'muster cluster remove'",

@@ -1,5 +1,6 @@
-// Package membership decides who is a member of the cluster. It keeps the identity of this node, forms a cluster or joins one, and
-// recovers one that has lost its quorum. On the leader it adds, promotes, demotes, replaces and removes members.
+// Package membership decides who is a member of the cluster. It keeps the identity of this node, forms a cluster or
+// joins one, and recovers one that has lost its quorum. On the leader it adds, promotes, demotes, replaces and removes
+// members.
 //
 // This package is part of the Muster server. It is not a stable API.
 package membership
@@ -22,19 +23,21 @@ import (
 
 // Config is the configuration of a [Manager].
 type Config struct {
-	// BootstrapDelay is how long a node listens for members of an existing cluster after its start, before it takes part in
-	// forming a new one. It may be such a member that has lost its disk. The multiplier of Raft multiplies it. Zero is only for a
-	// process that knows all nodes.
+	// BootstrapDelay is how long a node listens for members of an existing cluster after its start, before it takes
+	// part in forming a new one. It may be such a member that has lost its disk. The multiplier of Raft multiplies it.
+	// Zero is only for a process that knows all nodes.
 	BootstrapDelay time.Duration
 
-	// Rejoin is for a node that has lost its files. Until it is a member, it may join only this cluster and never forms one.
+	// Rejoin is for a node that has lost its files.
+	// Until it is a member, it may join only this cluster and never forms one.
 	Rejoin Rejoin
 
 	// DeadAfter is how long a voter must not respond to the leader before it loses its vote, as long as three voters
 	// remain. It gets the vote back when it returns. Default: 1 hour.
 	DeadAfter time.Duration
 
-	// AddressSettling is how long a member must have a new address before it is written into the configuration. Default: 5 s.
+	// AddressSettling is how long a member must have a new address before it is written into the configuration.
+	// Default: 5 s.
 	AddressSettling time.Duration
 }
 
@@ -44,7 +47,8 @@ type Rejoin struct {
 	Gossip    []string // addresses of its nodes
 }
 
-// Manager makes this node a member, and changes the members while this node is the leader. Its methods can be called concurrently.
+// Manager makes this node a member, and changes the members while this node is the leader.
+// Its methods can be called concurrently.
 type Manager struct {
 	*Identity
 
@@ -92,8 +96,8 @@ func (m *Manager) Run(ctx context.Context) {
 // lockMembers blocks other changes of the configuration until [Manager.unlockMembers]. Hold the lock from the decision
 // for a change until its commit. Otherwise a promotion could add a member again that was just removed.
 //
-// Raft can make a change conditional on the index of the configuration, but GetConfiguration of v1.8.0 always returns the
-// index 0, which disables the condition.
+// Raft can make a change conditional on the index of the configuration, but GetConfiguration of v1.8.0 always returns
+// the index 0, which disables the condition.
 func (m *Manager) lockMembers(ctx context.Context) error {
 	if m.changing.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: the members of the cluster are being changed; try again", fault.ErrConflict)
@@ -103,7 +107,8 @@ func (m *Manager) lockMembers(ctx context.Context) error {
 
 func (m *Manager) unlockMembers() { m.changing.Release(1) }
 
-// awaitStatuses waits until the table has a new result, and a moment longer for the other members. It returns false if ctx ends.
+// awaitStatuses waits until the table has a new result, and a moment longer for the other members.
+// It returns false if ctx ends.
 func (m *Manager) awaitStatuses(ctx context.Context) bool {
 	return concurrent.Receive(ctx, m.peers.Changed()) && concurrent.Sleep(ctx, peer.StatusInterval/10)
 }

@@ -16,8 +16,8 @@ type clusterContact struct {
 // recentContact is how long after its last contact a node is taken for running.
 const recentContact = 10 * time.Second
 
-// RecordCluster stores that a node at an address has named its cluster, if this node has none. From then on it forms none,
-// because it may be a member that has lost its disk.
+// RecordCluster stores that a node at an address has named its cluster, if this node has none. From then on it forms
+// none, because it may be a member that has lost its disk.
 func (id *Identity) RecordCluster(clusterID, from string) {
 	if clusterID == "" || id.JoinedCluster() != "" {
 		return
@@ -32,7 +32,8 @@ func (id *Identity) RecordCluster(clusterID, from string) {
 	}
 }
 
-// RecordPeerCluster is RecordCluster for the peer port. The sender of a bootstrap call may name a cluster that does not exist yet.
+// RecordPeerCluster is RecordCluster for the peer port.
+// The sender of a bootstrap call may name a cluster that does not exist yet.
 func (id *Identity) RecordPeerCluster(clusterID, from, call string) {
 	if !strings.HasPrefix(call, bootstrapPrefix) {
 		id.RecordCluster(clusterID, from)

@@ -29,11 +29,11 @@ type removeRequest struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Remove removes the member with a Raft id permanently. It can be called on any node. If the member is the leader, it first transfers
-// its leadership. The leader logs the reason.
+// Remove removes the member with a Raft id permanently. It can be called on any node. If the member is the leader, it
+// first transfers its leadership. The leader logs the reason.
 //
-// The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if the other voters would have no quorum. The parameter force skips the
-// check of the quorum.
+// The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if the other voters would have no quorum. The parameter
+// force skips the check of the quorum.
 func (m *Manager) Remove(ctx context.Context, raftID string, force bool, reason string) error {
 	_, err := callRemove.Send(ctx, m.raft.CallLeader, removeRequest{raftID, force, reason})
 	return err
@@ -90,8 +90,8 @@ func (e removedError) Error() string { return string(e) }
 
 func (removedError) Is(target error) bool { return target == fault.ErrNotReady }
 
-// Removed returns an error, a [fault.ErrNotReady], if this node was removed from its cluster or refused as a copy. That is final
-// for this process.
+// Removed returns an error, a [fault.ErrNotReady], if this node was removed from its cluster or refused as a copy.
+// That is final for this process.
 func (m *Manager) Removed() error {
 	if e := m.removed.Load(); e != nil {
 		return *e
@@ -99,9 +99,9 @@ func (m *Manager) Removed() error {
 	return nil
 }
 
-// watchRemoval stops Raft if this node was removed from its cluster, or refused as a copy. The process keeps running and says why,
-// because a process manager would start it again and again. Leaders do not tell the members that they remove, so a node without a
-// leader asks the other nodes.
+// watchRemoval stops Raft if this node was removed from its cluster, or refused as a copy. The process keeps running
+// and says why, because a process manager would start it again and again. Leaders do not tell the members that they
+// remove, so a node without a leader asks the other nodes.
 func (m *Manager) watchRemoval(ctx context.Context) {
 	for m.Removed() == nil && concurrent.Sleep(ctx, peer.StatusInterval) {
 		leader, _ := m.raft.Leader()

@@ -47,10 +47,10 @@ func (m *Manager) handleRole(ctx context.Context, raftID string) (role, error) {
 	return roleVoter, nil
 }
 
-// VoteError returns nil if the promotion of this node to a voter is committed, or if it is a read replica. Otherwise the
-// error is a [fault.ErrNotReady].
+// VoteError returns nil if the promotion of this node to a voter is committed, or if it is a read replica. Otherwise
+// the error is a [fault.ErrNotReady].
 func (m *Manager) VoteError() error {
-	if m.gossip.Self().NonVoter || m.voteConfirmed.Load() && m.isVoter() {
+	if m.gossip.Self().NonVoter || (m.voteConfirmed.Load() && m.isVoter()) {
 		return nil
 	}
 	return fmt.Errorf("%w: this node serves requests, but has no vote yet, so no other node may be stopped: it gets the vote when it "+
@@ -59,8 +59,8 @@ func (m *Manager) VoteError() error {
 
 func (m *Manager) isVoter() bool { return slices.Contains(m.peers.Voters(), m.RaftID()) }
 
-// watchVote asks the leader until it confirms the vote, and again after the vote was lost. The node's own configuration is not enough:
-// it may be outdated, or not committed. It returns when ctx ends, and immediately on a read replica.
+// watchVote asks the leader until it confirms the vote, and again after the vote was lost. The node's own configuration
+// is not enough: it may be outdated, or not committed. It returns when ctx ends, and immediately on a read replica.
 func (m *Manager) watchVote(ctx context.Context) {
 	for !m.gossip.Self().NonVoter {
 		interval := voteInterval

@@ -22,8 +22,9 @@ const (
 	// replaceAfter is how long a node must be unreachable before another node can take its name or its vote.
 	replaceAfter = 10 * time.Second
 
-	// minVoters is the number of voters below which dead voters keep their votes. If one of three voters is dead, the cluster
-	// needs both others. With two voters it would need them as well, so taking the vote away would gain nothing.
+	// minVoters is the number of voters below which dead voters keep their votes. If one of three voters is dead, the
+	// cluster needs both others. With two voters it would need them as well, so taking the vote away would gain
+	// nothing.
 	minVoters = 3
 )
 
@@ -46,7 +47,8 @@ func (m *Manager) manageMembers(ctx context.Context) {
 	}
 }
 
-// leaderView returns the table, in which failures count only since the election. Before it, this node may have been cut off itself.
+// leaderView returns the table, in which failures count only since the election.
+// Before it, this node may have been cut off itself.
 func (m *Manager) leaderView() peer.View {
 	view := m.peers.View()
 	for i := range view {
@@ -72,8 +74,9 @@ func (m *Manager) logChange(c change, err error) {
 	}
 }
 
-// planner decides which members have a vote. A member without a vote stays in the configuration. So a node that returns with
-// its disk, after whatever time, gets its vote back. Only an operator or a replacement removes a node, and that is final.
+// planner decides which members have a vote. A member without a vote stays in the configuration. So a node that returns
+// with its disk, after whatever time, gets its vote back. Only an operator or a replacement removes a node, and that is
+// final.
 type planner struct {
 	deadAfter, stabilization, addressSettling time.Duration
 
@@ -82,8 +85,8 @@ type planner struct {
 
 // next returns the next change, if one is due.
 //
-// A dead voter loses its vote before a new node gets one. In the other order, there would be four voters with a dead one
-// among them, and no quorum if the new node stopped as well. A demotion is safe at any time: the cluster needs no
+// A dead voter loses its vote before a new node gets one. In the other order, there would be four voters with a dead
+// one among them, and no quorum if the new node stopped as well. A demotion is safe at any time: the cluster needs no
 // more of the other voters than before.
 func (p *planner) next(members peer.View) (change, bool) {
 	promotions, updates := p.settledChanges(members)
@@ -107,8 +110,8 @@ func (p *planner) next(members peer.View) (change, bool) {
 	return change{}, false
 }
 
-// settledChanges returns the promotions and the updates of addresses whose reasons have lasted long enough. Running nodes
-// reach a member at its new address without an update, but a node that starts has only the configuration.
+// settledChanges returns the promotions and the updates of addresses whose reasons have lasted long enough. Running
+// nodes reach a member at its new address without an update, but a node that starts has only the configuration.
 func (p *planner) settledChanges(members peer.View) (promotions, updates []change) {
 	before, health := p.wanted, members.Health()
 	p.wanted = map[change]time.Time{}
@@ -128,12 +131,12 @@ func (p *planner) settledChanges(members peer.View) (promotions, updates []chang
 	return promotions, updates
 }
 
-// A node that lost its disk comes back with the same name and a new Raft id. It joins as a new member beside the old one. When
-// it has its vote, the old member is removed. Nothing must be stored for that, because the configuration has the names. There,
-// only a new member can have the name of another one that is gone; see [updated].
+// A node that lost its disk comes back with the same name and a new Raft id. It joins as a new member beside the old
+// one. When it has its vote, the old member is removed. Nothing must be stored for that, because the configuration has
+// the names. There, only a new member can have the name of another one that is gone; see [updated].
 
-// nameTaken reports whether another reachable member has the name of the nonvoter at a position. Two voters must not have the same
-// name. Of two nonvoters, the one that joined first can get a vote.
+// nameTaken reports whether another reachable member has the name of the nonvoter at a position. Two voters must not
+// have the same name. Of two nonvoters, the one that joined first can get a vote.
 func nameTaken(members peer.View, position int) bool {
 	for i, other := range members {
 		if other.Name == members[position].Name && time.Since(other.RespondedAt) < replaceAfter && (other.Voter || i < position) {
@@ -143,15 +146,17 @@ func nameTaken(members peer.View, position int) bool {
 	return false
 }
 
-// isReplaced reports whether an unreachable member without a vote was replaced: a voter or a read replica with the same name responds.
+// isReplaced reports whether an unreachable member without a vote was replaced: a voter or a read replica with the same
+// name responds.
 func isReplaced(members peer.View, e peer.Entry) bool {
 	return !e.Voter && e.FailingFor >= replaceAfter && slices.ContainsFunc(members, func(other peer.Entry) bool {
 		return other.Name == e.Name && other.Responds() && (other.Voter || other.Status.NonVoter)
 	})
 }
 
-// updated returns a member with the address, name and command version of its status. It keeps the old name while the new
-// one belongs to another member, unless that member has a new name as well, for example because two nodes swap their names.
+// updated returns a member with the address, name and command version of its status. It keeps the old name while the
+// new one belongs to another member, unless that member has a new name as well, for example because two nodes swap
+// their names.
 func updated(members peer.View, e peer.Entry) peer.Member {
 	to := e.Member
 	to.PeerAddr, to.CommandVersion = e.Status.PeerAddr, e.Status.CommandVersion

@@ -20,7 +20,9 @@ func healthyView(voters, nonvoters int) (view peer.View) {
 	links := map[string]string{}
 	for i := range voters + nonvoters {
 		info := peer.Info{RaftID: fmt.Sprint("r", i), Name: fmt.Sprint("n", i), PeerAddr: "old:1"}
-		status := peer.Status{Info: info, Links: links, RaftStatus: peer.RaftStatus{Term: 1, Leader: "r0", Current: true}}
+		status := peer.Status{
+			Info: info, Links: links, RaftStatus: peer.RaftStatus{Term: 1, Leader: "r0", Current: true},
+		}
 		view = append(view, peer.Entry{Member: info.Member(), Status: status, RespondedAt: time.Now()})
 		view[i].Voter, links[info.RaftID] = i < voters, ""
 	}
@@ -71,7 +73,10 @@ func TestPlannerChoosesTheNextChange(t *testing.T) {
 		{"an earlier nonvoter has the name", 3, 2, edits{named(4, "n3"), behind}, ""},
 		{"a later nonvoter has the name", 3, 2, edits{named(4, "n3")}, "AddVoter n3/r3/0@old:1"},
 		{"replaced by a voter", 3, 1, edits{named(3, "n1"), failing(3, replaceAfter)}, "RemoveServer n1/r3/0@old:1"},
-		{"replaced by a replica", 3, 2, edits{replica, named(4, "n3"), failing(4, replaceAfter)}, "RemoveServer n3/r4/0@old:1"},
+		{
+			"replaced by a replica", 3, 2, edits{replica, named(4, "n3"), failing(4, replaceAfter)},
+			"RemoveServer n3/r4/0@old:1",
+		},
 		{"the replacement has no vote yet", 3, 2, edits{behind, named(4, "n3"), failing(4, replaceAfter)}, ""},
 		{"the replacement has failed", 3, 1, edits{named(3, "n1"), failing(3, replaceAfter), failing(1, 0)}, ""},
 		{"a new address and version", 3, 0, edits{moved}, "AddNonvoter n1/r1/2@new:1"},
@@ -97,7 +102,9 @@ func TestPlannerWaitsUntilTheReasonForAChangeHasLasted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, moved := planner{stabilization: 2 * time.Second, addressSettling: 5 * time.Second}, healthyView(3, 0)
 		moved[1].Status.PeerAddr = "new:1"
-		for delay, view := range map[time.Duration]peer.View{p.stabilization: healthyView(3, 1), p.addressSettling: moved} {
+		for delay, view := range map[time.Duration]peer.View{
+			p.stabilization: healthyView(3, 1), p.addressSettling: moved,
+		} {
 			p.next(view)
 			time.Sleep(time.Second)
 			p.next(healthyView(3, 0)) // The time starts again.
@@ -113,8 +120,12 @@ func TestPlannerWaitsUntilTheReasonForAChangeHasLasted(t *testing.T) {
 
 func TestChangesOfTheLeaderAreLoggedAtEveryLevel(t *testing.T) {
 	var log bytes.Buffer
-	m := Manager{Identity: &Identity{log: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))}}
-	for _, command := range []raft.ConfigurationChangeCommand{raft.AddVoter, raft.DemoteVoter, raft.RemoveServer, raft.AddNonvoter} {
+	m := Manager{
+		Identity: &Identity{log: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))},
+	}
+	for _, command := range []raft.ConfigurationChangeCommand{
+		raft.AddVoter, raft.DemoteVoter, raft.RemoveServer, raft.AddNonvoter,
+	} {
 		m.logChange(change{command: command}, nil)
 	}
 	if got := strings.Count(log.String(), "by=leader"); got != 4 {

@@ -15,8 +15,8 @@ import (
 
 // Admission decides which process is a member. A Raft id is not enough, because a copy of a data directory has it too.
 //
-// A new process is refused while another one responds at the address of that member. Otherwise it is the member from then on, and
-// its address is that of the member. This is the only way in which the address of a member changes.
+// A new process is refused while another one responds at the address of that member. Otherwise it is the member from
+// then on, and its address is that of the member. This is the only way in which the address of a member changes.
 
 const callProcess rpc.Method[rpc.None, Process] = "process"
 
@@ -42,8 +42,9 @@ func (s foreignServer) Handle(name string, h Handler) {
 	s.Port.Handle(name, h)
 }
 
-// RefusedAsCopy returns the error with which a member has refused this process as a copy, or nil. Such a process must take no part
-// in the cluster. Otherwise it would replace the original during a restart, and it lacks the votes and entries of the original.
+// RefusedAsCopy returns the error with which a member has refused this process as a copy, or nil. Such a process must
+// take no part in the cluster. Otherwise it would replace the original during a restart, and it lacks the votes and
+// entries of the original.
 func (d *Directory) RefusedAsCopy() error {
 	if err := d.refusedAsCopy.Load(); err != nil {
 		return *err
@@ -170,7 +171,8 @@ func (d *Directory) takeClaims() map[string]string {
 	return maps.Clone(d.claims)
 }
 
-// checkClaim decides about the process at an address that gossip has named. So the members find each other after all have moved.
+// checkClaim decides about the process at an address that gossip has named.
+// So the members find each other after all have moved.
 func (d *Directory) checkClaim(ctx context.Context, raftID, address string) {
 	if p, err := d.processAt(ctx, Address{RaftID: raftID, HostPort: address, NewConnection: true}); err == nil {
 		_ = d.admit(ctx, p, "") // It logs a refusal.

@@ -29,8 +29,8 @@ var (
 )
 
 // Call sends a request of up to 4 MiB to a node, and returns the response of its [Handler]. After [fault.ErrNotLeader],
-// [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoResponse] the other node may have handled the call. Any other
-// error is that of the handler.
+// [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoResponse] the other node may have handled the call.
+// Any other error is that of the handler.
 func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
 	if len(request) > maxRequest {
 		return nil, fmt.Errorf("call node %s: the request has %d bytes, and the limit is %d",
@@ -89,8 +89,8 @@ const (
 	// maxRequest limits the size of a request. The largest batch that the API accepts takes less than half of it.
 	maxRequest = 4 << 20
 
-	// maxResponse limits the size of a response. The response to a batch has all instances that the batch has changed: up to
-	// 512, each with up to 64 KiB and the output of its checks.
+	// maxResponse limits the size of a response. The response to a batch has all instances that the batch has changed:
+	// up to 512, each with up to 64 KiB and the output of its checks.
 	maxResponse = 64 << 20
 
 	// maxStreams limits how many calls of one node are in progress.
@@ -99,11 +99,12 @@ const (
 	// callOverhead is what a call takes in addition to its request: its headers, its buffers and a goroutine.
 	callOverhead = 8 << 10
 
-	// Requests above smallRequest bytes are handled in half of [Port.CallMemory], so that they can't lock out small ones.
+	// Requests above smallRequest bytes are handled in half of [Port.CallMemory], so that they can't lock out small
+	// ones.
 	smallRequest = 256 << 10
 
-	// A response of up to smallResponse bytes fits into the buffer of net/http, so its handler never waits for the caller. For a member it
-	// gets no deadline, because setting one costs CPU time in each linearizable read.
+	// A response of up to smallResponse bytes fits into the buffer of net/http, so its handler never waits for the
+	// caller. For a member it gets no deadline, because setting one costs CPU time in each linearizable read.
 	smallResponse = 2 << 10
 
 	// requestTimeout is how long a caller may take to send its request.
@@ -116,9 +117,9 @@ const (
 	stopTimeout = time.Second
 )
 
-// A Handler handles the calls of other nodes. It may run on many goroutines concurrently. The context ends when the caller gives
-// up. The caller gets an equivalent error: with the same message, and the same result of [errors.Is] for [fault.ErrNotLeader] and the
-// errors of packages fault and registry, and of [fault.IsUnknown].
+// A Handler handles the calls of other nodes. It may run on many goroutines concurrently. The context ends when the
+// caller gives up. The caller gets an equivalent error: with the same message, and the same result of [errors.Is] for
+// [fault.ErrNotLeader] and the errors of packages fault and registry, and of [fault.IsUnknown].
 type Handler = func(ctx context.Context, request []byte) ([]byte, error)
 
 // Handle sets the handler for the calls with a name. Set all handlers on one goroutine, before [Port.Serve].
@@ -132,8 +133,9 @@ func (p *Port) Serve() error {
 	return nil
 }
 
-// StopServing refuses new calls, and waits for running handlers until ctx ends, up to 1 s. Then it closes their connections,
-// which ends their contexts, and waits for them. [http.Server.Shutdown] would wait a second for each idle connection.
+// StopServing refuses new calls, and waits for running handlers until ctx ends, up to 1 s. Then it closes their
+// connections, which ends their contexts, and waits for them. [http.Server.Shutdown] would wait a second for each idle
+// connection.
 func (p *Port) StopServing(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
@@ -217,8 +219,9 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 
 // limitCall counts a call in [Port.CallMemory] until finish is called. The function receive reads the request.
 //
-// If memory runs short, the call of a member is refused while its request is incomplete. The call of any other process can be ended
-// until its response is sent, by closing the connection. A refusal would not free its memory if the caller does not read.
+// If memory runs short, the call of a member is refused while its request is incomplete. The call of any other process
+// can be ended until its response is sent, by closing the connection. A refusal would not free its memory if the caller
+// does not read.
 func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) (receive func() ([]byte, error), finish func()) {
 	conn, control := r.Context().Value(connKey{}).(*replayConn), http.NewResponseController(w)
 	size, keepUpTo := maxRequest, p.CallMemory.capacity
@@ -282,8 +285,8 @@ func writeError(w http.ResponseWriter, status int, err error) {
 	_ = json.NewEncoder(w).Encode(EncodeError(err)) // fails if the caller is gone
 }
 
-// writeWrongNode responds to a call that was meant for another node. It ends the connection after the running calls, so that the
-// caller resolves the name of that node again.
+// writeWrongNode responds to a call that was meant for another node. It ends the connection after the running calls, so
+// that the caller resolves the name of that node again.
 func writeWrongNode(w http.ResponseWriter, status int, err error) {
 	w.Header().Set("Connection", "close")
 	writeError(w, status, err)

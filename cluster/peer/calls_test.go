@@ -281,7 +281,8 @@ func TestCloseFinishesCallsInProgress(t *testing.T) {
 func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
 	t.Parallel()
 	kinds := []error{
-		fault.ErrConflict, fault.ErrNodeNotFound, fault.ErrTimeout, fault.ErrNoLeader, fault.ErrOverloaded, fault.ErrDiskFull,
+		fault.ErrConflict, fault.ErrNodeNotFound, fault.ErrTimeout, fault.ErrNoLeader, fault.ErrOverloaded,
+		fault.ErrDiskFull,
 		registry.ErrInvalid, registry.ErrInstanceNotFound, registry.ErrPreconditionFailed, registry.ErrSuperseded,
 		fault.ErrNodeTooOld, errors.New("other"),
 	}
@@ -310,7 +311,7 @@ func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {
 			}
 			wantOp, _ := errors.AsType[*operation.Error](want)
 			gotOp, _ := errors.AsType[*operation.Error](got)
-			if (wantOp == nil) != (gotOp == nil) || wantOp != nil && wantOp.Position != gotOp.Position {
+			if (wantOp == nil) != (gotOp == nil) || (wantOp != nil && wantOp.Position != gotOp.Position) {
 				t.Errorf("%q: operation %v, want %v", want, gotOp, wantOp)
 			}
 		}

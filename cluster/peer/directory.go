@@ -21,8 +21,8 @@ type Raft interface {
 	LeaderWithID() (raft.ServerAddress, raft.ServerID)
 }
 
-// Directory knows the members of the cluster, and calls them by their Raft ids. Its methods can be called concurrently, unless they
-// say otherwise.
+// Directory knows the members of the cluster, and calls them by their Raft ids.
+// Its methods can be called concurrently, unless they say otherwise.
 type Directory struct {
 	Port *Port
 
@@ -44,8 +44,8 @@ type Directory struct {
 	claims    map[string]string      // addresses that gossip has named for members, and that have not been checked yet
 }
 
-// OpenDirectory opens a port that admits the members; it sets Admit and IsMember of the configuration. The parameter self has the
-// name and the command version of this node. The function hint returns what gossip knows of a node.
+// OpenDirectory opens a port that admits the members; it sets Admit and IsMember of the configuration. The parameter
+// self has the name and the command version of this node. The function hint returns what gossip knows of a node.
 func OpenDirectory(ctx context.Context, c Config, self Member, hint func(raftID string) (Info, bool)) (d *Directory, err error) {
 	d = &Directory{
 		self: self, hint: hint, log: c.Log, started: make(chan struct{}), wake: make(chan struct{}, 1),
@@ -106,7 +106,8 @@ func (d *Directory) Voters() (ids []string) {
 	return ids
 }
 
-// find returns a node with its current address, and whether it is a member. For other nodes, it returns what gossip knows, if anything.
+// find returns a node with its current address, and whether it is a member.
+// For other nodes, it returns what gossip knows, if anything.
 func (d *Directory) find(raftID string) (m Member, isMember bool) {
 	if m, ok := FindMember(d.Members(), raftID); ok {
 		return d.Locate(m), true
@@ -115,8 +116,8 @@ func (d *Directory) find(raftID string) (m Member, isMember bool) {
 	return hint.Member(), false
 }
 
-// receiver returns where to send a request for a node. If only gossip has named the address, the node there must first confirm its
-// id. A node without a cluster does not ask, because its requests only describe nodes.
+// receiver returns where to send a request for a node. If only gossip has named the address, the node there must first
+// confirm its id. A node without a cluster does not ask, because its requests only describe nodes.
 func (d *Directory) receiver(ctx context.Context, raftID string) (Address, error) {
 	m, isMember := d.find(raftID)
 	if m.RaftID == "" {

@@ -24,8 +24,8 @@ type eventLog struct {
 	members      []Member // nil until this node has caught up
 }
 
-// Events returns the latest 500 elections and changes of members that this process has seen, the oldest first. They begin with
-// the starts of the nodes that were running, and with the election of their leader.
+// Events returns the latest 500 elections and changes of members that this process has seen, the oldest first. They
+// begin with the starts of the nodes that were running, and with the election of their leader.
 func (t *Table) Events() []api.ClusterEvent {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -87,7 +87,8 @@ func startEvent(before Entry, started Status) api.ClusterEvent {
 	return event
 }
 
-// addElection adds the election of a leader. The transfer is the last one that the previous leader has announced, or nil.
+// addElection adds the election of a leader. The transfer is the last one that the previous leader has announced, or
+// nil.
 func (l *eventLog) addElection(leader Entry, transfer *Transfer) {
 	event := api.ClusterEvent{Type: api.EventElected, Time: leader.Status.LeaderSince, Term: leader.Status.Term}
 	if l.lastElection.Term > 0 {
@@ -100,7 +101,8 @@ func (l *eventLog) addElection(leader Entry, transfer *Transfer) {
 	l.lastElection = l.add(leader, event)
 }
 
-// recordMembers adds the changes of the configuration. It ignores those that a new node finds in the log while it catches up.
+// recordMembers adds the changes of the configuration.
+// It ignores those that a new node finds in the log while it catches up.
 func (l *eventLog) recordMembers(members []Member, caughtUp bool) {
 	if l.members == nil {
 		if self, _ := FindMember(members, l.self); caughtUp || self.Voter {

@@ -68,8 +68,8 @@ func (unresponsiveNetwork) Dial(ctx context.Context, _ string) (net.Conn, error)
 	return nil, ctx.Err()
 }
 
-// openTestPort opens a port without sockets for a node of a cluster. With synctest, a goroutine that it leaves fails the
-// test.
+// openTestPort opens a port without sockets for a node of a cluster.
+// With synctest, a goroutine that it leaves fails the test.
 func openTestPort(t *testing.T, clusterID string) (*Port, *pipeNetwork) {
 	t.Helper()
 	network := newPipeNetwork()
@@ -80,9 +80,10 @@ func openTestPort(t *testing.T, clusterID string) (*Port, *pipeNetwork) {
 func openPortOn(t *testing.T, network Network, at, clusterID string, logs ...io.Writer) *Port {
 	t.Helper()
 	p, err := Open(t.Context(), Config{
-		Network: network, Listen: at, RaftID: "v", ClusterID: func() string { return clusterID }, RecordCluster: func(_, _, _ string) {},
-		Admit: func(context.Context, Process, string) error { return nil },
-		Log:   slog.New(slog.NewTextHandler(io.MultiWriter(logs...), nil)),
+		Network: network, Listen: at, RaftID: "v", ClusterID: func() string { return clusterID },
+		RecordCluster: func(_, _, _ string) {},
+		Admit:         func(context.Context, Process, string) error { return nil },
+		Log:           slog.New(slog.NewTextHandler(io.MultiWriter(logs...), nil)),
 	})
 	if err != nil {
 		t.Fatal(err)

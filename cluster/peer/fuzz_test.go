@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// FuzzConnection sends bytes to a port: the preamble of a Raft connection, or calls in HTTP/2. The port must respond to other calls
-// afterwards. The bytes are also decoded as the error in a response.
+// FuzzConnection sends bytes to a port: the preamble of a Raft connection, or calls in HTTP/2. The port must respond to
+// other calls afterwards. The bytes are also decoded as the error in a response.
 func FuzzConnection(f *testing.F) {
 	f.Add(preamble("c", "v", Process{RaftID: "w", ID: "1", Addr: "there:1"}))
 	f.Add([]byte(`{"text": "no", "code": "invalid_request", "position": 1, "index": 2, "unknown": true}`))
@@ -17,8 +17,10 @@ func FuzzConnection(f *testing.F) {
 		return string([]byte{0, 0, byte(len(payload)), kind, flags, 0, 0, 0, stream}) + payload
 	}
 	text := func(s string) string { return string([]byte{byte(len(s))}) + s }
-	headers := "\x83\x86\x04" + text(pathPrefix+"echo") + "\x01" + text("here:1") // POST, http, the path and the host, in HPACK
-	f.Add([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0, "") + frame(1, 4, 1, headers) + frame(0, 1, 1, "request")))
+	// POST, http, the path and the host, in HPACK
+	headers := "\x83\x86\x04" + text(pathPrefix+"echo") + "\x01" + text("here:1")
+	f.Add([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0, "") + frame(1, 4, 1, headers) +
+		frame(0, 1, 1, "request")))
 
 	f.Fuzz(func(t *testing.T, b []byte) {
 		EncodeError(decodeError(b))

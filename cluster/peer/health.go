@@ -50,8 +50,9 @@ type Health struct {
 	Problem string // of an unhealthy member
 }
 
-// Health returns the health of each member by Raft id. A healthy member reports no problem, follows the leader and applies the log.
-// It can also connect to all healthy voters, and they to it. So any majority of healthy voters can elect a leader and commit writes.
+// Health returns the health of each member by Raft id. A healthy member reports no problem, follows the leader and
+// applies the log. It can also connect to all healthy voters, and they to it. So any majority of healthy voters can
+// elect a leader and commit writes.
 func (v View) Health() map[string]Health {
 	health, leader := map[string]Health{}, v.leader()
 	for _, e := range v {
@@ -71,7 +72,8 @@ func (v View) Health() map[string]Health {
 	}
 }
 
-// ownHealth returns the health of a member without regard to its links. No member can catch up while there is no leader.
+// ownHealth returns the health of a member without regard to its links.
+// No member can catch up while there is no leader.
 func (e Entry) ownHealth(leader Entry) Health {
 	s := e.Status
 	follows := s.Leader == leader.RaftID && s.Current
@@ -84,18 +86,19 @@ func (e Entry) ownHealth(leader Entry) Health {
 		return Health{State: api.NodeUnreachable}
 	case s.Problem != "":
 		return Health{api.NodeUnhealthy, s.Problem}
-	case s.MissesWrites, leader.Leads() && (!follows || e.Voter && s.AwaitsVote):
+	case s.MissesWrites, leader.Leads() && (!follows || (e.Voter && s.AwaitsVote)):
 		return Health{State: api.NodeCatchingUp}
 	}
 	return Health{State: api.NodeHealthy}
 }
 
-// worstConnected returns the member with the most [View.linkFaults]. A broken link does not show which end is at fault, so this
-// is the best guess. Voters come first, since their faults also affect the others. In a tie, the leader comes last.
+// worstConnected returns the member with the most [View.linkFaults]. A broken link does not show which end is at fault,
+// so this is the best guess. Voters come first, since their faults also affect the others. In a tie, the leader comes
+// last.
 func (v View) worstConnected(leader string) (worst string, faults []string) {
 	for _, voters := range []bool{true, false} {
 		for _, e := range v.Filter(func(e Entry) bool { return e.Voter == voters }) {
-			if own := v.linkFaults(e); len(own) > len(faults) || len(own) == len(faults) && e.RaftID != leader {
+			if own := v.linkFaults(e); len(own) > len(faults) || (len(own) == len(faults) && e.RaftID != leader) {
 				worst, faults = e.RaftID, own
 			}
 		}
@@ -126,8 +129,8 @@ func (v View) linkFaults(e Entry) (faults []string) {
 	return faults
 }
 
-// FailureTolerance returns how many voters may fail, whichever they are, while the cluster still takes writes. It is 0 unless the
-// leader is healthy and has the same voters as this node.
+// FailureTolerance returns how many voters may fail, whichever they are, while the cluster still takes writes. It is 0
+// unless the leader is healthy and has the same voters as this node.
 func (v View) FailureTolerance() int {
 	leader, health := v.leader(), v.Health()
 	voters := v.Filter(func(e Entry) bool { return e.Voter })
@@ -141,7 +144,8 @@ func (v View) FailureTolerance() int {
 	return max(len(healthy)-(len(voters)/2+1), 0)
 }
 
-// DescribeError returns the error of a call for an operator, or "" for nil. It starts with "TLS: " if the cause is a certificate.
+// DescribeError returns the error of a call for an operator, or "" for nil.
+// It starts with "TLS: " if the cause is a certificate.
 func DescribeError(err error) string {
 	if call, ok := errors.AsType[*url.Error](err); ok {
 		err = call.Err // The URL of the call is of no use.

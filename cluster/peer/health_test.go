@@ -23,9 +23,11 @@ func healthyView(voters, replicas int) (v View) {
 		links[ids[i]] = ""
 	}
 	for i, id := range ids {
-		v = append(v, Entry{Member: Member{RaftID: id, Name: id, Voter: i < voters}, RespondedAt: time.Now(), Status: Status{
-			RaftStatus: RaftStatus{State: "follower", Term: 2, Leader: "n0", Voters: ids[:voters], Current: true}, Links: maps.Clone(links),
-		}})
+		v = append(v,
+			Entry{Member: Member{RaftID: id, Name: id, Voter: i < voters}, RespondedAt: time.Now(), Status: Status{
+				RaftStatus: RaftStatus{State: "follower", Term: 2, Leader: "n0", Voters: ids[:voters], Current: true},
+				Links:      maps.Clone(links),
+			}})
 	}
 	v[0].Status.State = api.StateLeader
 	return v
@@ -40,7 +42,11 @@ func TestHealthAndFailureTolerance(t *testing.T) {
 		tolerance int
 	}{
 		{"no fault", func(View) {}, "", 2},
-		{"no response", func(v View) { v[1].Err, v[0].Status.Links["n1"] = ErrNoResponse, "lost" }, "n1 unreachable", 1},
+		{
+			"no response", func(v View) {
+				v[1].Err, v[0].Status.Links["n1"] = ErrNoResponse, "lost"
+			}, "n1 unreachable", 1,
+		},
 		{"stopping", func(v View) { v[1].Status.Stopping = true }, "n1 stopped", 1},
 		{"own problem", func(v View) { v[1].Status.Problem = "disk full" }, "n1 unhealthy disk full", 1},
 		{"expired certificate", func(v View) { v[1].Err = expired }, "n1 unhealthy TLS: ", 1},
@@ -49,7 +55,10 @@ func TestHealthAndFailureTolerance(t *testing.T) {
 		{"follows no leader", func(v View) { v[1].Status.Leader = "" }, "n1 catching_up", 1},
 		{"old configuration", func(v View) { v[1].Status.Voters = v[1].Status.Voters[:3] }, "", 1},
 		{"unknown link", func(v View) { delete(v[0].Status.Links, "n1") }, "n1 catching_up", 1},
-		{"link between followers", func(v View) { v[1].Status.Links["n2"] = "lost" }, "n2 unhealthy n1 can't connect to n2: lost", 1},
+		{
+			"link between followers", func(v View) { v[1].Status.Links["n2"] = "lost" },
+			"n2 unhealthy n1 can't connect to n2: lost", 1,
+		},
 		{"closed port", func(v View) {
 			v[2].Status.Links["n1"], v[5].Status.Links["n1"], v[3].Status.Links["n1"] = "a", "b", "c"
 		},

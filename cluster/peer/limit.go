@@ -7,8 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// A Limit bounds what other hosts use of a resource, such as connections or bytes. If it is reached, the oldest use of the host that
-// uses most is ended. So idle and slow senders can't lock out others. Its methods can be called concurrently.
+// A Limit bounds what other hosts use of a resource, such as connections or bytes. If it is reached, the oldest use of
+// the host that uses most is ended. So idle and slow senders can't lock out others. Its methods can be called
+// concurrently.
 type Limit struct {
 	Refusals atomic.Uint64 // uses that were ended or refused
 
@@ -31,8 +32,8 @@ type use struct {
 // NewLimit returns a limit with a capacity in the unit of its resource.
 func NewLimit(capacity int) *Limit { return &Limit{capacity: capacity, byHost: map[string]int{}} }
 
-// take adds a use of the sender at an address. It calls end if that use, or later another one, does not fit. The function end must not
-// block or use the limit. It is not called after keep or release.
+// take adds a use of the sender at an address. It calls end if that use, or later another one, does not fit. The
+// function end must not block or use the limit. It is not called after keep or release.
 func (l *Limit) take(address string, size int, end func()) *use {
 	host, _, _ := net.SplitHostPort(address)
 	u := &use{host: host, size: size, end: end}
@@ -92,7 +93,8 @@ func (l *Limit) remove(u *use) {
 	u.element, u.size = nil, 0
 }
 
-// Count counts an accepted connection until the returned one is closed, or until uncount is called. The limit may close it before.
+// Count counts an accepted connection until the returned one is closed, or until uncount is called.
+// The limit may close it before.
 func (l *Limit) Count(conn net.Conn) (counted net.Conn, uncount func()) {
 	u := l.take(conn.RemoteAddr().String(), 1, func() { _ = conn.Close() })
 	uncount = sync.OnceFunc(func() { l.release(u) })

@@ -23,10 +23,10 @@ type Member struct {
 
 // RaftAddress returns the address of the member in the configuration of Raft: name/id/version@host:port.
 //
-// It has more than the network address, because all nodes agree on the configuration, and it survives a restart of all of
-// them. The name identifies a node that is down. The Raft id is sent with each connection, because a node that lost its disk
-// may listen at the address of the node that it was. The command version limits the commands that are used, even while the
-// node is down.
+// It has more than the network address, because all nodes agree on the configuration, and it survives a restart of all
+// of them. The name identifies a node that is down. The Raft id is sent with each connection, because a node that lost
+// its disk may listen at the address of the node that it was. The command version limits the commands that are used,
+// even while the node is down.
 func (m Member) RaftAddress() raft.ServerAddress {
 	return raft.ServerAddress(m.Name + "/" + m.RaftID + "/" + strconv.Itoa(m.CommandVersion) + "@" + m.PeerAddr)
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/ratelog"
 )
 
-// Config is the configuration of a [Port]. All fields but Advertise, TLS, IsMember and CallBytes are required. The functions are
-// called concurrently.
+// Config is the configuration of a [Port]. All fields but Advertise, TLS, IsMember and CallBytes are required. The
+// functions are called concurrently.
 type Config struct {
 	Network   Network
 	TLS       *auth.NodeDir // the certificates for mutual TLS; nil means no TLS
@@ -29,11 +29,12 @@ type Config struct {
 	RaftID    string        // of this node
 	ClusterID func() string // of this node; "" while it has none
 
-	// RecordCluster gets the cluster and the address of each sender while this node has no cluster. The parameter call is the name of
-	// the call, or "" for a Raft connection.
+	// RecordCluster gets the cluster and the address of each sender while this node has no cluster. The parameter call
+	// is the name of the call, or "" for a Raft connection.
 	RecordCluster func(clusterID, from, call string)
 
-	// Admit returns why a call or a Raft connection of a process is refused, or nil. The parameter call is that of RecordCluster.
+	// Admit returns why a call or a Raft connection of a process is refused, or nil.
+	// The parameter call is that of RecordCluster.
 	Admit func(ctx context.Context, from Process, call string) error
 
 	// IsMember reports whether a process has been admitted as a member. It must not block. Nil means that none is.
@@ -168,8 +169,9 @@ func (p *Port) Close() {
 	p.accepting.Wait()
 }
 
-// dialTimeout limits how long it takes to connect to another node. Raft's own timeout is too long: after a partition, a new
-// connection succeeds long before the old one has retransmitted its packets. And net/http does not cancel a dial with its call.
+// dialTimeout limits how long it takes to connect to another node. Raft's own timeout is too long: after a partition, a
+// new connection succeeds long before the old one has retransmitted its packets. And net/http does not cancel a dial
+// with its call.
 const dialTimeout = 3 * time.Second
 
 // dial connects to the port of another node. The error is an [ErrUnreachable].

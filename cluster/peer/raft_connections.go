@@ -24,9 +24,9 @@ const (
 
 // handshake passes a new connection on to Raft or to the server for calls. Its first byte tells them apart.
 //
-// The preamble of a Raft connection names the cluster and the Raft id of the receiver. The port closes the connection unless
-// both are its own. Otherwise a node that lost its disk could vote in the name of the node that it was, whose votes and
-// entries are lost. The preamble also names the sender, for [Config.Admit].
+// The preamble of a Raft connection names the cluster and the Raft id of the receiver. The port closes the connection
+// unless both are its own. Otherwise a node that lost its disk could vote in the name of the node that it was, whose
+// votes and entries are lost. The preamble also names the sender, for [Config.Admit].
 func (p *Port) handshake(conn net.Conn, uncount func()) {
 	if p.config.TLS != nil {
 		if conn = p.acceptTLS(conn); conn == nil {
@@ -68,16 +68,16 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 	p.raft.Put(p.senders.add(parseProcess(from).RaftID, conn))
 }
 
-// HasRaftConnection reports whether a node has an open Raft connection to this one. Raft closes a connection only between two
-// messages. So if there is none, Raft has handled all entries from that node.
+// HasRaftConnection reports whether a node has an open Raft connection to this one. Raft closes a connection only
+// between two messages. So if there is none, Raft has handled all entries from that node.
 func (p *Port) HasRaftConnection(raftID string) bool {
 	p.senders.mu.Lock()
 	defer p.senders.mu.Unlock()
 	return p.senders.open[raftID] > 0
 }
 
-// RaftDisconnected returns a channel that gets a value when the last Raft connection from some node has been closed. It is for
-// one receiver.
+// RaftDisconnected returns a channel that gets a value when the last Raft connection from some node has been closed.
+// It is for one receiver.
 func (p *Port) RaftDisconnected() <-chan struct{} { return p.senders.disconnected }
 
 // raftSenders counts the Raft connections that other nodes have opened.
@@ -162,8 +162,8 @@ type raftStreamLayer struct {
 	parse func(raft.ServerAddress) Address
 }
 
-// OwnRaft is the address at which a node reaches its own Raft, without the network. Behind NAT, a node can't always connect to
-// the address that it advertises.
+// OwnRaft is the address at which a node reaches its own Raft, without the network. Behind NAT, a node can't always
+// connect to the address that it advertises.
 const OwnRaft raft.ServerAddress = "self"
 
 // Dial connects to the Raft of a node.

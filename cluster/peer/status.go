@@ -7,7 +7,8 @@ import (
 	"github.com/musterhq/muster/store/diskspace"
 )
 
-// Info is how a node describes itself, in gossip and in its [Status]. The JSON keys are short, because gossip carries only 512 bytes.
+// Info is how a node describes itself, in gossip and in its [Status].
+// The JSON keys are short, because gossip carries only 512 bytes.
 type Info struct {
 	RaftID    string `json:"i,omitempty"`
 	Name      string `json:"l"`           // must be unique among the live nodes
@@ -60,8 +61,8 @@ type Status struct {
 	StateHash      string `json:"state_hash"`
 	StateHashIndex uint64 `json:"state_hash_index"`
 
-	// Links has "" for each member to which the node can connect, and the error for each to which it can't. The keys are Raft ids.
-	// A member is missing while the node is not sure.
+	// Links has "" for each member to which the node can connect, and the error for each to which it can't. The keys
+	// are Raft ids. A member is missing while the node is not sure.
 	Links map[string]string `json:"links"`
 }
 

@@ -24,11 +24,12 @@ const (
 	// StatusInterval is how often a node asks each member for its status.
 	StatusInterval = time.Second
 
-	// unreachableAfter is how long requests must keep failing until a member is unreachable. That takes three regular requests.
+	// unreachableAfter is how long requests must keep failing until a member is unreachable.
+	// That takes three regular requests.
 	unreachableAfter = 3 * StatusInterval / 2
 
-	// connectInterval is how often a node tries to open a new connection to each member. An open connection can outlast a change of
-	// a firewall or of a name, but the next leader needs new ones.
+	// connectInterval is how often a node tries to open a new connection to each member. An open connection can outlast
+	// a change of a firewall or of a name, but the next leader needs new ones.
 	connectInterval = 30 * time.Second
 
 	// announceTimeout limits how long [Table.Announce] delays a stop or a transfer of the leadership.
@@ -69,14 +70,16 @@ func (e Entry) Responds() bool { return e.Err == nil && !e.RespondedAt.IsZero() 
 // Leads reports whether the member has responded to the last request as the leader.
 func (e Entry) Leads() bool { return e.Responds() && e.Status.State == api.StateLeader }
 
-// Unreachable reports whether several requests in a row have failed. Unlike [Entry.Responds], it ignores one late response.
+// Unreachable reports whether several requests in a row have failed.
+// Unlike [Entry.Responds], it ignores one late response.
 func (e Entry) Unreachable() bool { return e.FailingFor >= unreachableAfter }
 
 // CurrentName returns the name that the member has last reported, or else that in the configuration.
 func (e Entry) CurrentName() string { return cmp.Or(e.Status.Name, e.Name) }
 
-// NewTable returns an empty table. The timeout limits each request. The function status returns the status of this node, to
-// which the table adds the links. It is called concurrently, and must not wait for the disk or for other nodes.
+// NewTable returns an empty table. The timeout limits each request. The function status returns the status of this
+// node, to which the table adds the links. It is called concurrently, and must not wait for the disk or for other
+// nodes.
 func NewTable(d *Directory, timeout time.Duration, status func() Status) *Table {
 	t := &Table{Directory: d, timeout: timeout, entries: map[string]Entry{}, changed: make(chan struct{})}
 	t.events = eventLog{self: d.self.RaftID, log: d.log}
@@ -130,8 +133,8 @@ func (t *Table) updateMembers() []Member {
 	return members
 }
 
-// Ask asks a node for its status now, and returns its entry. If ctx ends first, the table does not store the error, because
-// the timeout of a caller says nothing about the node.
+// Ask asks a node for its status now, and returns its entry. If ctx ends first, the table does not store the error,
+// because the timeout of a caller says nothing about the node.
 func (t *Table) Ask(ctx context.Context, raftID string) Entry {
 	asked := time.Now()
 	request, cancel := context.WithTimeout(ctx, t.timeout)
@@ -273,8 +276,8 @@ func (t *Table) LabelOf(raftID string) string {
 	return fmt.Sprintf("%s (%s)", t.NameOf(raftID), cmp.Or(m.PeerAddr, "address unknown"))
 }
 
-// NodeNames returns the current names of all nodes by Raft id, read replicas included. Nodes with the same name have their
-// Raft ids instead.
+// NodeNames returns the current names of all nodes by Raft id, read replicas included.
+// Nodes with the same name have their Raft ids instead.
 func (t *Table) NodeNames() map[string]string {
 	names, count := map[string]string{}, map[string]int{}
 	for _, e := range t.View() {

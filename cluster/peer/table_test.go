@@ -30,14 +30,16 @@ func (fixedRaft) Configuration() (c raft.Configuration) {
 
 const tableTimeout = 5 * StatusInterval
 
-// openTables opens the ports of [fixedRaft], and returns the table of a. Member b reports no status while hanging is set.
+// openTables opens the ports of [fixedRaft], and returns the table of a.
+// Member b reports no status while hanging is set.
 func openTables(t *testing.T) (a *Table, hanging *atomic.Bool) {
 	t.Helper()
 	network, tables := newPipeNetwork(), map[string]*Table{}
 	hanging = new(atomic.Bool)
 	for _, m := range MembersOf(fixedRaft{}.Configuration()) {
 		d, err := OpenDirectory(t.Context(), Config{
-			Network: network, Listen: m.PeerAddr, RaftID: m.RaftID, ClusterID: func() string { return "A" }, Log: slog.Default(),
+			Network: network, Listen: m.PeerAddr, RaftID: m.RaftID, ClusterID: func() string { return "A" },
+			Log: slog.Default(),
 		}, m, func(string) (Info, bool) { return Info{}, false })
 		if err != nil {
 			t.Fatal(err)
@@ -98,7 +100,8 @@ func TestTimeoutOfACallerIsNotRecorded(t *testing.T) {
 		}
 		table.Ask(t.Context(), "b")
 		if e := table.Get("b"); e.Responds() || e.Unreachable() {
-			t.Errorf("after one timeout of the table: %v for %s, want an error, but no unreachable member", e.Err, e.FailingFor)
+			t.Errorf("after one timeout of the table: %v for %s, want an error, but no unreachable member", e.Err,
+				e.FailingFor)
 		}
 	})
 }

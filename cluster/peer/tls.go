@@ -31,7 +31,8 @@ func (c *tlsConn) Close() error {
 	return c.raw.Close()
 }
 
-// DialTLS starts TLS on a connection to another node. The context limits the handshake. After an error, the connection is closed.
+// DialTLS starts TLS on a connection to another node. The context limits the handshake.
+// After an error, the connection is closed.
 func DialTLS(ctx context.Context, raw net.Conn, dir *auth.NodeDir) (net.Conn, error) {
 	return startTLS(ctx, context.Background(), tls.Client, raw, dir)
 }
@@ -56,8 +57,8 @@ func startTLS(ctx, watch context.Context, side func(net.Conn, *tls.Config) *tls.
 // hello is a byte that the port sends back if a connection starts with it.
 const hello = 'H'
 
-// dialTLS is like [DialTLS], and also waits until the other node has accepted the certificate of this one. In TLS 1.3, only the first
-// read shows a refusal, and net/http would often report it as a broken connection.
+// dialTLS is like [DialTLS], and also waits until the other node has accepted the certificate of this one. In TLS 1.3,
+// only the first read shows a refusal, and net/http would often report it as a broken connection.
 func (p *Port) dialTLS(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	conn, err := startTLS(ctx, p.open, tls.Client, raw, p.config.TLS)
 	if err != nil {
@@ -72,8 +73,8 @@ func (p *Port) dialTLS(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	return conn, nil
 }
 
-// acceptTLS starts TLS on a connection from another node. It returns nil, and closes the connection, if the other side is not a node
-// of this cluster.
+// acceptTLS starts TLS on a connection from another node. It returns nil, and closes the connection, if the other side
+// is not a node of this cluster.
 func (p *Port) acceptTLS(raw net.Conn) net.Conn {
 	ctx, cancel := context.WithTimeout(p.open, preambleTimeout)
 	defer cancel()
@@ -89,12 +90,13 @@ func (p *Port) acceptTLS(raw net.Conn) net.Conn {
 // trustInterval is the shortest time between two checks of a connection's certificate. The longest is twice as long.
 const trustInterval = time.Second
 
-// closeWhenUntrusted closes the connection 1 to 4 s after the other side's certificate has expired or its CA was removed.
-// Otherwise the thief of a key could use an open connection forever. It also closes it if this node's current certificate has expired.
-// The handshake may have used an older one that lasts longer, and a leader to which nobody can connect must not stay the leader.
+// closeWhenUntrusted closes the connection 1 to 4 s after the other side's certificate has expired or its CA was
+// removed. Otherwise the thief of a key could use an open connection forever. It also closes it if this node's current
+// certificate has expired. The handshake may have used an older one that lasts longer, and a leader to which nobody can
+// connect must not stay the leader.
 //
-// Nodes have such connections too after a rotation. The delay lets their calls finish while new calls use a new connection. It is
-// random, so that a leader does not lose all Raft connections at the same moment.
+// Nodes have such connections too after a rotation. The delay lets their calls finish while new calls use a new
+// connection. It is random, so that a leader does not lose all Raft connections at the same moment.
 func (c *tlsConn) closeWhenUntrusted(ctx context.Context, trusted func() bool) {
 	for concurrent.Sleep(ctx, trustInterval+rand.N(trustInterval)) {
 		if c.untrusted.Load() {
@@ -108,8 +110,8 @@ func (c *tlsConn) closeWhenUntrusted(ctx context.Context, trusted func() bool) {
 // connKey is the key of the connection in the context of a call.
 type connKey struct{}
 
-// isOutdated reports whether a call has come over a connection that one side may soon close: this node no longer trusts the caller's
-// certificate, or has loaded new files since the handshake.
+// isOutdated reports whether a call has come over a connection that one side may soon close: this node no longer trusts
+// the caller's certificate, or has loaded new files since the handshake.
 func (p *Port) isOutdated(ctx context.Context) bool {
 	conn, ok := ctx.Value(connKey{}).(*replayConn).Conn.(*tlsConn)
 	return ok && (conn.untrusted.Load() || conn.config != p.config.TLS.PeerConfig())

@@ -32,7 +32,8 @@ func TestDialedConnectionEndsWithEitherCertificate(t *testing.T) {
 			pki, start := testutil.NewPKI(t), time.Now()
 			testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: expiring, Validity: time.Minute})
 			near, far := net.Pipe()
-			go io.Copy(io.Discard, tls.Server(far, openDir(t, pki+"/n2").PeerConfig())) //nolint:errcheck // until the pipe closes
+			//nolint:errcheck // until the pipe closes
+			go io.Copy(io.Discard, tls.Server(far, openDir(t, pki+"/n2").PeerConfig()))
 			conn, err := DialTLS(t.Context(), near, openDir(t, pki+"/n1"))
 			if err != nil {
 				t.Fatal(err)

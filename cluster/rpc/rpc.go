@@ -1,4 +1,5 @@
-// Package rpc gives the calls between nodes their types. A [Method] is declared once, and both sides use that declaration:
+// Package rpc gives the calls between nodes their types.
+// A [Method] is declared once, and both sides use that declaration:
 //
 //	const callTerm rpc.Method[rpc.None, uint64] = "term"
 //
@@ -14,7 +15,8 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// Method is the name of a call, with the types of its request and its response. They are sent as JSON, unless they implement [Message].
+// Method is the name of a call, with the types of its request and its response.
+// They are sent as JSON, unless they implement [Message].
 type Method[Request, Response any] string
 
 // None is an empty request or response.
@@ -56,8 +58,8 @@ func (m Method[Request, Response]) Call(ctx context.Context, c Caller, raftID st
 	return m.Send(ctx, func(ctx context.Context, name string, b []byte) ([]byte, error) { return c.Call(ctx, raftID, name, b) }, request)
 }
 
-// Send calls the method through a sender. The error is that of the sender or of the handler. If the response can't be read,
-// [fault.IsUnknown] is true.
+// Send calls the method through a sender. The error is that of the sender or of the handler. If the response can't be
+// read, [fault.IsUnknown] is true.
 func (m Method[Request, Response]) Send(ctx context.Context, send Sender, request Request) (response Response, err error) {
 	encoded, err := encode(&request)
 	if err != nil {

@@ -29,7 +29,8 @@ func TestCallKeepsTypesAndErrors(t *testing.T) {
 	if _, err := length.Call(t.Context(), node, "", message{}); !errors.Is(err, fault.ErrConflict) {
 		t.Errorf("got %v, want the error of the handler", err)
 	}
-	if _, err := node.Call(t.Context(), "", "length", []byte{0xff}); !errors.Is(err, codec.ErrCorrupt) || fault.IsUnknown(err) {
+	if _, err := node.Call(t.Context(), "", "length", []byte{0xff}); !errors.Is(err, codec.ErrCorrupt) ||
+		fault.IsUnknown(err) {
 		t.Errorf("an unreadable request: %v, want ErrCorrupt with a known outcome", err)
 	}
 	if _, err := Method[message, string](length).Call(t.Context(), node, "", message{"a"}); !fault.IsUnknown(err) {

@@ -90,7 +90,8 @@ func readFiles(arguments []string) (*files.Set, error) {
 	return &set, errors.Join(errs...)
 }
 
-// filesOf returns the YAML files in a directory, or else the argument itself. Subdirectories do not count: they may be for other clusters.
+// filesOf returns the YAML files in a directory, or else the argument itself.
+// Subdirectories do not count: they may be for other clusters.
 func filesOf(argument string) (names []string, err error) {
 	if info, _ := os.Stat(argument); info == nil || !info.IsDir() {
 		return []string{argument}, nil

@@ -41,7 +41,8 @@ func wantNoWrite(t *testing.T, addr, credentials string, commands func()) {
 	t.Helper()
 	index := func() uint64 {
 		var list api.PolicyList
-		if err := json.Unmarshal([]byte(run(t, addr, "policy -o json"+credentials).wantSuccess().stdout), &list); err != nil {
+		if err := json.Unmarshal([]byte(run(t, addr, "policy -o json"+credentials).wantSuccess().stdout),
+			&list); err != nil {
 			t.Fatal(err)
 		}
 		return list.Index
@@ -65,7 +66,8 @@ register    redis     b   127.0.0.1:2  -
 `)
 	run(t, addr, "health redis b unhealthy").wantSuccess()
 	wantNoWrite(t, addr, "", func() {
-		applyText(t, addr, strings.Replace(databases, "y, x", "x, y", 1), "--prune").want(exitOK, "0 changes, 2 instances unchanged\n")
+		applyText(t, addr, strings.Replace(databases, "y, x", "x, y", 1), "--prune").
+			want(exitOK, "0 changes, 2 instances unchanged\n")
 	})
 	applyText(t, addr, strings.Replace(databases, "port: 2", "port: 3", 1), "").wantOutput("port: 2 -> 3", "1 change,")
 }
@@ -100,7 +102,8 @@ func TestApplyPrunesOnlyItsOwnInstances(t *testing.T) {
 
 func TestApplyKeepsSplitAndAccess(t *testing.T) {
 	addr := serveCluster(t)
-	applyText(t, addr, "owner: a\npolicies: {payments: {split: {2: 5}, access: {allow: [shop]}, retries: 1}}", "").wantSuccess()
+	applyText(t, addr, "owner: a\npolicies: {payments: {split: {2: 5}, access: {allow: [shop]}, retries: 1}}", "").
+		wantSuccess()
 	applyText(t, addr, databases, "").wantOutput(`  retries: 1 -> none; timeout: none -> "2s"`)
 	run(t, addr, "policy payments").wantOutput(`"2": 5`, "shop")
 	wantNoWrite(t, addr, "", func() { applyText(t, addr, databases, "").wantSuccess() })
@@ -111,7 +114,8 @@ func TestApplyKeepsSplitAndAccess(t *testing.T) {
 func TestApplyMoreThanOneBatch(t *testing.T) {
 	addr, text := serveCluster(t), []byte("owner: a\ninstances:\n")
 	for n := range api.MaxOperations + 1 {
-		text = fmt.Appendf(text, "- {service: a, address: localhost, port: %d, metadata: {a: %s, b: %[2]s}}\n", n+1, strings.Repeat("x", 1024))
+		text = fmt.Appendf(text, "- {service: a, address: localhost, port: %d, metadata: {a: %s, b: %[2]s}}\n", n+1,
+			strings.Repeat("x", 1024))
 	}
 	applyText(t, addr, string(text), "").wantOutput("513 changes")
 	applyText(t, addr, string(text), "--remove").wantOutput("513 changes")
@@ -123,9 +127,11 @@ func TestRegisterWarnsAboutKeptInstances(t *testing.T) {
 	kept := start(t, addr, "register web --address 127.0.0.1 --port 1 --ttl 1h --meta muster.owner=docker:h --keep")
 	defer kept.stop(exitOK)
 	kept.stdout.waitFor(t, "registered")
-	for _, test := range [][2]string{{"web --ttl 1h", ""}, {"web --tag x", "will be undone"}, {"redis --id b", "file:databases"}, {"new", ""}} {
+	for _, test := range [][2]string{
+		{"web --ttl 1h", ""}, {"web --tag x", "will be undone"}, {"redis --id b", "file:databases"}, {"new", ""},
+	} {
 		got := run(t, addr, "register --address 127.0.0.1 --port 1 "+test[0]).stderr
-		if !strings.Contains(got, test[1]) || test[1] == "" && got != "" {
+		if !strings.Contains(got, test[1]) || (test[1] == "" && got != "") {
 			t.Errorf("%s: got %q, want %q", test[0], got, test[1])
 		}
 	}

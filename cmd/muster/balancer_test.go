@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// serveThreeNodes returns the URLs of three nodes. The function advertise gets these URLs, and may change what the nodes advertise.
+// serveThreeNodes returns the URLs of three nodes.
+// The function advertise gets these URLs, and may change what the nodes advertise.
 func serveThreeNodes(t *testing.T, advertise func(urls []string)) (urls []string) {
 	t.Helper()
 	log := newLog(t)
@@ -49,7 +50,8 @@ func TestCommandsBehindABalancer(t *testing.T) {
 	addr := testutil.StartBalancer(t, serveThreeNodes(t, hide)...)
 	file := filepath.Join(t.TempDir(), "snapshot")
 	for _, line := range []string{
-		"register team/pay --id rack/1 --address 10.0.0.7 --port 80", "discover team/pay --consistent", "why team/pay rack/1",
+		"register team/pay --id rack/1 --address 10.0.0.7 --port 80", "discover team/pay --consistent",
+		"why team/pay rack/1",
 		"maintenance team/pay rack/1 on", "cluster", "snapshot save " + file, "snapshot restore " + file,
 	} {
 		run(t, addr+"/", line).wantSuccess()
@@ -85,10 +87,14 @@ func TestDoctorBehindABalancer(t *testing.T) {
 		stopped   []string // addresses that the balancer uses too
 		want      string
 	}{
-		"nodes can be reached":    {advertise: func([]string) {}, want: "all nodes respond\n"},
-		"nodes can't be reached":  {advertise: hide, want: "all nodes respond through --addr"},
-		"address without a node":  {advertise: hide, stopped: []string{"http://127.0.0.1:1"}, want: "all nodes respond through --addr"},
-		"nodes share one address": {advertise: func(urls []string) { urls[1], urls[2] = urls[0], urls[0] }, want: "all nodes respond\n"},
+		"nodes can be reached":   {advertise: func([]string) {}, want: "all nodes respond\n"},
+		"nodes can't be reached": {advertise: hide, want: "all nodes respond through --addr"},
+		"address without a node": {
+			advertise: hide, stopped: []string{"http://127.0.0.1:1"}, want: "all nodes respond through --addr",
+		},
+		"nodes share one address": {
+			advertise: func(urls []string) { urls[1], urls[2] = urls[0], urls[0] }, want: "all nodes respond\n",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			addr := testutil.StartBalancer(t, append(serveThreeNodes(t, test.advertise), test.stopped...)...)
@@ -102,7 +108,9 @@ func TestDoctorBehindABalancer(t *testing.T) {
 
 func TestBodyLimitOfAProxyIsNamed(t *testing.T) {
 	t.Parallel()
-	proxy := serveHandler(t, func(w nethttp.ResponseWriter, _ *nethttp.Request) { w.WriteHeader(nethttp.StatusRequestEntityTooLarge) })
+	proxy := serveHandler(t, func(w nethttp.ResponseWriter, _ *nethttp.Request) {
+		w.WriteHeader(nethttp.StatusRequestEntityTooLarge)
+	})
 	file := filepath.Join(t.TempDir(), "snapshot")
 	run(t, serveCluster(t), "snapshot save", file).wantSuccess()
 	got := run(t, proxy, "snapshot restore", file)

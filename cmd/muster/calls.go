@@ -113,8 +113,8 @@ func (p *program) showCalls(list api.CallList, service string) string {
 	return strings.Join(slices.DeleteFunc(sections, func(text string) bool { return text == "" }), "\n")
 }
 
-// recentCalls returns the calls to one service or to all, for the table of another command. It adds a hint about failures.
-// An error is only a hint too, because the table is useful without the calls.
+// recentCalls returns the calls to one service or to all, for the table of another command. It adds a hint about
+// failures. An error is only a hint too, because the table is useful without the calls.
 func (p *program) recentCalls(ctx context.Context, service string) []api.ServiceCalls {
 	if p.connection.format.value != formatTable {
 		return nil

@@ -85,9 +85,13 @@ func TestTablesFitInto120Columns(t *testing.T) {
 	reportCalls(t, addr, strings.ReplaceAll(`{"from": "LONG", "to": "payments", "period": "10s", "count": 1,
 		"tries": [{"version": "\u001b[2JLONG", "result": "5xx", "count": 1}],
 		"instances": [{"id": "LONG-17", "failed_tries": 1, "cause": "\u001b[2JLONG"}]}`, "LONG", long))
-	for line, want := range map[string]string{"calls payments": "x-17", "services": "payments", "discover payments --status any": "disk full"} {
+	for line, want := range map[string]string{
+		"calls payments": "x-17", "services": "payments", "discover payments --status any": "disk full",
+	} {
 		text := run(t, addr, line).wantSuccess().stdout
-		tooWide := slices.ContainsFunc(strings.Split(text, "\n"), func(row string) bool { return utf8.RuneCountInString(row) > 120 })
+		tooWide := slices.ContainsFunc(strings.Split(text, "\n"), func(row string) bool {
+			return utf8.RuneCountInString(row) > 120
+		})
 		if tooWide || strings.Contains(text, "\x1b") || !strings.Contains(text, want) {
 			t.Errorf("%s: want at most 120 columns, no control character, and %q; got\n%s", line, want, text)
 		}

@@ -138,7 +138,8 @@ func showRemoval(response apiclient.Response[api.RemoveNodeResponse]) string {
 	return fmt.Sprintf("removed %s (%s)\n", response.Body.ID, response.Body.RaftID)
 }
 
-// clusterSummary says in sentences whether the cluster works, whether it survives another failure, and what to do if not.
+// clusterSummary says in sentences whether the cluster works, whether it survives another failure, and what to do if
+// not.
 func clusterSummary(c api.Cluster) string {
 	voters, problems := 0, []string{}
 	for _, n := range c.Nodes {
@@ -171,8 +172,8 @@ func clusterSummary(c api.Cluster) string {
 	return strings.Join(append([]string{first}, problems...), "\n")
 }
 
-// nodeProblem says what is wrong with a node and what to do, or returns "". A new node can replace a lost one only while writes
-// are available.
+// nodeProblem says what is wrong with a node and what to do, or returns "". A new node can replace a lost one only
+// while writes are available.
 func nodeProblem(n api.Node, writes bool) string {
 	condition := n.ID + " is " + n.Health
 	if !n.HealthSince.IsZero() {

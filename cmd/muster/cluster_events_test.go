@@ -16,7 +16,10 @@ func (adminWithEvents) Events() []api.ClusterEvent {
 	return []api.ClusterEvent{
 		{Time: now, Type: api.EventStopped, Node: "n3", Version: "v1"},
 		{Time: now, Type: api.EventElected, Node: "n2", Term: 8, Cause: api.CauseLost, PreviousLeader: "n1"},
-		{Time: now, Type: api.EventStarted, Node: "n1", Cause: api.CauseAfterCrash, Version: "v2", PreviousVersion: "v1", LastSeen: now},
+		{
+			Time: now, Type: api.EventStarted, Node: "n1", Cause: api.CauseAfterCrash, Version: "v2",
+			PreviousVersion: "v1", LastSeen: now,
+		},
 	}
 }
 

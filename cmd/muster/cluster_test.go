@@ -16,26 +16,28 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// fixedAdmin returns fixed responses about members, because the log in memory has neither gossip nor changes of its members.
+// fixedAdmin returns fixed responses about members, because the log in memory has neither gossip nor changes of its
+// members.
 type fixedAdmin struct{ node.Admin }
 
 func withFixedAdmin(c *node.Config) { c.Admin = fixedAdmin{c.Admin} }
 
 func (fixedAdmin) Cluster(context.Context) api.Cluster {
 	contact := registry.Duration(8_400 * time.Microsecond)
-	return api.Cluster{ID: "C1", Leader: "n1", Term: 3, CommitIndex: 42, Writes: api.Writes{Available: true}, Nodes: []api.Node{
-		{
-			ID: "n1", RaftID: "R1", HTTP: "http://10.0.0.1:7300", Peer: "10.0.0.1:7301", Gossip: "10.0.0.1:7302",
-			Zone: "eu-1a", Version: "v1.2.3", Role: "voter", State: "leader", Health: api.NodeHealthy,
-			AppliedIndex: 42, LastContact: new(registry.Duration),
-		},
-		{
-			ID: "n2", RaftID: "R2", HTTP: "http://10.0.0.2:7300", Peer: "10.0.0.2:7301", Gossip: "10.0.0.2:7302",
-			Version: "v1.2.3", Role: "voter", State: "follower", Health: api.NodeHealthy,
-			AppliedIndex: 41, LastContact: &contact,
-		},
-		{ID: "n3", RaftID: "R3", Peer: "10.0.0.3:7301", Role: "nonvoter", State: "unknown"},
-	}}
+	return api.Cluster{ID: "C1", Leader: "n1", Term: 3, CommitIndex: 42, Writes: api.Writes{Available: true},
+		Nodes: []api.Node{
+			{
+				ID: "n1", RaftID: "R1", HTTP: "http://10.0.0.1:7300", Peer: "10.0.0.1:7301", Gossip: "10.0.0.1:7302",
+				Zone: "eu-1a", Version: "v1.2.3", Role: "voter", State: "leader", Health: api.NodeHealthy,
+				AppliedIndex: 42, LastContact: new(registry.Duration),
+			},
+			{
+				ID: "n2", RaftID: "R2", HTTP: "http://10.0.0.2:7300", Peer: "10.0.0.2:7301", Gossip: "10.0.0.2:7302",
+				Version: "v1.2.3", Role: "voter", State: "follower", Health: api.NodeHealthy,
+				AppliedIndex: 41, LastContact: &contact,
+			},
+			{ID: "n3", RaftID: "R3", Peer: "10.0.0.3:7301", Role: "nonvoter", State: "unknown"},
+		}}
 }
 
 func (fixedAdmin) InitCluster(_ context.Context, force bool) (api.InitClusterResponse, error) {
@@ -96,7 +98,9 @@ func TestClusterInit(t *testing.T) {
 
 // A node without a cluster has no leader and no other nodes to show.
 func TestClusterOfANodeThatWaitsForOne(t *testing.T) {
-	response := apiclient.Response[api.Cluster]{Body: api.Cluster{Writes: api.Writes{Reason: "1 of the 3 expected voters have met"}}}
+	response := apiclient.Response[api.Cluster]{
+		Body: api.Cluster{Writes: api.Writes{Reason: "1 of the 3 expected voters have met"}},
+	}
 	if got := showCluster(response); got != response.Body.Writes.Reason+"\n" {
 		t.Errorf("got %q, want only the reason", got)
 	}
@@ -139,7 +143,8 @@ func TestClusterSummary(t *testing.T) {
 		{
 			api.Cluster{Writes: works, Nodes: []api.Node{healthy, healthy, down}},
 			"The cluster works, but does not survive another failure.\n" +
-				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check the firewall and its peer address n3:7301. " +
+				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check the firewall and its peer " +
+				"address n3:7301. " +
 				"If it is lost, replace it with a new node.",
 		},
 		{
@@ -157,9 +162,14 @@ func TestClusterSummary(t *testing.T) {
 			"The cluster works, but does not survive the failure of a node: it has 1 voter, and needs 3 for that.",
 		},
 		{
-			api.Cluster{ID: "C1", Writes: api.Writes{Reason: "no leader can be reached: start n3"}, LeaderSince: since, Nodes: []api.Node{down}},
-			"This node has had no leader since 2026-09-21 02:50:31. Writes fail: no leader can be reached: start n3.\n" +
-				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check the firewall and its peer address n3:7301.",
+			api.Cluster{
+				ID: "C1", Writes: api.Writes{Reason: "no leader can be reached: start n3"}, LeaderSince: since,
+				Nodes: []api.Node{down},
+			},
+			"This node has had no leader since 2026-09-21 02:50:31. Writes fail: no leader can be " +
+				"reached: start n3.\n" +
+				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check the firewall and its peer " +
+				"address n3:7301.",
 		},
 		{
 			api.Cluster{Writes: api.Writes{Reason: "n1 can't be reached"}, Leader: "n1", Nodes: []api.Node{healthy}},

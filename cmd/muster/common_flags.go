@@ -17,7 +17,8 @@ func (p *program) addCommonFlags(root *cobra.Command) {
 	root.PersistentFlags().String(configFlag, "", "YAML file with settings; its keys are their names, such as addr")
 }
 
-// limitCommonFlags lets a command take only the named common flags, because the others would have no effect. It returns the command.
+// limitCommonFlags lets a command take only the named common flags, because the others would have no effect.
+// It returns the command.
 func limitCommonFlags(cmd *cobra.Command, names ...string) *cobra.Command {
 	cmd.Annotations = map[string]string{commonFlagsAnnotation: strings.Join(names, " ")}
 	return cmd

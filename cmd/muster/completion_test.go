@@ -28,7 +28,8 @@ func TestCompletion(t *testing.T) {
 		"cluster remove":                 "n1 n2 n3",
 	} {
 		eventually(t, func() error { // On a busy machine, the node may miss completionTimeout.
-			words, _, _ := strings.Cut(run(t, addr, "__complete "+line, "").stdout, ":4\n") // 4 means: don't complete file names
+			// 4 means: don't complete file names
+			words, _, _ := strings.Cut(run(t, addr, "__complete "+line, "").stdout, ":4\n")
 			if got := strings.Join(strings.Fields(words), " "); got != want {
 				return fmt.Errorf("%s: got %q, want %q", line, got, want)
 			}
@@ -36,7 +37,8 @@ func TestCompletion(t *testing.T) {
 		})
 	}
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		if script := runCLI(t, program{}, "completion "+shell).wantSuccess().stdout; !strings.Contains(script, "__complete") {
+		if script := runCLI(t, program{}, "completion "+shell).
+			wantSuccess().stdout; !strings.Contains(script, "__complete") {
 			t.Errorf("the script for %s is %s, want a call of __complete", shell, script)
 		}
 	}

@@ -119,9 +119,9 @@ func configValue(n *yaml.Node) (any, error) {
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 
-// selectKeys returns an error if a key is unknown. All commands accept the settings of a server and the common flags, so that
-// one file is enough for a machine. If the file comes from MUSTER_CONFIG, the settings of the server do not apply to other
-// commands: its pprof-addr is not for 'muster proxy'.
+// selectKeys returns an error if a key is unknown. All commands accept the settings of a server and the common flags,
+// so that one file is enough for a machine. If the file comes from MUSTER_CONFIG, the settings of the server do not
+// apply to other commands: its pprof-addr is not for 'muster proxy'.
 func (c *configFile) selectKeys(cmd *cobra.Command) error {
 	server := serverCommand(cmd)
 	isCommon := func(key string) bool {

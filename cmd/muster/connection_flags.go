@@ -59,8 +59,9 @@ func (c *connectionFlags) sdkClient(config client.Config) (*client.Client, error
 // accessCheckTimeout limits how long a registry that does not respond delays the first message of a command.
 const accessCheckTimeout = time.Second
 
-// checkAccess returns an error if the token or the TLS settings are wrong, or if they do not allow the registration of the services. A
-// registry that is down is no error. The check continues after ctx has ended, so that even a short run reports the cause.
+// checkAccess returns an error if the token or the TLS settings are wrong, or if they do not allow the registration of
+// the services. A registry that is down is no error. The check continues after ctx has ended, so that even a short run
+// reports the cause.
 func (c *connectionFlags) checkAccess(ctx context.Context, services ...string) error {
 	client, err := apiclient.NewWith(apiclient.Options{Addresses: c.addr, Credentials: c.credentials, Hedge: true})
 	if err != nil {
@@ -91,9 +92,9 @@ func (c *connectionFlags) explain(err error) error {
 	return &usageError{err}
 }
 
-// chooseCredential treats the token, its file and the certificate as one setting. The first source that has one of them decides: the
-// flags, the environment, or else the file. A token from a later source must go, because it would be used instead of a certificate. A TLS
-// directory stays for its CA.
+// chooseCredential treats the token, its file and the certificate as one setting. The first source that has one of them
+// decides: the flags, the environment, or else the file. A token from a later source must go, because it would be used
+// instead of a certificate. A TLS directory stays for its CA.
 //
 // The token itself has no flag, which the process list would show.
 func (p *program) chooseCredential(fromFlags apiclient.Credentials) {

@@ -20,15 +20,17 @@ func TestCommandsSendTheirRequests(t *testing.T) {
 		"register payments --address 10.0.0.7 --port 8080 --id p1 --tag v2 --check-http /health": "PUT " + instance +
 			` {"address":"10.0.0.7","port":8080,"tags":["v2"],"checks":[{"type":"http","path":"/health"}]}`,
 		"register payments --address a --port 1 --id p1 --check-https /up --check-tls-skip-verify": "PUT " + instance +
-			` {"address":"a","port":1,"checks":[{"name":"https","type":"http","path":"/up","tls":true,"tls_skip_verify":true}]}`,
-		"register a/b --address ::1 --port 80":       `POST /v1/services/a%2Fb/instances {"address":"::1","port":80}`,
-		"deregister payments p1":                     "DELETE " + instance,
-		"deregister payments p1 --drain 5s":          "DELETE " + instance + "?drain=5s",
-		"health payments p1 unhealthy --output it's": "PUT " + instance + `/health {"status":"unhealthy","output":"it's"}`,
-		"maintenance payments p1 off":                "PUT " + instance + `/maintenance {"enabled":false}`,
-		"cluster":                                    "GET /v1/cluster",
-		"watch a b --zone eu":                        "GET /v1/watch?service=a&service=b&zone=eu",
-		"snapshot save -":                            "GET /v1/cluster/snapshot",
+			` {"address":"a","port":1,"checks":[{"name":"https","type":"http","path":"/up","tls":true,` +
+			`"tls_skip_verify":true}]}`,
+		"register a/b --address ::1 --port 80": `POST /v1/services/a%2Fb/instances {"address":"::1","port":80}`,
+		"deregister payments p1":               "DELETE " + instance,
+		"deregister payments p1 --drain 5s":    "DELETE " + instance + "?drain=5s",
+		"health payments p1 unhealthy --output it's": "PUT " + instance +
+			`/health {"status":"unhealthy","output":"it's"}`,
+		"maintenance payments p1 off": "PUT " + instance + `/maintenance {"enabled":false}`,
+		"cluster":                     "GET /v1/cluster",
+		"watch a b --zone eu":         "GET /v1/watch?service=a&service=b&zone=eu",
+		"snapshot save -":             "GET /v1/cluster/snapshot",
 	} {
 		if got := requestsOf(t, nil, line); !strings.Contains(got, want+"\n") {
 			t.Errorf("%s: got the requests\n%swant %s", line, got, want)
@@ -36,8 +38,8 @@ func TestCommandsSendTheirRequests(t *testing.T) {
 	}
 }
 
-// requestsOf runs a command against a node that refuses everything. It returns a line for each request, with the method, the
-// path and the body.
+// requestsOf runs a command against a node that refuses everything. It returns a line for each request, with the
+// method, the path and the body.
 func requestsOf(t *testing.T, environ []string, line string) string {
 	t.Helper()
 	var requests buffer
@@ -56,7 +58,8 @@ func requestsOf(t *testing.T, environ []string, line string) string {
 
 func TestSpecialCharactersReachTheRegistry(t *testing.T) {
 	addr := serveCluster(t)
-	run(t, addr, "register a/odd:one --address 10.0.0.7 --port 80 --id p1 --tag <b> --meta", "note=$HOME `id` 'x' \\ & é").wantSuccess()
+	run(t, addr, "register a/odd:one --address 10.0.0.7 --port 80 --id p1 --tag <b> --meta",
+		"note=$HOME `id` 'x' \\ & é").wantSuccess()
 	run(t, addr, "health a/odd:one p1 healthy --output", "\"fine\"\n!").wantSuccess()
 	run(t, addr, "maintenance a/odd:one p1 on --reason", "it's late").wantSuccess()
 	got := run(t, addr, "discover a/odd:one --status any -o json").stdout
@@ -70,7 +73,8 @@ func TestSpecialCharactersReachTheRegistry(t *testing.T) {
 func TestCredentialIsOneSetting(t *testing.T) {
 	// In the order of precedence. The value of each is its index.
 	settings := []string{
-		"--token-file=0", "--tls-dir=1", "MUSTER_TOKEN_FILE=2", "MUSTER_TOKEN=3", "MUSTER_TLS_DIR=4", "token-file: 5", "tls-dir: 6",
+		"--token-file=0", "--tls-dir=1", "MUSTER_TOKEN_FILE=2", "MUSTER_TOKEN=3", "MUSTER_TLS_DIR=4", "token-file: 5",
+		"tls-dir: 6",
 	}
 	for combination := range 1 << len(settings) {
 		var flags, file []string

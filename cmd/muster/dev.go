@@ -268,7 +268,8 @@ func (p *program) waitForFailure(ctx context.Context, nodes []*devNode) error {
 	return waiting.Wait()
 }
 
-// closeNodes closes all nodes at the same time. Otherwise the last one would wait for a node that can become the leader.
+// closeNodes closes all nodes at the same time.
+// Otherwise the last one would wait for a node that can become the leader.
 func closeNodes(ctx context.Context, nodes []*devNode) error {
 	errs := make([]error, len(nodes))
 	var closing sync.WaitGroup

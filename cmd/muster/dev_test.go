@@ -23,7 +23,8 @@ func TestDevRunsCluster(t *testing.T) {
 	var addresses, examples []string
 	for line := range strings.Lines(strings.ReplaceAll(c.stdout.String(), "\\\n", "")) {
 		line = strings.TrimSpace(line)
-		if fields := strings.Fields(line); len(fields) == 2 && strings.HasPrefix(fields[1], "http://") && fields[0] != "curl" {
+		if fields := strings.Fields(line); len(fields) == 2 && strings.HasPrefix(fields[1], "http://") &&
+			fields[0] != "curl" {
 			addresses = append(addresses, fields[1])
 		}
 		if strings.HasPrefix(line, "curl ") || strings.HasPrefix(line, "muster ") {
@@ -38,7 +39,8 @@ func TestDevRunsCluster(t *testing.T) {
 		examples = append(examples[2:4], "muster register hello --address 127.0.0.1 --port 8080 --addr "+addresses[0])
 	}
 	for _, example := range examples {
-		run(t, addresses[2], "services --consistent").wantSuccess() // The examples read there, and a follower may be behind.
+		// The examples read there, and a follower may be behind.
+		run(t, addresses[2], "services --consistent").wantSuccess()
 		if line, ok := strings.CutPrefix(example, "muster "); ok {
 			runCLI(t, program{}, line).wantSuccess()
 			continue
@@ -80,13 +82,15 @@ func TestDevConfiguresNodes(t *testing.T) {
 		c := <-configs
 		address := func(offset int) string { return fmt.Sprintf("127.0.0.1:%d", port+10*i+offset) }
 		if c.HTTPAddr != address(0) || c.PeerAddr != address(1) || c.GossipAddr != address(2) {
-			t.Errorf("node %d listens on %s, %s and %s, want three ports from %s", i, c.HTTPAddr, c.PeerAddr, c.GossipAddr, address(0))
+			t.Errorf("node %d listens on %s, %s and %s, want three ports from %s", i, c.HTTPAddr, c.PeerAddr,
+				c.GossipAddr, address(0))
 		}
 		if want := fmt.Sprintf("n%d", i+1); c.ID != want || c.DataDir != filepath.Join(dir, want) {
 			t.Errorf("node %d is %s in %s, want %s below %s", i, c.ID, c.DataDir, want, dir)
 		}
 		if c.BootstrapExpect != 2 || len(c.Join) != i {
-			t.Errorf("node %d expects %d voters and joins %v, want 2 and the earlier nodes", i, c.BootstrapExpect, c.Join)
+			t.Errorf("node %d expects %d voters and joins %v, want 2 and the earlier nodes",
+				i, c.BootstrapExpect, c.Join)
 		}
 	}
 	command.stop(exitOK)

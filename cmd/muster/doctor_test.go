@@ -24,8 +24,11 @@ func TestDoctorAndDemoExitStatus(t *testing.T) {
 func TestDoctorWarnsOfMixedDefaultWeights(t *testing.T) {
 	t.Parallel()
 	addr := serveThreeNodes(t, func([]string) {})[0]
-	for _, body := range []string{`{"Name": "mixed"}`, `{"Name": "old"}`, `{"Name": "equal", "Weights": {"Passing": 100}}`} {
-		request, err := http.NewRequestWithContext(t.Context(), http.MethodPut, addr+"/v1/agent/service/register", strings.NewReader(body))
+	for _, body := range []string{
+		`{"Name": "mixed"}`, `{"Name": "old"}`, `{"Name": "equal", "Weights": {"Passing": 100}}`,
+	} {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodPut, addr+"/v1/agent/service/register",
+			strings.NewReader(body))
 		must(t, err)
 		response, err := http.DefaultClient.Do(request)
 		must(t, err)

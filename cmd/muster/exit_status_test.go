@@ -41,7 +41,8 @@ func TestExitStatusOfProblems(t *testing.T) {
 	}
 	p := api.NewProblem(api.CodeNoLeader, "no leader any more (it is unknown whether the write was applied)")
 	p.Outcome = api.OutcomeUnknown
-	run(t, serveProblem(t, p), "deregister payments p1").wantError(exitNoLeader, "unknown whether the write was applied")
+	run(t, serveProblem(t, p), "deregister payments p1").
+		wantError(exitNoLeader, "unknown whether the write was applied")
 }
 
 func TestConnectionErrors(t *testing.T) {

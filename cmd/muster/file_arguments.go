@@ -42,8 +42,8 @@ func resolveFile(argument string) (fileArgument, error) {
 	return fileArgument{}, &fs.PathError{Op: "open", Path: argument, Err: syscall.ELOOP}
 }
 
-// open opens an existing file. It duplicates a descriptor: opening its path again would lose the position and the append mode, and
-// fails for sockets and for the pipes of other users. Opening a named pipe waits for its other end.
+// open opens an existing file. It duplicates a descriptor: opening its path again would lose the position and the
+// append mode, and fails for sockets and for the pipes of other users. Opening a named pipe waits for its other end.
 func (f fileArgument) open(flag int) (*os.File, error) {
 	if f.descriptor < 0 {
 		return os.OpenFile(f.name, flag, 0)
@@ -104,8 +104,8 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(file.Fd()))
 }
 
-// interruptible returns the result of work, or the error of ctx as soon as ctx ends. Nothing can cancel a system call that waits
-// for the other end of a pipe, so work may continue until the process exits. It must need no cleanup.
+// interruptible returns the result of work, or the error of ctx as soon as ctx ends. Nothing can cancel a system call
+// that waits for the other end of a pipe, so work may continue until the process exits. It must need no cleanup.
 func interruptible[T any](ctx context.Context, work func() (T, error)) (T, error) {
 	var result, none T
 	done := make(chan error, 1)

@@ -32,8 +32,8 @@ type result struct {
 	stdout, stderr string
 }
 
-// run runs a command line with MUSTER_ADDR set to addr. The words of line are separated by spaces. More arguments, which can
-// contain spaces, follow.
+// run runs a command line with MUSTER_ADDR set to addr. The words of line are separated by spaces. More arguments,
+// which can contain spaces, follow.
 func run(t *testing.T, addr, line string, more ...string) result {
 	t.Helper()
 	return runCLI(t, program{environ: environment(addr)}, line, more...)
@@ -180,7 +180,8 @@ func findInstance(t *testing.T, addr, service, id string) *registry.Instance {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	response, err := apiclient.Do(t.Context(), client, apiclient.Discover(service, apiclient.Query{Status: registry.StatusAny}))
+	response, err := apiclient.Do(t.Context(), client,
+		apiclient.Discover(service, apiclient.Query{Status: registry.StatusAny}))
 	if err != nil {
 		return nil
 	}
@@ -306,8 +307,8 @@ func (n *stubServer) wantCloseCalls(t *testing.T, want int) {
 	}
 }
 
-// startStubs returns a startFunc that starts these nodes in order, and fails after the last. It sends each configuration to
-// the channel.
+// startStubs returns a startFunc that starts these nodes in order, and fails after the last. It sends each
+// configuration to the channel.
 func startStubs(nodes ...*stubServer) (startFunc, <-chan server.Config) {
 	configs := make(chan server.Config, len(nodes))
 	started := 0

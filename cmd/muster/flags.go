@@ -20,8 +20,8 @@ import (
 
 var errEmpty = errors.New("must not be empty")
 
-// strictValue refuses the values that a flag would ignore or misread. An empty value usually comes from a variable that a script has
-// not set. pflag would read 010 as 8, and only the first line of a list.
+// strictValue refuses the values that a flag would ignore or misread. An empty value usually comes from a variable that
+// a script has not set. pflag would read 010 as 8, and only the first line of a list.
 type strictValue struct{ pflag.Value }
 
 // makeStrict wraps the flags of a command and its subcommands in [strictValue].
@@ -84,8 +84,8 @@ func annotate(flags *pflag.FlagSet, annotation, name string) {
 	}
 }
 
-// refuseZeros returns an error if a number was set to 0, but would get its default, because 0 stands for a flag that is not set.
-// This applies to all numbers without [zeroAllowedFlag].
+// refuseZeros returns an error if a number was set to 0, but would get its default, because 0 stands for a flag that is
+// not set. This applies to all numbers without [zeroAllowedFlag].
 func refuseZeros(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if err != nil || !f.Changed {

@@ -59,7 +59,8 @@ func TestAllFlagsAreStrict(t *testing.T) {
 				refused = append(refused, "::1,", ",::1", "::1,,::2", "::1\n::2", "::1 ::2", `"::1"`)
 			}
 			for _, text := range refused {
-				if cmd.ParseFlags([]string{"--" + f.Name + "=" + text}) == nil || setFlag(f, text) == nil || setFlag(f, []string{text}) == nil {
+				if cmd.ParseFlags([]string{"--" + f.Name + "=" + text}) == nil || setFlag(f, text) == nil ||
+					setFlag(f, []string{text}) == nil {
 					t.Errorf("%s --%s accepts %q, want an error", cmd.CommandPath(), f.Name, text)
 				}
 			}
@@ -107,7 +108,9 @@ func TestDomainNames(t *testing.T) {
 	if want := []string{"sd.example.com", "corp"}; !slices.Equal(c.DNSDomains, want) {
 		t.Errorf("got %q, want %q", c.DNSDomains, want)
 	}
-	for _, name := range []string{".", "a..b", "*.example", "a.example:80", "http://a.example", strings.Repeat("a.", 101)} {
+	for _, name := range []string{
+		".", "a..b", "*.example", "a.example:80", "http://a.example", strings.Repeat("a.", 101),
+	} {
 		_, r := serverConfig(t, nil, "--data-dir d --allowed-host "+name)
 		r.wantError(exitUsage, "--allowed-host", "must be a name")
 	}

@@ -83,8 +83,8 @@ func (f *identityFlags) start(ctx context.Context, sdk *client.Client) (stop fun
 	return stop, nil
 }
 
-// awaitCertificate returns an error if the cluster refuses a certificate. If no node responds, it waits only with --identity-dir, because an
-// application may need the files to start.
+// awaitCertificate returns an error if the cluster refuses a certificate. If no node responds, it waits only with
+// --identity-dir, because an application may need the files to start.
 func (f *identityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity) error {
 	for {
 		waiting, cancel := context.WithTimeout(ctx, accessCheckTimeout)
@@ -114,7 +114,7 @@ func startForwarder(ctx context.Context, sdk *client.Client, i *registry.Instanc
 		host = i.Address
 	}
 	target, err := net.ResolveTCPAddr("tcp", application)
-	if err != nil || target.Port == 0 || target.Port == i.Port && (host == "" || target.IP.Equal(net.ParseIP(host))) {
+	if err != nil || target.Port == 0 || (target.Port == i.Port && (host == "" || target.IP.Equal(net.ParseIP(host)))) {
 		return nil, usagef("--forward %s needs a port of its own: the application listens there, and this command at --port", application)
 	}
 	address := net.JoinHostPort(host, port)
@@ -125,7 +125,8 @@ func startForwarder(ctx context.Context, sdk *client.Client, i *registry.Instanc
 	return forwarder.Close, nil
 }
 
-// warnIfExposed warns if callers can reach the application at the address of its instance, which bypasses the access rules.
+// warnIfExposed warns if callers can reach the application at the address of its instance, which bypasses the access
+// rules.
 func (p *program) warnIfExposed(ctx context.Context, i *registry.Instance, application string) {
 	target, err := net.ResolveTCPAddr("tcp", application)
 	if application == "" || err != nil || target.Port == i.Port {

@@ -43,10 +43,14 @@ func startSecureMesh(t *testing.T) secureMesh { return startSecureMeshWith(t, te
 func startSecureMeshWith(t *testing.T, pki string) secureMesh {
 	t.Parallel()
 	s, err := server.Start(t.Context(), server.Config{
-		ID: "n1", DataDir: t.TempDir(), TLSDir: pki + "/n1", HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
+		ID: "n1", DataDir: t.TempDir(), TLSDir: pki + "/n1", HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0",
+		GossipAddr: "127.0.0.1:0",
 	})
 	must(t, err)
-	m := secureMesh{t, pki, s.HTTPAddr(), " --tls-dir " + pki + "/operator", sync.OnceFunc(func() { _ = closeNode(t.Context(), s) })}
+	m := secureMesh{
+		t, pki, s.HTTPAddr(), " --tls-dir " + pki + "/operator",
+		sync.OnceFunc(func() { _ = closeNode(t.Context(), s) }),
+	}
 	t.Cleanup(m.stopNode)
 	eventually(t, s.Ready)
 	return m
@@ -57,7 +61,8 @@ func (m secureMesh) operator(line string) result { return run(m.t, m.addr, line+
 // token returns the flags for a new token.
 func (m secureMesh) token(permissions string) string {
 	var created api.CreatedToken
-	must(m.t, json.Unmarshal([]byte(m.operator("token create test -o json "+permissions).wantSuccess().stdout), &created))
+	must(m.t,
+		json.Unmarshal([]byte(m.operator("token create test -o json "+permissions).wantSuccess().stdout), &created))
 	file := m.t.TempDir() + "/token"
 	testutil.WriteFile(m.t, file, created.Secret)
 	return " --ca-file " + m.pki + "/ca.crt --token-file " + file
@@ -72,7 +77,8 @@ func (m secureMesh) client(config client.Config) *client.Client {
 }
 
 func (m secureMesh) register(c *client.Client, service string, l net.Listener, checks ...registry.Check) {
-	_, err := c.Register(m.t.Context(), registry.Instance{Service: service, Address: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port, Checks: checks})
+	_, err := c.Register(m.t.Context(),
+		registry.Instance{Service: service, Address: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port, Checks: checks})
 	must(m.t, err)
 }
 
@@ -178,18 +184,21 @@ type callerHealth struct {
 
 func (callerHealth) Check(ctx context.Context, _ *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
 	p, _ := peer.FromContext(ctx)
-	err := grpc.SetHeader(ctx, metadata.Pairs("seen", fmt.Sprintf("caller=%s from %s", grpcresolver.CallerOf(ctx), p.Addr)))
+	err := grpc.SetHeader(ctx,
+		metadata.Pairs("seen", fmt.Sprintf("caller=%s from %s", grpcresolver.CallerOf(ctx), p.Addr)))
 	return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}, err
 }
 
 func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
-	// The node trusts both CAs, as after the first step of a rotation. Otherwise its checks would reject the new certificates.
+	// The node trusts both CAs, as after the first step of a rotation.
+	// Otherwise its checks would reject the new certificates.
 	current, next := testutil.NewPKI(t), testutil.NewPKI(t)
 	for _, pki := range []string{current, next} {
 		testutil.Concatenate(t, pki+"/n1/services.crt", current+"/services.crt", next+"/services.crt")
 	}
 	m := startSecureMeshWith(t, current)
-	clients, listeners := map[string]*client.Client{"shop": m.client(client.Config{Identity: "shop"})}, map[string]net.Listener{}
+	clients, listeners := map[string]*client.Client{"shop": m.client(client.Config{Identity: "shop"})},
+		map[string]net.Listener{}
 	for _, name := range []string{"payments", "ledger"} {
 		m.operator("allow " + name + " shop").wantSuccess()
 		m.operator("enforce " + name + " on").wantSuccess()
@@ -201,17 +210,20 @@ func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
 	healthpb.RegisterHealthServer(ledger, callerHealth{})
 	go func() { _ = ledger.Serve(listeners["ledger"]) }()
 	defer ledger.Stop()
-	m.register(clients["payments"], "payments", listeners["payments"], everySecond(registry.CheckHTTP), everySecond(registry.CheckTCP))
+	m.register(clients["payments"], "payments", listeners["payments"], everySecond(registry.CheckHTTP),
+		everySecond(registry.CheckTCP))
 	m.register(clients["ledger"], "ledger", listeners["ledger"], everySecond(registry.CheckGRPC))
 
 	resolver, err := grpcresolver.New(clients["shop"])
 	must(t, err)
-	conn, err := grpc.NewClient("muster:///ledger", grpc.WithResolvers(resolver), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("muster:///ledger", grpc.WithResolvers(resolver),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	must(t, err)
 	defer conn.Close()
 	overHTTP, overGRPC := m.posterOf(clients["shop"], "http://payments/"), func() string {
 		var header metadata.MD
-		_, err := healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{}, grpc.Header(&header))
+		_, err := healthpb.NewHealthClient(conn).
+			Check(t.Context(), &healthpb.HealthCheckRequest{}, grpc.Header(&header))
 		return fmt.Sprint(header["seen"], err)
 	}
 	m.await(overHTTP, "caller=shop ")
@@ -221,16 +233,19 @@ func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
 	for _, name := range []string{"payments", "ledger", "shop"} {
 		mtls.IdentityOf(clients[name]).Update(testutil.ServiceCertificate(t, next, name), nil)
 	}
-	m.await(func() string { return fmt.Sprint("moved: ", overHTTP() != beforeHTTP, overGRPC() != beforeGRPC) }, "moved: true true")
+	m.await(func() string {
+		return fmt.Sprint("moved: ", overHTTP() != beforeHTTP, overGRPC() != beforeGRPC)
+	}, "moved: true true")
 	m.want(overHTTP(), "caller=shop ")
 	m.want(overGRPC(), "caller=shop ")
 	m.operator("allow ledger shop --remove").wantSuccess()
 	m.await(overGRPC, "shop may not call ledger")
 
-	// A check of another service gets neither a new connection nor the open one of the node. This comes last, because each of
-	// its failed handshakes can make payments renew its certificate.
+	// A check of another service gets neither a new connection nor the open one of the node. This comes last, because
+	// each of its failed handshakes can make payments renew its certificate.
 	_, port, _ := net.SplitHostPort(listeners["payments"].Addr().String())
-	m.operator("register thief --identity --check-http /health --interval 1s --address 127.0.0.1 --port " + port).wantSuccess()
+	m.operator("register thief --identity --check-http /health --interval 1s --address 127.0.0.1 --port " + port).
+		wantSuccess()
 	m.await(func() string { return m.operator("why thief").stdout }, "identity of another service")
 }
 
@@ -243,7 +258,8 @@ func TestRulesHoldWithoutInstancesAndWithoutNodes(t *testing.T) {
 		for name, want := range map[string]error{"shop": nil, "billing": mtls.ErrRefused} {
 			raw, err := net.Dial("tcp", l.Addr().String())
 			must(t, err)
-			_, err = mtls.FixedIdentity(testutil.ServiceCertificate(t, m.pki, name)).Secure(t.Context(), raw, "payments", mtls.HTTP1)
+			_, err = mtls.FixedIdentity(testutil.ServiceCertificate(t, m.pki, name)).
+				Secure(t.Context(), raw, "payments", mtls.HTTP1)
 			if _ = raw.Close(); !errors.Is(err, want) {
 				t.Errorf("%s: got %v, want %v", name, err, want)
 			}
@@ -274,7 +290,8 @@ func TestInstanceWithAnExpiredCertificateLosesItsLease(t *testing.T) {
 	m := startSecureMesh(t)
 	c := m.client(client.Config{Identity: "web"})
 	defer c.Listener(listen(t)).Close()
-	_, err := c.Register(t.Context(), registry.Instance{Service: "web", Address: "127.0.0.1", Port: 1}, client.WithTTL(time.Second))
+	_, err := c.Register(t.Context(), registry.Instance{Service: "web", Address: "127.0.0.1", Port: 1},
+		client.WithTTL(time.Second))
 	must(t, err)
 	expired := testutil.ServiceCertificate(t, m.pki, "web")
 	expired.Pair.Leaf.NotAfter = time.Now()
@@ -290,11 +307,15 @@ func TestRunForwardsAndProxyCalls(t *testing.T) {
 	m.serveCaller(application)
 	wait, exit := exitOnRequest(t)
 	dir := t.TempDir()
-	c := start(t, m.addr, fmt.Sprintf("run web --address 127.0.0.1 --port %s --identity --identity-dir %s --forward %s --proxy --proxy-listen %s%s -- sh -c",
-		port, dir, application.Addr(), proxy, m.token("--write web --identity web")), "ls "+dir+"; "+wait)
+	c := start(t, m.addr,
+		fmt.Sprintf("run web --address 127.0.0.1 --port %s --identity --identity-dir %s --forward %s --proxy "+
+			"--proxy-listen %s%s -- sh -c",
+			port, dir, application.Addr(), proxy, m.token("--write web --identity web")), "ls "+dir+"; "+wait)
 	c.stdout.waitFor(t, "ca.crt\ntls.crt\ntls.key")
 	c.stderr.waitFor(t, "registered web")
-	toProxy := &nethttp.Transport{DisableKeepAlives: true, Proxy: nethttp.ProxyURL(&url.URL{Scheme: "http", Host: proxy})}
+	toProxy := &nethttp.Transport{
+		DisableKeepAlives: true, Proxy: nethttp.ProxyURL(&url.URL{Scheme: "http", Host: proxy}),
+	}
 	call := m.poster(toProxy, "http://web/")
 	m.operator("enforce web on --force").wantSuccess()
 	m.want(call(), "403 muster; error=http_request_denied")
@@ -329,10 +350,12 @@ func TestIdentityMistakes(t *testing.T) {
 	run(t, serveCluster(t), line+" -- true").wantError(exitConflict, "need a secure cluster")
 
 	must(t, errors.Join(os.Remove(m.pki+"/n1/services.crt"), os.Remove(m.pki+"/n1/services.key")))
-	m.await(func() string { return run(t, m.addr, "run web --port 1 --identity"+m.asOperator+" -- true").stderr }, "copy services.crt and services.key")
+	m.await(func() string { return run(t, m.addr, "run web --port 1 --identity"+m.asOperator+" -- true").stderr },
+		"copy services.crt and services.key")
 	c := m.client(client.Config{Identity: "web"})
 	defer c.Listener(listen(t)).Close()
-	if _, err := c.Register(t.Context(), registry.Instance{Service: "web", Address: "127.0.0.1", Port: 1}); !errors.Is(err, client.ErrNoCertificate) {
+	if _, err := c.Register(t.Context(),
+		registry.Instance{Service: "web", Address: "127.0.0.1", Port: 1}); !errors.Is(err, client.ErrNoCertificate) {
 		t.Errorf("an instance whose listener accepts nothing: got %v, want %v", err, client.ErrNoCertificate)
 	}
 }

@@ -12,8 +12,8 @@ import (
 // packagedSettings is the configuration file of the node in the deb and rpm packages.
 const packagedSettings = "/etc/muster/muster.yaml"
 
-// unreachableAdvice says what to do if no node was reached. On the machine of a node, that is not to start another cluster. The node is found in
-// its configuration file, or else by its port.
+// unreachableAdvice says what to do if no node was reached. On the machine of a node, that is not to start another
+// cluster. The node is found in its configuration file, or else by its port.
 func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	var settings struct {
 		Bound      string `yaml:"http-addr"`

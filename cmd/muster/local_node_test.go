@@ -23,11 +23,13 @@ func TestUnreachableAdvice(t *testing.T) {
 		if test.settings != "" {
 			testutil.WriteFile(t, file, test.settings)
 		}
-		if got := unreachableAdvice(file, []netip.AddrPort{netip.MustParseAddrPort(test.listening)}); !strings.Contains(got, test.want) {
+		if got := unreachableAdvice(file,
+			[]netip.AddrPort{netip.MustParseAddrPort(test.listening)}); !strings.Contains(got, test.want) {
 			t.Errorf("%+v: got %s", test, got)
 		}
 	}
-	if own := listen(t).Addr().String(); runtime.GOOS == "linux" && !slices.Contains(listeningAddresses(), netip.MustParseAddrPort(own)) {
+	if own := listen(t).Addr().String(); runtime.GOOS == "linux" &&
+		!slices.Contains(listeningAddresses(), netip.MustParseAddrPort(own)) {
 		t.Errorf("%s is not among %v", own, listeningAddresses())
 	}
 }

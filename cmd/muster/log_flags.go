@@ -39,7 +39,8 @@ func (l *logFlags) newHandler(w io.Writer) slog.Handler {
 	return slog.NewTextHandler(w, options)
 }
 
-// reportLost is a [nonblocking.LossReport] in the format of the log. The lost lines may have been errors, so it is one, too.
+// reportLost is a [nonblocking.LossReport] in the format of the log.
+// The lost lines may have been errors, so it is one, too.
 func (l *logFlags) reportLost(w io.Writer, lines int) {
 	slog.New(l.newHandler(w)).Error("some lines of the log could not be written", "lines", lines)
 }

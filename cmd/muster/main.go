@@ -29,8 +29,8 @@ func main() {
 	os.Exit(status)
 }
 
-// untilSignal returns a context that ends when this process should stop. A second SIGINT or SIGTERM terminates the process immediately. A
-// second SIGHUP does not, because a terminal that is closed may send several.
+// untilSignal returns a context that ends when this process should stop. A second SIGINT or SIGTERM terminates the
+// process immediately. A second SIGHUP does not, because a terminal that is closed may send several.
 func untilSignal(ctx context.Context) context.Context {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it.
@@ -216,7 +216,8 @@ func invalidName(argument, value string) error {
 		argument, value, registry.MaxNameBytes)
 }
 
-// releaseVersion replaces the version that Go derives from the repository. GoReleaser and the Dockerfile set it with the linker.
+// releaseVersion replaces the version that Go derives from the repository.
+// GoReleaser and the Dockerfile set it with the linker.
 var releaseVersion string
 
 // build describes how this binary was built.

@@ -44,7 +44,9 @@ func TestVersion(t *testing.T) {
 func TestHelpHasPurposeThenCommandsThenRules(t *testing.T) {
 	help := runCLI(t, program{}, "--help").wantSuccess().stdout
 	rest := help
-	for _, part := range []string{"find and call each other", "'muster demo'", "Release a version:\n  rollout", "Flags:", "Exit status:"} {
+	for _, part := range []string{
+		"find and call each other", "'muster demo'", "Release a version:\n  rollout", "Flags:", "Exit status:",
+	} {
 		var found bool
 		if _, rest, found = strings.Cut(rest, part); !found {
 			t.Fatalf("want %q after the earlier parts:\n%s", part, help)

@@ -19,7 +19,8 @@ func TestServerLimitsItsMemory(t *testing.T) {
 			<-configs
 			// The runtime reads the variable when the process starts, so its value has no effect here.
 			if limit := debug.SetMemoryLimit(-1); (limit == math.MaxInt64) != (variable != "") {
-				t.Errorf("%s with GOMEMLIMIT=%q: the limit is %d, want a limit only without the variable", line, variable, limit)
+				t.Errorf("%s with GOMEMLIMIT=%q: the limit is %d, want a limit only without the variable", line,
+					variable, limit)
 			}
 			command.stop(exitOK)
 		}

@@ -53,7 +53,8 @@ func TestMetricsOfANode(t *testing.T) {
 		for _, file := range []string{"deploy/prometheus/alerts.yml", "deploy/grafana/muster.json"} {
 			for _, name := range names.FindAllString(readRepositoryFile(t, file), -1) {
 				ofProxy := strings.HasPrefix(name, "muster_proxy_") || name == "muster_service" // a label
-				ofServices := strings.HasPrefix(name, "muster_service_")                        // Package http checks these.
+				// Package http checks these.
+				ofServices := strings.HasPrefix(name, "muster_service_")
 				if !exists[suffix.ReplaceAllString(name, "")] && !ofProxy && !ofServices {
 					t.Errorf("%s uses %s, which does not exist", file, name)
 				}
@@ -62,7 +63,8 @@ func TestMetricsOfANode(t *testing.T) {
 	})
 }
 
-// startSecureNode runs muster server with a real node until the test ends. It returns the metrics after the node has served a request.
+// startSecureNode runs muster server with a real node until the test ends.
+// It returns the metrics after the node has served a request.
 func startSecureNode(t *testing.T) prometheus.Gatherer {
 	t.Helper()
 	var config server.Config
@@ -83,7 +85,9 @@ func startSecureNode(t *testing.T) prometheus.Gatherer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: caPool.Get()}, DisableKeepAlives: true}}
+	client := http.Client{
+		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: caPool.Get()}, DisableKeepAlives: true},
+	}
 	response, err := client.Get(<-urls + api.PathHealthz)
 	if err != nil {
 		t.Fatal(err)

@@ -54,8 +54,10 @@ func TestDetachedWriterDropsLinesOfSlowReader(t *testing.T) {
 		_, _ = io.WriteString(d, "next\n")
 		got := file.String()
 		written := strings.Count(got, line)
-		if written < 1024 || !strings.HasSuffix(got, "muster: "+countOf(2000-written, "line")+" of output could not be written\nnext\n") {
-			t.Errorf("%d lines were written, and then %q, want at least 1024, the number of lost lines, and the next line",
+		if written < 1024 || !strings.HasSuffix(got,
+			"muster: "+countOf(2000-written, "line")+" of output could not be written\nnext\n") {
+			t.Errorf(
+				"%d lines were written, and then %q, want at least 1024, the number of lost lines, and the next line",
 				written, got[written*len(line):])
 		}
 	})
@@ -75,7 +77,8 @@ func TestDetachedWriterContinuesWithNewReader(t *testing.T) {
 		file.err = nil
 		_, _ = io.WriteString(d, "next\n")
 		got := file.String()
-		if !strings.HasPrefix(got, "next\n") || !strings.HasSuffix(got, `"msg":"some lines of the log could not be written","lines":3}`+"\n") {
+		if !strings.HasPrefix(got, "next\n") ||
+			!strings.HasSuffix(got, `"msg":"some lines of the log could not be written","lines":3}`+"\n") {
 			t.Errorf("got %q, want the next line and a report of 3 lost lines", got)
 		}
 	})
@@ -148,7 +151,8 @@ func TestFullOutputStillTakesAuditLines(t *testing.T) {
 			audit.Log(log, slog.LevelInfo, fault.Unknown(fault.ErrTimeout), "kept")
 			close(file.resume)
 			w.Flush()
-			if got := strings.TrimLeft(file.String(), "\x00"); strings.Count(got, "\n") != 1 || !strings.Contains(got, "kept") {
+			if got := strings.TrimLeft(file.String(), "\x00"); strings.Count(got, "\n") != 1 ||
+				!strings.Contains(got, "kept") {
 				t.Errorf("got %q, want only the change with an unknown outcome", got)
 			}
 		})

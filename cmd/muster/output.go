@@ -114,8 +114,8 @@ func setBlockStyle(n *yaml.Node) {
 	}
 }
 
-// needsQuotes reports whether a reader might take a string for something else. The encoder knows only YAML 1.2, but YAML 1.1 has more
-// special values, such as no, 1:30 and =. Only a few of them start with a letter.
+// needsQuotes reports whether a reader might take a string for something else. The encoder knows only YAML 1.2, but
+// YAML 1.1 has more special values, such as no, 1:30 and =. Only a few of them start with a letter.
 func needsQuotes(text string) bool {
 	switch strings.ToLower(text) {
 	case "y", "n", "yes", "no", "on", "off", "true", "false", "null":
@@ -154,7 +154,8 @@ func narrowTable(header []string, rows [][]string, mayShorten ...string) string 
 	return alignColumns(widths, rows)
 }
 
-// shorten removes the middle of a text that is too long. Names often differ at their end, and errors have their cause there.
+// shorten removes the middle of a text that is too long.
+// Names often differ at their end, and errors have their cause there.
 func shorten(text string, width int) string {
 	runes := []rune(text)
 	if len(runes) <= width {
@@ -163,8 +164,8 @@ func shorten(text string, width int) string {
 	return string(runes[:(width-1)/2]) + "…" + string(runes[len(runes)-width/2:])
 }
 
-// alignColumns formats rows, and raises the widths of the columns to fit them. An empty cell becomes "-", so that every row has
-// the same number of words.
+// alignColumns formats rows, and raises the widths of the columns to fit them. An empty cell becomes "-", so that every
+// row has the same number of words.
 func alignColumns(widths []int, rows [][]string) string {
 	for _, row := range rows {
 		for n, cell := range row {
@@ -223,10 +224,11 @@ func joinOr(words []string) string {
 	return strings.Join(words[:last], ", ") + " or " + words[last]
 }
 
-// detachOutput lets a command continue when the reader of its output is slow or gone, for example while journald restarts. It is
-// for commands whose purpose is not their output. The others exit quietly with their reader, as usual.
+// detachOutput lets a command continue when the reader of its output is slow or gone, for example while journald
+// restarts. It is for commands whose purpose is not their output. The others exit quietly with their reader, as usual.
 func (p *program) detachOutput(reportLost nonblocking.LossReport) {
-	// By default, a write to a closed pipe terminates the process. If the signal were ignored, child processes would ignore it, too.
+	// By default, a write to a closed pipe terminates the process.
+	// If the signal were ignored, child processes would ignore it, too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	p.stdout = nonblocking.NewWriter(p.stdout, reportLost)
 	p.stderr = nonblocking.NewWriter(p.stderr, reportLost)

@@ -39,7 +39,8 @@ func decode(t rapid.TB, format, text string) any {
 
 func TestYAMLHasSameContentAsJSON(t *testing.T) {
 	special := rapid.SampledFrom([]string{
-		"true", "no", "null", "~", "0123", "1e3", "", " ", "- a", "a: b", "#", "2026-01-01", "é\n\t\u2028", "'", `"`, "{}", "&a",
+		"true", "no", "null", "~", "0123", "1e3", "", " ", "- a", "a: b", "#", "2026-01-01", "é\n\t\u2028", "'",
+		`"`, "{}", "&a",
 		"*a", "!!int 3", "<<",
 	})
 	text := rapid.OneOf(special, rapid.String())
@@ -59,7 +60,8 @@ func TestYAMLHasSameContentAsJSON(t *testing.T) {
 		if err := encode(&asYAML, formatYAML, document); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(decode(t, formatJSON, asJSON.String()), decode(t, formatYAML, asYAML.String())); diff != "" {
+		if diff := cmp.Diff(decode(t, formatJSON, asJSON.String()),
+			decode(t, formatYAML, asYAML.String())); diff != "" {
 			t.Fatalf("(-JSON +YAML):\n%s\n%s", diff, asYAML.String())
 		}
 	})
@@ -80,8 +82,12 @@ func TestYAMLStyle(t *testing.T) {
 }
 
 func TestYAMLMeansTheSameInVersion11(t *testing.T) {
-	tests := map[string]string{"1e-7": "1.0e-7", "1e+21": "1.0e+21", "1.5e-7": "1.5e-7", `"a\u2028b"`: `"a\Lb"`, `"a\u0085b"`: `"a\Nb"`}
-	for _, text := range []string{"y", "N", "Yes", "no", "ON", "off", "1:30", "1:30.5", "0x_", "=", "<<", "2026-01-01 10:00:00 +1"} {
+	tests := map[string]string{
+		"1e-7": "1.0e-7", "1e+21": "1.0e+21", "1.5e-7": "1.5e-7", `"a\u2028b"`: `"a\Lb"`, `"a\u0085b"`: `"a\Nb"`,
+	}
+	for _, text := range []string{
+		"y", "N", "Yes", "no", "ON", "off", "1:30", "1:30.5", "0x_", "=", "<<", "2026-01-01 10:00:00 +1",
+	} {
 		pair := fmt.Sprintf("%q: %q", text, text)
 		tests["{"+pair+"}"] = pair
 	}
@@ -97,11 +103,13 @@ func TestOutputHasNoControlCharacters(t *testing.T) {
 	const text = "\x1b\x7f\u009b\u202e\U000e0001"
 	var output bytes.Buffer
 	var decoded string
-	if err := errors.Join(encode(&output, formatJSON, text), json.Unmarshal(output.Bytes(), &decoded)); err != nil || decoded != text {
+	if err := errors.Join(encode(&output, formatJSON, text), json.Unmarshal(output.Bytes(), &decoded)); err != nil ||
+		decoded != text {
 		t.Errorf("got %q, %v from JSON, want %q", decoded, err, text)
 	}
 	output.Reset()
-	if err := errors.Join(encode(&output, formatYAML, text), yaml.Unmarshal(output.Bytes(), &decoded)); err != nil || decoded != text {
+	if err := errors.Join(encode(&output, formatYAML, text), yaml.Unmarshal(output.Bytes(), &decoded)); err != nil ||
+		decoded != text {
 		t.Errorf("got %q, %v from YAML, want %q", decoded, err, text)
 	}
 	log := logFlags{format: choice{value: "json"}}

@@ -147,7 +147,8 @@ func (p *program) hintDeletedAccess(ctx context.Context, old *registry.Access) {
 	}
 }
 
-// withService reads a service and calls use. It begins again if use fails because somebody else has changed the policy since.
+// withService reads a service and calls use. It begins again if use fails because somebody else has changed the policy
+// since.
 func (p *program) withService(ctx context.Context, name string, use func(rollout.Service) error) error {
 	client, err := p.connection.client()
 	if err != nil {

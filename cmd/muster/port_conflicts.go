@@ -35,7 +35,8 @@ func checkPorts(ctx context.Context, addresses ...listenAddress) error {
 	return nil
 }
 
-// checkAddresses is [checkPorts] for a node that may be running. It finds the addresses of other machines, and those that are given twice.
+// checkAddresses is [checkPorts] for a node that may be running.
+// It finds the addresses of other machines, and those that are given twice.
 func checkAddresses(ctx context.Context, addresses []listenAddress) error {
 	flags := map[string]string{}
 	for _, a := range addresses {
@@ -82,8 +83,8 @@ func (a listenAddress) explain(err error) error {
 	}
 }
 
-// portOwner returns the name and pid of the process that uses the port of an address, or "another process" if it is unknown. Only
-// root can find the processes of other users.
+// portOwner returns the name and pid of the process that uses the port of an address, or "another process" if it is
+// unknown. Only root can find the processes of other users.
 func portOwner(address string) string {
 	_, port, _ := net.SplitHostPort(address)
 	var sockets []string // as they appear among the file descriptors of a process

@@ -16,11 +16,11 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
-// withPprof adds the setting --pprof-addr to a command, and returns the command. If it is set, the process serves Go's profiles
-// while the command runs.
+// withPprof adds the setting --pprof-addr to a command, and returns the command. If it is set, the process serves Go's
+// profiles while the command runs.
 //
-// Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are allowed, even with
-// --insecure.
+// Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are
+// allowed, even with --insecure.
 func withPprof(cmd *cobra.Command, allowedHosts *[]string) *cobra.Command {
 	var address string
 	addSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
@@ -52,8 +52,8 @@ func servePprof(ctx context.Context, address string, allowedHosts []string) (sto
 	}
 	runtime.MemProfileRate = 512 << 10 // Go's default. The function main has turned it off.
 
-	// The import of pprof adds its handlers to http.DefaultServeMux, which nothing serves. The handler for the command line is left
-	// out here, because arguments can be secret.
+	// The import of pprof adds its handlers to http.DefaultServeMux, which nothing serves. The handler for the command
+	// line is left out here, because arguments can be secret.
 	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)

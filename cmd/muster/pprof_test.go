@@ -40,7 +40,9 @@ func TestPprofIsNotOnThePortOfTheAPI(t *testing.T) {
 }
 
 func TestPprofListensOnlyOnLoopback(t *testing.T) {
-	for _, address := range []string{":6060", "0.0.0.0:6060", "[::]:6060", "192.0.2.1:6060", "example.com:6060", "127.0.0.1", "6060"} {
+	for _, address := range []string{
+		":6060", "0.0.0.0:6060", "[::]:6060", "192.0.2.1:6060", "example.com:6060", "127.0.0.1", "6060",
+	} {
 		_, r := serverConfig(t, nil, "--data-dir d --insecure --pprof-addr "+address)
 		r.wantError(exitUsage, "--pprof-addr must be a loopback address", "ssh -L")
 	}
@@ -49,7 +51,8 @@ func TestPprofListensOnlyOnLoopback(t *testing.T) {
 func TestPprofPortInUsePreventsStart(t *testing.T) {
 	address := listen(t).Addr().String()
 	for _, line := range []string{serverLine(t), "proxy --listen 127.0.0.1:0"} {
-		runCLI(t, program{}, line, "--pprof-addr", address).wantError(exitFailed, "already listens on "+address, "--pprof-addr")
+		runCLI(t, program{}, line, "--pprof-addr", address).
+			wantError(exitFailed, "already listens on "+address, "--pprof-addr")
 	}
 }
 

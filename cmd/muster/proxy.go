@@ -24,8 +24,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// proxyGCPercent is the growth of the heap between two garbage collections, unless GOGC is set. The heap of a proxy is so small that
-// Go's default of 100 spends a tenth of the CPU time on collections. `make bench-proxy` shows the effect on CPU time and memory.
+// proxyGCPercent is the growth of the heap between two garbage collections, unless GOGC is set. The heap of a proxy is
+// so small that Go's default of 100 spends a tenth of the CPU time on collections. `make bench-proxy` shows the effect
+// on CPU time and memory.
 const proxyGCPercent = 300
 
 // proxyFlags are the flags that the commands proxy and run share.
@@ -138,7 +139,8 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 	return withPprof(cmd, &flags.allowedHosts)
 }
 
-// open returns the configuration of the flags, with open ports. Call it before this process sends a request; see [proxyenv.UnsetOwn].
+// open returns the configuration of the flags, with open ports.
+// Call it before this process sends a request; see [proxyenv.UnsetOwn].
 func (f *proxyFlags) open(ctx context.Context) (proxy.Config, error) {
 	c := proxy.Config{Strategy: f.strategy.value, Zone: f.zone, TryTimeout: f.tryTimeout, AllowedHosts: f.allowedHosts}
 	if f.tryTimeout < 0 {

@@ -68,7 +68,8 @@ func waitForCalls(t *testing.T, addr, service string) {
 func TestProxy(t *testing.T) {
 	t.Parallel()
 	addr, tcp := serveInstances(t), unusedAddress(t)
-	c := start(t, addr, "proxy --listen 127.0.0.1:0 --caller shop --tcp "+strings.TrimPrefix(tcp, "http://127.0.0.1:")+"=postgres")
+	c := start(t, addr,
+		"proxy --listen 127.0.0.1:0 --caller shop --tcp "+strings.TrimPrefix(tcp, "http://127.0.0.1:")+"=postgres")
 	c.stderr.waitFor(t, "the proxy is ready")
 	c.stderr.waitFor(t, strings.TrimPrefix(tcp, "http://")+"=postgres")
 	proxy := "http://" + regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(c.stderr.String())[1]
@@ -125,21 +126,26 @@ func TestRunPrefersItsZoneAtAPortForTCP(t *testing.T) {
 
 func TestRunStartsProcessWhoseTracingTheProxyDoesNotSupport(t *testing.T) {
 	t.Setenv("OTEL_TRACES_EXPORTER", "console")
-	run(t, serveInstances(t), "run shop --port 1 --proxy -- sh -c", "echo $OTEL_TRACES_EXPORTER").want(exitOK, "console\n")
+	run(t, serveInstances(t), "run shop --port 1 --proxy -- sh -c", "echo $OTEL_TRACES_EXPORTER").
+		want(exitOK, "console\n")
 	run(t, serveInstances(t), "proxy --listen 127.0.0.1:0").wantError(exitUsage, "OTEL_TRACES_EXPORTER")
 }
 
 func TestProxyRefusesWrongFlags(t *testing.T) {
 	const addr, proxy = "127.0.0.1:1", "proxy --listen 127.0.0.1:0 "
-	for _, mapping := range []string{"5432", "postgres", "postgres=5432", "0=postgres", "70000=postgres", "5432=", "5432=a+b", "::1:5432=postgres"} {
+	for _, mapping := range []string{
+		"5432", "postgres", "postgres=5432", "0=postgres", "70000=postgres", "5432=", "5432=a+b", "::1:5432=postgres",
+	} {
 		run(t, addr, proxy+"--tcp "+mapping).wantError(exitUsage, "--tcp", "5432=postgres")
 	}
 	run(t, addr, "proxy --listen 7380").wantError(exitUsage, "--listen", "127.0.0.1:7380")
 	run(t, addr, proxy+"--caller a+b").wantError(exitUsage, "--caller")
 	run(t, addr, proxy+"--try-timeout -1s").wantError(exitUsage, "--try-timeout")
 	run(t, addr, proxy+"--timeout 1s").wantError(exitUsage, "--timeout")
-	run(t, addr, "run web --port 1 --proxy-strategy random -- true").wantError(exitUsage, "--proxy-strategy needs --proxy")
-	run(t, addr, "run web --port 1 --proxy=false --proxy-tcp 5432=postgres -- true").wantError(exitUsage, "--proxy-tcp needs --proxy")
+	run(t, addr, "run web --port 1 --proxy-strategy random -- true").
+		wantError(exitUsage, "--proxy-strategy needs --proxy")
+	run(t, addr, "run web --port 1 --proxy=false --proxy-tcp 5432=postgres -- true").
+		wantError(exitUsage, "--proxy-tcp needs --proxy")
 
 	used := listen(t).Addr().(*net.TCPAddr)
 	run(t, addr, "proxy --listen "+used.String()).wantError(exitFailed, "already listens", "--listen")
@@ -155,7 +161,8 @@ func TestRunLogsThatItsCacheIsOutdated(t *testing.T) {
 	wait, exit := exitOnRequest(t)
 	c := start(t, server.URL, "run shop --address 127.0.0.1 --port 1 --proxy -- sh -c", `echo "$http_proxy"; `+wait)
 	c.stdout.waitFor(t, "\n")
-	request, err := nethttp.NewRequestWithContext(t.Context(), nethttp.MethodGet, strings.TrimSpace(c.stdout.String()), nil)
+	request, err := nethttp.NewRequestWithContext(t.Context(), nethttp.MethodGet,
+		strings.TrimSpace(c.stdout.String()), nil)
 	must(t, err)
 	request.Host = "payments"
 	response, err := nethttp.DefaultClient.Do(request)
@@ -170,11 +177,13 @@ func TestRunLogsThatItsCacheIsOutdated(t *testing.T) {
 func TestRunSaysWhatItHasRegistered(t *testing.T) {
 	t.Parallel()
 	wait, exit := exitOnRequest(t)
-	c := start(t, serveInstances(t), "run shop --id s1 --port 1 --watch-port=false --proxy --proxy-metrics-addr 127.0.0.1:0 -- sh -c", wait)
+	c := start(t, serveInstances(t),
+		"run shop --id s1 --port 1 --watch-port=false --proxy --proxy-metrics-addr 127.0.0.1:0 -- sh -c", wait)
 	c.stderr.waitFor(t, "\n")
 	exit()
 	c.wantStatus(exitOK)
-	want := regexp.MustCompile(`^muster: registered shop s1 at 127.0.0.1:1; proxy address \S+:\d\d+; proxy metrics \S+:\d\d+\n$`)
+	want := regexp.MustCompile(
+		`^muster: registered shop s1 at 127.0.0.1:1; proxy address \S+:\d\d+; proxy metrics \S+:\d\d+\n$`)
 	if got := c.stderr.String(); !want.MatchString(got) {
 		t.Errorf("got %q, want %s", got, want)
 	}
@@ -193,7 +202,8 @@ func TestWrongCredentialsAreReportedFirst(t *testing.T) {
 			c := start(t, addr, line)
 			c.stderr.waitFor(t, "\n")
 			c.stop(exitOK)
-			if first, _, _ := strings.Cut(c.stderr.String(), "\n"); !strings.Contains(first, want) || strings.Contains(c.stderr.String(), "is ready") {
+			if first, _, _ := strings.Cut(c.stderr.String(), "\n"); !strings.Contains(first, want) ||
+				strings.Contains(c.stderr.String(), "is ready") {
 				t.Errorf("%s: the first line is %q, want %q", line, first, want)
 			}
 		}

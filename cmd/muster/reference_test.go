@@ -33,7 +33,8 @@ func TestReferenceIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(got), want); diff != "" {
-		t.Errorf("docs/reference/cli.md differs from the help (-page +help):\n%s\nWrite it again with: %s", diff, referenceCommand)
+		t.Errorf("docs/reference/cli.md differs from the help (-page +help):\n%s\nWrite it again with: %s", diff,
+			referenceCommand)
 	}
 }
 
@@ -42,15 +43,18 @@ func reference() string {
 	root := new(program).root(new(bool))
 	root.InitDefaultCompletionCmd()
 	var page strings.Builder
-	fmt.Fprintf(&page, "# The command line\n\n<!-- Generated from the help texts in cmd/muster by: %s -->\n\n", referenceCommand)
-	page.WriteString("`muster COMMAND --help` prints the same texts as this page.\n\n| command | purpose |\n| --- | --- |\n")
+	fmt.Fprintf(&page, "# The command line\n\n<!-- Generated from the help texts in cmd/muster by: %s -->\n\n",
+		referenceCommand)
+	page.WriteString("`muster COMMAND --help` prints the same texts as this page.\n\n| command | purpose |\n" +
+		"| --- | --- |\n")
 	commands := commandsBelow(root)
 	for _, cmd := range commands {
 		name := cmd.CommandPath()
 		fmt.Fprintf(&page, "| [`%s`](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), cell(cmd.Short))
 	}
 	page.WriteString("\n## All commands\n\n" + paragraphs(commonRules))
-	page.WriteString("\n[Configuration](configuration.md) has the rules for variables and files. These are the common flags:\n\n")
+	page.WriteString(
+		"\n[Configuration](configuration.md) has the rules for variables and files. These are the common flags:\n\n")
 	page.WriteString(flagTable(root.PersistentFlags()))
 	for _, cmd := range commands {
 		page.WriteString(section(cmd))
@@ -83,7 +87,9 @@ func section(cmd *cobra.Command) string {
 	if description == "" {
 		description = cmd.Short + "."
 	}
-	parts := []string{"\n## " + cmd.CommandPath() + "\n", "```text\n" + cmd.UseLine() + "\n```\n", paragraphs(description)}
+	parts := []string{
+		"\n## " + cmd.CommandPath() + "\n", "```text\n" + cmd.UseLine() + "\n```\n", paragraphs(description),
+	}
 	if cmd.HasAvailableLocalFlags() {
 		parts = append(parts, flagTable(cmd.LocalFlags()))
 	}
@@ -131,7 +137,8 @@ func flagTable(flags *pflag.FlagSet) string {
 		} else if match := describedDefault.FindStringSubmatch(usage); match != nil {
 			usage, value = strings.Replace(usage, match[0], "", 1), cell(match[1])
 		}
-		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s |\n", strings.ReplaceAll(name, "|", `\|`), value, cell(usage)))
+		rows = append(rows,
+			fmt.Sprintf("| `%s` | %s | %s |\n", strings.ReplaceAll(name, "|", `\|`), value, cell(usage)))
 	})
 	return strings.Join(rows, "")
 }
@@ -140,7 +147,8 @@ var (
 	describedDefault = regexp.MustCompile(` \(default (.+?)\)`)
 
 	// code matches what the help can't mark: flags, variables, URLs, and commands in quotes.
-	code = regexp.MustCompile(`'muster [^']+'|\B-o json|\B--[a-z-]+(=\w+)?|\b[A-Z]+_[A-Z_]+(\\\*)?|\bhttps?://[^\s,;)]*[^\s,;).]`)
+	code = regexp.MustCompile(
+		`'muster [^']+'|\B-o json|\B--[a-z-]+(=\w+)?|\b[A-Z]+_[A-Z_]+(\\\*)?|\bhttps?://[^\s,;)]*[^\s,;).]`)
 )
 
 // markdown converts a help text.

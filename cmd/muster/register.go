@@ -57,7 +57,8 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	_ = flags.SetAnnotation("weight", zeroHint, []string{"to take an instance out of the traffic, use 'muster maintenance'"})
 }
 
-// build returns the instance that the flags describe. It has no address if the flag is missing; see [program.setAddress].
+// build returns the instance that the flags describe.
+// It has no address if the flag is missing; see [program.setAddress].
 func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	i := r.instance
 	i.Service = service
@@ -302,7 +303,8 @@ func (r keptRegistration) firstResult(ctx context.Context) (client.Status, error
 	return client.Status{}, context.Cause(ctx)
 }
 
-// awaitSuccess reports whether the instance was registered before ctx ended. Until then, it reports one error for each change of the state.
+// awaitSuccess reports whether the instance was registered before ctx ended.
+// Until then, it reports one error for each change of the state.
 func (r keptRegistration) awaitSuccess(ctx context.Context, report func(error)) bool {
 	var last client.State
 	for status := range r.Changes(ctx) {

@@ -139,8 +139,8 @@ func TestKeepReportsFailureOnce(t *testing.T) {
 	}
 }
 
-// newSlowProxy returns a proxy that delays registrations, and passes them on even if the client has disconnected. It sets
-// delayed at the first registration.
+// newSlowProxy returns a proxy that delays registrations, and passes them on even if the client has disconnected. It
+// sets delayed at the first registration.
 func newSlowProxy(t *testing.T, node string) (addr string, delayed *atomic.Bool) {
 	t.Helper()
 	delayed = new(atomic.Bool)

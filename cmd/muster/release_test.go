@@ -35,7 +35,9 @@ func TestPolicyAndSplit(t *testing.T) {
 	const policy = "split:\n  \"2.10\": 0\n  \"3\": 2.5\ntimeout: \"5s\"\n"
 	run(t, addr, "policy payments").want(exitOK, policy)
 	setFile(policy).wantSuccess()
-	reportCalls(t, addr, `{"from": "a", "to": "payments", "period": "10s", "count": 9, "tries": [{"version": "2.9", "result": "success", "count": 9}]}`)
+	reportCalls(t, addr,
+		`{"from": "a", "to": "payments", "period": "10s", "count": 9, "tries": [{"version": "2.9", `+
+			`"result": "success", "count": 9}]}`)
 	run(t, addr, "split payments").want(exitOK, `
 VERSION  SHARE       HEALTHY  TRIES  MEASURED  FAILED  P99
 2.10     0%          0        -      -         -       -
@@ -55,7 +57,9 @@ payments  5s       -            -        0       2.9=0%
 
 func TestRolloutArgumentsAndInterrupt(t *testing.T) {
 	addr := serveCluster(t)
-	for _, wrong := range []string{"--steps 0,5", "--steps 50,25", "--steps 100", "--min-calls 0", "--step-time -1s", "-o json"} {
+	for _, wrong := range []string{
+		"--steps 0,5", "--steps 50,25", "--steps 100", "--min-calls 0", "--step-time -1s", "-o json",
+	} {
 		run(t, addr, "rollout payments 2 "+wrong).wantError(exitUsage)
 	}
 	run(t, addr, "rollout payments 2").wantError(exitNotFound)

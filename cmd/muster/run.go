@@ -199,7 +199,8 @@ func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance r
 	notYet := func(err error) {
 		fmt.Fprintf(p.stderr, "muster: not registered yet, retrying: %s%s\n", err, listening.String())
 	}
-	// Rolling restarts wait for this. A registry that is down also counts, or else systemd would end the application after its timeout.
+	// Rolling restarts wait for this. A registry that is down also counts, or else systemd would end the application
+	// after its timeout.
 	ready := sync.OnceFunc(p.notifyReady)
 	return process.Run(ctx, child, process.Config{
 		Client: sdk, Instance: instance, WatchPort: flags.watchPort, Drain: flags.drain,
@@ -227,8 +228,8 @@ func (p *program) runRegistered(ctx context.Context, flags *runFlags, instance r
 	})
 }
 
-// startTracing returns nil unless there is a proxy and the environment asks for traces. The variables are also those of the application,
-// so a value that only the application understands is no error.
+// startTracing returns nil unless there is a proxy and the environment asks for traces. The variables are also those of
+// the application, so a value that only the application understands is no error.
 func (r *runFlags) startTracing(ctx context.Context, service string, log *slog.Logger) (_ trace.TracerProvider, stop func()) {
 	if !r.withProxy {
 		return nil, func() {}
@@ -241,7 +242,8 @@ func (r *runFlags) startTracing(ctx context.Context, service string, log *slog.L
 	return tracers, stop
 }
 
-// withoutRegistrationState leaves out the lines of the SDK that [keptRegistration.reportProblems] prints in its own words.
+// withoutRegistrationState leaves out the lines of the SDK that [keptRegistration.reportProblems] prints in its own
+// words.
 type withoutRegistrationState struct{ slog.Handler }
 
 func (h withoutRegistrationState) Handle(ctx context.Context, r slog.Record) error {

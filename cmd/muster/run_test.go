@@ -22,7 +22,8 @@ func TestRunListsProcessWhileItsPortIsOpen(t *testing.T) {
 	addr, address := s.URL, testutil.FreeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
 	number, _ := strconv.Atoi(port)
-	killed, err := s.Client().Register(t.Context(), registry.Instance{Service: "web", ID: "w1", Address: "127.0.0.1", Port: number})
+	killed, err := s.Client().
+		Register(t.Context(), registry.Instance{Service: "web", ID: "w1", Address: "127.0.0.1", Port: number})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +74,9 @@ func TestRunExitStatus(t *testing.T) {
 	run(t, addr, "run web --port 8000 -- /no/such/command").wantError(127, "/no/such/command")
 	notExecutable := writeConfig(t)
 	t.Setenv("PATH", filepath.Dir(notExecutable))
-	for command, status := range map[string]int{"missing": 127, notExecutable: 126, filepath.Base(notExecutable): 126, "/": 126} {
+	for command, status := range map[string]int{
+		"missing": 127, notExecutable: 126, filepath.Base(notExecutable): 126, "/": 126,
+	} {
 		run(t, addr, "run web --port 8000 --", command).wantError(status, command)
 	}
 	run(t, addr, "run web --port 70000 -- echo started").wantError(exitUsage, "port")
@@ -114,7 +117,8 @@ func TestRunDeregistersIfOneNodeDoesNotRespond(t *testing.T) {
 		<-r.Context().Done()
 		return true
 	})
-	run(t, stalled+","+addr, "run web --address 127.0.0.1 --watch-port=false --port 8000 --id w1 -- sleep 0.5").want(exitOK, "")
+	run(t, stalled+","+addr, "run web --address 127.0.0.1 --watch-port=false --port 8000 --id w1 -- sleep 0.5").
+		want(exitOK, "")
 	if findInstance(t, addr, "web", "w1") != nil {
 		t.Error("still registered")
 	}

@@ -28,8 +28,8 @@ import (
 // closeTimeout limits how long a node may take to transfer leadership and to finish requests.
 const closeTimeout = 20 * time.Second
 
-// bootstrapDelay is how long a node listens before it takes part in forming a new cluster. If it has lost its disk, other nodes
-// may still have the data of its cluster. They contact its peer port at least once a second.
+// bootstrapDelay is how long a node listens before it takes part in forming a new cluster. If it has lost its disk,
+// other nodes may still have the data of its cluster. They contact its peer port at least once a second.
 const bootstrapDelay = 2 * time.Second
 
 // runningServer is a node that was started. *server.Server implements it.
@@ -57,7 +57,8 @@ func closeNode(ctx context.Context, n runningServer) error {
 	return n.Close(ctx)
 }
 
-// nodeError means that a node can't continue. The process exits without closing the node, because its data may be wrong.
+// nodeError means that a node can't continue. The process exits without closing the node, because its data may be
+// wrong.
 type nodeError struct {
 	name string // empty if there is only one node
 	err  error
@@ -165,7 +166,8 @@ listens only on the loopback interface, unless --insecure is set.`,
 	return withPprof(cmd, &c.AllowedHosts)
 }
 
-// checkServer is the last step of --check. The process is the owner of the data directory by now, so it can read only what the node can.
+// checkServer is the last step of --check. The process is the owner of the data directory by now, so it can read only
+// what the node can.
 func (p *program) checkServer(ctx context.Context, c server.Config) error {
 	if err := checkAddresses(ctx, listenAddresses(c)); err != nil {
 		return err

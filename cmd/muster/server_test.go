@@ -28,7 +28,8 @@ func TestServerClosesNodeAfterSignal(t *testing.T) {
 	command.stop(exitOK)
 	n.wantCloseCalls(t, 1)
 	if host, err := os.Hostname(); err != nil || c.ID != host || c.Version == "" || c.Logger == nil {
-		t.Errorf("started node %q of version %q on host %q, want the host name, a version and a logger", c.ID, c.Version, host)
+		t.Errorf("started node %q of version %q on host %q, want the host name, a version and a logger", c.ID,
+			c.Version, host)
 	}
 }
 

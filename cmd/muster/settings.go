@@ -17,11 +17,11 @@ const (
 	settingAnnotation = "setting"
 )
 
-// addSettings adds the flags that define creates to a set of flags, as settings. A setting can also come from the environment or
-// the configuration file. All other flags work only on the command line.
+// addSettings adds the flags that define creates to a set of flags, as settings. A setting can also come from the
+// environment or the configuration file. All other flags work only on the command line.
 //
-// A variable may be left from an earlier command, and nobody sees it. So only the common flags and the flags of commands that keep
-// running are settings, and never a flag that confirms, forces or removes something.
+// A variable may be left from an earlier command, and nobody sees it. So only the common flags and the flags of
+// commands that keep running are settings, and never a flag that confirms, forces or removes something.
 func addSettings(flags *pflag.FlagSet, define func(settings *pflag.FlagSet)) {
 	settings := pflag.NewFlagSet("", pflag.ContinueOnError)
 	settings.SortFlags = false
@@ -42,8 +42,8 @@ func isMarkedAsSetting(f *pflag.Flag) bool {
 	return f != nil && f.Annotations[settingAnnotation] != nil
 }
 
-// loadSettings reads the settings that are not on the command line from the environment and the configuration file. All values
-// go through the parsers of the flags, so they mean the same everywhere.
+// loadSettings reads the settings that are not on the command line from the environment and the configuration file. All
+// values go through the parsers of the flags, so they mean the same everywhere.
 func (p *program) loadSettings(cmd *cobra.Command) error {
 	if !takesFlag(cmd, cmd.Flag(configFlag)) {
 		return nil // The command has no settings.
@@ -81,8 +81,8 @@ func (p *program) loadSetting(f *pflag.Flag, file *configFile) error {
 	return nil
 }
 
-// isServiceLink reports whether the container runtime has set a variable. For a Service or a link named muster, Kubernetes and
-// Docker set MUSTER_PORT to a URL.
+// isServiceLink reports whether the container runtime has set a variable. For a Service or a link named muster,
+// Kubernetes and Docker set MUSTER_PORT to a URL.
 func isServiceLink(variable, value string) bool {
 	protocol, _, isURL := strings.Cut(value, "://")
 	isLinkURL := isURL && slices.Contains([]string{"tcp", "udp", "sctp"}, protocol)

@@ -56,7 +56,8 @@ func TestSettingsPrecedence(t *testing.T) {
 	}
 	c, r := serverConfig(t, environ, "--config "+file+" --node-id flag")
 	r.want(exitOK, "")
-	if c.ID != "flag" || c.Zone != "environment" || c.DataDir != "file" || c.Datacenter != "file" || c.RaftMultiplier != 5 {
+	if c.ID != "flag" || c.Zone != "environment" || c.DataDir != "file" || c.Datacenter != "file" ||
+		c.RaftMultiplier != 5 {
 		t.Errorf("got %+v, want that flags override the environment, and the environment overrides the file", c)
 	}
 }
@@ -66,18 +67,22 @@ func TestSettingsOfAllTypes(t *testing.T) {
 		DataDir: "d", Join: []string{"a:1", "b:2"}, BootstrapExpect: 3, AllowStaleStart: true,
 		Meta: map[string]string{"rack": "a1", "row": "07"}, DiskReserve: 64 << 10,
 		CheckAllow: []netip.Prefix{
-			netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("169.254.7.7/32"), netip.MustParsePrefix("fd00::/8"),
+			netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("169.254.7.7/32"),
+			netip.MustParsePrefix("fd00::/8"),
 		},
 	}
 	for source, test := range map[string]struct {
 		environ []string
 		flags   string
 	}{
-		"flags": {nil, "--data-dir d --join a:1 --join b:2 --bootstrap-expect 3 --allow-stale-start --node-meta rack=a1" +
-			" --node-meta row=07 --disk-reserve 64KiB --check-allow 10.1.0.0/16,169.254.7.7 --check-allow fd00::/8"},
+		"flags": {nil,
+			"--data-dir d --join a:1 --join b:2 --bootstrap-expect 3 --allow-stale-start --node-meta rack=a1" +
+				" --node-meta row=07 --disk-reserve 64KiB --check-allow 10.1.0.0/16,169.254.7.7 " +
+				"--check-allow fd00::/8"},
 		"environment": {[]string{
 			"MUSTER_DATA_DIR=d", "MUSTER_JOIN=a:1,b:2", "MUSTER_BOOTSTRAP_EXPECT=3", "MUSTER_ALLOW_STALE_START=true",
-			"MUSTER_NODE_META=rack=a1,row=07", "MUSTER_DISK_RESERVE=65536", "MUSTER_CHECK_ALLOW=10.1.0.0/16, 169.254.7.7,fd00::/8",
+			"MUSTER_NODE_META=rack=a1,row=07", "MUSTER_DISK_RESERVE=65536",
+			"MUSTER_CHECK_ALLOW=10.1.0.0/16, 169.254.7.7,fd00::/8",
 		}, ""},
 		"file": {nil, "--config " + writeConfig(t, "data-dir: d", "join:", "  - a:1", "  - b:2", "bootstrap-expect: 3",
 			"allow-stale-start: true", "node-meta:", "  rack: a1", "  row: 07", "zone:", "disk-reserve: 64 KiB",
@@ -90,8 +95,10 @@ func TestSettingsOfAllTypes(t *testing.T) {
 			got, r := serverConfig(t, test.environ, test.flags)
 			r.want(exitOK, "")
 			got = server.Config{
-				DataDir: got.DataDir, Join: got.Join, BootstrapExpect: got.BootstrapExpect, AllowStaleStart: got.AllowStaleStart,
-				Meta: got.Meta, DiskReserve: got.DiskReserve, CheckAllow: got.CheckAllow, CheckDeny: got.CheckDeny,
+				DataDir: got.DataDir, Join: got.Join, BootstrapExpect: got.BootstrapExpect,
+				AllowStaleStart: got.AllowStaleStart,
+				Meta:            got.Meta, DiskReserve: got.DiskReserve, CheckAllow: got.CheckAllow,
+				CheckDeny: got.CheckDeny,
 			}
 			if diff := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Prefix{})); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
@@ -106,23 +113,31 @@ func TestSettingsErrorsHavePosition(t *testing.T) {
 		environ string
 		message string
 	}{
-		"unknown key":             {"# comment|data-dir: d|data-dri: e", "", "muster.yaml, line 3: data-dri: unknown key"},
-		"underscore":              {"data_dir: d", "", "line 1: data_dir: unknown key, did you mean data-dir?"},
-		"client setting":          {"status: any", "", "line 1: status: unknown key"},
-		"config in file":          {"config: other.yaml", "", "line 1: config: --config works only on the command line"},
+		"unknown key": {
+			"# comment|data-dir: d|data-dri: e", "", "muster.yaml, line 3: data-dri: unknown key",
+		},
+		"underscore":     {"data_dir: d", "", "line 1: data_dir: unknown key, did you mean data-dir?"},
+		"client setting": {"status: any", "", "line 1: status: unknown key"},
+		"config in file": {
+			"config: other.yaml", "", "line 1: config: --config works only on the command line",
+		},
 		"flag that is no setting": {"check: true", "", "line 1: check: --check works only on the command line"},
 		"duplicate key":           {"zone: a||zone: b", "", "line 3: zone is already set in line 1"},
 		"list as document":        {"- zone", "", "line 1: expected settings"},
 		"two documents":           {"zone: a|---|zone: b", "", "more than one YAML document"},
 		"invalid YAML":            {"zone: [a", "", "line 1"},
-		"nested map":              {"node-meta:|  a:|    b: c", "", "line 2: node-meta: a map can only contain single values"},
-		"list for string":         {"zone: [a, b]", "", "line 1: zone: must be a single value (string)"},
-		"map for string":          {"zone: {a: b}", "", "line 1: zone: must be a single value (string)"},
-		"number in file":          {"bootstrap-expect: three", "", `line 1: bootstrap-expect: invalid value "three"`},
+		"nested map": {
+			"node-meta:|  a:|    b: c", "", "line 2: node-meta: a map can only contain single values",
+		},
+		"list for string": {"zone: [a, b]", "", "line 1: zone: must be a single value (string)"},
+		"map for string":  {"zone: {a: b}", "", "line 1: zone: must be a single value (string)"},
+		"number in file":  {"bootstrap-expect: three", "", `line 1: bootstrap-expect: invalid value "three"`},
 		"number in environ": {"", "MUSTER_BOOTSTRAP_EXPECT=three",
 			`MUSTER_BOOTSTRAP_EXPECT: invalid value "three": must be a whole decimal number`},
-		"pair in environ": {"", "MUSTER_NODE_META=a=b,c", `MUSTER_NODE_META: invalid value "c": must have the form key=value`},
-		"missing file":    {"", "MUSTER_CONFIG=/missing/muster.yaml", "/missing/muster.yaml: no such file"},
+		"pair in environ": {
+			"", "MUSTER_NODE_META=a=b,c", `MUSTER_NODE_META: invalid value "c": must have the form key=value`,
+		},
+		"missing file": {"", "MUSTER_CONFIG=/missing/muster.yaml", "/missing/muster.yaml: no such file"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			flags := ""
@@ -154,7 +169,8 @@ func TestSharedConfigFile(t *testing.T) {
 	addr := serveCluster(t)
 	run(t, addr, "register payments --address 10.0.0.7 --port 80 --zone eu-1b").wantSuccess()
 	dir := filepath.Join(t.TempDir(), "missing")
-	file := writeConfig(t, "data-dir: "+dir, "join: [127.0.0.2:7302]", "node-meta: {rack: a1}", "zone: eu-1a", "addr: "+addr)
+	file := writeConfig(t, "data-dir: "+dir, "join: [127.0.0.2:7302]", "node-meta: {rack: a1}", "zone: eu-1a",
+		"addr: "+addr)
 	environ := []string{"MUSTER_CONFIG=" + file}
 	p := program{environ: func() []string { return environ }}
 	if got := runCLI(t, p, "discover payments").wantSuccess().stdout; !strings.Contains(got, "10.0.0.7:80") {
@@ -182,7 +198,8 @@ func TestSharedConfigFile(t *testing.T) {
 
 func TestVariablesOfServiceLinksAreIgnored(t *testing.T) {
 	environ := []string{
-		"MUSTER_PORT=tcp://10.96.0.5:7300", "MUSTER_HTTP_PORT=tcp://[fd00::5]:7300", "MUSTER_WATCH_PORT=udp://10.96.0.6:53",
+		"MUSTER_PORT=tcp://10.96.0.5:7300", "MUSTER_HTTP_PORT=tcp://[fd00::5]:7300",
+		"MUSTER_WATCH_PORT=udp://10.96.0.6:53",
 		"MUSTER_SERVICE_HOST=10.96.0.5", "MUSTER_SERVICE_PORT=7300", "MUSTER_PORT_7300_TCP_ADDR=10.96.0.5",
 	}
 	if i := instanceOfRun(t, environ, "--config "+writeConfig(t, "port: 8080")); i.Port != 8080 {
@@ -198,7 +215,8 @@ func instanceOfRun(t *testing.T, environ []string, flags string) *registry.Insta
 	addr := serveCluster(t)
 	wait, exit := exitOnRequest(t)
 	p := program{environ: func() []string { return environ }}
-	c := startCLI(t, p, "run web --id w1 --address 127.0.0.1 --watch-port=false --addr "+addr+" "+flags+" -- sh -c", wait)
+	c := startCLI(t,
+		p, "run web --id w1 --address 127.0.0.1 --watch-port=false --addr "+addr+" "+flags+" -- sh -c", wait)
 	waitForInstance(t, addr, "web", "w1", true)
 	instance := findInstance(t, addr, "web", "w1")
 	exit()
@@ -209,7 +227,8 @@ func instanceOfRun(t *testing.T, environ []string, flags string) *registry.Insta
 func TestVariablesDoNotChangeSingleRequests(t *testing.T) {
 	environ := []string{"MUSTER_ZONE=eu-1a", "MUSTER_TAG=v2", "MUSTER_STATUS=any", "MUSTER_FORCE=true"}
 	for _, line := range []string{
-		"services", "discover web", "watch web", "register web --address 127.0.0.1 --port 80", "cluster remove n2", "cluster init",
+		"services", "discover web", "watch web", "register web --address 127.0.0.1 --port 80", "cluster remove n2",
+		"cluster init",
 	} {
 		want := requestsOf(t, nil, line)
 		if got := requestsOf(t, environ, line); got != want || got == "" {
@@ -218,8 +237,8 @@ func TestVariablesDoNotChangeSingleRequests(t *testing.T) {
 	}
 }
 
-// The flags that can come from the environment or a file. Add a flag only if its command keeps running, and if it does not confirm,
-// force or remove anything; see [addSettings].
+// The flags that can come from the environment or a file. Add a flag only if its command keeps running, and if it does
+// not confirm, force or remove anything; see [addSettings].
 const commonSettings = "addr ca-file format timeout tls-dir token-file"
 
 var settingsOfCommands = map[string]string{
@@ -268,7 +287,8 @@ func forEachCommand(cmd *cobra.Command, visit func(*cobra.Command)) {
 	}
 }
 
-// isLoaded reports whether a new process with one variable tries to set a flag of a command. The value need not be valid.
+// isLoaded reports whether a new process with one variable tries to set a flag of a command.
+// The value need not be valid.
 func isLoaded(t *testing.T, like *cobra.Command, flag, variable string) bool {
 	t.Helper()
 	p := &program{environ: func() []string { return []string{variable} }}

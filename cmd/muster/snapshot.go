@@ -78,7 +78,7 @@ func (p *program) saveSnapshot(ctx context.Context, path string, download downlo
 	switch info, err := os.Stat(path); {
 	case err == nil && info.IsDir():
 		return usagef("%s is a directory; add the name of a file", path)
-	case target.descriptor < 0 && (errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular()):
+	case target.descriptor < 0 && (errors.Is(err, fs.ErrNotExist) || (err == nil && info.Mode().IsRegular())):
 		summary, err := replaceSnapshotFile(target.path, download)
 		if err != nil {
 			return err
@@ -173,8 +173,8 @@ func (p *program) restoreSnapshot(cmd *cobra.Command, client *apiclient.Client, 
 		return err
 	}
 	defer func() { _ = file.Close() }()
-	// Each node that is tried needs the snapshot from its start, and a pipe can be read only once. The copy is in memory, because
-	// a container may have no directory for temporary files.
+	// Each node that is tried needs the snapshot from its start, and a pipe can be read only once. The copy is in
+	// memory, because a container may have no directory for temporary files.
 	var kept bytes.Buffer
 	limited := &io.LimitedReader{R: file, N: fsm.MaxSnapshotSize + 1}
 	var source io.Reader = limited

@@ -77,7 +77,8 @@ payments  2          2        -
 `)
 
 	r := run(t, addr, "snapshot save -")
-	if summary, err := fsm.Inspect(strings.NewReader(r.stdout)); err != nil || summary.Instances != 3 || r.status != exitOK {
+	if summary, err := fsm.Inspect(strings.NewReader(r.stdout)); err != nil || summary.Instances != 3 ||
+		r.status != exitOK {
 		t.Errorf("status %d, %d instances, %v, want status 0 and 3 instances", r.status, summary.Instances, err)
 	}
 	if !strings.HasPrefix(r.stderr, "saved 3 instances of 2 services") {
@@ -92,7 +93,8 @@ func TestSnapshotInspectAndVerify(t *testing.T) {
 	run(t, addr, "snapshot verify "+path).want(exitOK, path+" is valid: "+describePayments(content)+"\n")
 	table := run(t, addr, "snapshot inspect "+path).wantSuccess().stdout
 	for _, lines := range []string{
-		"format      1\ncluster     C1\nindex       3\nterm        1\ninstances   3\nservices    2\ntokens      0\nsize        " + size + " B\n",
+		"format      1\ncluster     C1\nindex       3\nterm        1\ninstances   3\nservices    2\ntokens      0\n" +
+			"size        " + size + " B\n",
 		"SERVICE   INSTANCES  INDEX\norders    1          3\npayments  2          2\n",
 	} {
 		if !strings.Contains(table, lines) {
@@ -135,7 +137,8 @@ func TestCorruptedSnapshotFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, command := range []string{"verify", "inspect", "restore"} {
-				run(t, addr, "snapshot "+command+" "+path).wantError(exitFailed, path+" is not a valid snapshot", test.message)
+				run(t, addr, "snapshot "+command+" "+path).
+					wantError(exitFailed, path+" is not a valid snapshot", test.message)
 			}
 		})
 	}
@@ -251,7 +254,8 @@ func TestSnapshotSaveToDescriptorAppendsOnlyTheSnapshot(t *testing.T) {
 		t.Errorf("exit status %d, want 0", status)
 	}
 	wantSnapshotIn(t, dir+"/file", []byte(want))
-	run(t, addr, fmt.Sprint("snapshot save /dev/fd/", file.Fd())).wantError(exitFailed, "bad file descriptor") // not inherited
+	// not inherited
+	run(t, addr, fmt.Sprint("snapshot save /dev/fd/", file.Fd())).wantError(exitFailed, "bad file descriptor")
 }
 
 func TestSnapshotSaveFailsIfThePipeIsClosed(t *testing.T) {
@@ -298,7 +302,8 @@ func TestStaleSnapshotNeedsNoLeader(t *testing.T) {
 	run(t, addr, "register payments --address 10.0.0.7 --port 80").wantSuccess()
 	log.SetLeader(nil)
 	run(t, addr, "snapshot save "+path).wantError(exitNoLeader, "--stale")
-	if got := run(t, addr, "snapshot save --stale "+path).wantSuccess().stdout; !strings.HasPrefix(got, "saved 1 instance") {
+	if got := run(t, addr, "snapshot save --stale "+path).
+		wantSuccess().stdout; !strings.HasPrefix(got, "saved 1 instance") {
 		t.Errorf("got %q, want that 1 instance is saved", got)
 	}
 }

@@ -49,7 +49,8 @@ func TestServerAndRunNotifySystemd(t *testing.T) {
 	up, down := serveCluster(t), unusedAddress(t)
 	for n, addr := range []string{up + " --address 127.0.0.1", down, down + " --address 127.0.0.1"} {
 		script, exit := exitOnRequest(t)
-		command = startCLI(t, program{environ: environ}, "run web --id w --port 1 --watch-port=false --addr "+addr+" -- sh -c", script)
+		command = startCLI(t, program{environ: environ},
+			"run web --id w --port 1 --watch-port=false --addr "+addr+" -- sh -c", script)
 		wantMessage("READY=1")
 		if n == 0 && findInstance(t, up, "web", "w") == nil {
 			t.Error("the start is complete before the registration")
@@ -108,7 +109,8 @@ func TestMessageToSystemdIsRetriedUntilItArrives(t *testing.T) {
 		time.Sleep(time.Minute)
 		stop()
 		if warnings := strings.Count(log.String(), "level=WARN"); tries != 5 || warnings != 1 {
-			t.Errorf("%d tries and %d warnings, want 4 tries of READY=1, 1 of STOPPING=1, and 1 warning", tries, warnings)
+			t.Errorf("%d tries and %d warnings, want 4 tries of READY=1, 1 of STOPPING=1, and 1 warning",
+				tries, warnings)
 		}
 	})
 }

@@ -59,10 +59,14 @@ func TestServerCheck(t *testing.T) {
 	t.Chdir(t.TempDir())
 	run(t, "", "tls init --node n1").wantSuccess()
 	inUse := listen(t).Addr().String() // as while the node runs
-	check := "server --check --node-id n1 --data-dir data --tls-dir pki/n1 --http-addr " + inUse + " --pprof-addr " + inUse
-	for flags, warns := range map[string]bool{"": false, " --dns-addr 127.0.0.1:53": true, " --dns-addr 127.0.0.1:53 --public a": false} {
+	check := "server --check --node-id n1 --data-dir data --tls-dir pki/n1 --http-addr " + inUse +
+		" --pprof-addr " + inUse
+	for flags, warns := range map[string]bool{
+		"": false, " --dns-addr 127.0.0.1:53": true, " --dns-addr 127.0.0.1:53 --public a": false,
+	} {
 		r := run(t, "", check+flags)
-		if r.status != exitOK || !strings.Contains(r.stdout, "are valid") || strings.Contains(r.stderr, "DNS will answer for no service") != warns {
+		if r.status != exitOK || !strings.Contains(r.stdout, "are valid") ||
+			strings.Contains(r.stderr, "DNS will answer for no service") != warns {
 			t.Errorf("%q: got %+v", flags, r)
 		}
 	}
@@ -80,7 +84,8 @@ func TestSecureCluster(t *testing.T) {
 	t.Chdir(t.TempDir())
 	issued := run(t, "", "tls init --node n1=127.0.0.1 --expires 10d").wantSuccess()
 	s, err := server.Start(t.Context(), server.Config{
-		ID: "n1", DataDir: "data", TLSDir: "pki/n1", HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
+		ID: "n1", DataDir: "data", TLSDir: "pki/n1", HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0",
+		GossipAddr: "127.0.0.1:0",
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -95,7 +100,8 @@ func TestSecureCluster(t *testing.T) {
 	withStrayVariable := program{environ: func() []string {
 		return []string{"MUSTER_ADDR=" + addr, "MUSTER_CONFIG=config.yaml", "MUSTER_OPERATOR=true"}
 	}}
-	output := runCLI(t, withStrayVariable, "token create shop --write shop --read pay* --expires 1h -o json").wantSuccess().stdout
+	output := runCLI(t, withStrayVariable, "token create shop --write shop --read pay* --expires 1h -o json").
+		wantSuccess().stdout
 	if err := json.Unmarshal([]byte(output), &created); err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +133,8 @@ func TestSecureCluster(t *testing.T) {
 	run(t, addr, "doctor --ca-file pki/ca.crt").wantError(exitDenied, "--token-file")
 	run(t, addr, "doctor"+shop).wantError(exitDenied, "lacks the permission: operator")
 	run(t, addr, "discover orders"+shop).wantError(exitDenied, "read on service orders", "with --read orders")
-	run(t, addr, "register orders --address 127.0.0.1 --port 80 --ttl 5s --keep"+shop).wantError(exitDenied, "write on service orders")
+	run(t, addr, "register orders --address 127.0.0.1 --port 80 --ttl 5s --keep"+shop).
+		wantError(exitDenied, "write on service orders")
 	run(t, addr, "run orders --port 1"+shop+" -- true").wantError(exitOK, "write on service orders")
 
 	wantNoWrite(t, addr, operator, func() {
@@ -166,7 +173,8 @@ func TestDevSecure(t *testing.T) {
 			environment = strings.Fields(example[2])
 		default:
 			eventually(t, func() error { // A follower may be behind.
-				if r := runCLI(t, program{environ: func() []string { return environment }}, example[2]); r.status != exitOK {
+				if r := runCLI(t, program{environ: func() []string { return environment }},
+					example[2]); r.status != exitOK {
 					return errors.New(r.stderr)
 				}
 				return nil

@@ -96,8 +96,8 @@ func (p *program) printChanges(ctx context.Context, client *apiclient.Client, re
 	return context.Cause(watching)
 }
 
-// untilClosed returns a context that also ends when the other end of a pipe is closed. Without it, 'muster watch payments |
-// head -1' would run until the next change.
+// untilClosed returns a context that also ends when the other end of a pipe is closed. Without it, 'muster watch
+// payments | head -1' would run until the next change.
 func untilClosed(ctx context.Context, pipe io.Writer) (closed context.Context, stop func()) {
 	closed, cancel := context.WithCancel(ctx)
 	file, ok := pipe.(*os.File)
@@ -116,8 +116,8 @@ func untilClosed(ctx context.Context, pipe io.Writer) (closed context.Context, s
 	})
 }
 
-// watchTable prints a watch as a growing table: first a row for each instance, then one for each change. It keeps the last
-// known state, so that it prints only differences after the watch was interrupted.
+// watchTable prints a watch as a growing table: first a row for each instance, then one for each change. It keeps the
+// last known state, so that it prints only differences after the watch was interrupted.
 type watchTable struct {
 	stdout, stderr io.Writer
 

@@ -115,10 +115,16 @@ present  payments  p1  10.0.0.7:8080  healthy  v2
 	w.stdout.waitForAll(t, want)
 	w.stderr.waitForAll(t, "orders has no matching instance yet\n")
 	for _, test := range []struct{ line, row string }{
-		{"register orders --id orders-1 --address 10.0.0.9 --port 80", "added    orders    orders-1  10.0.0.9:80    healthy  -\n"},
+		{
+			"register orders --id orders-1 --address 10.0.0.9 --port 80",
+			"added    orders    orders-1  10.0.0.9:80    healthy  -\n",
+		},
 		{"health payments p1 unhealthy", "changed  payments  p1        10.0.0.7:8080  unhealthy  v2\n"},
 		{"deregister payments p1", "removed  payments  p1        -              -          -\n"},
-		{"register payments --id p1 --address 10.0.0.7 --port 8081", "added    payments  p1        10.0.0.7:8081  healthy    -\n"},
+		{
+			"register payments --id p1 --address 10.0.0.7 --port 8081",
+			"added    payments  p1        10.0.0.7:8081  healthy    -\n",
+		},
 	} {
 		run(t, addr, test.line).wantSuccess()
 		want += test.row

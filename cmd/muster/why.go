@@ -52,8 +52,8 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 	return cmd
 }
 
-// timeRange converts local times for the API, which understands the other forms itself. A time of day is the last one before
-// now, and the end of the range is the first one after its start.
+// timeRange converts local times for the API, which understands the other forms itself. A time of day is the last one
+// before now, and the end of the range is the first one after its start.
 func timeRange(since, until string, now time.Time) (from, to string) {
 	latest := now
 	convert := func(text string) string {

@@ -40,7 +40,8 @@ TIME                 SERVICE   ID  FROM       TO         BY                     
 	run(t, addr, "why payments p1").want(exitOK, want)
 	run(t, addr, "why payments").want(exitOK, want)
 	run(t, addr, "why payments p1 --since 1h").want(exitOK, want)
-	if got := run(t, addr, "why").wantSuccess().stdout; !strings.Contains(got, "orders") || strings.Count(got, "\n") != 7 {
+	if got := run(t, addr, "why").wantSuccess().stdout; !strings.Contains(got, "orders") ||
+		strings.Count(got, "\n") != 7 {
 		t.Errorf("all services, want 6 rows, one for orders: %s", got)
 	}
 	limited := run(t, addr, "why payments --limit 1").wantSuccess()

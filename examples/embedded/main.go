@@ -1,5 +1,5 @@
-// Command embedded uses the registry, health checks, load balancing and circuit breakers in one process, without a Muster
-// server. It calls three HTTP servers on loopback, takes them out in different ways, and ends.
+// Command embedded uses the registry, health checks, load balancing and circuit breakers in one process, without a
+// Muster server. It calls three HTTP servers on loopback, takes them out in different ways, and ends.
 //
 //	go run ./examples/embedded
 package main

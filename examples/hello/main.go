@@ -1,5 +1,5 @@
-// Command hello is a service that registers itself with plain HTTP requests, as an application in any language can do. Go applications
-// should use package client instead, as the example payments does.
+// Command hello is a service that registers itself with plain HTTP requests, as an application in any language can do.
+// Go applications should use package client instead, as the example payments does.
 //
 //	go run ./cmd/muster dev                 # a registry
 //	go run ./examples/hello                 # in a second terminal
@@ -68,8 +68,8 @@ func run(ctx context.Context, listen string, nodes []string) error {
 	return errors.Join(send(ctx, nodes, http.MethodDelete, path, ""), server.Shutdown(ctx))
 }
 
-// send sends a request to one node after the other until a node accepts or rejects it. Registering or deregistering the same
-// instance twice changes nothing, so it is safe to retry the request.
+// send sends a request to one node after the other until a node accepts or rejects it. Registering or deregistering the
+// same instance twice changes nothing, so it is safe to retry the request.
 func send(ctx context.Context, nodes []string, method, path, body string) error {
 	for n := 0; ; n++ {
 		retry, err := sendTo(ctx, nodes[n%len(nodes)], method, path, body)
@@ -98,7 +98,7 @@ func sendTo(ctx context.Context, node, method, path, body string) (retry bool, e
 		return true, err
 	}
 	defer response.Body.Close()
-	if response.StatusCode < 300 || method == http.MethodDelete && response.StatusCode == http.StatusNotFound {
+	if response.StatusCode < 300 || (method == http.MethodDelete && response.StatusCode == http.StatusNotFound) {
 		return false, nil
 	}
 	problem, _ := io.ReadAll(response.Body)

@@ -1,5 +1,5 @@
-// Command payments is a service that the example shop calls by name. You can start and stop any number of instances; no call
-// fails.
+// Command payments is a service that the example shop calls by name.
+// You can start and stop any number of instances; no call fails.
 //
 //	go run ./cmd/muster dev                 # a registry
 //	go run ./examples/payments              # in a second terminal, or in several

@@ -1,7 +1,7 @@
 // Command shop is a service that calls the example payments by name. See that example for how to run both.
 //
-// The transport of the HTTP client sends requests for http://payments to a healthy instance of payments. After the first
-// call, this works even if the registry is down.
+// The transport of the HTTP client sends requests for http://payments to a healthy instance of payments. After the
+// first call, this works even if the registry is down.
 package main
 
 import (

@@ -1,4 +1,5 @@
-// Package traces turns on OpenTelemetry for the examples. Muster's SDK and mesh use the global provider, so they need no setting.
+// Package traces turns on OpenTelemetry for the examples.
+// Muster's SDK and mesh use the global provider, so they need no setting.
 package traces
 
 import (
@@ -16,7 +17,8 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 )
 
-// Export sends the spans of the application to OTEL_EXPORTER_OTLP_ENDPOINT, if that is set. Call stop to send the last ones.
+// Export sends the spans of the application to OTEL_EXPORTER_OTLP_ENDPOINT, if that is set.
+// Call stop to send the last ones.
 func Export(ctx context.Context, service string) (stop func(), err error) {
 	endpoint := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT"))
 	if endpoint == "" || os.Getenv("OTEL_TRACES_EXPORTER") == "none" || os.Getenv("OTEL_SDK_DISABLED") == "true" {

@@ -57,7 +57,9 @@ var (
 func runCluster(t *testing.T, nodes int, test func(c *testCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &testCluster{T: t, nodes: map[string]*testNode{}, state: catalog.NewState(), probes: map[string][]time.Time{}}
+		c := &testCluster{
+			T: t, nodes: map[string]*testNode{}, state: catalog.NewState(), probes: map[string][]time.Time{},
+		}
 		c.setResponse(func(string, string) probe.Result { return passed })
 		c.elect("n1")
 		for n := range nodes {
@@ -144,7 +146,8 @@ func transition(c operation.Change, now time.Time) *history.Transition {
 
 func tcpCheck() registry.Check {
 	return registry.Check{
-		Type: registry.CheckTCP, Interval: registry.Duration(checkInterval), Timeout: registry.Duration(2 * time.Second), Fall: 3,
+		Type: registry.CheckTCP, Interval: registry.Duration(checkInterval),
+		Timeout: registry.Duration(2 * time.Second), Fall: 3,
 	}
 }
 
@@ -250,7 +253,8 @@ func (n *testNode) peers() (peers []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for id, other := range n.nodes {
-		if id != n.id && !n.cutOff && !other.cutOff && (other.failedAt.IsZero() || time.Since(other.failedAt) < tableDelay) {
+		if id != n.id && !n.cutOff && !other.cutOff &&
+			(other.failedAt.IsZero() || time.Since(other.failedAt) < tableDelay) {
 			peers = append(peers, id)
 		}
 	}
@@ -335,7 +339,8 @@ func TestKilledInstancesBecomeUnhealthySoon(t *testing.T) {
 		c.expect(registry.Unhealthy, 30)
 		for _, transition := range c.transitions() {
 			cause := transition.Cause
-			if cause.Rule != history.RuleCheckFailed || cause.Evidence != "connection refused" || len(cause.SeenBy) != 3 {
+			if cause.Rule != history.RuleCheckFailed || cause.Evidence != "connection refused" ||
+				len(cause.SeenBy) != 3 {
 				t.Fatalf("%+v; want a refused connection, seen by 3 nodes", cause)
 			}
 		}

@@ -21,7 +21,8 @@ const (
 	// confirmDelay is how much longer a confirmation may take than the check itself.
 	confirmDelay = time.Second
 
-	// isolationThreshold is how many addresses this node can't reach although others can, before it considers itself isolated.
+	// isolationThreshold is how many addresses this node can't reach although others can, before it considers itself
+	// isolated.
 	isolationThreshold = 3
 )
 
@@ -105,7 +106,8 @@ func (c *Checker) setUnreachable(address string, d time.Duration) {
 	}
 }
 
-// Isolated reports whether this node seems to have lost its network: other nodes can reach several instances that it can't.
+// Isolated reports whether this node seems to have lost its network: other nodes can reach several instances that it
+// can't.
 func (c *Checker) Isolated() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -27,7 +27,8 @@ func TestIsolatedNodeTakesOutNothing(t *testing.T) {
 		time.Sleep(time.Minute)
 		for i := range c.current().Service("payments").Instances() {
 			if i.Checks[0].Status != registry.Healthy {
-				t.Errorf("%s is %s long after the failure: %s; want healthy", i.ID, i.Checks[0].Status, i.Checks[0].Output)
+				t.Errorf("%s is %s long after the failure: %s; want healthy", i.ID, i.Checks[0].Status,
+					i.Checks[0].Output)
 			}
 		}
 		if c.nodes["n2"].checker.Isolated() {
@@ -63,10 +64,12 @@ func TestOneNodeThatReachesAnInstanceIsEnough(t *testing.T) {
 		c.expectNoTransitions()
 		for i := range c.current().Service("payments").Instances() {
 			check := i.Checks[0]
-			if own := c.nodes["n3"].checker.assignment.isOwn(i.Service, i.ID); own != (check.Status == registry.Healthy) {
+			if own := c.nodes["n3"].checker.assignment.isOwn(i.Service,
+				i.ID); own != (check.Status == registry.Healthy) {
 				t.Errorf("%s is %s: %s; want healthy only if n3 checks it", i.ID, check.Status, check.Output)
 			}
-			if check.Status == registry.Warning && !strings.HasPrefix(check.Output, "partly reachable: n3 can reach the instance, ") {
+			if check.Status == registry.Warning &&
+				!strings.HasPrefix(check.Output, "partly reachable: n3 can reach the instance, ") {
 				t.Errorf("output %q; want that only n3 can reach the instance", check.Output)
 			}
 		}
@@ -76,14 +79,17 @@ func TestOneNodeThatReachesAnInstanceIsEnough(t *testing.T) {
 type proberFunc func(t probe.Target) probe.Result
 
 func confirmRequest(method string) (target probe.Target) {
-	request := []byte(`{"Address": "10.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", "method": "` + method + `",
+	request := []byte(`{"Address": "10.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", ` +
+		`"path": "/", "method": "` + method + `",
 		"interval": "1s", "timeout": "1s", "rise": 1, "fall": 1}}`)
 	_ = json.Unmarshal(request, &target)
 	return target
 }
 
 func TestConfirmationOfAnInvalidCheckIsRefused(t *testing.T) {
-	c := NewChecker(Config{Cluster: &testNode{id: "n1"}, Prober: proberFunc(func(probe.Target) probe.Result { return passed })})
+	c := NewChecker(Config{
+		Cluster: &testNode{id: "n1"}, Prober: proberFunc(func(probe.Target) probe.Result { return passed }),
+	})
 	if _, err := c.HandleConfirm(t.Context(), confirmRequest("DELETE")); err == nil {
 		t.Error("a check with the method DELETE was run, want an error")
 	}

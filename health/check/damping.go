@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// An instance that its checks have taken out flapThreshold times within flapWindow is damped: it returns only after it has
-	// passed its checks for minHold. The time doubles with each further failure, up to maxHold.
+	// An instance that its checks have taken out flapThreshold times within flapWindow is damped: it returns only after
+	// it has passed its checks for minHold. The time doubles with each further failure, up to maxHold.
 	flapThreshold = 3
 	flapWindow    = 5 * time.Minute
 	minHold       = 30 * time.Second
@@ -20,7 +20,7 @@ func holdTime(transitions []*history.Transition) time.Duration {
 	failures := 0
 	var last int64
 	for _, t := range transitions {
-		if t.To == history.ConditionAbsent || t.Cause.Rule == history.RuleRegistered && t.From != t.To {
+		if t.To == history.ConditionAbsent || (t.Cause.Rule == history.RuleRegistered && t.From != t.To) {
 			break // Another process has registered since.
 		}
 		byCheck := t.Cause.Rule == history.RuleCheckFailed || t.Cause.Rule == history.RuleCheckTimeout

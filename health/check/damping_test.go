@@ -58,9 +58,11 @@ func TestHoldTime(t *testing.T) {
 		transitions []at
 		want        time.Duration
 	}{
-		"no failure":              {nil, 0},
-		"two failures":            {[]at{{1, failed}, {2, passed}, {3, failed}}, 0},
-		"three failures":          {[]at{{1, failed}, {2, passed}, {3, timedOut}, {4, passed}, {5, failed}}, 30 * time.Second},
+		"no failure":   {nil, 0},
+		"two failures": {[]at{{1, failed}, {2, passed}, {3, failed}}, 0},
+		"three failures": {
+			[]at{{1, failed}, {2, passed}, {3, timedOut}, {4, passed}, {5, failed}}, 30 * time.Second,
+		},
 		"three within the window": {[]at{{0, failed}, {150, failed}, {300, failed}}, 30 * time.Second},
 		"three in a longer time":  {[]at{{0, failed}, {150, failed}, {301, failed}}, 0},
 		"four failures":           {slices.Repeat([]at{{1, failed}}, 4), time.Minute},
@@ -70,7 +72,9 @@ func TestHoldTime(t *testing.T) {
 		"reported by a user":      {[]at{{1, reported}, {2, reported}, {3, reported}, {4, failed}}, 0},
 		"lease expired last":      {[]at{{1, failed}, {2, failed}, {3, failed}, {4, passed}, {9000, expired}}, 0},
 		"registered again":        {[]at{{1, failed}, {2, failed}, {3, failed}, {4, deregistered}, {5, failed}}, 0},
-		"another process":         {[]at{{1, failed}, {2, failed}, {3, failed}, {4, history.RuleRegistered}, {5, failed}}, 0},
+		"another process": {
+			[]at{{1, failed}, {2, failed}, {3, failed}, {4, history.RuleRegistered}, {5, failed}}, 0,
+		},
 	} {
 		var transitions []*history.Transition
 		for _, h := range slices.Backward(c.transitions) {
@@ -103,7 +107,8 @@ func TestDampedInstanceReturnsAfterTheHoldTime(t *testing.T) {
 	if e.report(passing) != 1 || e.report(passing) != 0 {
 		t.Error("the explanation is not written once")
 	}
-	const want = "damped: the instance failed 3 times or more within 5m, and returns after it has passed its checks for 30s"
+	const want = "damped: the instance failed 3 times or more within 5m, and returns after it has passed its " +
+		"checks for 30s"
 	if c := e.instance("i0").Checks[0]; c.Status != registry.Unhealthy || c.Output != want {
 		t.Errorf("%s: %s; want unhealthy: %s", c.Status, c.Output, want)
 	}

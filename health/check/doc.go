@@ -9,8 +9,8 @@
 //
 // A broken network must not look like broken instances. Therefore:
 //
-//   - An instance that refuses connections or does not respond becomes unhealthy only if a second node can't reach it either.
-//     A node that lost its network takes out nothing.
+//   - An instance that refuses connections or does not respond becomes unhealthy only if a second node can't reach it
+//     either. A node that lost its network takes out nothing.
 //   - Timeouts take out at most a fifth of the instances of a service in a zone per minute, unless a third of the
 //     service's instances have responded since the timeouts began.
 //   - An instance that failed several times within a few minutes must pass its checks for a while before it returns.

@@ -92,8 +92,8 @@ func (e *Evaluator) propose(ctx context.Context, term uint64, ops []operation.Op
 	return err
 }
 
-// evaluate returns the operations that follow from results. A log entry can contain only one operation for each instance,
-// so some results may be left for the next entry.
+// evaluate returns the operations that follow from results. A log entry can contain only one operation for each
+// instance, so some results may be left for the next entry.
 func (e *Evaluator) evaluate(
 	state *catalog.State, now time.Time, results []Result,
 ) (ops []operation.Operation, rest []Result) {

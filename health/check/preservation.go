@@ -32,7 +32,8 @@ func newRemovals(history func(service, id string, upTo uint64) []*history.Transi
 	return &removals{history: history, loaded: map[string]bool{}, groups: map[removalGroup]*groupRemovals{}}
 }
 
-// add records that an instance is taken out. If that would exceed the limit, add returns the limit instead of 0, unless force is set.
+// add records that an instance is taken out. If that would exceed the limit, add returns the limit instead of 0, unless
+// force is set.
 func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time, force bool) (limit int) {
 	r.clean(state, now)
 	r.load(state, i.Service, now)

@@ -25,7 +25,8 @@ func TestTimeoutsTakeOutAtMostAFifthPerMinute(t *testing.T) {
 			if preserved := c.current().Service("payments").Preserved(); preserved != 30 {
 				t.Errorf("%d nodes: %d instances are preserved; want 30", nodes, preserved)
 			}
-			for _, leader := range []string{"n1", fmt.Sprintf("n%d", nodes), "n1"} { // New leaders must know what earlier ones did.
+			// New leaders must know what earlier ones did.
+			for _, leader := range []string{"n1", fmt.Sprintf("n%d", nodes), "n1"} {
 				c.elect(leader)
 				time.Sleep(50 * time.Second)
 			}
@@ -102,7 +103,9 @@ func TestOnlyTimeoutsOfHealthyInstancesAreLimited(t *testing.T) {
 		e.report(e.result(id, registry.Unhealthy, false))
 	}
 	e.apply(operation.SetMaintenance{Service: "payments", ID: "i006", Maintenance: registry.Maintenance{Enabled: true}})
-	e.apply(operation.ReportHealth{Service: "payments", ID: "i007", Report: registry.Report{Status: registry.Unhealthy}})
+	e.apply(operation.ReportHealth{
+		Service: "payments", ID: "i007", Report: registry.Report{Status: registry.Unhealthy},
+	})
 	e.report(e.allTimeOut()...)
 	for i := range e.state.Service("payments").Instances() {
 		if want := i.ID == "i009"; i.Preserved() != want { // i008 is the one that timeouts may take out.
@@ -118,16 +121,24 @@ func TestOnlyInstancesInDiscoveryRaiseTheLimit(t *testing.T) {
 			next := *e.instance(id).Clone()
 			next.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
 			e.apply(operation.Register{Instance: next.Normalize()})
-			return operation.ExpireLease{LeaseName: operation.LeaseName{Service: "payments", ID: id, Index: e.state.Index()}}
+			return operation.ExpireLease{
+				LeaseName: operation.LeaseName{Service: "payments", ID: id, Index: e.state.Index()},
+			}
 		},
 		"maintenance": func(_ *evaluatorTest, id string) operation.Operation {
-			return operation.SetMaintenance{Service: "payments", ID: id, Maintenance: registry.Maintenance{Enabled: true}}
+			return operation.SetMaintenance{
+				Service: "payments", ID: id, Maintenance: registry.Maintenance{Enabled: true},
+			}
 		},
 		"reported unhealthy": func(_ *evaluatorTest, id string) operation.Operation {
-			return operation.ReportHealth{Service: "payments", ID: id, Report: registry.Report{Status: registry.Unhealthy}}
+			return operation.ReportHealth{
+				Service: "payments", ID: id, Report: registry.Report{Status: registry.Unhealthy},
+			}
 		},
 		"reported unknown": func(_ *evaluatorTest, id string) operation.Operation {
-			return operation.ReportHealth{Service: "payments", ID: id, Report: registry.Report{Status: registry.Unknown}}
+			return operation.ReportHealth{
+				Service: "payments", ID: id, Report: registry.Report{Status: registry.Unknown},
+			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -206,7 +217,8 @@ func TestTimeoutLimitHoldsInEveryMinute(t *testing.T) {
 				if wasRemoved || i.Discoverable() {
 					size[i.Zone]++
 				}
-				if err == nil && was.Status == registry.Healthy && i.Status == registry.Unhealthy && isRemoval(e.history[i.ID][0]) {
+				if err == nil && was.Status == registry.Healthy && i.Status == registry.Unhealthy &&
+					isRemoval(e.history[i.ID][0]) {
 					changed[i.Zone] = true
 				}
 			}

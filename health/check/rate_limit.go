@@ -29,8 +29,8 @@ type rateLimit struct {
 	cleaned time.Time
 }
 
-// targetQueue holds the checks that wait for one address and port. Their services are served round robin, so a service with many checks
-// does not starve the others.
+// targetQueue holds the checks that wait for one address and port. Their services are served round robin, so a service
+// with many checks does not starve the others.
 type targetQueue struct {
 	tokens  *rate.Limiter
 	order   []string              // the keys of waiting; a timer is set while there are any
@@ -82,7 +82,8 @@ func (l *rateLimit) queue(to netip.AddrPort) *targetQueue {
 	return l.targets[to]
 }
 
-// wait calls grant in another goroutine when the check may run. Cancel removes the check from the queue, if it is still there.
+// wait calls grant in another goroutine when the check may run.
+// Cancel removes the check from the queue, if it is still there.
 func (l *rateLimit) wait(to netip.AddrPort, service string, grant func()) (cancel func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

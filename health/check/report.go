@@ -34,8 +34,8 @@ type Result struct {
 	SeenBy     []string        `json:"seen_by"`               // the names of the nodes that agree
 	Refresh    bool            `json:"refresh,omitempty"`     // the node reports the result for its new output
 
-	// OthersRespond means that at least a third of the service's checked instances have responded since the first timeout.
-	// So the network works, and the limit for timeouts does not apply.
+	// OthersRespond means that at least a third of the service's checked instances have responded since the first
+	// timeout. So the network works, and the limit for timeouts does not apply.
 	OthersRespond bool `json:"others_respond,omitempty"`
 	firstTimeout  time.Time
 }
@@ -54,10 +54,11 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 	}
 	switch r.Result.Outcome {
 	case probe.Error, probe.Forbidden:
-		// The output explains the unknown status. An instance may have failed the check before its address was forbidden, for
-		// example because a new node of the registry has the address. A check that may no longer read the body must not stay healthy.
-		outdated := r.Check.Status == registry.Unhealthy || r.Check.Status != registry.Unknown && r.Check.ExpectBody != ""
-		if r.Check.Status == registry.Unknown && r.Check.Output == "" || outdated && r.Result.Outcome == probe.Forbidden {
+		// The output explains the unknown status. An instance may have failed the check before its address was
+		// forbidden, for example because a new node of the registry has the address. A check that may no longer read
+		// the body must not stay healthy.
+		outdated := r.Check.Status == registry.Unhealthy || (r.Check.Status != registry.Unknown && r.Check.ExpectBody != "")
+		if (r.Check.Status == registry.Unknown && r.Check.Output == "") || (outdated && r.Result.Outcome == probe.Forbidden) {
 			result.Status = registry.Unknown
 			c.report(result)
 		} else if r.Check.Status == registry.Unknown {

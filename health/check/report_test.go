@@ -25,11 +25,15 @@ func TestReportsArriveAfterAnElection(t *testing.T) {
 
 func TestImpossibleCheckExplainsItsUnknownStatus(t *testing.T) {
 	runCluster(t, 3, func(c *testCluster) {
-		c.setResponse(func(string, string) probe.Result { return probe.Result{Outcome: probe.Error, Output: "forbidden"} })
+		c.setResponse(func(string, string) probe.Result {
+			return probe.Result{Outcome: probe.Error, Output: "forbidden"}
+		})
 		c.add("i0", tcpCheck())
 		time.Sleep(time.Minute)
-		if check := c.instance("i0").Checks[0]; check.Status != registry.Unknown || check.Output != "forbidden" || c.logEntries() != 2 {
-			t.Errorf("%s, %q, after %d log entries; want unknown, forbidden and 2", check.Status, check.Output, c.logEntries())
+		if check := c.instance("i0").Checks[0]; check.Status != registry.Unknown || check.Output != "forbidden" ||
+			c.logEntries() != 2 {
+			t.Errorf("%s, %q, after %d log entries; want unknown, forbidden and 2", check.Status, check.Output,
+				c.logEntries())
 		}
 	})
 }
@@ -68,7 +72,9 @@ func TestOutputFollowsTheCurrentReason(t *testing.T) {
 		"refused":   {notFound, refused},
 		"preserved": {timedOut, {Outcome: probe.Timeout, Output: "no route to host"}},
 		"passed":    {passed, {Outcome: probe.Passed, Output: "204 No Content"}},
-		"unknown":   {{Outcome: probe.Error, Output: "too many open files"}, {Outcome: probe.Forbidden, Output: "forbidden"}},
+		"unknown": {
+			{Outcome: probe.Error, Output: "too many open files"}, {Outcome: probe.Forbidden, Output: "forbidden"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runCluster(t, 3, func(c *testCluster) {

@@ -24,13 +24,14 @@ func (s *Scheduler) recordResponse(r *Run, responded bool) {
 	case t.firstTimeout.IsZero():
 		t.of.responded = r.ended
 	default:
-		// The first response after a timeout does not count. When a network returns, the first instances that respond would
-		// otherwise take out those whose last timeout is still being confirmed.
+		// The first response after a timeout does not count. When a network returns, the first instances that respond
+		// would otherwise take out those whose last timeout is still being confirmed.
 		t.firstTimeout = time.Time{}
 	}
 }
 
-// countResponses returns a count for each query, and how many instances of each queried service the whole cluster checks.
+// countResponses returns a count for each query, and how many instances of each queried service the whole cluster
+// checks.
 func (s *Scheduler) countResponses(queries []ResponseQuery) (counts []int, checked map[string]int) {
 	checked, ages := map[string]int{}, map[string][]time.Duration{}
 	for _, q := range queries {
@@ -63,8 +64,8 @@ func (c *Checker) HandleResponses(_ context.Context, queries []ResponseQuery) ([
 	return counts, nil
 }
 
-// setOthersRespond sets [Result.OthersRespond] for the timeouts in a batch. Each node knows only the responses of its own
-// instances, so all nodes are asked. The instances of a node that can't be reached count as not responding.
+// setOthersRespond sets [Result.OthersRespond] for the timeouts in a batch. Each node knows only the responses of its
+// own instances, so all nodes are asked. The instances of a node that can't be reached count as not responding.
 func (c *Checker) setOthersRespond(ctx context.Context, batch []Result) {
 	var timeouts []*Result
 	var queries []ResponseQuery

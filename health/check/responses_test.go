@@ -31,7 +31,8 @@ func TestTimeoutsAreNotLimitedWhileAThirdResponds(t *testing.T) {
 				single := time.Duration(check.Fall)*checkInterval + 2*time.Duration(check.Timeout)
 				time.Sleep(single + checkInterval + time.Second)
 				if got := c.count(registry.Unhealthy); got != test.want {
-					t.Errorf("%+v, fall %d, timeout %s: %d instances are unhealthy", test, check.Fall, check.Timeout, got)
+					t.Errorf("%+v, fall %d, timeout %s: %d instances are unhealthy", test, check.Fall,
+						check.Timeout, got)
 				}
 			})
 		}
@@ -61,13 +62,18 @@ func TestExpiredInstancesAndThoseInMaintenanceDoNotCount(t *testing.T) {
 			next := *c.instance(id).Clone()
 			next.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
 			_, _ = c.apply(operation.Register{Instance: next.Normalize()})
-			return operation.ExpireLease{LeaseName: operation.LeaseName{Service: "payments", ID: id, Index: c.current().Index()}}
+			return operation.ExpireLease{
+				LeaseName: operation.LeaseName{Service: "payments", ID: id, Index: c.current().Index()},
+			}
 		},
 		"maintenance": func(_ *testCluster, id string) operation.Operation {
-			return operation.SetMaintenance{Service: "payments", ID: id, Maintenance: registry.Maintenance{Enabled: true}}
+			return operation.SetMaintenance{
+				Service: "payments", ID: id, Maintenance: registry.Maintenance{Enabled: true},
+			}
 		},
 	} {
-		// Six of nine instances do not count. They are dead in the first test, and the only ones that respond in the second.
+		// Six of nine instances do not count. They are dead in the first test, and the only ones that respond in the
+		// second.
 		for _, test := range []struct{ firstOut, dead, left int }{{0, 8, 1}, {3, 3, 2}} {
 			runCluster(t, 3, func(c *testCluster) {
 				c.register(9, tcpCheck())
@@ -124,7 +130,9 @@ func TestInstanceWithACheckThatTimesOutDoesNotCountAsResponding(t *testing.T) {
 		for _, r := range runs {
 			s.scheduler.recordResponse(&r, r.Check.Name != "blocked")
 		}
-		if counts, _ := s.scheduler.countResponses([]ResponseQuery{{runs[0].Instance.Service, time.Hour}}); counts[0] != 0 {
+		if counts, _ := s.scheduler.countResponses([]ResponseQuery{
+			{runs[0].Instance.Service, time.Hour},
+		}); counts[0] != 0 {
 			t.Errorf("%d instances have responded, want 0", counts[0])
 		}
 	})

@@ -23,12 +23,12 @@ const (
 	// timerGranularity groups the checks that start at the same time. Fewer wake-ups use less CPU.
 	timerGranularity = 100 * time.Millisecond
 
-	// newCheckInterval is the time between the first runs of new checks. A check whose regular time comes earlier does not
-	// wait for it.
+	// newCheckInterval is the time between the first runs of new checks.
+	// A check whose regular time comes earlier does not wait for it.
 	newCheckInterval = 10 * time.Millisecond
 
-	// maxRunning limits the checks that run at the same time. Checks that took longer than slowCheck the last time have a
-	// limit of their own, so that unreachable instances do not delay the others.
+	// maxRunning limits the checks that run at the same time. Checks that took longer than slowCheck the last time have
+	// a limit of their own, so that unreachable instances do not delay the others.
 	maxRunning = 1024
 	slowCheck  = 500 * time.Millisecond
 
@@ -59,8 +59,8 @@ type SchedulerConfig struct {
 	Default *registry.Check
 }
 
-// Instance is what checks need of a [registry.Instance]. The whole instance would take several times the memory that it has in
-// the state.
+// Instance is what checks need of a [registry.Instance].
+// The whole instance would take several times the memory that it has in the state.
 type Instance struct {
 	Service, ID string
 	Address     string
@@ -492,7 +492,8 @@ func (t *task) next(from time.Time) time.Time {
 	return from.Add(wait)
 }
 
-// shown returns the check as the registry shows it. The default check has the status that was reported for the instance.
+// shown returns the check as the registry shows it.
+// The default check has the status that was reported for the instance.
 func (t *task) shown() registry.Check {
 	i, c := &t.of.instance, t.target.Check
 	if c.Name == "" {

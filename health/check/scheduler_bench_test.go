@@ -79,8 +79,8 @@ func startBenchmarkServer(b *testing.B) (port int) {
 	return 0
 }
 
-// BenchmarkScheduler runs 10,000 checks every 10 s, shared by three nodes in this process, and reports the CPU time of this
-// process. An iteration takes 10 s, so use -benchtime 1x. The sockets in TIME_WAIT reach their number with 6x.
+// BenchmarkScheduler runs 10,000 checks every 10 s, shared by three nodes in this process, and reports the CPU time of
+// this process. An iteration takes 10 s, so use -benchtime 1x. The sockets in TIME_WAIT reach their number with 6x.
 func BenchmarkScheduler(b *testing.B) {
 	for _, kind := range []registry.CheckType{registry.CheckHTTP, registry.CheckTCP} {
 		b.Run(string(kind), func(b *testing.B) { benchmarkScheduler(b, kind) })
@@ -138,7 +138,8 @@ func benchmarkScheduler(b *testing.B, kind registry.CheckType) {
 	b.ReportMetric(float64(runs.Load())/seconds, "checks/s")
 	b.ReportMetric(float64(failures.Load()), "failures")
 	b.ReportMetric(float64(memory.HeapInuse+memory.StackInuse)/(1<<20), "MiB")
-	if sockets, err := os.ReadFile("/proc/net/tcp"); err == nil { // The state follows the remote port, and 06 is TIME_WAIT.
+	// The state follows the remote port, and 06 is TIME_WAIT.
+	if sockets, err := os.ReadFile("/proc/net/tcp"); err == nil {
 		b.ReportMetric(float64(strings.Count(string(sockets), fmt.Sprintf(":%04X 06 ", port))), "TIME_WAIT")
 	}
 }

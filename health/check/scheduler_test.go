@@ -140,7 +140,9 @@ func (s *schedulerTest) setStatus(id string, status registry.Status) {
 
 // register registers an instance with an HTTP check that runs every 10 s. Its address is its ID.
 func register(id string, edits ...func(*registry.Instance)) operation.Register {
-	i := registry.Instance{Service: "web", ID: id, Address: id, Port: 80, Checks: []registry.Check{{Type: registry.CheckHTTP}}}
+	i := registry.Instance{
+		Service: "web", ID: id, Address: id, Port: 80, Checks: []registry.Check{{Type: registry.CheckHTTP}},
+	}
 	for _, edit := range edits {
 		edit(&i)
 	}
@@ -232,7 +234,8 @@ func TestReassignedChecksRunWithinTheirInterval(t *testing.T) {
 			t.Errorf("%d checks run in a burst; want at most 5", len(probes))
 		}
 		probes, _ := s.after(10*time.Second - 20*time.Millisecond)
-		if n := len(probes); n < 90 || n > 99 || slices.ContainsFunc(probes, func(p probed) bool { return p.address == "web-7" }) {
+		if n := len(probes); n < 90 || n > 99 ||
+			slices.ContainsFunc(probes, func(p probed) bool { return p.address == "web-7" }) {
 			t.Errorf("%d checks ran; want 90 to 99, without web-7", n)
 		}
 		assigned = false
@@ -255,7 +258,8 @@ func TestChangedInstanceIsCheckedAtOnceIfItsStatusIsVoid(t *testing.T) {
 		_, runs := s.after(10 * time.Second)
 		if len(probes) != 0 || len(runs) != 1 || runs[0].Status != registry.Unhealthy ||
 			runs[0].Instance.Incarnation == before[0].Instance.Incarnation {
-			t.Errorf("after a new tag: %v, then %+v; want no run immediately, then an unhealthy one of the new incarnation", probes, runs)
+			t.Errorf("after a new tag: %v, then %+v; want no run immediately, then an unhealthy one of the "+
+				"new incarnation", probes, runs)
 		}
 
 		s.respond("web-1", probe.Passed, 0)
@@ -293,7 +297,9 @@ func TestCheckFollowsTheIdentityOfItsInstance(t *testing.T) {
 
 func TestChecksBeginAgainAfterTheLeaseExpired(t *testing.T) {
 	testScheduler(t, SchedulerConfig{}, func(s *schedulerTest) {
-		process := register("web-1", func(i *registry.Instance) { i.Lease = &registry.Lease{TTL: registry.Duration(time.Second)} })
+		process := register("web-1", func(i *registry.Instance) {
+			i.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
+		})
 		s.apply(process)
 		s.setStatus("web-1", registry.Healthy)
 		s.after(time.Minute)
@@ -352,7 +358,9 @@ func TestSlowChecksDoNotDelayOthers(t *testing.T) {
 
 func TestCheckThatTakesItsWholeIntervalRunsAgainAtOnce(t *testing.T) {
 	testScheduler(t, SchedulerConfig{}, func(s *schedulerTest) {
-		s.apply(register("web-1", func(i *registry.Instance) { i.Checks[0].Timeout = registry.Duration(10 * time.Second) }))
+		s.apply(register("web-1", func(i *registry.Instance) {
+			i.Checks[0].Timeout = registry.Duration(10 * time.Second)
+		}))
 		s.respond("web-1", probe.Timeout, 10*time.Second+time.Millisecond)
 		s.after(30 * time.Second)
 		if probes, _ := s.after(time.Minute); len(probes) < 5 {

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// thresholdCounter decides when the status of a check changes. It counts the latest results that agree with each other, and
-// compares them with the thresholds [registry.Check.Rise] and [registry.Check.Fall].
+// thresholdCounter decides when the status of a check changes. It counts the latest results that agree with each other,
+// and compares them with the thresholds [registry.Check.Rise] and [registry.Check.Fall].
 type thresholdCounter struct {
 	good, passed, warnings, failures int // in a row, including the last result
 	goodSince                        time.Time

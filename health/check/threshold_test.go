@@ -21,13 +21,21 @@ func TestStatusChangesAtTheThresholds(t *testing.T) {
 		outcomes []probe.Outcome
 		want     []registry.Status
 	}{
-		"the first result decides":          {none, []probe.Outcome{x, f, p, p}, []registry.Status{none, bad, bad, ok}},
-		"three failures of any kind":        {ok, []probe.Outcome{f, s, f, p, p}, []registry.Status{ok, ok, bad, bad, ok}},
-		"a pass resets the failures":        {ok, []probe.Outcome{f, f, p, f, f, f}, []registry.Status{ok, ok, ok, ok, ok, bad}},
-		"errors do not count":               {ok, []probe.Outcome{f, x, f, x, f}, []registry.Status{ok, ok, ok, ok, bad}},
-		"two passes after warnings":         {warn, []probe.Outcome{p, p}, []registry.Status{warn, ok}},
-		"a warning ends a failure":          {bad, []probe.Outcome{p, w}, []registry.Status{bad, warn}},
-		"three warnings":                    {ok, []probe.Outcome{w, p, w, w, w}, []registry.Status{ok, ok, ok, ok, warn}},
+		"the first result decides": {none, []probe.Outcome{x, f, p, p}, []registry.Status{none, bad, bad, ok}},
+		"three failures of any kind": {
+			ok, []probe.Outcome{f, s, f, p, p}, []registry.Status{ok, ok, bad, bad, ok},
+		},
+		"a pass resets the failures": {
+			ok, []probe.Outcome{f, f, p, f, f, f}, []registry.Status{ok, ok, ok, ok, ok, bad},
+		},
+		"errors do not count": {
+			ok, []probe.Outcome{f, x, f, x, f}, []registry.Status{ok, ok, ok, ok, bad},
+		},
+		"two passes after warnings": {warn, []probe.Outcome{p, p}, []registry.Status{warn, ok}},
+		"a warning ends a failure":  {bad, []probe.Outcome{p, w}, []registry.Status{bad, warn}},
+		"three warnings": {
+			ok, []probe.Outcome{w, p, w, w, w}, []registry.Status{ok, ok, ok, ok, warn},
+		},
 		"a failing check that had warnings": {warn, []probe.Outcome{f, f, f}, []registry.Status{warn, warn, bad}},
 	} {
 		var results thresholdCounter
@@ -45,7 +53,8 @@ func TestStatusFollowsTheLastResultsInARow(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		check := registry.Check{
 			Rise: rapid.IntRange(1, 4).Draw(t, "rise"), Fall: rapid.IntRange(1, 4).Draw(t, "fall"),
-			Status: rapid.SampledFrom([]registry.Status{registry.Unknown, registry.Healthy, registry.Unhealthy}).Draw(t, "status"),
+			Status: rapid.SampledFrom([]registry.Status{registry.Unknown, registry.Healthy, registry.Unhealthy}).
+				Draw(t, "status"),
 		}
 		var results thresholdCounter
 		good, bad := 0, 0
@@ -71,7 +80,8 @@ func TestStatusFollowsTheLastResultsInARow(t *testing.T) {
 				want = good >= check.Rise
 			}
 			if healthy != want {
-				t.Fatalf("%s after %d passes and %d failures in a row: %+v; want healthy = %t", check.Status, good, bad, check, want)
+				t.Fatalf("%s after %d passes and %d failures in a row: %+v; want healthy = %t", check.Status, good, bad,
+					check, want)
 			}
 		}
 	})

@@ -19,21 +19,24 @@ import (
 )
 
 const (
-	// batchDelay is how long a heartbeat waits for others. So the leader gets at most 40 requests per second from a node.
+	// batchDelay is how long a heartbeat waits for others.
+	// So the leader gets at most 40 requests per second from a node.
 	batchDelay = 25 * time.Millisecond
 
-	// batchSize is the number of heartbeats that are sent without waiting for more. A batch can have almost twice as many,
-	// which is 3.5 MiB with the longest names. A request between nodes may have 4 MiB.
+	// batchSize is the number of heartbeats that are sent without waiting for more. A batch can have almost twice as
+	// many, which is 3.5 MiB with the longest names. A request between nodes may have 4 MiB.
 	batchSize = 4096
 
-	// A heartbeat counts once more for each checkBytesPerHeartbeat in the name of its check. JSON can make a name six times as long.
+	// A heartbeat counts once more for each checkBytesPerHeartbeat in the name of its check.
+	// JSON can make a name six times as long.
 	checkBytesPerHeartbeat = 64
 
-	// maxRequests limits the requests to the leader at the same time. While it does not respond, heartbeats wait on this node.
+	// maxRequests limits the requests to the leader at the same time.
+	// While it does not respond, heartbeats wait on this node.
 	maxRequests = 8
 
-	// forwardTimeout limits how long a heartbeat may take. It is shorter than the timeout of clients: they close the connection
-	// when they give up, and thousands of new connections in a burst can cost the nodes their leader again.
+	// forwardTimeout limits how long a heartbeat may take. It is shorter than the timeout of clients: they close the
+	// connection when they give up, and thousands of new connections in a burst can cost the nodes their leader again.
 	forwardTimeout = 2 * time.Second
 
 	// requestTimeout is a bit shorter, because the error of the request explains to the client why there is no leader.
@@ -61,7 +64,8 @@ type Cluster interface {
 	rpc.Caller
 }
 
-// Forwarder forwards the heartbeats of a node's clients to the leader, in batches. Its methods are safe for concurrent use.
+// Forwarder forwards the heartbeats of a node's clients to the leader, in batches.
+// Its methods are safe for concurrent use.
 type Forwarder struct {
 	cluster Cluster
 	node    string
@@ -90,9 +94,9 @@ func (f *Forwarder) Received() uint64 { return f.received.Load() }
 // Requests returns the number of requests with heartbeats that this node has sent to the leader.
 func (f *Forwarder) Requests() uint64 { return f.requests.Load() }
 
-// Send sends heartbeats to the leader and returns its response to all of them. The error is [fault.ErrNoLeader] if that takes
-// longer than 2 s. After an error some leases may have been renewed. It is safe to send a heartbeat again. The caller limits how
-// many heartbeats wait.
+// Send sends heartbeats to the leader and returns its response to all of them. The error is [fault.ErrNoLeader] if that
+// takes longer than 2 s. After an error some leases may have been renewed. It is safe to send a heartbeat again. The
+// caller limits how many heartbeats wait.
 func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
 	all := make([]sentHeartbeat, len(heartbeats))
 	for n, h := range heartbeats {
@@ -105,8 +109,8 @@ func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.H
 	return renewal(heartbeats, all), nil
 }
 
-// SendReport is like [Forwarder.Send] for a report about a TTL check. It returns true if the check already has this status and
-// output, and its TTL was restarted. Otherwise the caller must write the report to the log.
+// SendReport is like [Forwarder.Send] for a report about a TTL check. It returns true if the check already has this
+// status and output, and its TTL was restarted. Otherwise the caller must write the report to the log.
 func (f *Forwarder) SendReport(ctx context.Context, r operation.ReportHealth) (unchanged bool, err error) {
 	digest := codec.ReportDigest(r.Report.Status, r.Report.Output)
 	heartbeat := api.Heartbeat{Service: r.Service, ID: r.ID, RegistrationID: r.RegistrationID, Digest: digest}

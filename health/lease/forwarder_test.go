@@ -97,7 +97,8 @@ func TestHeartbeatFailsWithoutLeader(t *testing.T) {
 		c.elect("")
 		start := time.Now()
 		_, err := c.nodes["n2"].forwarder.Send(t.Context(), heartbeatsFor("a"))
-		if took := time.Since(start); !errors.Is(err, fault.ErrNoLeader) || took < requestTimeout || took > forwardTimeout {
+		if took := time.Since(start); !errors.Is(err, fault.ErrNoLeader) || took < requestTimeout ||
+			took > forwardTimeout {
 			t.Errorf("after %s: %v; want ErrNoLeader after %s to %s", took, err, requestTimeout, forwardTimeout)
 		}
 	})

@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not respond for pingTimeout is
-	// unreachable. Together they are shorter than the shortest TTL. The table of peers takes too long to notice.
+	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not respond for
+	// pingTimeout is unreachable. Together they are shorter than the shortest TTL. The table of peers takes too long to
+	// notice.
 	pingInterval = 250 * time.Millisecond
 	pingTimeout  = 500 * time.Millisecond
 
@@ -18,8 +19,8 @@ const (
 	pingRetryInterval = 50 * time.Millisecond
 )
 
-// nodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat it forwarded get a full TTL
-// from now before they expire (rule 4), even if the node responds again.
+// nodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat it forwarded get a
+// full TTL from now before they expire (rule 4), even if the node responds again.
 func (l *Lessor) nodeUnreachable(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -28,9 +29,9 @@ func (l *Lessor) nodeUnreachable(node string) {
 	}
 }
 
-// useGracePeriod restarts a lease at the time when the node that forwarded its last heartbeat became unreachable. It returns
-// false if that has not happened since the heartbeat. Each heartbeat earns one grace period at most, so a node with an
-// unstable connection does not keep a dead instance alive.
+// useGracePeriod restarts a lease at the time when the node that forwarded its last heartbeat became unreachable. It
+// returns false if that has not happened since the heartbeat. Each heartbeat earns one grace period at most, so a node
+// with an unstable connection does not keep a dead instance alive.
 func (l *Lessor) useGracePeriod(lease *record) bool {
 	if lease.term != l.term || lease.instance.expired || lease.uncertain { // An uncertain expiry may be committed already.
 		return false

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// transferTimeout limits how long the previous leader may take. The leases whose ages are missing then run for a full TTL.
+	// transferTimeout limits how long the previous leader may take.
+	// The leases whose ages are missing then run for a full TTL.
 	transferTimeout = 5 * time.Second
 
 	// agesPerLock is the number of ages that are passed to the lessor in one batch. Heartbeats wait meanwhile.
@@ -22,12 +23,12 @@ const (
 // promote starts to renew and expire leases as the leader of a term. Every lease gets a full TTL from now (rule 2). The
 // state must already include everything that earlier terms committed.
 //
-// It ignores a term that is over or whose lease ages were transferred. But it resumes the current term after [Lessor.demote]: Raft may
-// report the loss of an earlier term only after this node has won the next one.
+// It ignores a term that is over or whose lease ages were transferred. But it resumes the current term after
+// [Lessor.demote]: Raft may report the loss of an earlier term only after this node has won the next one.
 func (l *Lessor) promote(term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if term < l.term || term == l.term && (l.leading || l.transferred) {
+	if term < l.term || (term == l.term && (l.leading || l.transferred)) {
 		return
 	}
 	if term > l.term {
@@ -61,8 +62,8 @@ func (l *Lessor) periodStart(lease *record) time.Duration {
 	case !lease.instance.expired:
 		return l.firstTTLStart // Rule 2, without visiting every lease in promote.
 	default:
-		// The wait for deregistration can take days, so it continues when the leader changes. But at least one TTL must be
-		// left: there may have been no leader to receive a heartbeat.
+		// The wait for deregistration can take days, so it continues when the leader changes. But at least one TTL must
+		// be left: there may have been no leader to receive a heartbeat.
 		waited := l.promotedAt - lease.expiredAt
 		return l.firstTTLStart - min(waited, max(0, lease.period()-time.Duration(lease.instance.ttl)))
 	}
@@ -75,8 +76,8 @@ type leaseAge struct {
 	Via   string // the node that forwarded the last heartbeat; empty if unknown or if its grace period was used
 }
 
-// transfer returns the ages of all running leases, for the new leader of a term. It returns nil if this node did not lead in
-// the term directly before (rule 5). Only the leader of the new term may request a transfer.
+// transfer returns the ages of all running leases, for the new leader of a term. It returns nil if this node did not
+// lead in the term directly before (rule 5). Only the leader of the new term may request a transfer.
 //
 // It also demotes this node, which may not have noticed the election yet. Otherwise it could renew leases after it has
 // returned their ages.
@@ -105,11 +106,12 @@ func (l *Lessor) transfer(term uint64) []leaseAge {
 	return ages
 }
 
-// takeOver continues leases at the ages that the previous leader returned from [Lessor.transfer], so that a stopped instance
-// does not get another full TTL. It skips leases that this leader has already renewed, and ignores terms other than its own.
+// takeOver continues leases at the ages that the previous leader returned from [Lessor.transfer], so that a stopped
+// instance does not get another full TTL. It skips leases that this leader has already renewed, and ignores terms other
+// than its own.
 //
-// The ages count from this call, so make it soon. They can't count from the promotion, because the previous leader may have
-// measured them later than that.
+// The ages count from this call, so make it soon. They can't count from the promotion, because the previous leader may
+// have measured them later than that.
 func (l *Lessor) takeOver(term uint64, ages []leaseAge) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -137,7 +139,7 @@ func (m *Manager) takeOver(ctx context.Context, term uint64) {
 			return
 		}
 		count, err := m.takeOverFrom(ctx, voter, term)
-		if count > 0 || err != nil && ctx.Err() == nil {
+		if count > 0 || (err != nil && ctx.Err() == nil) {
 			m.logger.Debug("asked a voter for the ages of its leases", "raft_id", voter, "leases", count, "error", err)
 		}
 	})
@@ -174,8 +176,8 @@ type transferredAges struct {
 	ages []leaseAge
 }
 
-// handleTransfer responds with the ages of this node's leases, if it led in the term before the requested one. It measures them at
-// the first request. An age that is too low only lets a lease run longer.
+// handleTransfer responds with the ages of this node's leases, if it led in the term before the requested one. It
+// measures them at the first request. An age that is too low only lets a lease run longer.
 func (m *Manager) handleTransfer(_ context.Context, r transferRequest) ([]leaseAge, error) {
 	if r.Offset == 0 {
 		measured := &transferredAges{r.Term, m.lessor.transfer(r.Term)}

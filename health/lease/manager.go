@@ -24,13 +24,13 @@ const (
 	// maxOperations is the number of operations in one proposal.
 	maxOperations = 512
 
-	// maxDueBatches limits how many proposals the leader starts in a tick. If the log rejects them, for example because the
-	// disk is full, their leases are due again immediately. Without a limit, the leader might then retry them without a pause,
-	// and not notice the end of its term.
+	// maxDueBatches limits how many proposals the leader starts in a tick. If the log rejects them, for example because
+	// the disk is full, their leases are due again immediately. Without a limit, the leader might then retry them
+	// without a pause, and not notice the end of its term.
 	maxDueBatches = 16
 
-	// maxProposals limits the proposals at the same time. They fill the entries of the Raft log, but leave the leader enough
-	// time for its other work if all leases expire at the same time.
+	// maxProposals limits the proposals at the same time. They fill the entries of the Raft log, but leave the leader
+	// enough time for its other work if all leases expire at the same time.
 	maxProposals = 4
 
 	// proposalTimeout limits how long a proposal waits for its commit. Then its leases become due again.
@@ -41,8 +41,8 @@ const (
 // [fault.IsUnknown] is true for the error, they may still be committed.
 type Propose func(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error)
 
-// Manager is the leader's part of the leases. It renews them when nodes forward heartbeats, proposes their expiry, and gets
-// their ages from the previous leader. On other nodes it only waits. Its methods are safe for concurrent use.
+// Manager is the leader's part of the leases. It renews them when nodes forward heartbeats, proposes their expiry, and
+// gets their ages from the previous leader. On other nodes it only waits. Its methods are safe for concurrent use.
 type Manager struct {
 	cluster Cluster
 	lessor  *Lessor

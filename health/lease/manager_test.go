@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// testCluster is a cluster in memory, without Raft: the test elects the leaders, and operations are committed immediately unless
-// the log is blocked.
+// testCluster is a cluster in memory, without Raft: the test elects the leaders, and operations are committed
+// immediately unless the log is blocked.
 type testCluster struct {
 	t     *testing.T
 	nodes map[string]*testNode

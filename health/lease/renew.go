@@ -17,7 +17,8 @@ import (
 type heartbeatOutcome uint8
 
 const (
-	// outcomeRenewed means that the lease has its full TTL again. See [Lessor.renew] for when to acknowledge the heartbeat.
+	// outcomeRenewed means that the lease has its full TTL again.
+	// See [Lessor.renew] for when to acknowledge the heartbeat.
 	outcomeRenewed heartbeatOutcome = iota + 1
 
 	// outcomeNotFound means that the instance has no lease or does not exist.
@@ -51,11 +52,12 @@ func (h Heartbeat) revival(node string) operation.ReviveLease {
 	return operation.ReviveLease{LeaseName: h.Lease, Cause: cause}
 }
 
-// renew renews leases with heartbeats that a node forwarded, and sets their outcomes. It returns the current term, or 0 if
-// this node is not the leader.
+// renew renews leases with heartbeats that a node forwarded, and sets their outcomes. It returns the current term, or 0
+// if this node is not the leader.
 //
-// Do not acknowledge a renewal yet: another leader may already have expired the lease. First let a quorum confirm that this
-// node is still the leader, in a round that starts after renew has returned. Then check that the term is still the same.
+// Do not acknowledge a renewal yet: another leader may already have expired the lease. First let a quorum confirm that
+// this node is still the leader, in a round that starts after renew has returned. Then check that the term is still the
+// same.
 func (l *Lessor) renew(via string, heartbeats []Heartbeat) (term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

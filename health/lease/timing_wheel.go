@@ -18,8 +18,8 @@ const (
 
 // clock measures for how long this node has been leader and able to receive heartbeats.
 //
-// The leader reads the clock every tick. A longer gap between two readings means that the process was paused or starved of
-// CPU, so the clock skips it (rule 3). The clock never runs faster than real time, so no lease expires early.
+// The leader reads the clock every tick. A longer gap between two readings means that the process was paused or starved
+// of CPU, so the clock skips it (rule 3). The clock never runs faster than real time, so no lease expires early.
 type clock struct {
 	monotonic func() time.Duration
 	last      time.Duration // monotonic time of the last reading
@@ -57,8 +57,8 @@ func newWheel() *wheel {
 	return w
 }
 
-// schedule sets the timer of a lease and replaces an earlier setting. If the deadline is more than one rotation away, the timer
-// fires after one rotation.
+// schedule sets the timer of a lease and replaces an earlier setting. If the deadline is more than one rotation away,
+// the timer fires after one rotation.
 func (w *wheel) schedule(lease *record, deadline time.Duration) {
 	t := &lease.timer
 	t.stop()

@@ -16,7 +16,10 @@ var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 
 func TestExpectBodyWorksOnlyInAllowedNetworks(t *testing.T) {
 	var requests atomic.Int32
-	address := startHTTP(t, func(w http.ResponseWriter, _ *http.Request) { requests.Add(1); _, _ = w.Write([]byte("secret")) })
+	address := startHTTP(t, func(w http.ResponseWriter, _ *http.Request) {
+		requests.Add(1)
+		_, _ = w.Write([]byte("secret"))
+	})
 	byName := strings.Replace(address, "127.0.0.1", "localhost", 1)
 	check := func(body string) registry.Check { return registry.Check{Type: registry.CheckHTTP, ExpectBody: body} }
 
@@ -48,7 +51,9 @@ func TestAdmitSeesOneAddressForAllSpellings(t *testing.T) {
 		expect(t, p, target(t, host+":"+port, registry.Check{Type: registry.CheckHTTP}), probe.Passed, "200 OK")
 	}
 	for _, host := range append(hosts, "[64:ff9b::127.0.0.1]") {
-		for _, kind := range []registry.CheckType{registry.CheckHTTP, registry.CheckHTTP, registry.CheckTCP, registry.CheckGRPC} {
+		for _, kind := range []registry.CheckType{
+			registry.CheckHTTP, registry.CheckHTTP, registry.CheckTCP, registry.CheckGRPC,
+		} {
 			var asked atomic.Bool
 			to := target(t, host+":"+port, registry.Check{Type: kind})
 			to.Admit = func(a netip.AddrPort) bool {
@@ -56,7 +61,8 @@ func TestAdmitSeesOneAddressForAllSpellings(t *testing.T) {
 				return false
 			}
 			if got := p.Probe(t.Context(), to); got.Outcome != probe.Error || !asked.Load() {
-				t.Errorf("%s check of %s: %+v, asked for %s: %t; want an error after asking", kind, host, got, address, asked.Load())
+				t.Errorf("%s check of %s: %+v, asked for %s: %t; want an error after asking", kind, host, got, address,
+					asked.Load())
 			}
 		}
 	}

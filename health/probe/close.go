@@ -22,8 +22,9 @@ type orderlyConn struct {
 	lastUse atomic.Pointer[context.Context] // of the dial or the latest request
 }
 
-// Close closes the sending side, and reads in the background until the instance has closed its side too. The kernel would
-// respond to unread data with a reset, for example to the greeting of a mail server or to the last message of TLS.
+// Close closes the sending side, and reads in the background until the instance has closed its side too. The kernel
+// would respond to unread data with a reset, for example to the greeting of a mail server or to the last message of
+// TLS.
 func (c *orderlyConn) Close() error {
 	if errors.Is((*c.lastUse.Load()).Err(), context.DeadlineExceeded) {
 		_ = c.SetLinger(0) // Otherwise the kernel keeps sending to a machine that may be dead.

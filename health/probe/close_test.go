@@ -28,7 +28,8 @@ func TestConnectionIsClosedInOrder(t *testing.T) {
 		"HTTP":             {registry.Check{Type: registry.CheckHTTP}, complete},
 		"HTTPS":            {registry.Check{Type: registry.CheckHTTP, TLS: true, TLSSkipVerify: true}, complete},
 		"invalid response": {registry.Check{Type: registry.CheckHTTP}, "SSH-2.0\r\n"},
-		"gRPC":             {registry.Check{Type: registry.CheckGRPC}, "\x00\x00\x00\x00\x00\x00\x00\x00\x00"}, // an invalid frame
+		// an invalid frame
+		"gRPC": {registry.Check{Type: registry.CheckGRPC}, "\x00\x00\x00\x00\x00\x00\x00\x00\x00"},
 	} {
 		ended := make(chan error, 1)
 		address := startTCP(t, func(conn net.Conn) {

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// Guard decides which addresses may be probed. It checks the address of every connection after name resolution, so that a
-// name can't bypass it. These addresses are forbidden:
+// Guard decides which addresses may be probed. It checks the address of every connection after name resolution, so that
+// a name can't bypass it. These addresses are forbidden:
 //
 //  1. the endpoints of the registry itself, and unspecified, multicast and broadcast addresses, without exception;
 //  2. networks in Deny;
@@ -22,11 +22,12 @@ type Guard struct {
 	// Loopback allows loopback addresses. Set it if the node itself can be reached only from its own machine.
 	Loopback bool
 
-	// AnyBody lets checks compare the body at all allowed addresses. Set it only if no other process can register checks.
+	// AnyBody lets checks compare the body at all allowed addresses.
+	// Set it only if no other process can register checks.
 	AnyBody bool
 
-	// Own returns the current endpoints of the registry's nodes. An unspecified address stands for all addresses of this
-	// machine. Own is called for every new connection and must not block. It may be nil.
+	// Own returns the current endpoints of the registry's nodes. An unspecified address stands for all addresses of
+	// this machine. Own is called for every new connection and must not block. It may be nil.
 	Own func() []netip.AddrPort
 
 	Allow, Deny []netip.Prefix
@@ -92,7 +93,7 @@ func (g *Guard) isOwn(a netip.Addr, port uint16) bool {
 	}
 	return slices.ContainsFunc(g.Own(), func(own netip.AddrPort) bool {
 		address := own.Addr().WithZone("").Unmap()
-		return own.Port() == port && (address == a || address.IsUnspecified() && isLocal(a))
+		return own.Port() == port && (address == a || (address.IsUnspecified() && isLocal(a)))
 	})
 }
 

@@ -60,26 +60,38 @@ func TestGuardExceptions(t *testing.T) {
 	}{
 		"loopback if the node listens on loopback":   {probe.Guard{Loopback: true}, "127.0.0.1:80", true},
 		"link-local if the node listens on loopback": {probe.Guard{Loopback: true}, "169.254.1.1:80", false},
-		"allowed address":                   {probe.Guard{Allow: prefixes("169.254.1.1/32")}, "169.254.1.1:80", true},
-		"neighbor of an allowed address":    {probe.Guard{Allow: prefixes("169.254.1.1/32")}, "169.254.1.2:80", false},
-		"allowed loopback":                  {probe.Guard{Allow: prefixes("127.0.0.0/8")}, "[::ffff:127.0.0.1]:80", true},
+		"allowed address":                {probe.Guard{Allow: prefixes("169.254.1.1/32")}, "169.254.1.1:80", true},
+		"neighbor of an allowed address": {probe.Guard{Allow: prefixes("169.254.1.1/32")}, "169.254.1.2:80", false},
+		"allowed loopback": {
+			probe.Guard{Allow: prefixes("127.0.0.0/8")}, "[::ffff:127.0.0.1]:80", true,
+		},
 		"denied network":                    {probe.Guard{Deny: ten}, "10.1.2.3:80", false},
 		"denied network, mapped":            {probe.Guard{Deny: ten}, "[::ffff:10.1.2.3]:80", false},
 		"denied network, translated":        {probe.Guard{Deny: ten}, "[64:ff9b::a01:203]:80", false},
 		"network denied in its mapped form": {probe.Guard{Deny: prefixes("::ffff:10.0.0.0/104")}, "10.1.2.3:80", false},
 		"outside the denied network":        {probe.Guard{Deny: ten}, "11.1.2.3:80", true},
 		"denied and allowed":                {probe.Guard{Allow: everything, Deny: ten}, "10.1.2.3:80", false},
-		"denied loopback":                   {probe.Guard{Loopback: true, Deny: prefixes("127.0.0.0/8")}, "127.0.0.1:80", false},
-		"only the IPv6 address allowed":     {probe.Guard{Allow: prefixes("64:ff9b::/96")}, "[64:ff9b::a9fe:a9fe]:80", false},
-		"embedded address allowed":          {probe.Guard{Allow: prefixes("169.254.0.0/16")}, "[64:ff9b::a9fe:a9fe]:80", true},
-		"allowed multicast":                 {probe.Guard{Allow: everything}, "224.0.0.1:80", false},
-		"allowed unspecified address":       {probe.Guard{Allow: everything}, "0.0.0.0:80", false},
-		"allowed, but own endpoint":         {probe.Guard{Allow: everything, Own: own("10.0.0.1:7300")}, "10.0.0.1:7300", false},
-		"own endpoint, translated":          {probe.Guard{Own: own("10.0.0.1:7300")}, "[64:ff9b::a00:1]:7300", false},
-		"own endpoint is mapped":            {probe.Guard{Own: own("[::ffff:10.0.0.1]:7300")}, "10.0.0.1:7300", false},
-		"other port of an own address":      {probe.Guard{Own: own("10.0.0.1:7300")}, "10.0.0.1:8080", true},
-		"own port on all local addresses":   {probe.Guard{Loopback: true, Own: own("0.0.0.0:7300")}, "127.0.0.1:7300", false},
-		"own port on another machine":       {probe.Guard{Own: own("0.0.0.0:7300")}, "192.0.2.7:7300", true},
+		"denied loopback": {
+			probe.Guard{Loopback: true, Deny: prefixes("127.0.0.0/8")}, "127.0.0.1:80", false,
+		},
+		"only the IPv6 address allowed": {
+			probe.Guard{Allow: prefixes("64:ff9b::/96")}, "[64:ff9b::a9fe:a9fe]:80", false,
+		},
+		"embedded address allowed": {
+			probe.Guard{Allow: prefixes("169.254.0.0/16")}, "[64:ff9b::a9fe:a9fe]:80", true,
+		},
+		"allowed multicast":           {probe.Guard{Allow: everything}, "224.0.0.1:80", false},
+		"allowed unspecified address": {probe.Guard{Allow: everything}, "0.0.0.0:80", false},
+		"allowed, but own endpoint": {
+			probe.Guard{Allow: everything, Own: own("10.0.0.1:7300")}, "10.0.0.1:7300", false,
+		},
+		"own endpoint, translated":     {probe.Guard{Own: own("10.0.0.1:7300")}, "[64:ff9b::a00:1]:7300", false},
+		"own endpoint is mapped":       {probe.Guard{Own: own("[::ffff:10.0.0.1]:7300")}, "10.0.0.1:7300", false},
+		"other port of an own address": {probe.Guard{Own: own("10.0.0.1:7300")}, "10.0.0.1:8080", true},
+		"own port on all local addresses": {
+			probe.Guard{Loopback: true, Own: own("0.0.0.0:7300")}, "127.0.0.1:7300", false,
+		},
+		"own port on another machine": {probe.Guard{Own: own("0.0.0.0:7300")}, "192.0.2.7:7300", true},
 	} {
 		if err := c.guard.Check(netip.MustParseAddrPort(c.to)); (err == nil) != c.want {
 			t.Errorf("%s: %v; want allowed = %t", name, err, c.want)

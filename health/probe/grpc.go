@@ -21,7 +21,8 @@ const (
 )
 
 // probeGRPC calls the gRPC health service. A unary call is a single HTTP/2 request, so that gRPC checks share the
-// connection handling and the errors of HTTP checks. Each uses a new connection: HTTP/2 would keep one that no longer responds.
+// connection handling and the errors of HTTP checks.
+// Each uses a new connection: HTTP/2 would keep one that no longer responds.
 func (p *Prober) probeGRPC(ctx context.Context, t *Target) (Result, error) {
 	message, err := proto.Marshal(&healthpb.HealthCheckRequest{Service: t.Check.GRPCService})
 	if err != nil {

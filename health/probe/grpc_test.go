@@ -73,7 +73,9 @@ func TestGRPCOverTLS(t *testing.T) {
 	server := httptest.NewTLSServer(nil) // for its certificate
 	defer server.Close()
 	creds := credentials.NewTLS(&tls.Config{Certificates: server.TLS.Certificates})
-	address := startGRPC(t, func(s *grpc.Server) { healthpb.RegisterHealthServer(s, health.NewServer()) }, grpc.Creds(creds))
+	address := startGRPC(t, func(s *grpc.Server) {
+		healthpb.RegisterHealthServer(s, health.NewServer())
+	}, grpc.Creds(creds))
 	p := newProber(t, probe.Config{})
 	c := registry.Check{Type: registry.CheckGRPC, TLS: true, Timeout: registry.Duration(10 * time.Second)}
 	expect(t, p, target(t, address, c), probe.Failed, "TLS: the certificate is signed by an unknown CA")

@@ -27,12 +27,12 @@ const (
 	// connections that are idle for longer.
 	maxReuseInterval = 30 * time.Second
 
-	// maxIdleConns limits the idle connections, because each takes an open file of this node. Checks that find none open a new
-	// one.
+	// maxIdleConns limits the idle connections, because each takes an open file of this node.
+	// Checks that find none open a new one.
 	maxIdleConns = 4096
 
-	// maxTransportAge is how long a transport is used. In Go 1.26, it never frees its entry for an address whose last request left no
-	// idle connection. That is true of most instances that have stopped.
+	// maxTransportAge is how long a transport is used. In Go 1.26, it never frees its entry for an address whose last
+	// request left no idle connection. That is true of most instances that have stopped.
 	maxTransportAge = 10 * time.Minute
 )
 
@@ -89,7 +89,8 @@ func (p *Prober) newTransport(kind transportKind) *http.Transport {
 	}
 }
 
-// roundTrip sends one request. The connection always goes to the target, and the host of the URL is only the header Host.
+// roundTrip sends one request. The connection always goes to the target, and the host of the URL is only the header
+// Host.
 func (p *Prober) roundTrip(
 	ctx context.Context, t *Target, method string, to *url.URL, header http.Header, body io.Reader,
 ) (*http.Response, error) {
@@ -103,7 +104,8 @@ func (p *Prober) roundTrip(
 			conn = secure.NetConn()
 		}
 		conn.(*orderlyConn).lastUse.Store(&ctx)
-		// A reused connection is not dialed, and another check may have opened it. Closing it keeps the request from being sent.
+		// A reused connection is not dialed, and another check may have opened it.
+		// Closing it keeps the request from being sent.
 		if denied = nil; c.Reused {
 			denied = p.admit(t, conn.RemoteAddr().(*net.TCPAddr).AddrPort())
 		}
@@ -117,7 +119,8 @@ func (p *Prober) roundTrip(
 	}
 	header.Set(api.HeaderCheck, "1") // This replaces a header of the check with the same name.
 	request.URL, request.Host, request.Header = new(*to), to.Host, header
-	// The transport reuses connections by this value. A certificate that was verified for one name says nothing about another.
+	// The transport reuses connections by this value.
+	// A certificate that was verified for one name says nothing about another.
 	request.URL.Host = net.JoinHostPort(t.Identity+"@"+t.serverName()+"@"+t.Address, t.port())
 	request.Close = t.Close || t.Check.Type == registry.CheckGRPC || time.Duration(t.Check.Interval) > maxReuseInterval
 	if header["Idempotency-Key"] == nil {
@@ -147,7 +150,8 @@ func (t *Target) scheme() string {
 	return "http"
 }
 
-// host returns the Host header. It omits the default port, as clients do: some proxies compare the whole value with a name.
+// host returns the Host header. It omits the default port, as clients do: some proxies compare the whole value with a
+// name.
 func (t *Target) host() string {
 	for name, value := range t.Check.Headers {
 		if strings.EqualFold(name, "Host") && value != "" {

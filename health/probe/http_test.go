@@ -44,11 +44,16 @@ func TestHTTPStatusAndBody(t *testing.T) {
 		{"429-0", "", 429, probe.Passed, "429 Too Many Requests"},
 		{"200-0", "well", 0, probe.Passed, "200 OK"},
 		{"200-4090", "all is", 0, probe.Passed, "200 OK"},
-		{"200-4091", "all is", 0, probe.Failed, "200 OK, but the first 4096 bytes of the body lack the expected string"},
+		{
+			"200-4091", "all is", 0, probe.Failed,
+			"200 OK, but the first 4096 bytes of the body lack the expected string",
+		},
 		{"200-0", "ill", 0, probe.Failed, "200 OK, but the first 4096 bytes of the body lack the expected string"},
 	} {
 		for range 2 { // on a new and on a reused connection
-			check := registry.Check{Type: registry.CheckHTTP, Path: "/?" + c.query, ExpectBody: c.body, ExpectStatus: c.status}
+			check := registry.Check{
+				Type: registry.CheckHTTP, Path: "/?" + c.query, ExpectBody: c.body, ExpectStatus: c.status,
+			}
 			expect(t, p, target(t, address, check), c.outcome, c.output)
 		}
 	}
@@ -68,7 +73,9 @@ func TestHTTPRequest(t *testing.T) {
 		r.Close || r.UserAgent() != "muster/1" || r.ContentLength != 0 || r.Header.Values("Idempotency-Key") != nil {
 		t.Errorf("%+v; want the request that the check defines, from muster/1", r)
 	}
-	if r = send(registry.Check{Method: "HEAD", Headers: map[string]string{"user-agent": "mine"}}); r.UserAgent() != "mine" {
+	if r = send(registry.Check{
+		Method: "HEAD", Headers: map[string]string{"user-agent": "mine"},
+	}); r.UserAgent() != "mine" {
 		t.Errorf("%+v; want the user agent mine", r)
 	}
 	if r = send(registry.Check{Headers: map[string]string{"muster-check": ""}}); r.Header.Get("Muster-Check") != "1" {
@@ -131,7 +138,8 @@ func TestCertificateIsVerified(t *testing.T) {
 
 	trusting := newProber(t, probe.Config{Roots: roots})
 	expect(t, trusting, target(t, address, c), probe.Passed, "200 OK")
-	expect(t, trusting, target(t, "localhost:"+port, c), probe.Failed, "TLS: the certificate is not valid for localhost")
+	expect(t, trusting, target(t, "localhost:"+port, c), probe.Failed,
+		"TLS: the certificate is not valid for localhost")
 	named := target(t, address, c) // It must not use the connection that was verified for another name.
 	named.Check.Headers = map[string]string{"Host": "shop.test:8443"}
 	expect(t, trusting, named, probe.Failed, "TLS: the certificate is not valid for shop.test")

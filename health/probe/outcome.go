@@ -17,8 +17,8 @@ import (
 type Outcome uint8
 
 const (
-	// Error means that the probe could not run, for a reason on this node: no free file descriptors, or a canceled context. It
-	// says nothing about the instance.
+	// Error means that the probe could not run, for a reason on this node: no free file descriptors, or a canceled
+	// context. It says nothing about the instance.
 	Error Outcome = iota
 
 	// Passed means that the instance responded as the check expects.
@@ -73,7 +73,7 @@ func explain(err error, t *Target) Result {
 		}
 		return Result{Timeout, fmt.Sprintf("no name server answered for %s", t.Address)}
 	}
-	if network, ok := errors.AsType[net.Error](err); ok && network.Timeout() || errors.Is(err, os.ErrDeadlineExceeded) {
+	if network, ok := errors.AsType[net.Error](err); (ok && network.Timeout()) || errors.Is(err, os.ErrDeadlineExceeded) {
 		return Result{Timeout, fmt.Sprintf("no response within %v", t.timeout())}
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {

@@ -27,7 +27,8 @@ type Target struct {
 	Port    int
 	Check   registry.Check // as returned by [registry.Instance.Normalize]
 
-	// Identity is the service whose certificate the instance must have. Unless it is "", the check runs inside of mutual TLS.
+	// Identity is the service whose certificate the instance must have.
+	// Unless it is "", the check runs inside of mutual TLS.
 	Identity string `json:",omitempty"`
 
 	ServerName       string // for TLS and gRPC; the default is the name in the check's header Host, or else Address
@@ -37,8 +38,8 @@ type Target struct {
 	// connections although it accepts no new ones.
 	Close bool
 
-	// Admit is asked before anything is sent to an address, after name resolution. If it returns false, the address is not used.
-	// It must not block, and must be safe for concurrent use. It may be nil.
+	// Admit is asked before anything is sent to an address, after name resolution. If it returns false, the address is
+	// not used. It must not block, and must be safe for concurrent use. It may be nil.
 	Admit func(netip.AddrPort) bool `json:"-"`
 }
 
@@ -127,8 +128,8 @@ func (p *Prober) probeTCP(ctx context.Context) (Result, error) {
 	return Result{Passed, "connected"}, nil
 }
 
-// probeKey is the context key of a [runningProbe]. Package net/http dials with the values of the request's context, but without
-// its deadline.
+// probeKey is the context key of a [runningProbe].
+// Package net/http dials with the values of the request's context, but without its deadline.
 type probeKey struct{}
 
 type runningProbe struct {
@@ -191,7 +192,8 @@ func (p *Prober) dial(ctx context.Context, secure *tls.Config) (net.Conn, error)
 
 // startMutualTLS returns conn itself if the target has no identity. After an error, conn is closed.
 //
-// Every listener admits the nodes. So a check must reach only the service that has registered it, and never another one at that address.
+// Every listener admits the nodes. So a check must reach only the service that has registered it, and never another one
+// at that address.
 func (p *Prober) startMutualTLS(ctx context.Context, conn net.Conn, t *Target) (net.Conn, error) {
 	if t.Identity == "" {
 		return conn, nil

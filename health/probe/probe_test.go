@@ -128,7 +128,8 @@ func TestUnresolvableNameIsTimeout(t *testing.T) {
 		return nil, &net.OpError{Op: "dial", Err: net.UnknownNetworkError("none")}
 	}}
 	to := target(t, "web.example:80", registry.Check{Type: registry.CheckTCP})
-	expect(t, newProber(t, probe.Config{Resolver: noServer}), to, probe.Timeout, "no name server answered for web.example")
+	expect(t, newProber(t, probe.Config{Resolver: noServer}), to, probe.Timeout,
+		"no name server answered for web.example")
 }
 
 func TestTimeoutIsKept(t *testing.T) {

@@ -25,8 +25,8 @@ func (c *call) showOnAgent(i *registry.Instance) wireService {
 	return s
 }
 
-// serveAgent responds with a list of elements of type T about the instances that the caller's host has registered. It must not show
-// others: Nomad deregisters the tasks that it finds there and does not run.
+// serveAgent responds with a list of elements of type T about the instances that the caller's host has registered. It
+// must not show others: Nomad deregisters the tasks that it finds there and does not run.
 func serveAgent[T any](c *call, build func(*list, node.Hosts, node.Host, []*registry.Instance) []byte) (Response, error) {
 	if err := takeFilter[T](c); err != nil {
 		return Response{}, err
@@ -140,7 +140,8 @@ func agentHealthByName(c *call) (Response, error) {
 	return c.healthResponse(status, response), nil
 }
 
-// healthResponse tells an aggregated status by the status code, for the health checks of load balancers. "" means that nothing was found.
+// healthResponse tells an aggregated status by the status code, for the health checks of load balancers.
+// "" means that nothing was found.
 func (c *call) healthResponse(status string, response Response) Response {
 	switch status {
 	case passing:
@@ -153,7 +154,7 @@ func (c *call) healthResponse(status string, response Response) Response {
 	}
 	c.header.Set("X-Consul-Reason", status)
 	accept := c.request.Header.Get("Accept")
-	if c.params.Get("format") == "text" || strings.HasPrefix(accept, "text/plain") && !strings.Contains(accept, api.TypeJSON) {
+	if c.params.Get("format") == "text" || (strings.HasPrefix(accept, "text/plain") && !strings.Contains(accept, api.TypeJSON)) {
 		return textResponse(response.Status, status)
 	}
 	return response

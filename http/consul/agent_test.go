@@ -52,7 +52,8 @@ func TestOnlyATrustedProxyNamesTheHost(t *testing.T) {
 			{balancer, "unknown", balancer},
 			{balancer, "", balancer},
 		} {
-			c.from(test.from).with("X-Forwarded-For", test.forwarded).wantValues("agent/self", "Config.NodeName", test.want)
+			c.from(test.from).with("X-Forwarded-For", test.forwarded).
+				wantValues("agent/self", "Config.NodeName", test.want)
 		}
 	})
 }
@@ -136,7 +137,8 @@ func TestANodeThatIsBehindKnowsWhatTheHostHasRegistered(t *testing.T) {
 }
 
 func TestConsulRegistrationIsAChangeOnlyIfItDiffers(t *testing.T) {
-	const first = `{"Name": "web", "Port": 80, "Tags": ["a", "a", "b"], "Check": {"HTTP": "http://localhost:80", "Interval": "5s"}}`
+	const first = `{"Name": "web", "Port": 80, "Tags": ["a", "a", "b"], "Check": {"HTTP": "http://localhost:80", ` +
+		`"Interval": "5s"}}`
 	for _, change := range [][2]string{
 		{`"a", "a", "b"`, `"a", "b", "b"`},
 		{`"Port": 80,`, `"Port": 80, "Address": "10.0.0.1",`},
@@ -159,17 +161,22 @@ func TestConsulRegistrationIsAChangeOnlyIfItDiffers(t *testing.T) {
 func TestChecksAreTranslated(t *testing.T) {
 	const second, day = registry.Duration(time.Second), registry.Duration(24 * time.Hour)
 	for request, want := range map[string]registry.Check{
-		`"HTTP": "https://0.0.0.0?a=b", "Interval": "100ms", "TLSSkipVerify": true, "Header": {"A": ["1", "2"]}, "Status": "passing"`: {
-			Type: "http", Port: 443, Path: "/?a=b", Method: "GET", Headers: map[string]string{"A": "1, 2"}, TLS: true, TLSSkipVerify: true,
-			Interval: second, Timeout: second, Rise: 1, Fall: 1, Status: "healthy", DeregisterAfter: 3 * day,
+		`"HTTP": "https://0.0.0.0?a=b", "Interval": "100ms", "TLSSkipVerify": true, "Header": {"A": ["1", "2"]}, ` +
+			`"Status": "passing"`: {
+			Type: "http", Port: 443, Path: "/?a=b", Method: "GET", Headers: map[string]string{"A": "1, 2"}, TLS: true,
+			TLSSkipVerify: true,
+			Interval:      second, Timeout: second, Rise: 1, Fall: 1, Status: "healthy", DeregisterAfter: 3 * day,
 		},
-		`"GRPC": "Shop_Web_1:9/pay", "Interval": "1m", "failures_before_critical": 4, "DeregisterCriticalServiceAfter": "1s"`: {
-			Type: "grpc", Port: 9, GRPCService: "pay", Interval: 60 * second, Timeout: 10 * second, Rise: 1, Fall: 4, Status: "unknown",
+		`"GRPC": "Shop_Web_1:9/pay", "Interval": "1m", "failures_before_critical": 4, ` +
+			`"DeregisterCriticalServiceAfter": "1s"`: {
+			Type: "grpc", Port: 9, GRPCService: "pay", Interval: 60 * second, Timeout: 10 * second, Rise: 1, Fall: 4,
+			Status:          "unknown",
 			DeregisterAfter: 60 * second, Consul: &registry.ConsulCheck{ServerName: "Shop_Web_1"},
 		},
 		`"TCP": "10.0.0.1:9", "Interval": 2e9`: {
-			Type: "tcp", Port: 9, Interval: 2 * second, Timeout: 2 * second, Rise: 1, Fall: 1, Status: "unknown", DeregisterAfter: 3 * day,
-			Consul: &registry.ConsulCheck{Address: "10.0.0.1"},
+			Type: "tcp", Port: 9, Interval: 2 * second, Timeout: 2 * second, Rise: 1, Fall: 1, Status: "unknown",
+			DeregisterAfter: 3 * day,
+			Consul:          &registry.ConsulCheck{Address: "10.0.0.1"},
 		},
 		`"TTL": "48h"`: {Type: "ttl", TTL: 2 * day, Status: "unhealthy", DeregisterAfter: 3 * day},
 	} {
@@ -179,7 +186,8 @@ func TestChecksAreTranslated(t *testing.T) {
 			if want.Consul == nil {
 				want.Consul = &registry.ConsulCheck{}
 			}
-			want.Name, want.Consul.Name, want.ChangedAt, want.LeaseIndex = "service:web", "Service 'web' check", got.ChangedAt, got.LeaseIndex
+			want.Name, want.Consul.Name, want.ChangedAt, want.LeaseIndex = "service:web", "Service 'web' check",
+				got.ChangedAt, got.LeaseIndex
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Errorf("%s (-want +got):\n%s", request, diff)
 			}
@@ -208,8 +216,10 @@ func TestRefusalsNameWhatIsMissing(t *testing.T) {
 			a.want(400, text, "PUT", "agent/service/register", `{"Name": "web", `+fields+`}`)
 		}
 		for path, text := range map[string]string{
-			"kv/a": "no key-value store", "txn": "no key-value store", "session/create": "no sessions", "event/fire/x": "no user events",
-			"query": "no prepared queries", "connect/intentions": "Connect", "config": "Connect", "agent/leave": "no agents",
+			"kv/a": "no key-value store", "txn": "no key-value store", "session/create": "no sessions",
+			"event/fire/x": "no user events",
+			"query":        "no prepared queries", "connect/intentions": "Connect", "config": "Connect",
+			"agent/leave": "no agents",
 		} {
 			a.want(501, text, "PUT", path, "{}")
 		}
@@ -225,8 +235,10 @@ func TestRefusalsNameWhatIsMissing(t *testing.T) {
 func TestReadOfAKeyIsLoggedAndWaits(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a, start := c.from("10.0.0.1"), time.Now()
-		if w := a.want(404, "", "GET", "kv/app/color?index=70", ""); indexOf(w) != 1 || time.Since(start) > 0 || w.Body.Len() > 0 {
-			t.Errorf("got index %d and body %q after %s, want index 1 and no body immediately", indexOf(w), w.Body, time.Since(start))
+		if w := a.want(404, "", "GET", "kv/app/color?index=70", ""); indexOf(w) != 1 || time.Since(start) > 0 ||
+			w.Body.Len() > 0 {
+			t.Errorf("got index %d and body %q after %s, want index 1 and no body immediately", indexOf(w), w.Body,
+				time.Since(start))
 		}
 		if got := c.logged.String(); !strings.Contains(got, "key=app/color from=10.0.0.1") {
 			t.Errorf("the log has %q, want the key and the caller", got)

@@ -152,7 +152,8 @@ func setServiceMaintenance(c *call) (Response, error) {
 	})
 }
 
-// hostDrain is how long the maintenance of a host waits for its callers. It is short, because Consul's clients expect no wait.
+// hostDrain is how long the maintenance of a host waits for its callers.
+// It is short, because Consul's clients expect no wait.
 const hostDrain = 3 * time.Second
 
 // setHostMaintenance starts or ends the maintenance of the caller's host.

@@ -53,8 +53,8 @@ func (c *call) query() (q query, err error) {
 	return q, nil
 }
 
-// read returns the state for a read of the catalog. A blocking query first waits for the change. The function indexOf returns the
-// index that this change moves.
+// read returns the state for a read of the catalog. A blocking query first waits for the change. The function indexOf
+// returns the index that this change moves.
 func (c *call) read(change node.Poll, indexOf func(node.View) (uint64, error)) (node.View, error) {
 	q, err := c.query()
 	if err != nil {
@@ -62,7 +62,7 @@ func (c *call) read(change node.Poll, indexOf func(node.View) (uint64, error)) (
 	}
 	ctx := c.request.Context()
 	var view node.View
-	if change.After, change.Timeout = q.index, q.wait; q.index == 0 || change.Nothing && q.index > 1 {
+	if change.After, change.Timeout = q.index, q.wait; q.index == 0 || (change.Nothing && q.index > 1) {
 		view, err = c.node.Read(ctx, c.caller, q.consistency)
 	} else {
 		if q.index == 1 && c.node.Applied() == 0 {
@@ -108,7 +108,8 @@ func (c *call) readAll() (node.View, error) {
 	return c.read(node.Poll{AnyService: true}, func(v node.View) (uint64, error) { return v.ChangeIndex(), nil })
 }
 
-// readNothing is [call.read] for a response that never changes. Its index is 1. A client with a higher one gets the response immediately.
+// readNothing is [call.read] for a response that never changes. Its index is 1.
+// A client with a higher one gets the response immediately.
 func (c *call) readNothing() error {
 	_, err := c.read(node.Poll{Nothing: true}, func(node.View) (uint64, error) { return 1, nil })
 	return err

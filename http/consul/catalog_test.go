@@ -55,13 +55,17 @@ func TestBothAPIsShowTheHealthOfANativeInstance(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		const path = "services/web/instances/w1"
 		a := c.from("10.0.0.1")
-		a.want(201, "", "PUT", path, `{"address": "10.0.0.7", "port": 80, "lease": {"ttl": "10s"}, "checks": [{"type": "tcp"}]}`)
+		a.want(201, "", "PUT", path,
+			`{"address": "10.0.0.7", "port": 80, "lease": {"ttl": "10s"}, "checks": [{"type": "tcp"}]}`)
 		a.wantValues("health/service/web", "Checks.CheckID", "serfHealth service:w1 service:w1:tcp")
 		a.wantValues("catalog/nodes", "Node", "10.0.0.7 n1 n2 n3")
 		a.wantHealthy("web", 0)
-		update := operation.UpdateCheck{Service: "web", ID: "w1", Check: "tcp", Incarnation: c.instance("web", "w1").Incarnation}
+		update := operation.UpdateCheck{
+			Service: "web", ID: "w1", Check: "tcp", Incarnation: c.instance("web", "w1").Incarnation,
+		}
 		for _, update.Report = range []registry.Report{
-			{Status: registry.Warning, Output: registry.PartlyReachable + "n1 can reach the instance"}, {Status: registry.Healthy},
+			{Status: registry.Warning, Output: registry.PartlyReachable + "n1 can reach the instance"},
+			{Status: registry.Healthy},
 		} {
 			if _, err := c.members[0].Node.Decide(t.Context(), 1, []operation.Operation{update}); err != nil {
 				t.Fatal(err)
@@ -93,16 +97,19 @@ func TestCatalogChangesAHostWithItsInstances(t *testing.T) {
 		query.wantWoken("10.1.0.2")
 		a.wantValues("services/db", "instances.address", "10.1.0.2")
 
-		a.put("catalog/register", `{"Node": "db1", "SkipNodeUpdate": true, "Check": {"Name": "alive", "ServiceID": "db"}}`)
+		a.put("catalog/register",
+			`{"Node": "db1", "SkipNodeUpdate": true, "Check": {"Name": "alive", "ServiceID": "db"}}`)
 		a.wantHealthy("db", 0)
 		a.want(404, "Unknown check ID", "PUT", "agent/check/pass/alive", "")
 		a.want(500, "Unknown service ID", "PUT", "catalog/register",
-			`{"Node": "half", "Address": "10.1.0.3", "Service": {"Service": "half"}, "Check": {"Name": "x", "ServiceID": "none"}}`)
+			`{"Node": "half", "Address": "10.1.0.3", "Service": {"Service": "half"}, "Check": {"Name": "x", `+
+				`"ServiceID": "none"}}`)
 		a.want(500, "must be 10.0.0.2", "PUT", "catalog/register", `{"Node": "10.0.0.2", "Address": "10.6.6.6"}`)
 		a.wantValues("catalog/nodes", "Node", "db1 n1 n2 n3")
 
 		for n := range 600 { // more than one write can remove
-			a.put("catalog/register", fmt.Sprintf(`{"Node": "db1", "SkipNodeUpdate": true, "Service": {"Service": "s%d"}}`, n))
+			a.put("catalog/register",
+				fmt.Sprintf(`{"Node": "db1", "SkipNodeUpdate": true, "Service": {"Service": "s%d"}}`, n))
 		}
 		a.put("catalog/deregister", `{"Node": "db1"}`)
 		if left := c.members[0].Machine.Catalog().State().Len(); left != 0 {
@@ -150,7 +157,8 @@ func TestReadsWithoutALeader(t *testing.T) {
 		a.register(`{"Name": "web"}`)
 		c.log.SetLeader(nil)
 		for _, mode := range []string{"", "stale"} {
-			if got := a.want(200, "web", "GET", "health/service/web?"+mode, "").Header().Get("X-Consul-KnownLeader"); got != "false" {
+			if got := a.want(200, "web", "GET", "health/service/web?"+mode, "").Header().
+				Get("X-Consul-KnownLeader"); got != "false" {
 				t.Errorf("?%s: X-Consul-KnownLeader is %q, want false", mode, got)
 			}
 		}
@@ -186,7 +194,9 @@ func TestQueriesDoNotShareTheirResponses(t *testing.T) {
 		} {
 			a.wantValues("health/service/web?filter="+url.QueryEscape(filter), "Service.ID", want)
 		}
-		for _, filter := range []string{"Nothing == 1", "Service.Port == x", "Service == 1", "(", `Service.ID matches "a{600}"`} {
+		for _, filter := range []string{
+			"Nothing == 1", "Service.Port == x", "Service == 1", "(", `Service.ID matches "a{600}"`,
+		} {
 			a.want(500, "expression", "GET", "health/service/web?filter="+url.QueryEscape(filter), "")
 		}
 	})
@@ -266,13 +276,15 @@ func TestResponseCountsWhileItGrows(t *testing.T) {
 			a.register(fmt.Sprintf(`{"Name": "web", "ID": "%d"}`, n))
 		}
 		for n := range registry.MaxChecks { // Each instance repeats them, which makes 75 MB.
-			a.put("agent/check/register", fmt.Sprintf(`{"Name": "c%d", "TTL": "1h", "Notes": "%s"}`, n, strings.Repeat("x", 8_000)))
+			a.put("agent/check/register",
+				fmt.Sprintf(`{"Name": "c%d", "TTL": "1h", "Notes": "%s"}`, n, strings.Repeat("x", 8_000)))
 		}
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		a.want(429, "request_memory", "GET", "health/service/web", "")
 		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 50<<20 {
-			t.Errorf("the refused response has allocated %d MiB, want it to stop early", (after.TotalAlloc-before.TotalAlloc)>>20)
+			t.Errorf("the refused response has allocated %d MiB, want it to stop early",
+				(after.TotalAlloc-before.TotalAlloc)>>20)
 		}
 	}, func(c *node.Config) { c.Memory = 16 << 20 })
 }
@@ -304,7 +316,8 @@ func TestMaintenanceOfAHostCoversItsAddress(t *testing.T) {
 		operator.put("services/web/instances/broken/maintenance", `{"enabled": true}`)
 		operator.put("services/web/instances/repaired/maintenance", `{"enabled": true}`)
 
-		operator.want(200, `"instances":6`, "PUT", "hosts/::ffff:10.0.0.1/maintenance", `{"enabled": true, "reason": "kernel"}`)
+		operator.want(200, `"instances":6`, "PUT", "hosts/::ffff:10.0.0.1/maintenance",
+			`{"enabled": true, "reason": "kernel"}`)
 		native("later", "10.0.0.1")
 		operator.put("services/web/instances/repaired/maintenance", `{"enabled": false}`)
 		operator.put("services/web/instances/later/maintenance", `{"enabled": false}`)

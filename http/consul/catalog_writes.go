@@ -11,7 +11,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// catalogRequest describes a host that has no agent in Consul, such as a hosted database, with one of its instances and checks.
+// catalogRequest describes a host that has no agent in Consul, such as a hosted database, with one of its instances and
+// checks.
 type catalogRequest struct {
 	nodeDetails
 	scope
@@ -35,7 +36,8 @@ type catalogCheck struct {
 	checkDetails
 }
 
-// editCatalog changes the state, and responds as the catalog's endpoints do. They have the status 500 for an invalid request.
+// editCatalog changes the state, and responds as the catalog's endpoints do.
+// They have the status 500 for an invalid request.
 func (c *call) editCatalog(hostName string, s scope, change func(*node.Edit, node.Host) error) (Response, error) {
 	_, err := c.edit(func(e *node.Edit) error {
 		if err := cmp.Or(c.checkDatacenter(s.Datacenter), checkNamespace(s.Namespace, s.Partition)); err != nil {

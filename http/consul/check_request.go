@@ -21,8 +21,8 @@ const (
 	// minDeregisterAfter is Consul's shortest wait. Applications rely on it, because their checks begin as critical.
 	minDeregisterAfter = time.Minute
 
-	// defaultDeregisterAfter removes the instances that applications leave behind when they return on another host. Consul removes
-	// them with their dead agent, after the same time.
+	// defaultDeregisterAfter removes the instances that applications leave behind when they return on another host.
+	// Consul removes them with their dead agent, after the same time.
 	defaultDeregisterAfter = 72 * time.Hour
 )
 
@@ -61,7 +61,8 @@ func (r *checkRequest) missingFeature() string {
 	}
 }
 
-// check returns the check with an ID for an instance, or for the record of a host. It adjusts times that Muster would refuse.
+// check returns the check with an ID for an instance, or for the record of a host.
+// It adjusts times that Muster would refuse.
 func (r *checkRequest) check(from *call, id string, i *registry.Instance, host node.Host) (registry.Check, error) {
 	c := registry.Check{Name: id, Consul: &registry.ConsulCheck{Name: r.Name, Notes: r.Notes, DisableRedirects: r.DisableRedirects}}
 	if i.Service != registry.HostService {
@@ -106,7 +107,7 @@ func (r *checkRequest) setTarget(from *call, c *registry.Check, i *registry.Inst
 	switch {
 	case r.HTTP != "":
 		u, err := url.Parse(r.HTTP)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.User != nil {
+		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.User != nil {
 			return badRequest("Invalid check: HTTP must be a URL that begins with http:// or https:// and has no password")
 		}
 		c.Type, c.TLS, c.Method, c.Headers = registry.CheckHTTP, u.Scheme == "https", r.Method, map[string]string{}

@@ -26,13 +26,17 @@ func TestChecksKeepTheNamesThatWereWritten(t *testing.T) {
 		`"HTTP": "https://10.0.0.1", "Header": {"host": ["shop"]}`: {"shop", "10.0.0.1"},
 		`"HTTP": "https://10.0.0.1", "TLSServerName": "shop"`:      {"10.0.0.1", "shop"},
 		`"GRPC": "localhost:9", "GRPCUseTLS": true`:                {"", "localhost"},
-		`"HTTP": "http://[::ffff:127.0.0.1]:81", "Header": {}`:     {"[::ffff:127.0.0.1]:81", ""}, // Only the resolver can compare it.
+		// Only the resolver can compare it.
+		`"HTTP": "http://[::ffff:127.0.0.1]:81", "Header": {}`: {"[::ffff:127.0.0.1]:81", ""},
 	} {
 		withCluster(t, func(c cluster) {
-			c.from("10.0.0.1").register(`{"Name": "web", "Address": "localhost", "Check": {"Interval": "1s", "disable_redirects": true, ` +
-				request + `}}`)
+			c.from("10.0.0.1").
+				register(
+					`{"Name": "web", "Address": "localhost", "Check": {"Interval": "1s", "disable_redirects": true, ` +
+						request + `}}`)
 			check := c.instance("web", "web:10.0.0.1").Checks[0]
-			if got := (names{check.Headers["Host"], check.Consul.ServerName}); got != want || !check.Consul.DisableRedirects {
+			if got := (names{check.Headers["Host"], check.Consul.ServerName}); got != want ||
+				!check.Consul.DisableRedirects {
 				t.Errorf("%s: got %+v and %+v, want %+v and no redirects", request, got, check.Consul, want)
 			}
 		})
@@ -41,7 +45,8 @@ func TestChecksKeepTheNamesThatWereWritten(t *testing.T) {
 
 func TestNamesAreResolvedOnlyForCallersThatMayRegisterChecks(t *testing.T) {
 	withCluster(t, func(c cluster) {
-		c.from("10.0.0.1").withToken(auth.Permissions{Write: auth.Patterns{"web"}}).want(403, "checks", "PUT", "agent/service/register",
-			`{"Name": "web", "Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}}`)
+		c.from("10.0.0.1").withToken(auth.Permissions{Write: auth.Patterns{"web"}}).
+			want(403, "checks", "PUT", "agent/service/register",
+				`{"Name": "web", "Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}}`)
 	}, secure())
 }

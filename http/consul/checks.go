@@ -73,8 +73,8 @@ func parseStatus(status string) (_ registry.Status, ok bool) {
 	}
 }
 
-// statusOf returns Consul's status of a check. A warning about the network counts as passing, because its purpose is to keep the
-// instance in discovery.
+// statusOf returns Consul's status of a check. A warning about the network counts as passing, because its purpose is to
+// keep the instance in discovery.
 func statusOf(c *registry.Check) string {
 	switch {
 	case c.Warns():
@@ -118,8 +118,8 @@ func showCheck(shown wireCheck, c *registry.Check) wireCheck {
 	return shown
 }
 
-// checksOfHost returns the checks of a host itself. Clients expect serfHealth where Consul has an agent. It always passes, because
-// the instances of a host do not depend on the node that took their registration.
+// checksOfHost returns the checks of a host itself. Clients expect serfHealth where Consul has an agent. It always
+// passes, because the instances of a host do not depend on the node that took their registration.
 func checksOfHost(host node.Host) (checks []wireCheck) {
 	if !isExternal(host) {
 		checks = append(checks, wireCheck{
@@ -141,13 +141,15 @@ func registeredChecks(host node.Host) (checks []wireCheck) {
 	return checks
 }
 
-// checksOfInstance returns the checks of an instance under an ID. Its maintenance, its lease and its reports are shown as checks too.
+// checksOfInstance returns the checks of an instance under an ID.
+// Its maintenance, its lease and its reports are shown as checks too.
 func checksOfInstance(i *registry.Instance, id string, host node.Host) (checks []wireCheck) {
 	common := wireCheck{
 		Node: nameOf(host), ServiceID: id, ServiceName: serviceName(i.Spelling()), ServiceTags: i.Tags,
 		CreateIndex: i.CreateIndex, ModifyIndex: i.ModifyIndex,
 	}
-	// An instance of the native API always has this check, because fabio and a watching Traefik only see instances with one.
+	// An instance of the native API always has this check, because fabio and a watching Traefik only see instances with
+	// one.
 	if i.Consul == nil || i.Reported.Status != "" {
 		c := common
 		c.CheckID, c.Name, c.Output = "service:"+c.ServiceID, "Lease and reported health", i.Reported.Output
@@ -183,9 +185,10 @@ func addChecks(l *list, checks []wireCheck) {
 
 // checksAcrossServices yields the checks of each instance on the selected hosts.
 //
-// Clients such as fabio group these checks by Node and ServiceID, but a native ID is unique only within its service. So an ID belongs
-// to the instance that the host itself has registered, or else to the oldest one. Others are shown as "ID of SERVICE". Native instances
-// share an ID while both are in discovery, because one process often registers several services with the default ID.
+// Clients such as fabio group these checks by Node and ServiceID, but a native ID is unique only within its service. So
+// an ID belongs to the instance that the host itself has registered, or else to the oldest one. Others are shown as "ID
+// of SERVICE". Native instances share an ID while both are in discovery, because one process often registers several
+// services with the default ID.
 func checksAcrossServices(l *list, hosts node.Hosts, selects func(node.Host) bool) iter.Seq[[]wireCheck] {
 	type key struct{ node, id string }
 	owners := map[key]idClaim{}

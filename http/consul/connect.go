@@ -6,8 +6,9 @@ import (
 	"github.com/go-json-experiment/json"
 )
 
-// Muster does not have Connect. But tools that copy a catalog send these fields with ordinary instances, so the catalog stores them
-// as a description. They have types, because one wrong value would keep clients from decoding the whole response.
+// Muster does not have Connect. But tools that copy a catalog send these fields with ordinary instances, so the catalog
+// stores them as a description. They have types, because one wrong value would keep clients from decoding the whole
+// response.
 
 type connect struct {
 	Native         bool      `json:",omitzero"`

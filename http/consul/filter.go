@@ -25,8 +25,8 @@ const (
 
 // filter is an expression over the fields of the elements of a response.
 //
-// Consul uses an old version of go-bexpr, in which a path may lead through a list: "Checks.Status == passing" holds if any check
-// passes. Newer versions refuse that. So the library only parses the expression, and this file evaluates it.
+// Consul uses an old version of go-bexpr, in which a path may lead through a list: "Checks.Status == passing" holds if
+// any check passes. Newer versions refuse that. So the library only parses the expression, and this file evaluates it.
 type filter struct {
 	holds        func(reflect.Value) bool
 	instructions int
@@ -104,11 +104,11 @@ func isNegation(operator grammar.MatchOperator) bool {
 // follow compiles a comparison with the value at the end of a path.
 func (f *filter) follow(e *grammar.MatchExpression, path []string, t reflect.Type) (predicate, error) {
 	negated := isNegation(e.Operator)
-	ifMissing := e.Operator == grammar.MatchIsEmpty || negated && e.Operator != grammar.MatchIsNotEmpty
+	ifMissing := e.Operator == grammar.MatchIsEmpty || (negated && e.Operator != grammar.MatchIsNotEmpty)
 	switch kind := t.Kind(); {
 	case kind == reflect.Pointer:
 		inner, err := f.follow(e, path, t.Elem())
-		return func(v reflect.Value) bool { return v.IsNil() && ifMissing || !v.IsNil() && inner(v.Elem()) }, err
+		return func(v reflect.Value) bool { return (v.IsNil() && ifMissing) || (!v.IsNil() && inner(v.Elem())) }, err
 	case len(path) == 0:
 		holds, err := f.compare(e, t)
 		return func(v reflect.Value) bool { return holds(v) != negated }, err
@@ -120,7 +120,7 @@ func (f *filter) follow(e *grammar.MatchExpression, path []string, t reflect.Typ
 		key := reflect.ValueOf(path[0])
 		return func(v reflect.Value) bool {
 			v = v.MapIndex(key)
-			return !v.IsValid() && ifMissing || v.IsValid() && inner(v)
+			return (!v.IsValid() && ifMissing) || (v.IsValid() && inner(v))
 		}, err
 	case kind == reflect.Struct:
 		if field, ok := t.FieldByName(path[0]); ok && field.IsExported() {

@@ -52,7 +52,9 @@ func withCluster(t *testing.T, test func(c cluster), options ...func(*node.Confi
 			c.members, c.servers = append(c.members, m), append(c.servers, server)
 		}
 		// A real cluster has also written something before its first client calls, so the index 1 is in the past.
-		c.propose(fsm.CreateToken(&auth.Token{Name: "first", Hash: auth.NewSecret().Hash(), Permissions: auth.Permissions{Metrics: true}}))
+		c.propose(fsm.CreateToken(&auth.Token{
+			Name: "first", Hash: auth.NewSecret().Hash(), Permissions: auth.Permissions{Metrics: true},
+		}))
 		test(c)
 	})
 }
@@ -100,7 +102,8 @@ func (c client) forBothAPIs() client {
 }
 
 func (c client) send(method, path, body string) *httptest.ResponseRecorder {
-	r, w := httptest.NewRequestWithContext(c.Context(), method, "/v1/"+path, strings.NewReader(body)), httptest.NewRecorder()
+	r, w := httptest.NewRequestWithContext(c.Context(), method, "/v1/"+path, strings.NewReader(body)),
+		httptest.NewRecorder()
 	r.RemoteAddr = netip.AddrPortFrom(netip.MustParseAddr(c.address), 40000).String()
 	for name, value := range c.headers {
 		r.Header.Set(name, value)
@@ -129,8 +132,8 @@ func (c client) register(body string) {
 	c.put("agent/service/register", body)
 }
 
-// wantValues expects the values at a path in the response to a read, separated by spaces. A path leads through lists, and "*" stands
-// for the keys of an object.
+// wantValues expects the values at a path in the response to a read, separated by spaces. A path leads through lists,
+// and "*" stands for the keys of an object.
 func (c client) wantValues(path, selector, want string) {
 	c.Helper()
 	var response any

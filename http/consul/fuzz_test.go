@@ -10,10 +10,11 @@ import (
 	"github.com/musterhq/muster/fsm"
 )
 
-// FuzzCall sends any call to a cluster with a few instances. A refused call must change nothing. After any other, the reads must
-// still give JSON, and a backup must be valid.
+// FuzzCall sends any call to a cluster with a few instances. A refused call must change nothing. After any other, the
+// reads must still give JSON, and a backup must be valid.
 func FuzzCall(f *testing.F) {
-	f.Add(true, "agent/service/register", "replace-existing-checks", `{"name": "web", "ID": "a b", "Ports": [{"Name": "x", "Port": 1}],
+	f.Add(true, "agent/service/register", "replace-existing-checks",
+		`{"name": "web", "ID": "a b", "Ports": [{"Name": "x", "Port": 1}],
 		"Meta": {"a": "b"}, "Checks": [{"TTL": 1e9}, {"HTTP": "http://localhost/a b", "Interval": "1s", "Header": {"A": ["b"]}}]}`)
 	f.Add(true, "agent/check/register", "", `{"Name": "x", "GRPC": "[::1]:1/a", "Interval": "1s"}`)
 	f.Add(true, "agent/check/update/service:web", "", `{"Status": "warning", "Output": "a\nb"}`)
@@ -22,8 +23,10 @@ func FuzzCall(f *testing.F) {
 		"Checks": [null, {"Name": "c", "Definition": {"Interval": 5}}],
 		"Service": {"Service": "db", "Kind": "connect-proxy", "Proxy": {"Upstreams": [{"Config": {"a": 1}}]}, "Connect": {"Native": true}}}`)
 	f.Add(true, "catalog/deregister", "", `{"Node": "x1", "CheckID": "\u0000"}`)
-	f.Add(false, "health/service/web", "pretty&index=2&wait=1s&tag=a&filter=Checks.Definition.Header.A is empty or x in Node.Meta", "")
-	f.Add(false, "catalog/services", "node-meta=a&filter=ServicePorts.Port == 1 and not ServiceConnect.Native == true", "")
+	f.Add(false, "health/service/web",
+		"pretty&index=2&wait=1s&tag=a&filter=Checks.Definition.Header.A is empty or x in Node.Meta", "")
+	f.Add(false, "catalog/services",
+		"node-meta=a&filter=ServicePorts.Port == 1 and not ServiceConnect.Native == true", "")
 	f.Fuzz(func(t *testing.T, write bool, path, query, body string) {
 		withCluster(t, func(c cluster) {
 			a, method := c.from("10.0.0.1"), map[bool]string{false: "GET", true: "PUT"}[write]
@@ -42,12 +45,15 @@ func FuzzCall(f *testing.F) {
 			if w.Code >= 300 {
 				unchanged()
 			}
-			for _, path := range []string{"health/state/any", "health/service/db", "catalog/node/x1", "agent/services"} {
+			for _, path := range []string{
+				"health/state/any", "health/service/db", "catalog/node/x1", "agent/services",
+			} {
 				if body := a.want(200, "", "GET", path, "").Body.Bytes(); !json.Valid(body) {
 					t.Fatalf("%s: got %s, want JSON", path, body)
 				}
 			}
-			if _, err := fsm.Inspect(bytes.NewReader(a.want(200, "", "GET", "cluster/snapshot", "").Body.Bytes())); err != nil {
+			if _, err := fsm.Inspect(
+				bytes.NewReader(a.want(200, "", "GET", "cluster/snapshot", "").Body.Bytes())); err != nil {
 				t.Fatal(err)
 			}
 		})

@@ -37,8 +37,8 @@ func (l *list) from(instances iter.Seq[*registry.Instance]) iter.Seq[*registry.I
 	}
 }
 
-// add adds an element. The keys give the order. A response repeats hosts and tags, so it can be much larger than the state.
-// It counts for the caller while it grows.
+// add adds an element. The keys give the order. A response repeats hosts and tags, so it can be much larger than the
+// state. It counts for the caller while it grows.
 func (l *list) add(v any, keys ...string) {
 	if !l.failed() && l.call.filter.matches(v) {
 		e := element{strings.Join(keys, "\x00"), encode(v)}

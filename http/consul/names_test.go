@@ -22,7 +22,8 @@ func TestServiceNameMatchesInAnyCase(t *testing.T) {
 		if first.Header().Get(api.HeaderDigest) != again.Header().Get(api.HeaderDigest) {
 			c.Error("the digest depends on the spelling")
 		}
-		a.register(`{"Name": "orderapi", "Checks": [{"TTL": "1m"}, {"CheckID": "disk", "TTL": "1m", "Status": "passing"}]}`)
+		a.register(
+			`{"Name": "orderapi", "Checks": [{"TTL": "1m"}, {"CheckID": "disk", "TTL": "1m", "Status": "passing"}]}`)
 		watch.wantWoken("orderapi")
 		a.put("agent/service/maintenance/orderapi?enable=true", "")
 		a.register(`{"Name": "Orderapi"}`)
@@ -42,12 +43,14 @@ func TestServiceNameMatchesInAnyCase(t *testing.T) {
 		}
 		a.want(400, "use this spelling", "GET", "services?filter=service==OrderApi", "")
 		a.want(400, "different targets", "POST", "batch",
-			`{"operations": [{"deregister": {"service": "orderApi", "id": "1"}}, {"health": {"service": "Orderapi", "id": "1", "status": "healthy"}}]}`)
+			`{"operations": [{"deregister": {"service": "orderApi", "id": "1"}}, {"health": {"service": "Orderapi", `+
+				`"id": "1", "status": "healthy"}}]}`)
 		a.want(400, "must consist of", "PUT", "agent/service/register", `{"Name": "order\u212a"}`)
 
 		all := a.withToken(writes("*")).forBothAPIs()
 		all.want(400, "reserved", "PUT", "agent/service/register", `{"Name": "_HOSTS", "ID": "host"}`)
-		all.want(400, "reserved", "POST", "batch", `{"operations": [{"deregister": {"service": "_Hosts", "id": "host:x1"}}]}`)
+		all.want(400, "reserved", "POST", "batch",
+			`{"operations": [{"deregister": {"service": "_Hosts", "id": "host:x1"}}]}`)
 	}, secure())
 }
 

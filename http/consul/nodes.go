@@ -70,7 +70,8 @@ func (c *call) showNode(host node.Host) wireNode {
 	return n
 }
 
-// nodeID returns a UUID that depends only on the name of a host. Traefik tells the instances of different hosts apart by it.
+// nodeID returns a UUID that depends only on the name of a host.
+// Traefik tells the instances of different hosts apart by it.
 func nodeID(name string) string {
 	b := sha256.Sum256([]byte(name))
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])

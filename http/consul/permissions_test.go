@@ -18,7 +18,8 @@ func TestWriteNeedsThePermissionForEveryServiceThatItChanges(t *testing.T) {
 		host := c.from("10.0.0.1")
 		owner := host.withToken(writes("db", "_hosts"))
 		other := host.withToken(auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"web"}})
-		const db, external = `{"Name": "db", "ID": "db1", "Check": {"CheckID": "alive", "TTL": "1m"}}`, `{"Node": "x1", "Address": "10.1.0.1"`
+		const db, external = `{"Name": "db", "ID": "db1", "Check": {"CheckID": "alive", ` +
+			`"TTL": "1m"}}`, `{"Node": "x1", "Address": "10.1.0.1"`
 		owner.register(db)
 		owner.register(`{"Name": "db", "ID": "db2"}`)
 		owner.put("agent/check/register", `{"Name": "disk", "TTL": "1m"}`)
@@ -54,18 +55,23 @@ func TestWriteNeedsThePermissionForEveryServiceThatItChanges(t *testing.T) {
 		}
 		other.forBothAPIs().want(403, "write on service _hosts",
 			"PUT", "services/_hosts/instances/host:10.0.0.1/health", `{"check": "disk", "status": "healthy"}`)
-		other.want(403, "checks", "PUT", "agent/service/register", `{"Name": "web", "Check": {"TCP": "localhost:80", "Interval": "1s"}}`)
-		other.want(403, "_hosts", "PUT", "catalog/register", `{"Node": "x2", "Address": "10.1.0.2", "Check": {"Name": "down"}}`)
-		c.from("10.0.0.2").with("X-Consul-Token", string(auth.NewSecret())).want(403, "token is wrong", "GET", "agent/self", "")
+		other.want(403, "checks", "PUT", "agent/service/register",
+			`{"Name": "web", "Check": {"TCP": "localhost:80", "Interval": "1s"}}`)
+		other.want(403, "_hosts", "PUT", "catalog/register",
+			`{"Node": "x2", "Address": "10.1.0.2", "Check": {"Name": "down"}}`)
+		c.from("10.0.0.2").with("X-Consul-Token", string(auth.NewSecret())).
+			want(403, "token is wrong", "GET", "agent/self", "")
 		unchanged()
-		c.from("10.0.0.2").withToken(auth.Permissions{Read: auth.Patterns{"*"}}).want(403, "", "PUT", "agent/maintenance?enable=true", "")
+		c.from("10.0.0.2").withToken(auth.Permissions{Read: auth.Patterns{"*"}}).
+			want(403, "", "PUT", "agent/maintenance?enable=true", "")
 	}, secure())
 }
 
 func TestReadsShowOnlyReadableServices(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		anonymous := c.from("10.0.0.1")
-		all, reader := anonymous.withToken(writes("*")), anonymous.withToken(auth.Permissions{Read: auth.Patterns{"web"}})
+		all, reader := anonymous.withToken(writes("*")),
+			anonymous.withToken(auth.Permissions{Read: auth.Patterns{"web"}})
 		for _, name := range []string{"web", "db", "public"} {
 			all.register(`{"Name": "` + name + `", "Check": {"TTL": "1m"}}`)
 		}
@@ -77,7 +83,8 @@ func TestReadsShowOnlyReadableServices(t *testing.T) {
 			c.wantValues("health/state/critical", "ServiceName", want)
 			c.wantValues("health/node/10.0.0.1?filter=Type==ttl", "ServiceName", want)
 			for _, path := range []string{
-				"health/service/db", "health/service/none", "health/checks/db?index=1", "catalog/service/consul", "agent/service/db",
+				"health/service/db", "health/service/none", "health/checks/db?index=1", "catalog/service/consul",
+				"agent/service/db",
 				"agent/health/service/id/db",
 			} {
 				c.want(403, "read on ", "GET", path, "")
@@ -109,7 +116,8 @@ func TestTokenCanNotPrepareTheHostOfOthers(t *testing.T) {
 			otherTenant.want(403, "write on service _hosts", "PUT", call[0], call[1])
 		}
 		otherTenant.want(500, "reserved", "PUT", "catalog/register",
-			`{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "_hosts", "ID": "host", "Address": "10.6.6.6"}}`)
+			`{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "_hosts", "ID": "host", `+
+				`"Address": "10.6.6.6"}}`)
 		otherTenant.forBothAPIs().want(403, "_hosts", "DELETE", "services/_hosts/instances/host:10.0.0.1", "")
 		unchanged()
 	}, secure())
@@ -119,7 +127,8 @@ func TestTokenCanNotPrepareTheHostOfOthers(t *testing.T) {
 func TestMovingACheckedHostNeedsThePermissionForChecks(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		record := registry.Instance{
-			Service: registry.HostService, ID: "host:x1", Address: "127.0.0.7", Consul: &registry.Consul{Host: "x1", ID: "host"},
+			Service: registry.HostService, ID: "host:x1", Address: "127.0.0.7",
+			Consul: &registry.Consul{Host: "x1", ID: "host"},
 			Checks: []registry.Check{{Type: registry.CheckTCP, Port: 22}},
 		}
 		c.propose(fsm.Write{Operations: []operation.Operation{operation.Register{Instance: record.Normalize()}}})

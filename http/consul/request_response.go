@@ -62,8 +62,8 @@ func badRequest(format string, args ...any) error {
 	return refuse(http.StatusBadRequest, format, args...)
 }
 
-// ResponseFor returns the response for an error of package node. Consul's clients retry after the status 500 and know some error
-// messages, but they give up after 400, and take 401 to mean that there are no tokens.
+// ResponseFor returns the response for an error of package node. Consul's clients retry after the status 500 and know
+// some error messages, but they give up after 400, and take 401 to mean that there are no tokens.
 func ResponseFor(p *api.Problem) Response {
 	switch p.Code {
 	case api.CodeUnauthorized, api.CodeForbidden:
@@ -114,7 +114,8 @@ func (c *call) respond(v any) (Response, error) {
 	return jsonResponse(body), c.caller.Reserve(nil, len(body))
 }
 
-// decode decodes the body as leniently as Consul's clients need it: names may have any case and underscores, and may be unknown.
+// decode decodes the body as leniently as Consul's clients need it: names may have any case and underscores, and may be
+// unknown.
 func (c *call) decode(v any) error {
 	return c.compute(func(context.Context) error {
 		if err := json.Unmarshal(c.body, v, json.MatchCaseInsensitiveNames(true), jsontext.AllowDuplicateNames(true)); err != nil {

@@ -106,8 +106,8 @@ func routes() []Route {
 	}
 }
 
-// Find returns the route of a request, or false if its path does not belong to Consul's API. It does not clean the path, because
-// names may contain slashes.
+// Find returns the route of a request, or false if its path does not belong to Consul's API. It does not clean the
+// path, because names may contain slashes.
 func (a *API) Find(r *http.Request) (Route, bool) {
 	path, ok := strings.CutPrefix(r.URL.Path, "/v1/")
 	area, _, _ := strings.Cut(path, "/")
@@ -115,8 +115,8 @@ func (a *API) Find(r *http.Request) (Route, bool) {
 		return Route{}, false
 	}
 	for _, rt := range a.routes[area] {
-		if prefix, isPrefix := strings.CutSuffix(rt.path, "/"); path == prefix && rt.method == "" || path == rt.path ||
-			isPrefix && strings.HasPrefix(path, rt.path) {
+		if prefix, isPrefix := strings.CutSuffix(rt.path, "/"); (path == prefix && rt.method == "") || path == rt.path ||
+			(isPrefix && strings.HasPrefix(path, rt.path)) {
 			rt.HasBody = rt.HasBody && r.Method == rt.method
 			return rt, true
 		}
@@ -135,7 +135,8 @@ func (Route) Token(r *http.Request) auth.Secret {
 	return auth.Secret(strings.TrimSpace(token))
 }
 
-// Serve handles the request of an admitted caller, and sets the headers of the response. Pass its error to [ResponseFor].
+// Serve handles the request of an admitted caller, and sets the headers of the response.
+// Pass its error to [ResponseFor].
 func (rt Route) Serve(r *http.Request, caller node.Caller, body []byte, header http.Header) (Response, error) {
 	c := &call{API: rt.api, request: r, caller: caller, body: body, header: header, route: rt.path, params: r.URL.Query()}
 	c.argument = strings.TrimPrefix(r.URL.Path, "/v1/"+rt.path)

@@ -170,8 +170,8 @@ func catalogService(c *call) (Response, error) {
 	})
 }
 
-// serveService responds to a blocking query about the service in the path with a list of elements of type T. Calls with the same query
-// share the response.
+// serveService responds to a blocking query about the service in the path with a list of elements of type T. Calls with
+// the same query share the response.
 func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)) (Response, error) {
 	name := registry.FoldName(c.argument)
 	if name == "" {

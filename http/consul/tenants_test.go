@@ -18,12 +18,14 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// tenantWrites are the writes of both APIs. [tenant.fill] replaces the words with a dollar sign. Those with an exclamation mark can't
-// succeed for a tenant.
+// tenantWrites are the writes of both APIs. [tenant.fill] replaces the words with a dollar sign. Those with an
+// exclamation mark can't succeed for a tenant.
 var tenantWrites = []string{
 	`PUT agent/service/register {"Name": "$SERVICE", "Tags": ["$TEXT"]}`,
-	`PUT agent/service/register {"Name": "$SERVICE", "ID": "$ID", "Check": {"CheckID": "$CHECK", "TTL": "1h", "Notes": "$TEXT"}}`,
-	`PUT agent/service/register?replace-existing-checks {"Name": "$SERVICE", "ID": "$ID", "Address": "$HOST", "Meta": {"k": "$TEXT"}}`,
+	`PUT agent/service/register {"Name": "$SERVICE", "ID": "$ID", "Check": {"CheckID": "$CHECK", "TTL": "1h", ` +
+		`"Notes": "$TEXT"}}`,
+	`PUT agent/service/register?replace-existing-checks {"Name": "$SERVICE", "ID": "$ID", "Address": "$HOST", ` +
+		`"Meta": {"k": "$TEXT"}}`,
 	`PUT agent/service/deregister/$ID`,
 	`PUT agent/service/maintenance/$ID?enable=$BOOL&reason=$TEXT`,
 	`!PUT agent/maintenance?enable=$BOOL&reason=$TEXT`,
@@ -36,16 +38,19 @@ var tenantWrites = []string{
 	`PUT agent/check/update/$CHECK {"Status": "passing", "Output": "$TEXT"}`,
 	`PUT catalog/register {"Node": "$HOST", "Address": "$IP", "NodeMeta": {"k": "$TEXT"}}`,
 	`PUT catalog/register {"Node": "$HOST", "Address": "$TEXT", "Service": {"Service": "$SERVICE", "ID": "$ID"}}`,
-	`PUT catalog/register {"Node": "$HOST", "Address": "10.0.0.1", "Service": {"Service": "$SERVICE", "ID": "$ID", "Tags": ["$TEXT"]}}`,
+	`PUT catalog/register {"Node": "$HOST", "Address": "10.0.0.1", "Service": {"Service": "$SERVICE", "ID": "$ID", ` +
+		`"Tags": ["$TEXT"]}}`,
 	`PUT catalog/register {"Node": "$HOST", "SkipNodeUpdate": true, "Service": {"Service": "$SERVICE", "ID": "$ID"}}`,
-	`PUT catalog/register {"Node": "$HOST", "SkipNodeUpdate": true, "Check": {"Name": "$CHECK", "ServiceID": "$ID", "Output": "$TEXT"}}`,
+	`PUT catalog/register {"Node": "$HOST", "SkipNodeUpdate": true, "Check": {"Name": "$CHECK", "ServiceID": "$ID", ` +
+		`"Output": "$TEXT"}}`,
 	`!PUT catalog/register {"Node": "$HOST", "Address": "$IP", "Check": {"Name": "$CHECK", "Output": "$TEXT"}}`,
 	`PUT catalog/deregister {"Node": "$HOST"}`,
 	`PUT catalog/deregister {"Node": "$HOST", "ServiceID": "$ID"}`,
 	`PUT catalog/deregister {"Node": "$HOST", "CheckID": "$CHECK"}`,
 
 	`POST services/$SERVICE/instances {"id": "$ID", "address": "$HOST", "port": 80, "tags": ["$TEXT"]}`,
-	`PUT services/$SERVICE/instances/$ID {"address": "$HOST", "port": 80, "display_name": "$SERVICE", "lease": {"ttl": "1h"}}`,
+	`PUT services/$SERVICE/instances/$ID {"address": "$HOST", "port": 80, "display_name": "$SERVICE", ` +
+		`"lease": {"ttl": "1h"}}`,
 	`DELETE services/$SERVICE/instances/$ID`,
 	`PUT services/$SERVICE/instances/$ID/health {"status": "unhealthy", "output": "$TEXT"}`,
 	`PUT services/$SERVICE/instances/$ID/maintenance {"enabled": $BOOL, "reason": "$TEXT"}`,
@@ -54,7 +59,8 @@ var tenantWrites = []string{
 	`POST heartbeats {"calls": [{"from": "$SERVICE", "to": "$SERVICE", "period": "1m", "count": 60}]}`,
 	`POST batch {"operations": [{"register": {"service": "$SERVICE", "address": "$HOST", "port": 80}},
 		{"deregister": {"service": "$SERVICE", "id": "$ID"}}]}`,
-	`POST batch {"operations": [{"health": {"service": "$SERVICE", "id": "$ID", "status": "healthy", "output": "$TEXT"}}]}`,
+	`POST batch {"operations": [{"health": {"service": "$SERVICE", "id": "$ID", "status": "healthy", ` +
+		`"output": "$TEXT"}}]}`,
 	`PUT policies/$SERVICE {"split": {"$TEXT": 5}}`, `DELETE policies/$SERVICE`,
 	`!PUT hosts/$HOST/maintenance {"enabled": $BOOL}`,
 	`!DELETE watch/$ID`, `!POST watch/$ID/ack {"index": 1}`,
@@ -76,15 +82,20 @@ var placeholder = regexp.MustCompile(`\$[A-Z]+`)
 // fill returns a call with random values. Both tenants use the same few IDs and hosts, so that they often meet.
 func (t *tenant) fill(r *rand.Rand, call string, other *tenant) string {
 	values := map[string][]string{
-		"$SERVICE": {t.service, t.service, t.service, t.service, strings.ToUpper(t.service), strings.ToUpper(other.service), "_Hosts"},
-		"$ID":      {"a", "a", "a", "b", "a:10.0.0.1", "host:x1"},
-		"$CHECK":   {"c", "c", "c", "service:a", "serfHealth", "_node_maintenance"},
-		"$HOST":    {"x1", "x1", "x1", "X1.", "xi", "x\u0130", "N1", "10.0.0.1", "::ffff:10.0.0.2"},
-		"$IP":      tenantAddresses,
-		"$BOOL":    {"true", "false"},
-		"$TEXT":    {fmt.Sprintf("secret-%s-%d", t.service, r.IntN(2))},
+		"$SERVICE": {
+			t.service, t.service, t.service, t.service, strings.ToUpper(t.service),
+			strings.ToUpper(other.service), "_Hosts",
+		},
+		"$ID":    {"a", "a", "a", "b", "a:10.0.0.1", "host:x1"},
+		"$CHECK": {"c", "c", "c", "service:a", "serfHealth", "_node_maintenance"},
+		"$HOST":  {"x1", "x1", "x1", "X1.", "xi", "x\u0130", "N1", "10.0.0.1", "::ffff:10.0.0.2"},
+		"$IP":    tenantAddresses,
+		"$BOOL":  {"true", "false"},
+		"$TEXT":  {fmt.Sprintf("secret-%s-%d", t.service, r.IntN(2))},
 	}
-	return placeholder.ReplaceAllStringFunc(call, func(name string) string { return values[name][r.IntN(len(values[name]))] })
+	return placeholder.ReplaceAllStringFunc(call, func(name string) string {
+		return values[name][r.IntN(len(values[name]))]
+	})
 }
 
 // logIndex matches the index of the whole log, which all tenants share.
@@ -98,7 +109,8 @@ func (t *tenant) readAll() string {
 			fmt.Fprintln(&all, path, logIndex.ReplaceAllString(t.send("GET", path, "").Body.String(), ""))
 		}
 	}
-	read("services", "services/"+t.service+"?status=any", "services/_hosts", "maintenance", "transitions?limit=3", "calls",
+	read("services", "services/"+t.service+"?status=any", "services/_hosts", "maintenance",
+		"transitions?limit=3", "calls",
 		"catalog/services", "catalog/nodes", "health/state/any", "health/service/"+t.service)
 	for _, host := range []string{"x1", "xi", "n1", "10.0.0.1"} {
 		read("catalog/node/"+host, "health/node/"+host)
@@ -116,7 +128,8 @@ func TestTenantsAreApart(t *testing.T) {
 		withCluster(t, func(c cluster) {
 			r, tenants := rand.New(rand.NewPCG(seed, 0)), []*tenant{{service: "alpha"}, {service: "bravo"}}
 			for _, each := range tenants {
-				each.client = c.from(tenantAddresses[0]).withToken(auth.Permissions{Write: auth.Patterns{each.service + "*"}, Checks: true})
+				each.client = c.from(tenantAddresses[0]).
+					withToken(auth.Permissions{Write: auth.Patterns{each.service + "*"}, Checks: true})
 				each.client = each.forBothAPIs()
 			}
 			for round := range 40 {
@@ -131,12 +144,15 @@ func TestTenantsAreApart(t *testing.T) {
 					w := caller.send(parts[0], parts[1], strings.TrimSpace(parts[2]))
 					succeeded[write] = succeeded[write] || w.Code < 300
 					calls = append(calls, fmt.Sprintf("%s: %s: %d %s", caller.address, call, w.Code, w.Body))
-					if mentions(w.Body.String(), "secret-"+other.service) || mentions(w.Body.String(), other.service) && !mentions(call, other.service) {
-						c.Fatalf("seed %d: %s has got data of the other tenant: %s", seed, caller.service, calls[len(calls)-1])
+					if mentions(w.Body.String(), "secret-"+other.service) ||
+						(mentions(w.Body.String(), other.service) && !mentions(call, other.service)) {
+						c.Fatalf("seed %d: %s has got data of the other tenant: %s", seed, caller.service,
+							calls[len(calls)-1])
 					}
 				}
 				if diff := cmp.Diff(before, other.readAll()); diff != "" {
-					c.Fatalf("seed %d: these calls have changed what %s reads:\n%s\n%s", seed, other.service, strings.Join(calls, "\n"), diff)
+					c.Fatalf("seed %d: these calls have changed what %s reads:\n%s\n%s", seed, other.service,
+						strings.Join(calls, "\n"), diff)
 				}
 				if mentions(before, caller.service) {
 					c.Fatalf("seed %d: %s reads data of the other tenant:\n%s", seed, other.service, before)
@@ -164,7 +180,8 @@ func TestTenantsUseEveryWriteRoute(t *testing.T) {
 		routes = append(routes, "PUT "+string(match[1]))
 	}
 	var path string
-	for _, match := range regexp.MustCompile(`(?m)^  /v1/(.+):$|^    (put|post|delete):$`).FindAllStringSubmatch(string(native), -1) {
+	for _, match := range regexp.MustCompile(`(?m)^  /v1/(.+):$|^    (put|post|delete):$`).
+		FindAllStringSubmatch(string(native), -1) {
 		if match[1] != "" {
 			path = regexp.MustCompile(`\{\w+\}`).ReplaceAllString(match[1], `[^/ ]+`)
 		} else {
@@ -187,7 +204,8 @@ func TestHostIsVisibleOnlyThroughAnInstanceOrThePermission(t *testing.T) {
 		anonymous.withToken(writes("db", "_hosts")).put("catalog/register",
 			`{"Node": "db1", "Address": "10.1.0.1", "Service": {"Service": "db"}, "Check": {"Name": "ping"}}`)
 		for service, want := range map[string]string{"web": "", "db": "db1", "_hosts": "db1 n1 n2 n3"} {
-			anonymous.withToken(auth.Permissions{Read: auth.Patterns{service}}).wantValues("catalog/nodes", "Node", want)
+			anonymous.withToken(auth.Permissions{Read: auth.Patterns{service}}).
+				wantValues("catalog/nodes", "Node", want)
 		}
 		anonymous.wantValues("catalog/nodes", "Node", "")
 		anonymous.want(401, "", "GET", "services/_hosts", "")
@@ -205,7 +223,8 @@ func TestChecksDoNotAppearUnderAnotherInstance(t *testing.T) {
 		}
 		a.register(`{"Name": "db", "ID": "x", "Check": {"TTL": "1m"}}`)
 		a.put("catalog/register",
-			`{"Node": "10.0.0.1", "SkipNodeUpdate": true, "Service": {"Service": "late", "ID": "y"}, "Check": {"Name": "c", "ServiceID": "y"}}`)
+			`{"Node": "10.0.0.1", "SkipNodeUpdate": true, "Service": {"Service": "late", "ID": "y"}, `+
+				`"Check": {"Name": "c", "ServiceID": "y"}}`)
 		a.wantValues("health/state/any?filter=ServiceID==y", "ServiceName", "shop web") // Both pass, so both get calls.
 		a.put("services/web/instances/y/health", `{"status": "unhealthy"}`)
 		a.wantValues("health/state/any?filter=ServiceID==y", "ServiceName", "web")
@@ -216,7 +235,8 @@ func TestChecksDoNotAppearUnderAnotherInstance(t *testing.T) {
 			a.wantValues(path+"?filter=ServiceID==y", "ServiceName", "web")
 		}
 		for _, id := range []string{"serfHealth", "_node_maintenance", "_service_maintenance:x"} {
-			a.want(400, "reserved", "PUT", "agent/service/register", `{"Name": "shop", "Check": {"CheckID": "`+id+`", "TTL": "1m"}}`)
+			a.want(400, "reserved", "PUT", "agent/service/register",
+				`{"Name": "shop", "Check": {"CheckID": "`+id+`", "TTL": "1m"}}`)
 		}
 	})
 }
@@ -227,10 +247,12 @@ func TestFloodOfMaintenancesEndsOnlyThoseOfItsClient(t *testing.T) {
 		const instance = `{"address": "10.0.0.1", "port": 80}`
 		leave := func(by client, service string) {
 			by.want(201, "", "PUT", "services/"+service+"/instances/a", instance)
-			by.put("services/"+service+"/instances/a/maintenance", `{"enabled": true, "reason": "`+strings.Repeat("x", 1024)+`"}`)
+			by.put("services/"+service+"/instances/a/maintenance",
+				`{"enabled": true, "reason": "`+strings.Repeat("x", 1024)+`"}`)
 			by.want(200, "", "DELETE", "services/"+service+"/instances/a", "")
 		}
-		db, shop := c.from("10.0.0.1").withToken(writes("db")).forBothAPIs(), c.from("10.0.0.1").withToken(writes("shop*")).forBothAPIs()
+		db, shop := c.from("10.0.0.1").withToken(writes("db")).forBothAPIs(), c.from("10.0.0.1").
+			withToken(writes("shop*")).forBothAPIs()
 		leave(db, "db")
 		for n := range 1900 {
 			leave(shop, fmt.Sprint("shop", n))

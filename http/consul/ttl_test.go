@@ -112,8 +112,10 @@ func TestNativeTTLCheck(t *testing.T) {
 		const path, report = "services/web/instances/w1", `{"check": "ttl", "status": "healthy"}`
 		a := c.from("10.0.0.1")
 		a.want(400, "checks[0].ttl", "PUT", path, `{"address": "10.0.0.1", "port": 80, "checks": [{"type": "ttl"}]}`)
-		a.want(400, "no effect", "PUT", path, `{"address": "10.0.0.1", "port": 80, "checks": [{"type": "tcp", "ttl": "1s"}]}`)
-		a.want(201, "unknown", "PUT", path, `{"address": "10.0.0.1", "port": 80, "checks": [{"type": "ttl", "ttl": "10s"}]}`)
+		a.want(400, "no effect", "PUT", path,
+			`{"address": "10.0.0.1", "port": 80, "checks": [{"type": "tcp", "ttl": "1s"}]}`)
+		a.want(201, "unknown", "PUT", path,
+			`{"address": "10.0.0.1", "port": 80, "checks": [{"type": "ttl", "ttl": "10s"}]}`)
 		a.put(path+"/health", report)
 		unchanged := c.wantNoWrite()
 		sleep(9 * time.Second)
@@ -133,7 +135,8 @@ func TestWriteOfAnotherCheckDoesNotRestartTheTimer(t *testing.T) {
 		a.register(passingWeb)
 		for _, ttl := range []string{"1m", "1m", "2m"} {
 			sleep(3 * time.Second)
-			a.put("agent/check/register", `{"Name": "other", "ServiceID": "web", "Status": "passing", "TTL": "`+ttl+`"}`)
+			a.put("agent/check/register",
+				`{"Name": "other", "ServiceID": "web", "Status": "passing", "TTL": "`+ttl+`"}`)
 		}
 		sleep(2 * time.Second)
 		a.wantHealthy("web", 0)

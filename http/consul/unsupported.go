@@ -2,7 +2,8 @@ package consul
 
 import "net/http"
 
-// What Muster does not have. A write to it must never look as if it had worked: two applications could then hold one lock.
+// What Muster does not have. A write to it must never look as if it had worked: two applications could then hold one
+// lock.
 const (
 	noKeys     = "Muster is a service registry and has no key-value store"
 	noSessions = "Muster is a service registry and has no sessions or locks"
@@ -55,8 +56,8 @@ func alwaysEmpty(what string) func(*call) (Response, error) {
 	}
 }
 
-// readKeys responds as an empty store does, because many applications read optional keys. One that has kept its configuration
-// there starts with its defaults, so the read is logged.
+// readKeys responds as an empty store does, because many applications read optional keys. One that has kept its
+// configuration there starts with its defaults, so the read is logged.
 func readKeys(c *call) (Response, error) {
 	if c.request.Method != http.MethodGet {
 		return missing(noKeys)(c)

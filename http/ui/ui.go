@@ -1,5 +1,5 @@
-// Package ui contains the dashboard: HTML, CSS and JavaScript modules without a build step. The page gets all its data from the
-// public HTTP API of the node that served it. docs/reference/dashboard.md describes the views.
+// Package ui contains the dashboard: HTML, CSS and JavaScript modules without a build step. The page gets all its data
+// from the public HTTP API of the node that served it. docs/reference/dashboard.md describes the views.
 //
 // This package is part of the Muster server. It is not a stable API.
 package ui
@@ -10,8 +10,8 @@ import (
 	"path"
 )
 
-// ContentSecurityPolicy must be sent with each file. It allows nothing from other hosts, no inline scripts or styles, no HTML
-// from strings and no frame around the page, because the page shows text that any client can register.
+// ContentSecurityPolicy must be sent with each file. It allows nothing from other hosts, no inline scripts or styles,
+// no HTML from strings and no frame around the page, because the page shows text that any client can register.
 const ContentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 

@@ -1,5 +1,6 @@
-// Package allowedhost protects listeners without authentication from DNS rebinding: a web page lets its own name resolve to 127.0.0.1,
-// and the browser then lets the page use the listener. Such a request still has the name of the page in Host. See decision 24.
+// Package allowedhost protects listeners without authentication from DNS rebinding: a web page lets its own name
+// resolve to 127.0.0.1, and the browser then lets the page use the listener. Such a request still has the name of the
+// page in Host. See decision 24.
 package allowedhost
 
 import (
@@ -11,12 +12,13 @@ import (
 	"strings"
 )
 
-// Check returns an error if a request without TLS has a foreign domain name in Host. The allowed names are in lower case, without a final
-// dot. If there are none, it checks only requests that arrive at a loopback address: the names of other addresses are unknown.
+// Check returns an error if a request without TLS has a foreign domain name in Host. The allowed names are in lower
+// case, without a final dot. If there are none, it checks only requests that arrive at a loopback address: the names of
+// other addresses are unknown.
 func Check(r *http.Request, allowed []string) error {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	onLoopback := local != nil && local.IP.IsLoopback()
-	if r.TLS != nil || !onLoopback && len(allowed) == 0 {
+	if r.TLS != nil || (!onLoopback && len(allowed) == 0) {
 		return nil
 	}
 	name := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), "."))

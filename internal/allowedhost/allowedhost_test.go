@@ -29,7 +29,8 @@ func TestCheck(t *testing.T) {
 		{"http://[::ffff:127.0.0.1]", "127.0.0.1", nil, true},
 	} {
 		ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.ParseIP(test.local)})
-		if err := Check(httptest.NewRequestWithContext(ctx, http.MethodGet, test.url, nil), test.allowed); (err == nil) != test.passes {
+		if err := Check(httptest.NewRequestWithContext(ctx, http.MethodGet, test.url, nil),
+			test.allowed); (err == nil) != test.passes {
 			t.Errorf("%+v: got %v", test, err)
 		}
 	}

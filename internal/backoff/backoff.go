@@ -13,8 +13,8 @@ import (
 // Backoff is a delay that doubles with each use. It is not safe for concurrent use.
 type Backoff struct{ delays backoff.ExponentialBackOff }
 
-// New returns a backoff whose average delay grows from first to limit. Each delay differs randomly from the average by up to a half, so
-// that clients which fail together do not retry together.
+// New returns a backoff whose average delay grows from first to limit. Each delay differs randomly from the average by
+// up to a half, so that clients which fail together do not retry together.
 func New(first, limit time.Duration) Backoff {
 	return Backoff{backoff.ExponentialBackOff{InitialInterval: first, MaxInterval: limit, Multiplier: 2, RandomizationFactor: 0.5}}
 }

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Start runs each task on a goroutine of its own. The function stop ends their context and waits until all have returned.
-// It can be called more than once.
+// Start runs each task on a goroutine of its own. The function stop ends their context and waits until all have
+// returned. It can be called more than once.
 func Start(ctx context.Context, tasks ...func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -45,8 +45,8 @@ func AskAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T 
 	return responses
 }
 
-// AskEnough asks all nodes at the same time, and returns how many have agreed. It cancels the other calls when enough have, and waits
-// until they have returned.
+// AskEnough asks all nodes at the same time, and returns how many have agreed. It cancels the other calls when enough
+// have, and waits until they have returned.
 func AskEnough[ID any](ctx context.Context, nodes []ID, enough int, agrees func(context.Context, ID) bool) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -59,7 +59,8 @@ func AskEnough[ID any](ctx context.Context, nodes []ID, enough int, agrees func(
 	return int(agreed.Load())
 }
 
-// Notify wakes the receiver of a channel with a buffer of one. It never blocks: if a signal is waiting already, it adds none.
+// Notify wakes the receiver of a channel with a buffer of one.
+// It never blocks: if a signal is waiting already, it adds none.
 func Notify(signal chan<- struct{}) {
 	select {
 	case signal <- struct{}{}:

@@ -1,5 +1,5 @@
-// Package escape keeps text from clients from controlling a terminal or forging a line of a log. It is for whole messages, parts of which
-// may come from a library. Quote a single value with %q instead.
+// Package escape keeps text from clients from controlling a terminal or forging a line of a log. It is for whole
+// messages, parts of which may come from a library. Quote a single value with %q instead.
 package escape
 
 import (
@@ -10,7 +10,8 @@ import (
 	"unicode/utf16"
 )
 
-// Line replaces line breaks and other unprintable characters with escapes of JSON, such as \u001b. Invalid UTF-8 becomes U+FFFD.
+// Line replaces line breaks and other unprintable characters with escapes of JSON, such as \u001b.
+// Invalid UTF-8 becomes U+FFFD.
 func Line(text string) string { return strings.ReplaceAll(lines(text), "\n", `\n`) }
 
 func lines(text string) string {
@@ -27,7 +28,8 @@ func lines(text string) string {
 	return escaped.String()
 }
 
-// Writer escapes the unprintable characters that encoders of JSON and YAML leave, such as U+202E. Each write must have whole characters.
+// Writer escapes the unprintable characters that encoders of JSON and YAML leave, such as U+202E.
+// Each write must have whole characters.
 type Writer struct{ io.Writer }
 
 func (w Writer) Write(text []byte) (int, error) {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// StartBalancer starts a reverse proxy that sends each request to the next of the nodes, which are given by their base URLs. It
-// returns its own base URL, which has a path prefix. Like nginx, it replaces the header Host.
+// StartBalancer starts a reverse proxy that sends each request to the next of the nodes, which are given by their base
+// URLs. It returns its own base URL, which has a path prefix. Like nginx, it replaces the header Host.
 func StartBalancer(t testing.TB, nodes ...string) string {
 	t.Helper()
 	const prefix = "/tools/muster"

@@ -34,8 +34,8 @@ func (c Corruption) Kind() string {
 	return name + " flipped"
 }
 
-// CorruptFile flips a bit of a random file of a data directory, or truncates the file. It prefers databases and bytes that
-// are not zero, because most zero bytes of a bbolt file are unused.
+// CorruptFile flips a bit of a random file of a data directory, or truncates the file. It prefers databases and bytes
+// that are not zero, because most zero bytes of a bbolt file are unused.
 func CorruptFile(t testing.TB, random *rand.Rand, dir string) Corruption {
 	t.Helper()
 	var files []string

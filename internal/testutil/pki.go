@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-// NewPKI returns a directory as 'muster tls init' writes it, with the TLS directories "operator" and "n1" to "n3" for loopback.
+// NewPKI returns a directory as 'muster tls init' writes it, with the TLS directories "operator" and "n1" to "n3" for
+// loopback.
 func NewPKI(t testing.TB) string {
 	t.Helper()
 	dir, subjects := t.TempDir(), []auth.Subject{{Role: auth.RoleOperator, Name: "operator"}}

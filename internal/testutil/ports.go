@@ -13,14 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The ports are below those that the kernel uses for outgoing connections, so that a restarted node finds its ports free.
+// The ports are below those that the kernel uses for outgoing connections, so that a restarted node finds its ports
+// free.
 const (
 	firstPort = 20000
 	lastPort  = 32000
 )
 
-// FreeAddress returns a loopback address with a port that is free for TCP and UDP. It is reserved until the test ends, also
-// against tests in other processes.
+// FreeAddress returns a loopback address with a port that is free for TCP and UDP. It is reserved until the test ends,
+// also against tests in other processes.
 func FreeAddress(t testing.TB) string { return address(FreePorts(t, 0)) }
 
 // FreePorts returns a port for which all ports at the given offsets are free, and reserves them like [FreeAddress].

@@ -10,7 +10,8 @@ import (
 // noSkipVariable makes a test fail if the machine lacks something that the test needs. The scripts in .ci set it.
 const noSkipVariable = "MUSTER_NO_SKIP"
 
-// SkipUnavailable skips a test because the machine lacks a tool or a permission. With MUSTER_NO_SKIP, it fails the test instead.
+// SkipUnavailable skips a test because the machine lacks a tool or a permission.
+// With MUSTER_NO_SKIP, it fails the test instead.
 func SkipUnavailable(t testing.TB, format string, args ...any) {
 	t.Helper()
 	ReportUnavailable(t, format, args...)

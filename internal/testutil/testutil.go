@@ -23,8 +23,8 @@ func ForkRand(parent *rand.Rand) *rand.Rand {
 	return rand.New(rand.NewPCG(parent.Uint64(), 0))
 }
 
-// EnvNumber returns the number in an environment variable, or the default if the variable is not set. It fails the test if
-// the value is not a number.
+// EnvNumber returns the number in an environment variable, or the default if the variable is not set. It fails the test
+// if the value is not a number.
 func EnvNumber(t testing.TB, name string, defaultValue uint64) uint64 {
 	t.Helper()
 	text := os.Getenv(name)
@@ -38,8 +38,9 @@ func EnvNumber(t testing.TB, name string, defaultValue uint64) uint64 {
 	return n
 }
 
-// SkipSlowWithRace skips a test if the race detector is enabled, which makes code about ten times slower. It is for tests that need much
-// CPU time because of their size, and whose concurrent code also runs in smaller tests. `make test` still runs them.
+// SkipSlowWithRace skips a test if the race detector is enabled, which makes code about ten times slower. It is for
+// tests that need much CPU time because of their size, and whose concurrent code also runs in smaller tests. `make
+// test` still runs them.
 func SkipSlowWithRace(t testing.TB) {
 	t.Helper()
 	if RaceDetector {
@@ -47,8 +48,8 @@ func SkipSlowWithRace(t testing.TB) {
 	}
 }
 
-// Eventually calls check until it returns nil. It fails the test with the last error if that takes longer than the timeout.
-// Choose a long timeout, because the machine may be busy.
+// Eventually calls check until it returns nil. It fails the test with the last error if that takes longer than the
+// timeout. Choose a long timeout, because the machine may be busy.
 func Eventually(t testing.TB, timeout time.Duration, check func() error) {
 	t.Helper()
 	deadline := time.Now().Add(timeout)

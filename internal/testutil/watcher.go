@@ -14,8 +14,8 @@ import (
 	"testing"
 )
 
-// Watcher watches one service on one node over HTTP, and acknowledges each event after it has read it. It neither reconnects
-// nor changes the node. Its methods are safe for concurrent use.
+// Watcher watches one service on one node over HTTP, and acknowledges each event after it has read it. It neither
+// reconnects nor changes the node. Its methods are safe for concurrent use.
 type Watcher struct {
 	Name string
 
@@ -42,8 +42,8 @@ func NewWatchers(t testing.TB) *Watchers {
 	return &Watchers{t: t, Client: &http.Client{Transport: transport}}
 }
 
-// Start starts to watch a service on the node with a base URL, after an index. It returns before the node has responded. The
-// watch ends with the test at the latest.
+// Start starts to watch a service on the node with a base URL, after an index. It returns before the node has
+// responded. The watch ends with the test at the latest.
 func (ws *Watchers) Start(node, service, name string, index uint64) *Watcher {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &Watcher{Name: name, client: ws.Client, node: node, cancel: cancel, stopped: make(chan struct{})}

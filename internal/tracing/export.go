@@ -1,5 +1,5 @@
-// Package tracing exports the spans of a process by OTLP, as the standard variables of OpenTelemetry say, and adds trace IDs to its log.
-// It links the exporters, so only commands import it.
+// Package tracing exports the spans of a process by OTLP, as the standard variables of OpenTelemetry say, and adds
+// trace IDs to its log. It links the exporters, so only commands import it.
 package tracing
 
 import (
@@ -27,9 +27,11 @@ import (
 const flushTime = 2 * time.Second
 
 // Start returns a provider that exports spans in the background, or nil if the environment does not ask for traces.
-// OTEL_SERVICE_NAME replaces the name of the service. The caller must call stop, which exports the remaining spans for up to 2 s.
+// OTEL_SERVICE_NAME replaces the name of the service.
+// The caller must call stop, which exports the remaining spans for up to 2 s.
 //
-// The error names a variable with a bad value. Call [LogErrors] first: the exporter reports there which other values it ignores.
+// The error names a variable with a bad value.
+// Call [LogErrors] first: the exporter reports there which other values it ignores.
 func Start(ctx context.Context, service string, attrs ...attribute.KeyValue) (provider trace.TracerProvider, stop func(), err error) {
 	e, err := Open(ctx)
 	if e == nil {
@@ -45,8 +47,8 @@ type Exporter struct {
 	batcher    sdktrace.SpanProcessor
 }
 
-// Open returns an exporter that runs until [Exporter.Close], or nil if the environment does not ask for traces. Errors are as
-// for [Start].
+// Open returns an exporter that runs until [Exporter.Close], or nil if the environment does not ask for traces.
+// Errors are as for [Start].
 func Open(ctx context.Context) (*Exporter, error) {
 	exporter, err := newExporter(ctx)
 	if exporter == nil || err != nil {
@@ -61,8 +63,8 @@ func Open(ctx context.Context) (*Exporter, error) {
 	return &Exporter{source.Attributes(), sdktrace.NewBatchSpanProcessor(exporter)}, nil
 }
 
-// Provider returns a provider for one instance of a service, whatever OTEL_SERVICE_NAME says. Its spans go to the exporter, and to
-// the other processors. If there are neither, Provider returns nil.
+// Provider returns a provider for one instance of a service, whatever OTEL_SERVICE_NAME says. Its spans go to the
+// exporter, and to the other processors. If there are neither, Provider returns nil.
 func (e *Exporter) Provider(service, instance string, others ...sdktrace.SpanProcessor) trace.TracerProvider {
 	names := []attribute.KeyValue{semconv.ServiceName(service), semconv.ServiceInstanceID(instance)}
 	switch {
@@ -126,12 +128,12 @@ func otlpSetting(name string) (variable, value string) {
 	return variable, strings.TrimSpace(os.Getenv(variable))
 }
 
-// checkEndpoint refuses an endpoint without a scheme, for which the exporter would send to no host. The error does not repeat the
-// value, because a URL may have a password.
+// checkEndpoint refuses an endpoint without a scheme, for which the exporter would send to no host. The error does not
+// repeat the value, because a URL may have a password.
 func checkEndpoint() error {
 	variable, endpoint := otlpSetting("ENDPOINT")
 	u, err := url.Parse(endpoint)
-	if endpoint == "" || err == nil && (u.Scheme == "unix" || u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")) {
+	if endpoint == "" || (err == nil && (u.Scheme == "unix" || (u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")))) {
 		return nil
 	}
 	return fmt.Errorf("%s must be a URL with http:// or https://, such as http://localhost:4318", variable)

@@ -42,7 +42,8 @@ func TestSettings(t *testing.T) {
 			}
 			provider, stop, err := Start(t.Context(), "test")
 			defer stop()
-			if (provider != nil) != test.on || (err != nil) != (test.err != "") || err != nil && !strings.Contains(err.Error(), test.err) {
+			if (provider != nil) != test.on || (err != nil) != (test.err != "") ||
+				(err != nil && !strings.Contains(err.Error(), test.err)) {
 				t.Errorf("got provider %v and error %v, want on = %v and error %q", provider, err, test.on, test.err)
 			}
 		})
@@ -60,7 +61,8 @@ func TestExporterThatIsOffServesOtherProcessors(t *testing.T) {
 	recorder := tracetest.NewSpanRecorder()
 	_, s := off.Provider("orders", "o1", recorder).Tracer("test").Start(t.Context(), "call")
 	s.End()
-	if ended := recorder.Ended(); len(ended) != 1 || !strings.Contains(ended[0].Resource().String(), "service.name=orders") {
+	if ended := recorder.Ended(); len(ended) != 1 ||
+		!strings.Contains(ended[0].Resource().String(), "service.name=orders") {
 		t.Errorf("got %v, want one span of orders", ended)
 	}
 }

@@ -32,11 +32,13 @@ func (h traceIDHandler) WithGroup(name string) slog.Handler {
 	return traceIDHandler{h.Handler.WithGroup(name)}
 }
 
-// LogErrors sends the errors of OpenTelemetry, such as failed exports, to a logger at a limited rate. It applies to the whole process.
+// LogErrors sends the errors of OpenTelemetry, such as failed exports, to a logger at a limited rate.
+// It applies to the whole process.
 func LogErrors(log *slog.Logger) {
 	log = ratelog.New(log)
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Error("tracing has failed", "error", err) }))
-	// OpenTelemetry reports bad settings to its logger. Its other lines have a level below info, and are too many for debug.
+	// OpenTelemetry reports bad settings to its logger.
+	// Its other lines have a level below info, and are too many for debug.
 	otel.SetLogger(logr.FromSlogHandler(errorsOnly{log.With("library", "opentelemetry").Handler()}))
 }
 

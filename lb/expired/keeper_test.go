@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// instancesOf returns one instance for each letter. h is healthy. All others have expired: e only that, u is also unreachable, m in
-// maintenance, c has a failed check, r has reported a failure, and n is a new process. A dash is a deregistered instance.
+// instancesOf returns one instance for each letter. h is healthy. All others have expired: e only that, u is also
+// unreachable, m in maintenance, c has a failed check, r has reported a failure, and n is a new process. A dash is a
+// deregistered instance.
 func instancesOf(states string) (list []registry.Instance) {
 	for n, state := range states {
 		i := registry.Instance{ID: strconv.Itoa(n), Status: registry.Unhealthy, Expired: true}

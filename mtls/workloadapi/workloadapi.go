@@ -1,5 +1,5 @@
-// Package workloadapi serves the certificate of a service on a Unix socket, with the calls FetchX509SVID and FetchX509Bundles of SPIFFE's
-// Workload API. Every process that can open the socket gets the key.
+// Package workloadapi serves the certificate of a service on a Unix socket, with the calls FetchX509SVID and
+// FetchX509Bundles of SPIFFE's Workload API. Every process that can open the socket gets the key.
 //
 // This package is part of the command line. It is not a stable API.
 package workloadapi

@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// histogram counts latencies. It stores only the buckets from the lowest latency to the highest. 32 bits are exact enough for a percentile.
+// histogram counts latencies. It stores only the buckets from the lowest latency to the highest.
+// 32 bits are exact enough for a percentile.
 type histogram struct {
 	First  uint8     `json:"first"` // the bucket of Counts[0]
 	Counts []float32 `json:"counts"`

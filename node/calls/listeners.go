@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
-// A listener sends all that it remembers with each report. So a node keeps only the last one, and loses nothing by a restart.
+// A listener sends all that it remembers with each report.
+// So a node keeps only the last one, and loses nothing by a restart.
 
 const callListeners rpc.Method[string, []listenerRecord] = "traffic-listeners"
 
@@ -49,8 +50,8 @@ type listenerStore struct {
 	cleaned time.Time
 }
 
-// ReportListener stores a report that has passed [callreport.ValidateListener]. If it does not fit into the size limit for a registry with a number of
-// instances, its instance counts as not reported.
+// ReportListener stores a report that has passed [callreport.ValidateListener]. If it does not fit into the size limit
+// for a registry with a number of instances, its instance counts as not reported.
 func (m *Monitor) ReportListener(report api.ListenerReport, instances int) {
 	s := &m.listeners
 	s.mu.Lock()

@@ -60,16 +60,17 @@ func NewMonitor(cluster Cluster) *Monitor {
 	}
 }
 
-// Report stores reports of a client that have passed [callreport.Validate]. The number of registered instances determines how many are kept.
+// Report stores reports of a client that have passed [callreport.Validate]. The number of registered instances
+// determines how many are kept.
 func (m *Monitor) Report(client string, reports []api.CallReport, instances int) {
 	if len(reports) > 0 { // Most heartbeats have none, and must not wait for a query.
 		m.calls.add(client, reports, instances)
 	}
 }
 
-// NextReport returns when a client should report again. Small registries get frequent reports, for plots with more detail.
-// The interval grows with the number of clients, so that they send about 20 reports per second until it is [callreport.ReportInterval].
-// Clients that register no instance are noticed by their watches.
+// NextReport returns when a client should report again. Small registries get frequent reports, for plots with more
+// detail. The interval grows with the number of clients, so that they send about 20 reports per second until it is
+// [callreport.ReportInterval]. Clients that register no instance are noticed by their watches.
 func (m *Monitor) NextReport(instances int) time.Duration {
 	const perClient = time.Second / 20
 	nodes := len(m.cluster.NodeNames())
@@ -84,7 +85,8 @@ func (m *Monitor) ShortestWindow(instances int) time.Duration {
 	return (reportsPerWindow * m.NextReport(instances)).Round(time.Second)
 }
 
-// Calls returns the calls from and to a service that were reported to any node within a window, or all calls if the name is empty.
+// Calls returns the calls from and to a service that were reported to any node within a window, or all calls if the
+// name is empty.
 func (m *Monitor) Calls(ctx context.Context, service string, window time.Duration, discoverable Discoverable) api.CallList {
 	q := query{service, window}
 	responses, missing := askAll(ctx, m, callCalls, q, func() ([]*total, error) { return m.calls.totals(q), nil })

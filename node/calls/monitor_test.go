@@ -46,7 +46,9 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 		for _, instances := range []int{0, 1000} {
 			want := memlimit.CallReports.Bytes(instances) / (slotBytes + recordBytes + len("s00000payments"))
 			for n := range want {
-				m.Report("client", []api.CallReport{{From: fmt.Sprintf("s%05d", n), To: "payments", Period: second, Count: 1}}, instances)
+				m.Report("client", []api.CallReport{
+					{From: fmt.Sprintf("s%05d", n), To: "payments", Period: second, Count: 1},
+				}, instances)
 			}
 			if got := len(m.Calls(t.Context(), "", callreport.Window, nil).Calls); got != want {
 				t.Errorf("with %d instances: got %d pairs, want %d", instances, got, want)
@@ -108,12 +110,17 @@ func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, before := NewMonitor(singleNode{}), heap()
 		latencies := []api.LatencyBucket{{UpTo: second / 1000, Count: 4}, {UpTo: second / 10, Count: 1}}
-		tries := []api.TryReport{{Result: "success", Count: 5, Latencies: latencies}, {Result: "4xx", Count: 5, Latencies: latencies}}
+		tries := []api.TryReport{
+			{Result: "success", Count: 5, Latencies: latencies}, {Result: "4xx", Count: 5, Latencies: latencies},
+		}
 		for range (callreport.Window + longSlot) / Step {
 			time.Sleep(Step)
 			for n := range 750 {
 				m.Report("client", []api.CallReport{
-					{From: fmt.Sprint("caller-", n), To: fmt.Sprint("service-", n%100), Period: 10 * second, Count: 10, Latencies: latencies, Tries: tries},
+					{
+						From: fmt.Sprint("caller-", n), To: fmt.Sprint("service-", n%100), Period: 10 * second,
+						Count: 10, Latencies: latencies, Tries: tries,
+					},
 				}, 0)
 			}
 			if got := len(m.calls.records); got != 750+200 {
@@ -128,7 +135,9 @@ func TestSizeLimitFits750PairsThatReportOften(t *testing.T) {
 
 func TestManyClientsReportLessOften(t *testing.T) {
 	m := NewMonitor(unresponsiveCluster{})
-	for instances, want := range map[int]time.Duration{0: 5 * time.Second, 400: 20 * time.Second, 100_000: time.Minute} {
+	for instances, want := range map[int]time.Duration{
+		0: 5 * time.Second, 400: 20 * time.Second, 100_000: time.Minute,
+	} {
 		if got := m.NextReport(instances); got != want {
 			t.Errorf("with %d instances: got %s, want %s", instances, got, want)
 		}
@@ -163,7 +172,8 @@ func TestQueryNamesUnresponsiveNode(t *testing.T) {
 		m, start := NewMonitor(unresponsiveCluster{}), time.Now()
 		m.Report("client", reportOf("payments", 1), 0)
 		got := m.Calls(t.Context(), "", callreport.Window, nil)
-		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) || time.Since(start) != responseTimeout {
+		if len(got.Calls) != 1 || !slices.Equal(got.MissingNodes, []string{"n2"}) ||
+			time.Since(start) != responseTimeout {
 			t.Errorf("got %+v after %s; want 1 call, and n2 missing after %s", got, time.Since(start), responseTimeout)
 		}
 	})

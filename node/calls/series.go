@@ -60,10 +60,11 @@ func (s *store) seriesOf(services string) (all []pairSeries, err error) {
 	return all, nil
 }
 
-// Series returns the calls to each of at most [MaxSeries] services over time, as they were reported to any node. It counts only
-// the calls between names for which include returns true.
+// Series returns the calls to each of at most [MaxSeries] services over time, as they were reported to any node. It
+// counts only the calls between names for which include returns true.
 //
-// Queries run one at a time, because one can need far more memory than its client has reserved. The error is that of ctx.
+// Queries run one at a time, because one can need far more memory than its client has reserved.
+// The error is that of ctx.
 func (m *Monitor) Series(ctx context.Context, services []string, include func(from, to string) bool) (api.CallSeries, error) {
 	if err := m.seriesQueue.Acquire(ctx, 1); err != nil {
 		return api.CallSeries{}, err
@@ -87,8 +88,8 @@ func (m *Monitor) Series(ctx context.Context, services []string, include func(fr
 	return series, nil
 }
 
-// points adds up the calls of pairs for each step. It leaves out the steps without a report, and the latest steps, for which
-// some clients have yet to report: their rate would be too low.
+// points adds up the calls of pairs for each step. It leaves out the steps without a report, and the latest steps, for
+// which some clients have yet to report: their rate would be too low.
 func points(pairs []pairSeries, now time.Time) []api.CallPoint {
 	steps := map[int64]*slot{} // by Unix time
 	var pending time.Duration

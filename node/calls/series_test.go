@@ -45,7 +45,10 @@ func TestSteadyCallsGiveAConstantRate(t *testing.T) {
 						m.Report("client", reportOf(fmt.Sprint("other-", n), 1), 0)
 					}
 					m.Report("client", []api.CallReport{
-						{From: "web", To: "payments", Period: registry.Duration(interval), Count: uint64(interval.Seconds())},
+						{
+							From: "web", To: "payments", Period: registry.Duration(interval),
+							Count: uint64(interval.Seconds()),
+						},
 					}, 0)
 					time.Sleep(interval / clients)
 					if time.Since(start) < callreport.Window+2*longSlot {
@@ -53,7 +56,9 @@ func TestSteadyCallsGiveAConstantRate(t *testing.T) {
 					}
 					points := paymentsOf(t, m)
 					if len(points) < 17 ||
-						slices.ContainsFunc(points, func(p api.CallPoint) bool { return math.Abs(p.Rate-clients) > 0.001 }) {
+						slices.ContainsFunc(points, func(p api.CallPoint) bool {
+							return math.Abs(p.Rate-clients) > 0.001
+						}) {
 						t.Fatalf("interval %s, %d other pairs: got %v, want 3 minutes or more of the rate %d",
 							interval, otherPairs, points, clients)
 					}
@@ -82,7 +87,9 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other, start := NewMonitor(singleNode{}), time.Now().UTC()
 		m := NewMonitor(twoNodes{other: other})
-		report := func(to *Monitor, from string, period registry.Duration, count, failed uint64, latency time.Duration) {
+		report := func(
+			to *Monitor, from string, period registry.Duration, count, failed uint64, latency time.Duration,
+		) {
 			to.Report("client", []api.CallReport{{
 				From: from, To: "payments", Period: period, Count: count, Failed: failed,
 				Latencies: []api.LatencyBucket{{UpTo: registry.Duration(latency), Count: count}},
@@ -118,7 +125,8 @@ func TestSeriesAddsUpNodesAndHasGaps(t *testing.T) {
 
 func TestSeriesNamesMissingNode(t *testing.T) {
 	m := NewMonitor(twoNodes{})
-	m.Report("client", []api.CallReport{{From: "web", To: "payments", Period: registry.Duration(callreport.Window), Count: 1}}, 0)
+	m.Report("client",
+		[]api.CallReport{{From: "web", To: "payments", Period: registry.Duration(callreport.Window), Count: 1}}, 0)
 	got := mustSeries(t, m, everyName, "payments")
 	if len(got.Services["payments"]) == 0 || !slices.Equal(got.MissingNodes, []string{"n2"}) {
 		t.Errorf("got %+v, want the points of n1, and n2 missing", got)
@@ -129,7 +137,9 @@ func TestSeriesWithTooManyCallersIsRefused(t *testing.T) {
 	m := NewMonitor(singleNode{})
 	for n := range maxSeriesSlots / 4 {
 		m.Report("client",
-			[]api.CallReport{{From: fmt.Sprint("c", n), To: "payments", Period: registry.Duration(callreport.Window), Count: 1}}, 100_000)
+			[]api.CallReport{
+				{From: fmt.Sprint("c", n), To: "payments", Period: registry.Duration(callreport.Window), Count: 1},
+			}, 100_000)
 	}
 	if got := mustSeries(t, m, everyName, "payments"); len(got.Services["payments"]) > 0 || len(got.MissingNodes) != 1 {
 		t.Errorf("got %+v, want no points, and the node missing", got)
@@ -152,7 +162,9 @@ func TestSeriesQueriesRunOneAtATime(t *testing.T) {
 func TestSeriesCorrectsTheClockOfANode(t *testing.T) {
 	now := time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
 	wrong := now.Add(time.Hour + time.Second)
-	got := points([]pairSeries{{Now: wrong, Slots: []slot{{sum{Count: 10}, now.Add(time.Hour - Step), now.Add(time.Hour)}}}}, now)
+	got := points([]pairSeries{
+		{Now: wrong, Slots: []slot{{sum{Count: 10}, now.Add(time.Hour - Step), now.Add(time.Hour)}}},
+	}, now)
 	if diff := cmp.Diff([]api.CallPoint{{Time: now.Add(-Step), Count: 10, Rate: 1}}, got); diff != "" {
 		t.Errorf("points (-want +got):\n%s", diff)
 	}

@@ -15,11 +15,13 @@ import (
 )
 
 const (
-	// A slot adds up the reports of a period. The first records of each kind get short slots, which take five times the memory.
+	// A slot adds up the reports of a period. The first records of each kind get short slots, which take five times the
+	// memory.
 	shortSlot, longSlot = Step, time.Minute
 	maxShortSlotRecords = 100
 
-	// The memory of a slot without its buckets, of a bucket, and of a record without its texts and slots; see package memlimit.
+	// The memory of a slot without its buckets, of a bucket, and of a record without its texts and slots; see package
+	// memlimit.
 	slotBytes   = 128
 	bucketBytes = 5
 	recordBytes = 320
@@ -76,8 +78,8 @@ type slot struct {
 	End   time.Time `json:"end"`
 }
 
-// parts divides the slot at the multiples of a length. It yields the multiple at or before each part, and the part. The calls
-// are shared in proportion to time, because a report does not say when they were made.
+// parts divides the slot at the multiples of a length. It yields the multiple at or before each part, and the part. The
+// calls are shared in proportion to time, because a report does not say when they were made.
 func (s *slot) parts(length time.Duration) iter.Seq2[time.Time, *slot] {
 	return func(yield func(time.Time, *slot) bool) {
 		for start := s.Begin.Truncate(length); start.Before(s.End); start = start.Add(length) {

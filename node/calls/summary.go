@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/api/callreport"
 )
 
-// reportsPerWindow is how often a client reports within a window, at least. On average, the calls of half an interval are not yet
-// reported. So a rate is at most 10% too low.
+// reportsPerWindow is how often a client reports within a window, at least. On average, the calls of half an interval
+// are not yet reported. So a rate is at most 10% too low.
 const reportsPerWindow = 5
 
 // total is the sum of a record within a window. It has ages instead of times, because the clocks of the nodes differ.
@@ -38,8 +38,8 @@ func (t *total) merge(other *total) {
 	t.Failing = t.Failing || other.Failing
 }
 
-// rate returns the calls per second in the time that the reports cover. The time after the last report counts only when the
-// next report is overdue, because the calls have stopped then.
+// rate returns the calls per second in the time that the reports cover. The time after the last report counts only when
+// the next report is overdue, because the calls have stopped then.
 func (t *total) rate(window time.Duration) float64 {
 	covered := t.Oldest - min(t.Newest, window/reportsPerWindow)
 	return t.Count / max(covered, callreport.MinPeriod).Seconds()
@@ -105,7 +105,8 @@ func summarize(q query, totals []*total, discoverable Discoverable) api.CallList
 	return list
 }
 
-// summarizeCaller merges the totals of one caller and one service. There are several while identities are being turned on.
+// summarizeCaller merges the totals of one caller and one service.
+// There are several while identities are being turned on.
 func summarizeCaller(parts []*total, window time.Duration) (api.CallSummary, *total) {
 	s, all := api.CallSummary{From: parts[0].Name, To: parts[0].Service}, &total{Newest: window}
 	var encrypted float64
@@ -128,7 +129,8 @@ func countResults(tries []*total) map[api.Result]uint64 {
 	return results
 }
 
-// maxVersions is how many versions a summary names. Those with the fewest tries are added up as [callreport.OtherVersions].
+// maxVersions is how many versions a summary names. Those with the fewest tries are added up as
+// [callreport.OtherVersions].
 const maxVersions = 20
 
 func summarizeVersions(tries []*total) []api.VersionTries {

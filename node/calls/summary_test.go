@@ -29,7 +29,9 @@ type caller struct {
 func (c *caller) call(times int, id, version string, status int) {
 	i := &registry.Instance{ID: id, Metadata: map[string]string{"version": version}}
 	for range times {
-		c.counter.AddTry("payments", traffic.Try{Outcome: traffic.OutcomeOfStatus(status), Instance: i, Latency: time.Duration(status) * time.Millisecond})
+		c.counter.AddTry("payments", traffic.Try{
+			Outcome: traffic.OutcomeOfStatus(status), Instance: i, Latency: time.Duration(status) * time.Millisecond,
+		})
 		c.counter.AddCall("payments", time.Millisecond, status >= 500)
 	}
 }
@@ -45,7 +47,8 @@ func (c *caller) run(d time.Duration) api.ServiceCalls {
 		}
 		c.monitor.Report("client", reports, 0)
 	}
-	return c.monitor.Calls(c.t.Context(), "", callreport.RecentWindow, func(_, id string) bool { return id != c.gone }).Services[0]
+	return c.monitor.Calls(c.t.Context(), "", callreport.RecentWindow,
+		func(_, id string) bool { return id != c.gone }).Services[0]
 }
 
 func TestSummaryOfAService(t *testing.T) {
@@ -66,7 +69,10 @@ func TestSummaryOfAService(t *testing.T) {
 			Results: results{"success": 15, "4xx": 1, "5xx": 4, "no_instance": 1},
 			Versions: []api.VersionTries{
 				{Version: "1.0", Tries: 15, Share: 0.75, P99: 220 * ms, Results: results{"success": 15}},
-				{Version: "2.0", Tries: 5, Share: 0.25, Failed: 0.8, P99: 560 * ms, Results: results{"4xx": 1, "5xx": 4}},
+				{
+					Version: "2.0", Tries: 5, Share: 0.25, Failed: 0.8, P99: 560 * ms,
+					Results: results{"4xx": 1, "5xx": 4},
+				},
 			},
 			Instances: []api.InstanceFailures{{ID: "p2", FailedTries: 4, Cause: "status 500"}},
 		}
@@ -109,14 +115,20 @@ func TestTotalsOfNodesAreMerged(t *testing.T) {
 	for age, cause := range []string{"timeout", "status 500"} {
 		totals = append(totals,
 			&total{key: key{Service: "a"}, sum: sum{Count: 1}},
-			&total{key: key{Service: "a", Name: "a1", Kind: kindInstance}, sum: sum{Failed: 2}, Cause: cause, Failing: age == 0, Newest: time.Duration(age)})
+			&total{
+				key: key{Service: "a", Name: "a1", Kind: kindInstance}, sum: sum{Failed: 2}, Cause: cause,
+				Failing: age == 0, Newest: time.Duration(age),
+			})
 	}
 	slices.Reverse(totals)
 	encoded, _ := json.Marshal(totals)
 	totals = nil
 	_ = json.Unmarshal(encoded, &totals)
-	got := summarize(query{Window: callreport.Window}, totals, func(_, _ string) bool { return true }).Services[0].Instances
-	if want := []api.InstanceFailures{{ID: "a1", FailedTries: 4, Cause: "timeout", Failing: true}}; !slices.Equal(got, want) {
+	got := summarize(query{Window: callreport.Window}, totals,
+		func(_, _ string) bool { return true }).Services[0].Instances
+	if want := []api.InstanceFailures{
+		{ID: "a1", FailedTries: 4, Cause: "timeout", Failing: true},
+	}; !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -137,7 +149,8 @@ func TestReportsOfManyVersionsStayValid(t *testing.T) {
 	}
 	m := NewMonitor(singleNode{})
 	m.Report("client", []api.CallReport{r}, 0)
-	if got := m.Calls(t.Context(), "", callreport.Window, func(_, _ string) bool { return true }).Services[0].Versions; len(got) != maxVersions {
+	if got := m.Calls(t.Context(), "", callreport.Window,
+		func(_, _ string) bool { return true }).Services[0].Versions; len(got) != maxVersions {
 		t.Errorf("the summary has %d versions, want %d", len(got), maxVersions)
 	}
 	requests := traffic.Requests(slices.Repeat([]api.CallReport{r}, 100))
@@ -155,7 +168,8 @@ func TestHistogramsAddUp(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var got histogram
 		var all []api.LatencyBucket
-		for _, buckets := range rapid.SliceOf(rapid.SliceOf(rapid.IntRange(0, callreport.NumBuckets-1))).Draw(t, "reports") {
+		for _, buckets := range rapid.SliceOf(rapid.SliceOf(rapid.IntRange(0, callreport.NumBuckets-1))).
+			Draw(t, "reports") {
 			var counts [callreport.NumBuckets]uint32
 			for _, bucket := range buckets {
 				counts[bucket]++

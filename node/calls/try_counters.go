@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/cluster/rpc"
 )
 
-// A rollout needs each try exactly once, for longer than a [callreport.Window]. So the records of tries also have running totals, which it subtracts.
+// A rollout needs each try exactly once, for longer than a [callreport.Window]. So the records of tries also have
+// running totals, which it subtracts.
 const callTryCounters rpc.Method[policyQuery, []api.TryCounter] = "traffic-try-counters"
 
 type policyQuery struct {

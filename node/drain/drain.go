@@ -1,8 +1,8 @@
 // Package drain tells when the clients of a cluster have stopped using an instance that was deregistered.
 //
-// A client that wants to be waited for opens an acknowledging watch and reports on request which index it has applied. Every node
-// keeps the [Watchers] that are connected to it. The node that got the deregistration asks all nodes for their progress, until
-// every client has acknowledged the index of the deregistration or the time is over.
+// A client that wants to be waited for opens an acknowledging watch and reports on request which index it has applied.
+// Every node keeps the [Watchers] that are connected to it. The node that got the deregistration asks all nodes for
+// their progress, until every client has acknowledged the index of the deregistration or the time is over.
 //
 // This package is part of the Muster server. It is not a stable API.
 package drain
@@ -29,8 +29,8 @@ const (
 	// maxWait limits how long a node waits for its watches before it responds. So an unreachable node is noticed.
 	maxWait = time.Second
 
-	// The pause between two rounds of requests grows from minPause to maxPause. The second round often completes the drain: it
-	// asks all nodes for the clients that one node has lost.
+	// The pause between two rounds of requests grows from minPause to maxPause. The second round often completes the
+	// drain: it asks all nodes for the clients that one node has lost.
 	minPause = 5 * time.Millisecond
 	maxPause = 100 * time.Millisecond
 
@@ -53,8 +53,8 @@ type Drainer struct {
 	waitForIndex func(ctx context.Context, index uint64) error
 }
 
-// New returns the drainer of a node. The function waitForIndex returns when this node has applied an index, or an error if ctx
-// ends before.
+// New returns the drainer of a node. The function waitForIndex returns when this node has applied an index, or an error
+// if ctx ends before.
 func New(cluster Cluster, watchers *Watchers, waitForIndex func(ctx context.Context, index uint64) error) *Drainer {
 	return &Drainer{cluster: cluster, watchers: watchers, waitForIndex: waitForIndex}
 }
@@ -78,8 +78,8 @@ type nodeStatus struct {
 
 func (s *nodeStatus) complete() bool { return s.responded && s.progress.complete() }
 
-// Drain waits until all acknowledging watches of some services, on all nodes, have acknowledged an index. It returns the result
-// after the timeout or when ctx ends, too.
+// Drain waits until all acknowledging watches of some services, on all nodes, have acknowledged an index. It returns
+// the result after the timeout or when ctx ends, too.
 func (d *Drainer) Drain(ctx context.Context, services []string, index uint64, timeout time.Duration) api.DrainResult {
 	deadline := time.Now().Add(timeout)
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(responseTimeout))

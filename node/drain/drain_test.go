@@ -106,8 +106,8 @@ func (c *testCluster) add(id, name string) *Watch {
 	return add(c.T, c.drainers[id].watchers, name, "payments")
 }
 
-// wantDrained drains index 7 of payments through n1, and checks the result and the time that it takes, give or take some
-// calls.
+// wantDrained drains index 7 of payments through n1, and checks the result and the time that it takes, give or take
+// some calls.
 func (c *testCluster) wantDrained(timeout, took time.Duration, confirmed int, unconfirmed ...string) {
 	c.Helper()
 	c.wantDrainedAt(c.Context(), 7, timeout, took, confirmed, unconfirmed...)
@@ -139,7 +139,9 @@ func TestDrainWithoutWatchesAsksEachNodeOnce(t *testing.T) {
 
 func TestDrainEndsWithTheLastAcknowledgement(t *testing.T) {
 	testWithCluster(t, func(c *testCluster) {
-		for id, delay := range map[string]time.Duration{"R1": 500 * time.Millisecond, "R2": 900 * time.Millisecond, "R3": 0} {
+		for id, delay := range map[string]time.Duration{
+			"R1": 500 * time.Millisecond, "R2": 900 * time.Millisecond, "R3": 0,
+		} {
 			w := c.add(id, "on "+id)
 			go func() {
 				<-w.Notify()
@@ -206,7 +208,8 @@ func TestDrainWithUnreachableNode(t *testing.T) {
 		drained := c.drainers["R1"].Drain(c.Context(), []string{"payments"}, 7, 5*time.Second)
 		took := time.Since(start)
 		if drained.Confirmed != 2 || len(drained.Unconfirmed) > 0 || took > 2*time.Second+maxWait+responseTimeout {
-			t.Errorf("after %s: %+v; want both confirmed within %s", took, drained, 2*time.Second+maxWait+responseTimeout)
+			t.Errorf("after %s: %+v; want both confirmed within %s", took, drained,
+				2*time.Second+maxWait+responseTimeout)
 		}
 	})
 }
@@ -225,7 +228,9 @@ func TestDrainWaitsUntilNodesHaveAppliedTheIndex(t *testing.T) {
 			acknowledge(t, c.add(id, "on "+id), 8)
 		}
 		c.wantDrainedAt(c.Context(), 8, 300*time.Millisecond, 300*time.Millisecond, 0, "node:n1", "node:n2", "node:n3")
-		for id, delay := range map[string]time.Duration{"R1": 800 * time.Millisecond, "R2": 400 * time.Millisecond, "R3": 0} {
+		for id, delay := range map[string]time.Duration{
+			"R1": 800 * time.Millisecond, "R2": 400 * time.Millisecond, "R3": 0,
+		} {
 			time.AfterFunc(delay, func() { c.apply(id, 8) })
 		}
 		c.wantDrainedAt(c.Context(), 8, 3*time.Second, 800*time.Millisecond, 2)

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// Retention is how long a lost watch is remembered. Its client may act on old data until then. Later it has either resumed
-	// the watch or knows that its data is old.
+	// Retention is how long a lost watch is remembered. Its client may act on old data until then. Later it has either
+	// resumed the watch or knows that its data is old.
 	Retention = 30 * time.Second
 
 	// NodePrefix marks the names of nodes in [api.DrainResult]. No watch may have such a name.
@@ -30,16 +30,17 @@ const (
 	// cleanInterval is how often expired entries are removed.
 	cleanInterval = time.Second
 
-	// ownerSeparator joins the owner and the name of a watch. So a client can't acknowledge for another client by using its name.
+	// ownerSeparator joins the owner and the name of a watch.
+	// So a client can't acknowledge for another client by using its name.
 	ownerSeparator = "\n"
 
 	// allServices stands for a watch of all services. No service has this name.
 	allServices = ""
 )
 
-// Watchers are the watches of one node whose clients acknowledge what they have applied. It also remembers lost watches for
-// a while: those that ended without [Watchers.Remove], for example because the connection was lost. All methods are safe for
-// concurrent use.
+// Watchers are the watches of one node whose clients acknowledge what they have applied. It also remembers lost watches
+// for a while: those that ended without [Watchers.Remove], for example because the connection was lost. All methods are
+// safe for concurrent use.
 type Watchers struct {
 	started time.Time
 	waiting atomic.Int64 // drains
@@ -82,8 +83,9 @@ func NewWatchers(started time.Time) *Watchers {
 }
 
 // Add adds a watch of some services, or of all if none is given. The client uses the same name on every node. Call Add
-// before reading the first state for the client, so that no drain misses the watch. The error is a [registry.InvalidError]
-// for a bad name. Only the owner can acknowledge or remove the watch; it is "" in an insecure cluster.
+// before reading the first state for the client, so that no drain misses the watch. The error is a
+// [registry.InvalidError] for a bad name. Only the owner can acknowledge or remove the watch; it is "" in an insecure
+// cluster.
 func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) {
 	if err := validateName(name); err != nil {
 		return nil, err
@@ -133,8 +135,9 @@ func validateName(name string) error {
 	return &registry.InvalidError{Field: "ack", Reason: reason}
 }
 
-// Acknowledge records that the client of a watch has applied everything up to an index. Late and repeated calls do no harm.
-// The error is [api.ErrWatchNotFound], [api.ErrForbidden], or [fault.ErrConflict] if the client was not sent this index.
+// Acknowledge records that the client of a watch has applied everything up to an index. Late and repeated calls do no
+// harm. The error is [api.ErrWatchNotFound], [api.ErrForbidden], or [fault.ErrConflict] if the client was not sent this
+// index.
 func (ws *Watchers) Acknowledge(owner, id string, index uint64) error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -152,8 +155,8 @@ func (ws *Watchers) Acknowledge(owner, id string, index uint64) error {
 	return nil
 }
 
-// Remove ends a watch at the request of its client, which does not use the data any more. No drain waits for it, or for lost
-// watches with its name on this node. The error is [api.ErrWatchNotFound] or [api.ErrForbidden].
+// Remove ends a watch at the request of its client, which does not use the data any more. No drain waits for it, or for
+// lost watches with its name on this node. The error is [api.ErrWatchNotFound] or [api.ErrForbidden].
 func (ws *Watchers) Remove(owner, id string) error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -202,20 +205,21 @@ func (ws *Watchers) removeIfEmpty(service string) {
 // ID returns the ID for [Watchers.Acknowledge]. It can't be guessed.
 func (w *Watch) ID() string { return w.id }
 
-// Sent records that the client is sent everything up to an index. Call it just before writing the event: the acknowledgement
-// may arrive before the write returns.
+// Sent records that the client is sent everything up to an index. Call it just before writing the event: the
+// acknowledgement may arrive before the write returns.
 func (w *Watch) Sent(index uint64) {
 	w.watchers.mu.Lock()
 	defer w.watchers.mu.Unlock()
 	w.sent = index
 }
 
-// Notify receives a value when a drain needs an acknowledgement. Send the client the newest state immediately, and a bookmark that
-// asks for one. Clients may acknowledge without being asked, but that costs a request for each change and each client.
+// Notify receives a value when a drain needs an acknowledgement. Send the client the newest state immediately, and a
+// bookmark that asks for one. Clients may acknowledge without being asked, but that costs a request for each change and
+// each client.
 func (w *Watch) Notify() <-chan struct{} { return w.notify }
 
-// Close ends the watch because its connection was lost, and reports whether it is now remembered. It does nothing after the first
-// call or after [Watchers.Remove].
+// Close ends the watch because its connection was lost, and reports whether it is now remembered. It does nothing after
+// the first call or after [Watchers.Remove].
 func (w *Watch) Close() (remembered bool) {
 	ws := w.watchers
 	ws.mu.Lock()
@@ -250,7 +254,8 @@ func (w *Watch) signal() {
 	}
 }
 
-// watchProgress tells which watches of some services have acknowledged an index, on one node. Names are sorted and unique.
+// watchProgress tells which watches of some services have acknowledged an index, on one node.
+// Names are sorted and unique.
 type watchProgress struct {
 	Acknowledged int      `json:"acknowledged"`      // number of watches that have acknowledged the index
 	Pending      []string `json:"pending,omitempty"` // names of the other open watches
@@ -263,8 +268,9 @@ type watchProgress struct {
 
 func (p watchProgress) complete() bool { return len(p.Pending)+len(p.Lost) == 0 && !p.JustStarted }
 
-// progress waits until all open watches of some services have acknowledged an index or have ended, or until ctx ends. Then it
-// returns the progress. The node must have applied the index. The names are those of watches that were lost on other nodes.
+// progress waits until all open watches of some services have acknowledged an index or have ended, or until ctx ends.
+// Then it returns the progress. The node must have applied the index. The names are those of watches that were lost on
+// other nodes.
 func (ws *Watchers) progress(ctx context.Context, services []string, index uint64, names []string) watchProgress {
 	ws.waiting.Add(1)
 	defer ws.waiting.Add(-1)
@@ -319,8 +325,8 @@ func (ws *Watchers) watching(services []string) (found []*serviceWatches) {
 	return found
 }
 
-// request returns the open watches of some services that have not acknowledged an index, and asks each of them once to do so.
-// Later watches start from a state that includes the index.
+// request returns the open watches of some services that have not acknowledged an index, and asks each of them once to
+// do so. Later watches start from a state that includes the index.
 func (ws *Watchers) request(services []string, index uint64) (pending []*Watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -139,7 +139,8 @@ func TestFoundNames(t *testing.T) {
 	lost.Close()
 	acknowledge(t, add(t, ws, "other service", "orders"), 7)
 	add(t, ws, "pending", "payments")
-	wantProgress(t, ws, 7, watchProgress{Acknowledged: 2, Pending: []string{"pending"}, Found: []string{"open", "lost"}},
+	wantProgress(t, ws, 7,
+		watchProgress{Acknowledged: 2, Pending: []string{"pending"}, Found: []string{"open", "lost"}},
 		"open", "lost", "other service", "pending", "unknown")
 }
 
@@ -280,7 +281,8 @@ func TestConcurrentAcknowledgements(t *testing.T) {
 	var drains, clients sync.WaitGroup
 	for index := range uint64(20) {
 		drains.Go(func() {
-			if p := ws.progress(t.Context(), []string{"payments"}, index+1, nil); !p.complete() || p.Acknowledged != len(watches) {
+			if p := ws.progress(t.Context(), []string{"payments"}, index+1, nil); !p.complete() ||
+				p.Acknowledged != len(watches) {
 				t.Errorf("index %d: %+v; want a complete progress with %d acknowledgements", index+1, p, len(watches))
 			}
 		})

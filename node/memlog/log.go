@@ -1,5 +1,6 @@
-// Package memlog is a replicated log in memory, for tests. Its members are real nodes with real state machines. Only Raft, the
-// network and the disks are missing: an entry is committed immediately, and a test chooses the leader. It works in testing/synctest.
+// Package memlog is a replicated log in memory, for tests. Its members are real nodes with real state machines. Only
+// Raft, the network and the disks are missing: an entry is committed immediately, and a test chooses the leader. It
+// works in testing/synctest.
 //
 // This package is part of the Muster server. It is not a stable API.
 package memlog
@@ -41,8 +42,8 @@ type Log struct {
 // New returns an empty log without members. The caller must close it.
 func New(clusterID string) *Log { return &Log{clusterID: clusterID, term: 1} }
 
-// Join starts a node that has applied the whole log. The first node is the leader. The URL is where the caller serves the API of
-// the node. Options can change the configuration, for example to wrap [node.Config.Log] with a fault.
+// Join starts a node that has applied the whole log. The first node is the leader. The URL is where the caller serves
+// the API of the node. Options can change the configuration, for example to wrap [node.Config.Log] with a fault.
 func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
 	m := &Member{log: l, name: name, url: url, elected: make(chan struct{}, 1)}
 	m.Machine = fsm.NewMachine(store.NewState(), m.ClusterID)
@@ -64,8 +65,8 @@ func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
 	return m
 }
 
-// SetLeader begins a new term with a leader, or without one if the member is nil. Without a leader, writes, heartbeats and
-// linearizable reads fail immediately with [fault.ErrNoLeader].
+// SetLeader begins a new term with a leader, or without one if the member is nil. Without a leader, writes, heartbeats
+// and linearizable reads fail immediately with [fault.ErrNoLeader].
 func (l *Log) SetLeader(m *Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -37,7 +37,8 @@ func TestLongQueueDoesNotDelayOtherClients(t *testing.T) {
 			}
 			start := time.Now()
 			if err := l.Do(t.Context(), client(-1), 1, time.Minute, nothing); err != nil || time.Since(start) != want {
-				t.Errorf("behind %d busy clients: %v after %s, want success after %s", busy, err, time.Since(start), want)
+				t.Errorf("behind %d busy clients: %v after %s, want success after %s", busy, err,
+					time.Since(start), want)
 			}
 			if running.Wait(); len(l.clients) != 0 {
 				t.Errorf("the limit remembers %d clients without work", len(l.clients))
@@ -61,8 +62,10 @@ func TestWaitInTheQueueEnds(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		if err := l.Do(ctx, client(1), 1, time.Hour, nothing); !errors.Is(err, context.DeadlineExceeded) || l.Refusals() != 2 {
-			t.Errorf("after the caller has left: %v and %d refusals, want the error of the context and 2", err, l.Refusals())
+		if err := l.Do(ctx, client(1), 1, time.Hour, nothing); !errors.Is(err, context.DeadlineExceeded) ||
+			l.Refusals() != 2 {
+			t.Errorf("after the caller has left: %v and %d refusals, want the error of the context and 2", err,
+				l.Refusals())
 		}
 		if err := l.Do(t.Context(), client(3), 1_000, time.Hour, nothing); err != nil {
 			t.Errorf("work above the limit of a client: %v, want success", err)

@@ -12,34 +12,38 @@ import (
 )
 
 const (
-	// Connections use the queue of their address, or that of the node, if it has more than this many. That costs CPU time, so cheaper
-	// work has a higher threshold.
+	// Connections use the queue of their address, or that of the node, if it has more than this many. That costs CPU
+	// time, so cheaper work has a higher threshold.
 	fewConnections  = 32    // for a first request, and for large writes
 	someConnections = 256   // for later requests
 	manyConnections = 2_048 // for small writes, such as the events of all watches of a service
 
-	// nodeSlots is the size of the queue of the node, for each core. A slot admits one request while all other goroutines run once. That
-	// takes long under a flood, so few slots would delay the heartbeats of other clients. scripts/long.sh flood measures this.
+	// nodeSlots is the size of the queue of the node, for each core. A slot admits one request while all other
+	// goroutines run once. That takes long under a flood, so few slots would delay the heartbeats of other clients.
+	// scripts/long.sh flood measures this.
 	nodeSlots = 32
 
 	// smallWrite is the size in bytes up to which a write is small.
 	smallWrite = 2 << 10
 
-	// maxHandshakeWait is how long a TLS handshake may wait behind others. That leaves time to finish it before the front end or the
-	// client gives up. With a longer queue, the node would compute only handshakes that come too late.
+	// maxHandshakeWait is how long a TLS handshake may wait behind others. That leaves time to finish it before the
+	// front end or the client gives up. With a longer queue, the node would compute only handshakes that come too late.
 	maxHandshakeWait = 2 * time.Second
 
-	// maxHandshakeDelay is how long the next handshake lets requests go first. So a busy node still accepts new clients.
+	// maxHandshakeDelay is how long the next handshake lets requests go first.
+	// So a busy node still accepts new clients.
 	maxHandshakeDelay = 5 * time.Millisecond
 )
 
 // queue is where connections wait for the CPUs.
 //
-// Go's scheduler is fair to goroutines, not to clients: if thousands of connections have data, Raft waits behind all of them and misses
-// its timeouts. So connections wait outside the scheduler, and only a few enter it at a time. On an idle node, nothing waits.
+// Go's scheduler is fair to goroutines, not to clients: if thousands of connections have data, Raft waits behind all of
+// them and misses its timeouts. So connections wait outside the scheduler, and only a few enter it at a time. On an
+// idle node, nothing waits.
 //
-// A connection first waits in a queue of its address, and keeps that slot while it waits in a queue of the node. So one client can't
-// fill the queues of the node. TLS handshakes have queues of their own, because each costs as much as several requests.
+// A connection first waits in a queue of its address, and keeps that slot while it waits in a queue of the node. So one
+// client can't fill the queues of the node. TLS handshakes have queues of their own, because each costs as much as
+// several requests.
 type queue struct {
 	connections atomic.Int64 // that are open
 	slots       chan struct{}
@@ -69,7 +73,8 @@ func (q *queue) pass(ctx context.Context) {
 
 // wait passes the queues of the address and of the node, each if it has more connections than a threshold.
 //
-// The connections of the busiest address do not count for other addresses. Its own queue limits them, so its flood is no reason to wait.
+// The connections of the busiest address do not count for other addresses.
+// Its own queue limits them, so its flood is no reason to wait.
 func (c *Conn) wait(threshold int64) {
 	if c.address.connections.Load() > threshold && c.address.acquire(c.ctx) {
 		c.all.node.pass(c.ctx)
@@ -81,9 +86,11 @@ func (c *Conn) wait(threshold int64) {
 
 var errHandshakeWait = fmt.Errorf("%w: limit handshakes: the TLS handshake has waited %s behind others", fault.ErrOverloaded, maxHandshakeWait)
 
-// BeforeHandshake waits until the node may compute a TLS handshake. After an error, the front end must close the connection.
+// BeforeHandshake waits until the node may compute a TLS handshake.
+// After an error, the front end must close the connection.
 //
-// The connection keeps its slot until the next call of Read, Write or Close. The caller must not wait for anything else meanwhile.
+// The connection keeps its slot until the next call of Read, Write or Close.
+// The caller must not wait for anything else meanwhile.
 func (c *Conn) BeforeHandshake() error {
 	waiting, cancel := context.WithTimeout(c.ctx, maxHandshakeWait)
 	defer cancel()
@@ -111,8 +118,8 @@ func (c *Conn) endHandshake() {
 	}
 }
 
-// BeforeWrite waits until bytes may be sent. The front end calls it for a response or events, before it copies or encrypts them. So
-// waiting connections hold no buffers.
+// BeforeWrite waits until bytes may be sent. The front end calls it for a response or events, before it copies or
+// encrypts them. So waiting connections hold no buffers.
 func (c *Conn) BeforeWrite(bytes int) {
 	if bytes > smallWrite {
 		c.wait(fewConnections)

@@ -108,11 +108,13 @@ func TestHandshakesDelayOnlyOtherHandshakes(t *testing.T) {
 		first, _ := connect(cs, "127.0.0.1")
 		second, _ := connect(cs, "127.0.0.1")
 		other, _ := connect(cs, "127.0.0.2")
-		firstResult, secondResult, otherResult := start(first.BeforeHandshake), start(second.BeforeHandshake), start(other.BeforeHandshake)
+		firstResult, secondResult, otherResult := start(first.BeforeHandshake), start(second.BeforeHandshake),
+			start(other.BeforeHandshake)
 		if connected, _ := connect(cs, "127.0.0.1"); len(firstResult) > 0 || len(startRead(connected)) == 0 {
 			t.Fatal("want that handshakes wait, and a request does not")
 		}
-		if closed, _ := connect(cs, "127.0.0.3"); closed.Close() != nil || closed.BeforeHandshake() == nil || cs.LateHandshakes() > 0 {
+		if closed, _ := connect(cs, "127.0.0.3"); closed.Close() != nil || closed.BeforeHandshake() == nil ||
+			cs.LateHandshakes() > 0 {
 			t.Error("want that the handshake of a closed connection fails, and does not count as late")
 		}
 		cs.handshakes.release()
@@ -120,7 +122,8 @@ func TestHandshakesDelayOnlyOtherHandshakes(t *testing.T) {
 			t.Errorf("got %v, want that the addresses alternate", err)
 		}
 		if err := <-secondResult; err == nil || time.Since(began) != maxHandshakeWait || cs.LateHandshakes() != 1 {
-			t.Errorf("got %v after %s, with %d refusals; want one after %s", err, time.Since(began), cs.LateHandshakes(), maxHandshakeWait)
+			t.Errorf("got %v after %s, with %d refusals; want one after %s", err, time.Since(began),
+				cs.LateHandshakes(), maxHandshakeWait)
 		}
 	})
 }
@@ -148,7 +151,8 @@ func TestConnectionsOfManyAddressesAreQueued(t *testing.T) {
 			t.Error("a pipelined request does not wait for a slot of the node")
 		}
 		began := time.Now()
-		if next, _ := connect(cs, "127.0.0.2"); next.BeforeHandshake() != nil || time.Since(began) != maxHandshakeDelay {
+		if next, _ := connect(cs, "127.0.0.2"); next.BeforeHandshake() != nil ||
+			time.Since(began) != maxHandshakeDelay {
 			t.Errorf("a handshake has waited %s for the requests, want %s", time.Since(began), maxHandshakeDelay)
 		}
 		cs.node.release()

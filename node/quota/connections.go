@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// minIdle is how long a connection must be idle to be closed regardless of its client. A new one has no request yet.
+	// minIdle is how long a connection must be idle to be closed regardless of its client.
+	// A new one has no request yet.
 	minIdle = 2 * time.Second
 
 	// One in closeOneIn connections is closed in one batch, because the choice must sort all of them.
@@ -29,15 +30,17 @@ const (
 	// the usual headers.
 	freeHeader = 3 << 10
 
-	// Clients count as reconnecting for reconnectTime when the open connections first reach a multiple of peakStep. That applies only
-	// in the startPeriod of a node, so that a flood of connections can't keep stopped instances healthy later.
+	// Clients count as reconnecting for reconnectTime when the open connections first reach a multiple of peakStep.
+	// That applies only in the startPeriod of a node, so that a flood of connections can't keep stopped instances
+	// healthy later.
 	peakStep      = 256
 	reconnectTime = 30 * time.Second
 	startPeriod   = 2 * time.Minute
 )
 
-// Connections limits the open connections of a node. If there are too many, it closes those that have been idle for the longest
-// time, and then those of the address that has most. It also lets them wait for the CPUs in a [queue]. It is safe for concurrent use.
+// Connections limits the open connections of a node. If there are too many, it closes those that have been idle for the
+// longest time, and then those of the address that has most. It also lets them wait for the CPUs in a [queue]. It is
+// safe for concurrent use.
 type Connections struct {
 	limit   int
 	memory  *Memory
@@ -65,7 +68,8 @@ type address struct {
 	handshakes *queue
 }
 
-// NewConnections returns a limit for a number of connections. Long headers count in the memory quota until [Conn.Admitted].
+// NewConnections returns a limit for a number of connections.
+// Long headers count in the memory quota until [Conn.Admitted].
 func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 	return &Connections{
 		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
@@ -80,8 +84,9 @@ func (cs *Connections) Refusals() uint64 { return cs.closed.Load() }
 // LateHandshakes returns how many TLS handshakes were refused because they had waited too long behind others.
 func (cs *Connections) LateHandshakes() uint64 { return cs.lateHandshakes.Load() }
 
-// Reconnecting reports whether the node has just started, and its open connections still grow. That happens when many clients
-// return after an outage. They can need longer than a TTL, so a missing heartbeat does not mean that an instance has stopped.
+// Reconnecting reports whether the node has just started, and its open connections still grow. That happens when many
+// clients return after an outage. They can need longer than a TTL, so a missing heartbeat does not mean that an
+// instance has stopped.
 func (cs *Connections) Reconnecting() bool {
 	if time.Since(cs.started) >= startPeriod {
 		return false
@@ -210,11 +215,12 @@ type Conn struct {
 	header   Reservation
 }
 
-// Context returns a context that ends when the connection is closed. The front end must use it for the requests of the connection.
-// A closed connection no longer counts, so a request that continued would escape the limit.
+// Context returns a context that ends when the connection is closed. The front end must use it for the requests of the
+// connection. A closed connection no longer counts, so a request that continued would escape the limit.
 func (c *Conn) Context() context.Context { return c.ctx }
 
-// SetIdle tells whether the connection waits for a request. It is no longer idle when the headers of a request are complete.
+// SetIdle tells whether the connection waits for a request.
+// It is no longer idle when the headers of a request are complete.
 func (c *Conn) SetIdle(idle bool) {
 	c.used.Store(true)
 	c.mu.Lock()
@@ -229,8 +235,8 @@ func (c *Conn) SetIdle(idle bool) {
 	}
 }
 
-// Admitted tells that the headers of the current request now count for its client. Otherwise they count for the address of the
-// connection until it is idle again.
+// Admitted tells that the headers of the current request now count for its client. Otherwise they count for the address
+// of the connection until it is idle again.
 func (c *Conn) Admitted() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -285,7 +291,8 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
-// CloseWrite closes the sending side. net/http uses it so that a client gets the response to a request that is too large.
+// CloseWrite closes the sending side. net/http uses it so that a client gets the response to a request that is too
+// large.
 func (c *Conn) CloseWrite() error {
 	if conn, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return conn.CloseWrite()

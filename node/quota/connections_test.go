@@ -64,11 +64,14 @@ func TestWhichConnectionIsClosed(t *testing.T) {
 				conn.SetIdle(letter >= 'a')
 				fakes = append(fakes, fake)
 			}
-			if got := slices.IndexFunc(fakes, func(c *fakeConn) bool { return c.closed }); got != want || len(cs.open) != 4 {
-				t.Errorf("%s: connection %d was closed and %d are open, want %d and 4", connections, got, len(cs.open), want)
+			if got := slices.IndexFunc(fakes, func(c *fakeConn) bool { return c.closed }); got != want ||
+				len(cs.open) != 4 {
+				t.Errorf("%s: connection %d was closed and %d are open, want %d and 4", connections, got,
+					len(cs.open), want)
 			}
 			if cs.Refusals() != 1 || !strings.Contains(log.String(), "ulimit") {
-				t.Errorf("%s: %d refusals and the log %q, want 1 and a warning", connections, cs.Refusals(), log.String())
+				t.Errorf("%s: %d refusals and the log %q, want 1 and a warning", connections, cs.Refusals(),
+					log.String())
 			}
 		})
 	}

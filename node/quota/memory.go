@@ -17,12 +17,12 @@ type Client struct {
 	Credential string // names the token or the certificate; "" without one
 }
 
-// Memory is a quota for the bytes that clients reserve. A client must leave at least as much free as it has reserved. So one client gets
-// half of the capacity, and the heaviest user is refused first. Reservations are never revoked. This is the dynamic threshold of Choudhury
-// and Hahne (IEEE/ACM Transactions on Networking, 1998).
+// Memory is a quota for the bytes that clients reserve. A client must leave at least as much free as it has reserved.
+// So one client gets half of the capacity, and the heaviest user is refused first. Reservations are never revoked. This
+// is the dynamic threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking, 1998).
 //
-// A single response can exceed that half. So a client that has reserved little else may grow one reservation to most of the capacity,
-// unless the other reservations already exceed the capacity. A Memory is safe for concurrent use.
+// A single response can exceed that half. So a client that has reserved little else may grow one reservation to most of
+// the capacity, unless the other reservations already exceed the capacity. A Memory is safe for concurrent use.
 type Memory struct {
 	Name string // the limit's name, for errors and metrics
 
@@ -77,8 +77,8 @@ func (a *account) release(r *Reservation) {
 	}
 }
 
-// NewMemory returns a memory quota with a name. The capacity in bytes may change. The first exempt bytes of each reservation do not
-// count, so that small reservations take no lock.
+// NewMemory returns a memory quota with a name. The capacity in bytes may change. The first exempt bytes of each
+// reservation do not count, so that small reservations take no lock.
 func NewMemory(name string, capacity func() int, exempt int) *Memory {
 	return &Memory{Name: name, capacity: capacity, exempt: exempt, clients: map[Client]account{}}
 }
@@ -106,12 +106,13 @@ type Reservation struct {
 // NewReservation returns an empty reservation for a client.
 func (m *Memory) NewReservation(c Client) Reservation { return Reservation{memory: m, client: c} }
 
-// Add adds bytes to the reservation. The error is [api.ErrRateLimited] if the client would reserve too much, and [fault.ErrOverloaded] if
-// other clients have used up the quota. After an error the reservation is unchanged.
+// Add adds bytes to the reservation. The error is [api.ErrRateLimited] if the client would reserve too much, and
+// [fault.ErrOverloaded] if other clients have used up the quota. After an error the reservation is unchanged.
 func (r *Reservation) Add(bytes int) error { return r.AddShared(nil, bytes) }
 
-// AddShared is like [Reservation.Add] for a buffer that other reservations may share. The buffer counts once in the total, and once for
-// each client. A pointer identifies the buffer. The reservation keeps the pointer until it is released.
+// AddShared is like [Reservation.Add] for a buffer that other reservations may share. The buffer counts once in the
+// total, and once for each client. A pointer identifies the buffer. The reservation keeps the pointer until it is
+// released.
 func (r *Reservation) AddShared(buffer any, bytes int) error {
 	m := r.memory
 	if r.exempt+bytes <= m.exempt {

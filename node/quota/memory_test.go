@@ -60,7 +60,9 @@ func TestClientMayReserveOneLargeResponse(t *testing.T) {
 func TestOneClientNeverLocksOutAnother(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newMemory()
-		reservations := []Reservation{m.NewReservation(client(1)), m.NewReservation(client(1)), m.NewReservation(client(1))}
+		reservations := []Reservation{
+			m.NewReservation(client(1)), m.NewReservation(client(1)), m.NewReservation(client(1)),
+		}
 		for _, bytes := range rapid.SliceOf(rapid.IntRange(1, capacity)).Draw(t, "bytes") {
 			_ = reservations[bytes%len(reservations)].Add(bytes)
 		}
@@ -95,7 +97,8 @@ func TestMemoryCountsReservations(t *testing.T) {
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"share": func(t *rapid.T) {
-				_ = reservation(t).AddShared(rapid.SampledFrom(buffers).Draw(t, "buffer"), rapid.IntRange(0, capacity).Draw(t, "bytes"))
+				_ = reservation(t).AddShared(rapid.SampledFrom(buffers).Draw(t, "buffer"),
+					rapid.IntRange(0, capacity).Draw(t, "bytes"))
 			},
 			"release": func(t *rapid.T) { reservation(t).Release() },
 			"": func(t *rapid.T) {

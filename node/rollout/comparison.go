@@ -17,20 +17,23 @@ const (
 	// windowTries is how many tries both groups need in a window.
 	windowTries = 20
 
-	// A version fails more than the rest if the difference is at least minExcess, and chance explains it with less than rollbackChance.
-	// With less than waitChance, the step waits for more tries.
+	// A version fails more than the rest if the difference is at least minExcess, and chance explains it with less than
+	// rollbackChance. With less than waitChance, the step waits for more tries.
 	minExcess      = 0.01
 	rollbackChance = 1e-4
 	waitChance     = 0.05
 
-	// A burst of failures can hit any instance. So a rollback ignores the worse half of the windows, within these limits.
+	// A burst of failures can hit any instance. So a rollback ignores the worse half of the windows, within these
+	// limits.
 	minIgnoredWindows, maxIgnoredWindows = 4, 8
 
-	// A version is broken if it fails brokenExcess more than the rest in brokenReadings in a row; see [comparison.broken].
+	// A version is broken if it fails brokenExcess more than the rest in brokenReadings in a row; see
+	// [comparison.broken].
 	brokenExcess   = 0.5
 	brokenReadings = 3
 
-	// A version is slow if it takes more than slowFactor times as long as the rest, and at least minSlowdown more, in slowWindows in a row.
+	// A version is slow if it takes more than slowFactor times as long as the rest, and at least minSlowdown more, in
+	// slowWindows in a row.
 	slowFactor  = 2
 	minSlowdown = registry.Duration(5 * time.Millisecond)
 	slowWindows = 6
@@ -103,19 +106,23 @@ func (g *groups) fewestTries() float64 { return min(g.version.count, g.rest.coun
 
 func (g *groups) excessFailures() float64 { return g.version.failedShare() - g.rest.failedShare() }
 
-// failsMore reports whether the version fails more than the rest, and chance explains that with less than a probability. If both were
-// equally good, the version's part of all failures would be binomial, with its share of the tries.
+// failsMore reports whether the version fails more than the rest, and chance explains that with less than a
+// probability. If both were equally good, the version's part of all failures would be binomial, with its share of the
+// tries.
 func (g *groups) failsMore(chance float64) bool {
 	return g.rest.count > 0 && g.excessFailures() >= minExcess &&
-		binomialTail(g.version.failed, g.version.failed+g.rest.failed, g.version.count/(g.version.count+g.rest.count)) < chance
+		binomialTail(g.version.failed, g.version.failed+g.rest.failed,
+			g.version.count/(g.version.count+g.rest.count)) < chance
 }
 
 func (g *groups) failures() string {
-	return fmt.Sprintf("%.0f of its last %.0f calls have failed (%s), and %.0f of the rest's %.0f (%s)", g.version.failed, g.version.count,
+	return fmt.Sprintf("%.0f of its last %.0f calls have failed (%s), and %.0f of the rest's %.0f (%s)",
+		g.version.failed, g.version.count,
 		api.Percent(g.version.failedShare()), g.rest.failed, g.rest.count, api.Percent(g.rest.failedShare()))
 }
 
-// binomialTail returns the probability of at least k hits in n trials that each hit with the probability p. k must be above n times p.
+// binomialTail returns the probability of at least k hits in n trials that each hit with the probability p.
+// k must be above n times p.
 func binomialTail(k, n, p float64) (sum float64) {
 	logFactorial := func(x float64) float64 {
 		result, _ := math.Lgamma(x + 1)
@@ -152,8 +159,8 @@ type comparison struct {
 	open    groups   // the tries after them
 	slow    int      // how many of the last windows were slow
 
-	// broken has the last readings in which the version has failed most of its tries. That opens the circuit breakers of its callers.
-	// Then it gets so few tries that it completes no window, and its total hardly changes.
+	// broken has the last readings in which the version has failed most of its tries. That opens the circuit breakers
+	// of its callers. Then it gets so few tries that it completes no window, and its total hardly changes.
 	broken []groups
 }
 
@@ -217,7 +224,8 @@ func (c *comparison) reasonToWait() string {
 // counters remembers the last figures of the nodes' counters, by ID.
 type counters map[string]tries
 
-// newTries returns what the counters have gained since they were last seen. So no try counts twice, even if a node misses a reading.
+// newTries returns what the counters have gained since they were last seen.
+// So no try counts twice, even if a node misses a reading.
 func (seen counters) newTries(version string, now []api.TryCounter) (gained groups) {
 	for _, counter := range now {
 		all := tries{count: float64(counter.Count), latencies: map[registry.Duration]float64{}}

@@ -1,5 +1,6 @@
-// Package rollout moves the calls of a service to a new version in steps, and takes them back if the version fails more or is slower than
-// the rest. It runs in the command line and not in the nodes. Its only state is the split in the policy of the service.
+// Package rollout moves the calls of a service to a new version in steps, and takes them back if the version fails more
+// or is slower than the rest. It runs in the command line and not in the nodes. Its only state is the split in the
+// policy of the service.
 package rollout
 
 import (
@@ -45,7 +46,10 @@ type Config struct {
 
 // DefaultConfig returns the default steps and times.
 func DefaultConfig() Config {
-	return Config{Steps: []float64{5, 25, 50}, StepTime: time.Minute, MinCalls: 200, MaxWait: 30 * time.Minute, Timeout: 30 * time.Second}
+	return Config{
+		Steps: []float64{5, 25, 50}, StepTime: time.Minute, MinCalls: 200, MaxWait: 30 * time.Minute,
+		Timeout: 30 * time.Second,
+	}
 }
 
 var errSplitChanged = errors.New("somebody else has changed the split")
@@ -58,8 +62,8 @@ type rollout struct {
 	attempted registry.Split // of a write whose outcome is unknown, or nil
 }
 
-// Run returns nil when the version has all calls. Otherwise the error says whether it was rolled back, and why. The end of ctx causes a
-// rollback. If the version has a share already, Run continues from there.
+// Run returns nil when the version has all calls. Otherwise the error says whether it was rolled back, and why. The end
+// of ctx causes a rollback. If the version has a share already, Run continues from there.
 func Run(ctx context.Context, client *apiclient.Client, config Config) (err error) {
 	r := &rollout{Config: config, client: client}
 	first, cancel := context.WithTimeout(ctx, r.Timeout)
@@ -70,7 +74,8 @@ func Run(ctx context.Context, client *apiclient.Client, config Config) (err erro
 	switch s := &r.service; {
 	case len(s.Healthy) == 0:
 		return fmt.Errorf("%w: no instance of %q is registered", registry.ErrServiceNotFound, r.Service)
-	case s.Healthy[r.Version] > 0 && len(s.othersWithShare(r.Version)) == 0 && (len(s.Healthy) == 1 || s.Policy.Split.Share(r.Version) > 0):
+	case s.Healthy[r.Version] > 0 && len(s.othersWithShare(r.Version)) == 0 &&
+		(len(s.Healthy) == 1 || s.Policy.Split.Share(r.Version) > 0):
 		return r.finish(ctx) // It has all calls already.
 	}
 	split, err := r.service.firstSplit(r.Version)
@@ -106,7 +111,8 @@ func (r *rollout) runSteps(ctx context.Context, split registry.Split) (reason st
 		}
 		r.printf("%s: started", step)
 		if load := r.service.highestLoad(r.Version, share); load > 2 {
-			r.printf("warning: at %g%%, some instances get %.1f times the average load; start more of their version", share, load)
+			r.printf("warning: at %g%%, some instances get %.1f times the average load; start more of their version",
+				share, load)
 		}
 		if reason, err := r.observe(ctx, step); reason != "" || err != nil {
 			return reason, err
@@ -139,7 +145,8 @@ func (r *rollout) observe(ctx context.Context, step string) (reason string, err 
 			unhealthy, waiting = unhealthy+readInterval, "the version has no healthy instance"
 		}
 		reason := c.reasonToGoBack()
-		line := fmt.Sprintf("%s, %s: %s has %s; the rest has %s", step, registry.Duration(elapsed), r.Version, &c.total.version, &c.total.rest)
+		line := fmt.Sprintf("%s, %s: %s has %s; the rest has %s", step, registry.Duration(elapsed), r.Version,
+			&c.total.version, &c.total.rest)
 		if waiting != "" && reason == "" {
 			line += "; waiting: " + waiting
 		}
@@ -163,7 +170,8 @@ func (r *rollout) finish(ctx context.Context) error {
 	if err := r.setSplit(ctx, r.service.lastSplit(r.Version)); err != nil {
 		return err
 	}
-	r.printf("done: %s %s gets all calls; while the old instances run, 'muster split %[1]s --clear %[2]s=0' goes back", r.Service, r.Version)
+	r.printf("done: %s %s gets all calls; while the old instances run, 'muster split %[1]s --clear %[2]s=0' goes back",
+		r.Service, r.Version)
 	return nil
 }
 
@@ -211,7 +219,8 @@ func (r *rollout) setSplit(ctx context.Context, split registry.Split) error {
 	})
 }
 
-// withRegistry reads the service again, and calls f if the split is still that of this rollout. It repeats both while the registry is down.
+// withRegistry reads the service again, and calls f if the split is still that of this rollout.
+// It repeats both while the registry is down.
 func (r *rollout) withRegistry(ctx context.Context, f func(context.Context) error) error {
 	try := func() error {
 		ctx, cancel := context.WithTimeout(ctx, r.Timeout+Drain)
@@ -220,7 +229,8 @@ func (r *rollout) withRegistry(ctx context.Context, f func(context.Context) erro
 		if err != nil {
 			return err
 		}
-		if split := now.Policy.Split; !maps.Equal(split, r.service.Policy.Split) && (r.attempted == nil || !maps.Equal(split, r.attempted)) {
+		if split := now.Policy.Split; !maps.Equal(split, r.service.Policy.Split) &&
+			(r.attempted == nil || !maps.Equal(split, r.attempted)) {
 			return fmt.Errorf("%w to %q; 'muster why %s' shows who", errSplitChanged, split, r.Service)
 		}
 		r.service = now
@@ -238,7 +248,9 @@ func (r *rollout) withRegistry(ctx context.Context, f func(context.Context) erro
 }
 
 func isPermanent(err error) bool {
-	permanent := []error{errSplitChanged, api.ErrUnauthorized, api.ErrForbidden, registry.ErrInvalid, fault.ErrNodeTooOld}
+	permanent := []error{
+		errSplitChanged, api.ErrUnauthorized, api.ErrForbidden, registry.ErrInvalid, fault.ErrNodeTooOld,
+	}
 	return slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) })
 }
 

@@ -47,7 +47,9 @@ func newFixture(t *testing.T) *fixture {
 		}
 		node.Handler().ServeHTTP(w, r)
 	}))
-	f.client, err = apiclient.NewWith(apiclient.Options{Addresses: []string{server.URL}, Transport: &http.Transport{DialContext: network.DialContext}})
+	f.client, err = apiclient.NewWith(apiclient.Options{
+		Addresses: []string{server.URL}, Transport: &http.Transport{DialContext: network.DialContext},
+	})
 	f.must(nil, err)
 	t.Cleanup(func() {
 		f.client.Close()
@@ -67,7 +69,10 @@ func (f *fixture) must(_ any, err error) {
 }
 
 func (f *fixture) register(version string) {
-	i := registry.Instance{Service: "payments", ID: version, Address: "127.0.0.1", Port: 1, Metadata: map[string]string{"version": version}}
+	i := registry.Instance{
+		Service: "payments", ID: version, Address: "127.0.0.1", Port: 1,
+		Metadata: map[string]string{"version": version},
+	}
 	f.must(apiclient.Do(f.Context(), f.client, apiclient.Register(i)))
 }
 
@@ -129,40 +134,70 @@ func TestRun(t *testing.T) {
 		after, says string
 		seconds     time.Duration
 	}{
-		"good":                    {after: done, seconds: 30, says: "step 2 of 2, 50%, 15s: new has 270 calls, 0 failed, p99 1ms; the rest has 2700"},
-		"a tenth fails":           {tries: reports{good, failed(10)}, after: back, seconds: 25, says: "50 of its last 500 calls have failed (10%)"},
+		"good": {
+			after: done, seconds: 30,
+			says: "step 2 of 2, 50%, 15s: new has 270 calls, 0 failed, p99 1ms; the rest has 2700",
+		},
+		"a tenth fails": {
+			tries: reports{good, failed(10)}, after: back, seconds: 25,
+			says: "50 of its last 500 calls have failed (10%)",
+		},
 		"few calls, and all fail": {tries: reports{failed(3)}, after: back, seconds: 15},
-		"only 404":                {tries: reports{{Version: "new", Result: api.ResultClientError, Count: 200}}, after: back, seconds: 15},
-		"slow":                    {tries: reports{succeeded("new", 90, 10*time.Millisecond)}, after: back, seconds: 30, says: "median latency is 10ms"},
+		"only 404": {
+			tries: reports{{Version: "new", Result: api.ResultClientError, Count: 200}}, after: back, seconds: 15,
+		},
+		"slow": {
+			tries: reports{succeeded("new", 90, 10*time.Millisecond)}, after: back, seconds: 30,
+			says: "median latency is 10ms",
+		},
 		"slow by less than 5 ms":  {tries: reports{succeeded("new", 90, 4*time.Millisecond)}, after: done, seconds: 30},
 		"tries that do not count": {tries: reports{good, pinned, retried, earlier}, after: done, seconds: 30},
-		"no calls":                {tries: reports{}, after: back, seconds: 420, says: "--max-wait of 7m: too few calls"},
+		"no calls": {
+			tries: reports{}, after: back, seconds: 420, says: "--max-wait of 7m: too few calls",
+		},
 		"longer than reports last": {
 			tries: reports{succeeded("new", 3, time.Millisecond)}, before: split{"new": 50}, after: done, seconds: 350,
 		},
 
-		"continued":           {before: split{"new": 50}, after: done, seconds: 15},
-		"beyond the steps":    {before: split{"new": 70}, after: done, seconds: 15, says: "step 1 of 1, 70%"},
-		"finished before":     {before: split{"old": 0}, after: done},
-		"after a blue 100":    {before: split{"old": 100, "gone": 0}, after: done, seconds: 30, says: `"gone" has no instances`},
+		"continued":        {before: split{"new": 50}, after: done, seconds: 15},
+		"beyond the steps": {before: split{"new": 70}, after: done, seconds: 15, says: "step 1 of 1, 70%"},
+		"finished before":  {before: split{"old": 0}, after: done},
+		"after a blue 100": {
+			before: split{"old": 100, "gone": 0}, after: done, seconds: 30, says: `"gone" has no instances`,
+		},
 		"nothing has a share": {before: split{"old": 0, "new": 0}, after: "new=0% old=0%", says: "nothing to compare"},
-		"another canary":      {before: split{"x": 1}, setUp: func(f *fixture) { f.register("x") }, after: "x=1%", says: "first finish"},
+		"another canary": {
+			before: split{"x": 1}, setUp: func(f *fixture) { f.register("x") }, after: "x=1%", says: "first finish",
+		},
 		"an earlier rollback": {
-			before: split{"x": 0}, setUp: func(f *fixture) { f.register("x") }, tries: reports{failed(9)}, after: "new=0% x=0%", seconds: 15,
+			before: split{"x": 0}, setUp: func(f *fixture) { f.register("x") }, tries: reports{failed(9)},
+			after: "new=0% x=0%", seconds: 15,
 		},
 		"too few instances": {
 			setUp: func(f *fixture) { f.register("a"); f.register("b"); f.register("c") },
 			after: "a=0% b=0% c=0% old=0%", seconds: 30, says: "2.5 times the average load",
 		},
 
-		"the version dies":     {event: func(f *fixture) { f.deregister("new") }, after: back, seconds: 50, says: "no healthy instance for 30s"},
-		"interrupted":          {event: func(f *fixture) { f.interrupt() }, after: back, seconds: 22},
-		"another split":        {event: func(f *fixture) { f.setPolicy(split{"new": 1}, "Pin") }, after: "new=1%", seconds: 25, says: "somebody else"},
-		"another field":        {event: func(f *fixture) { f.setPolicy(split{"new": 50}, "Pin") }, after: done, seconds: 35},
-		"the registry is down": {event: func(f *fixture) { f.stopRegistry(8 * time.Minute) }, after: done, seconds: -1, says: "waiting for the registry"},
-		"a response is lost":   {setUp: func(f *fixture) { f.losesResponse.Store(true) }, after: done, seconds: -1},
+		"the version dies": {
+			event: func(f *fixture) { f.deregister("new") }, after: back, seconds: 50,
+			says: "no healthy instance for 30s",
+		},
+		"interrupted": {event: func(f *fixture) { f.interrupt() }, after: back, seconds: 22},
+		"another split": {
+			event: func(f *fixture) { f.setPolicy(split{"new": 1}, "Pin") }, after: "new=1%", seconds: 25,
+			says: "somebody else",
+		},
+		"another field": {
+			event: func(f *fixture) { f.setPolicy(split{"new": 50}, "Pin") }, after: done, seconds: 35,
+		},
+		"the registry is down": {
+			event: func(f *fixture) { f.stopRegistry(8 * time.Minute) }, after: done, seconds: -1,
+			says: "waiting for the registry",
+		},
+		"a response is lost": {setUp: func(f *fixture) { f.losesResponse.Store(true) }, after: done, seconds: -1},
 		"a rollback that fails": {
-			event: func(f *fixture) { f.stopRegistry(time.Hour); f.interrupt() }, after: "new=50%", seconds: 57, says: "'muster split payments new=0'",
+			event: func(f *fixture) { f.stopRegistry(time.Hour); f.interrupt() }, after: "new=50%", seconds: 57,
+			says: "'muster split payments new=0'",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -183,7 +218,9 @@ func TestRun(t *testing.T) {
 				go f.keepReporting(ctx, append(test.tries, succeeded("old", 900, time.Millisecond)))
 				var output testutil.LogBuffer
 				config := DefaultConfig()
-				config.Service, config.Version, config.Print = "payments", "new", func(line string) { fmt.Fprintln(&output, line) }
+				config.Service, config.Version, config.Print = "payments", "new", func(line string) {
+					fmt.Fprintln(&output, line)
+				}
 				config.Steps, config.StepTime, config.MaxWait = []float64{10, 50}, 10*time.Second, 7*time.Minute
 
 				start := time.Now()
@@ -192,9 +229,12 @@ func TestRun(t *testing.T) {
 				fmt.Fprintln(&output, err)
 				f.down.Store(false)
 				p := f.policy()
-				if p.Split.String() != test.after || p.PinHeader == "" || (err == nil) != (p.Split.Share("old") == 0 && p.Split.Share("new") > 0) ||
-					test.seconds >= 0 && took != test.seconds*time.Second || !strings.Contains(output.String(), test.says) {
-					t.Errorf("got %+v after %s, want %s after %d s, and %q in:\n%s", p, took, test.after, test.seconds, test.says, &output)
+				if p.Split.String() != test.after || p.PinHeader == "" ||
+					(err == nil) != (p.Split.Share("old") == 0 && p.Split.Share("new") > 0) ||
+					(test.seconds >= 0 && took != test.seconds*time.Second) ||
+					!strings.Contains(output.String(), test.says) {
+					t.Errorf("got %+v after %s, want %s after %d s, and %q in:\n%s", p, took, test.after, test.seconds,
+						test.says, &output)
 				}
 			})
 		})
@@ -219,7 +259,9 @@ func TestVersionThatBreaksLateInAStepGoesBack(t *testing.T) {
 func TestNoTryCountsTwiceIfNodesComeAndGo(t *testing.T) {
 	var total groups
 	seen := counters{}
-	for _, reading := range [][]api.TryCounter{{{ID: "a", Count: 5}}, {{ID: "b", Count: 1}}, {{ID: "a", Count: 7}, {ID: "b", Count: 3}}, nil} {
+	for _, reading := range [][]api.TryCounter{
+		{{ID: "a", Count: 5}}, {{ID: "b", Count: 1}}, {{ID: "a", Count: 7}, {ID: "b", Count: 3}}, nil,
+	} {
 		total.add(seen.newTries("", reading))
 	}
 	if total.version.count != 10 {
@@ -228,7 +270,9 @@ func TestNoTryCountsTwiceIfNodesComeAndGo(t *testing.T) {
 }
 
 func TestBinomialTail(t *testing.T) {
-	for _, test := range []struct{ k, n, p, want float64 }{{4, 4, 0.1, 1e-4}, {8, 10, 0.5, 56.0 / 1024}, {500_001, 1_000_001, 0.5, 0.5}} {
+	for _, test := range []struct{ k, n, p, want float64 }{
+		{4, 4, 0.1, 1e-4}, {8, 10, 0.5, 56.0 / 1024}, {500_001, 1_000_001, 0.5, 0.5},
+	} {
 		if got := binomialTail(test.k, test.n, test.p); math.Abs(got/test.want-1) > 1e-5 {
 			t.Errorf("%+v: got %g", test, got)
 		}

@@ -44,7 +44,9 @@ func ReadService(ctx context.Context, client *apiclient.Client, name string) (Se
 
 // othersWithShare returns the registered versions, except one, whose share is not 0.
 func (s *Service) othersWithShare(version string) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.Healthy)), func(v string) bool { return v == version || s.Policy.Split.Share(v) == 0 })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.Healthy)), func(v string) bool {
+		return v == version || s.Policy.Split.Share(v) == 0
+	})
 }
 
 // healthyRest returns the number of healthy instances with which a version is compared.
@@ -55,12 +57,14 @@ func (s *Service) healthyRest(version string) (healthy int) {
 	return healthy
 }
 
-// firstSplit returns the split from which the rollout of a version begins. The versions that get calls become the rest, and the others stay
-// at 0. Versions without instances are dropped.
+// firstSplit returns the split from which the rollout of a version begins. The versions that get calls become the rest,
+// and the others stay at 0. Versions without instances are dropped.
 func (s *Service) firstSplit(version string) (registry.Split, error) {
 	others := s.othersWithShare(version)
 	if len(others) == 0 {
-		return nil, fmt.Errorf("no other registered version has a share, so there is nothing to compare with; see 'muster split %s'", s.Policy.Service)
+		return nil,
+			fmt.Errorf("no other registered version has a share, so there is nothing to compare with; "+
+				"see 'muster split %s'", s.Policy.Service)
 	}
 	split := s.lastSplit(version)
 	split[version] = 0
@@ -69,14 +73,16 @@ func (s *Service) firstSplit(version string) (registry.Split, error) {
 	}
 	for _, other := range others {
 		if share, listed := s.Policy.Split[other]; listed && len(others) > 1 {
-			return nil, fmt.Errorf("%w: version %q has a share of %g%%; first finish its release, or give it 0", fault.ErrConflict, other, share)
+			return nil, fmt.Errorf("%w: version %q has a share of %g%%; first finish its release, or give it 0",
+				fault.ErrConflict, other, share)
 		}
 		delete(split, other)
 	}
 	return split, nil
 }
 
-// lastSplit gives all calls to a version. It does not list the version: a forgotten 100 would keep all calls from its successor.
+// lastSplit gives all calls to a version. It does not list the version: a forgotten 100 would keep all calls from its
+// successor.
 func (s *Service) lastSplit(version string) registry.Split {
 	split := registry.Split{}
 	for other := range s.Healthy {

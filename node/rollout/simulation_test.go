@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// scenario is a service with six old instances and two new ones. Its calls arrive at random, and their latency is log-normal, with a
-// median of 20 ms. Four callers report every 5 s, each at its own time.
+// scenario is a service with six old instances and two new ones. Its calls arrive at random, and their latency is
+// log-normal, with a median of 20 ms. Four callers report every 5 s, each at its own time.
 type scenario struct {
 	rate   float64 // calls per second
 	failed float64 // the share of the calls that fail at any version
@@ -67,7 +67,7 @@ func (s *simulation) call(share float64, report *groups) {
 	if s.stalls {
 		latency += stall
 	}
-	if s.random.Float64() < failed || s.bursts && stall > 0 || s.outages && s.outage.left(s.random, s.now) > 0 {
+	if s.random.Float64() < failed || (s.bursts && stall > 0) || (s.outages && s.outage.left(s.random, s.now) > 0) {
 		group.failed++
 	}
 	group.count++
@@ -101,11 +101,14 @@ func (s *simulation) step(share float64) bool {
 	return false
 }
 
-// run returns how many rollouts have gone back. It prints that, with the medians of their time and of the calls at the new version.
+// run returns how many rollouts have gone back.
+// It prints that, with the medians of their time and of the calls at the new version.
 func (sc scenario) run(name string, rollouts int) (back int) {
 	var seconds, calls []float64
 	for n := range rollouts {
-		s := simulation{scenario: sc, random: rand.New(rand.NewPCG(uint64(n), uint64(sc.rate))), outage: episodes{-2, 2}}
+		s := simulation{
+			scenario: sc, random: rand.New(rand.NewPCG(uint64(n), uint64(sc.rate))), outage: episodes{-2, 2},
+		}
 		for i := range s.stalled {
 			s.stalled[i] = episodes{-0.5, 0.5}
 		}
@@ -121,10 +124,12 @@ func (sc scenario) run(name string, rollouts int) (back int) {
 	return back
 }
 
-// TestSimulation has fixed seeds. `scripts/long.sh rollouts` runs it with 1,000 rollouts for each scenario, and with more rates.
+// TestSimulation has fixed seeds. `scripts/long.sh rollouts` runs it with 1,000 rollouts for each scenario, and with
+// more rates.
 func TestSimulation(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
-	rollouts, rates, failures := int(testutil.EnvNumber(t, "MUSTER_SIMULATED_ROLLOUTS", 0)), []float64{10, 100, 1000}, []float64{0, 0.005, 0.05}
+	rollouts, rates, failures := int(testutil.EnvNumber(t, "MUSTER_SIMULATED_ROLLOUTS", 0)), []float64{10, 100, 1000},
+		[]float64{0, 0.005, 0.05}
 	if rollouts == 0 {
 		rollouts, rates, failures = 20, []float64{100}, []float64{0.005}
 	}
@@ -144,8 +149,10 @@ func TestSimulation(t *testing.T) {
 	} {
 		for _, test.rate = range rates {
 			for _, test.failed = range failures {
-				if back := test.run(test.name, rollouts); 100*back < test.minBack*rollouts || 100*back > test.maxBack*rollouts {
-					t.Errorf("%s: %d of %d went back, want %d to %d%%", test.name, back, rollouts, test.minBack, test.maxBack)
+				if back := test.run(test.name, rollouts); 100*back < test.minBack*rollouts ||
+					100*back > test.maxBack*rollouts {
+					t.Errorf("%s: %d of %d went back, want %d to %d%%", test.name, back, rollouts, test.minBack,
+						test.maxBack)
 				}
 			}
 		}

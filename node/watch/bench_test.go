@@ -17,7 +17,8 @@ func fleet(b *testing.B, services int) *catalog.State {
 	for n := range services {
 		var operations []operation.Operation
 		for i := range 100 {
-			operations = append(operations, register(fmt.Sprint("service-", n), fmt.Sprint("10.0.0.", i, ":8080"), "v2"))
+			operations = append(operations,
+				register(fmt.Sprint("service-", n), fmt.Sprint("10.0.0.", i, ":8080"), "v2"))
 		}
 		s = apply(b, s, operations...)
 	}

@@ -26,8 +26,8 @@ type Selection struct {
 	// Visible reports whether All includes a service. Nil means that it includes each.
 	Visible func(service string) bool
 
-	// Reserve is called for each encoding that the events refer to, except for a [smallEvent]. Its error ends [Cursor.Advance].
-	// It may be nil.
+	// Reserve is called for each encoding that the events refer to, except for a [smallEvent]. Its error ends
+	// [Cursor.Advance]. It may be nil.
 	Reserve func(*catalog.Encoding) error
 }
 
@@ -52,7 +52,8 @@ func encode(body any) []byte {
 	return b
 }
 
-// bookmark returns an event without changes. The age tells how long the node has not confirmed its state with the leader.
+// bookmark returns an event without changes. The age tells how long the node has not confirmed its state with the
+// leader.
 func bookmark(index uint64, age time.Duration, ack bool) Event {
 	rounded := registry.Duration(age.Truncate(time.Millisecond))
 	e := NewEvent(api.EventBookmark, api.Bookmark{Index: index, Age: &rounded, Ack: ack})
@@ -105,11 +106,11 @@ func (c *Cursor) Position() uint64 { return c.position }
 func (c *Cursor) Synced() bool { return c.synced }
 
 // Advance returns the events that bring the client from its position to a state. Only the last event has an ID, so a
-// client can't resume between two events of the same state. If nothing has changed for the client, the first call returns a
-// bookmark with the age of the state, and later calls return nothing.
+// client can't resume between two events of the same state. If nothing has changed for the client, the first call
+// returns a bookmark with the age of the state, and later calls return nothing.
 //
-// The events do not refer to the state, so a client that does not read them keeps no old state in memory. A caller that can't
-// send all of them must discard the cursor. The client resumes with its last ID.
+// The events do not refer to the state, so a client that does not read them keeps no old state in memory. A caller that
+// can't send all of them must discard the cursor. The client resumes with its last ID.
 //
 // A filter stops when ctx ends. After an error the cursor is unchanged.
 func (c *Cursor) Advance(ctx context.Context, state *catalog.State, age time.Duration) ([]Event, error) {
@@ -140,8 +141,8 @@ const (
 // ErrNotCheap is the error of [Cursor.AdvanceIfCheap].
 var ErrNotCheap = errors.New("the events need more than a few lookups")
 
-// AdvanceIfCheap is like [Cursor.Advance] if the client watches a few services by name, and other clients have already encoded their
-// changes. That is the usual case when many clients watch a service. Otherwise it returns [ErrNotCheap].
+// AdvanceIfCheap is like [Cursor.Advance] if the client watches a few services by name, and other clients have already
+// encoded their changes. That is the usual case when many clients watch a service. Otherwise it returns [ErrNotCheap].
 func (c *Cursor) AdvanceIfCheap(ctx context.Context, state *catalog.State, age time.Duration) ([]Event, error) {
 	if c.All || !c.synced || len(c.Services) > fewServices || c.Query.Filter != nil {
 		return nil, ErrNotCheap
@@ -160,7 +161,7 @@ func (c *Cursor) Bookmark(index uint64, age time.Duration, ack bool) Event {
 
 // events returns the events of Advance, without an ID.
 func (c *Cursor) events(ctx context.Context, state *catalog.State) (events []Event, err error) {
-	reset := c.reset || c.All && c.synced && c.position < state.ChangeLogFloor()
+	reset := c.reset || (c.All && c.synced && c.position < state.ChangeLogFloor())
 	if reset {
 		events = append(events, NewEvent(api.EventReset, api.Bookmark{Index: state.Index()}))
 	}
@@ -207,8 +208,8 @@ func (c *Cursor) namedEvents(ctx context.Context, state *catalog.State, events [
 	return events, nil
 }
 
-// named returns the event for a service that is watched by name. Like the following methods, it returns an event without data if
-// there is nothing to send.
+// named returns the event for a service that is watched by name. Like the following methods, it returns an event
+// without data if there is nothing to send.
 func (c *Cursor) named(ctx context.Context, state *catalog.State, name string) (Event, error) {
 	s := state.Service(name)
 	if s == nil {
@@ -220,7 +221,8 @@ func (c *Cursor) named(ctx context.Context, state *catalog.State, name string) (
 	case s != nil:
 		return c.snapshot(ctx, s)
 	case !c.synced || c.position < state.ChangeLogFloor():
-		// The service does not exist. The client may still have instances if they disappeared before the change log begins.
+		// The service does not exist. The client may still have instances if they disappeared before the change log
+		// begins.
 		return NewEvent(api.EventSnapshot,
 			api.DiscoverResponse{Index: state.Index(), Service: name, Instances: []*registry.Instance{}}), nil
 	default:
@@ -301,17 +303,17 @@ func (c *Cursor) delta(ctx context.Context, s *catalog.Service, from uint64) ([]
 	return encode(body), nil
 }
 
-// mayHave reports whether a client may have received an instance with these earlier versions. The change log does not contain
-// versions in which only an output changed, so a filter on outputs may have selected any of them. After the end of ctx, the
-// result is true, which is always safe.
+// mayHave reports whether a client may have received an instance with these earlier versions. The change log does not
+// contain versions in which only an output changed, so a filter on outputs may have selected any of them. After the end
+// of ctx, the result is true, which is always safe.
 func (c *Cursor) mayHave(ctx context.Context, versions []*registry.Instance) bool {
 	filtered := c.Query.Filter != nil
-	return filtered && strings.Contains(c.Query.Filter.String(), "output") ||
-		slices.ContainsFunc(versions, func(i *registry.Instance) bool { return filtered && ctx.Err() != nil || c.Query.Match(i) })
+	return (filtered && strings.Contains(c.Query.Filter.String(), "output")) ||
+		slices.ContainsFunc(versions, func(i *registry.Instance) bool { return (filtered && ctx.Err() != nil) || c.Query.Match(i) })
 }
 
-// Discover returns the response to a discovery: the instances of a service that match a query, as one line of JSON. Clients with the
-// same query share it. A filter stops when ctx ends.
+// Discover returns the response to a discovery: the instances of a service that match a query, as one line of JSON.
+// Clients with the same query share it. A filter stops when ctx ends.
 func Discover(ctx context.Context, s *catalog.Service, query registry.Query) (*catalog.Encoding, error) {
 	return s.EncodedAs(catalog.EncodingKey{Kind: "discover", Query: hashOf(query)}, func() ([]byte, error) {
 		data, err := encodeInstances(ctx, s, query)

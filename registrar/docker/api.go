@@ -23,8 +23,9 @@ const requestTimeout = 10 * time.Second
 
 var errNotFound = errors.New("not found")
 
-// summary and details have the fields of a container that the sync needs. The types of Docker's library refuse a whole response for one
-// odd value in another field, such as podman's gateway "<nil>", or a range of ports in an image (moby 52553).
+// summary and details have the fields of a container that the sync needs. The types of Docker's library refuse a whole
+// response for one odd value in another field, such as podman's gateway "<nil>", or a range of ports in an image (moby
+// 52553).
 type summary struct {
 	ID, State string
 	Names     []string
@@ -60,7 +61,8 @@ type state struct {
 
 type binding struct{ HostIP, HostPort string }
 
-// engineAPI sends requests to an engine. The library finds it, connects to it, chooses the version of the API, and reads the events.
+// engineAPI sends requests to an engine. The library finds it, connects to it, chooses the version of the API, and
+// reads the events.
 type engineAPI struct {
 	library *client.Client
 	http    *http.Client
@@ -90,7 +92,8 @@ func (a engineAPI) hostName(ctx context.Context) (string, error) {
 	return info.Name, err
 }
 
-// list returns the containers with a label. It includes stopped ones, or else podman would leave out those that are paused.
+// list returns the containers with a label. It includes stopped ones, or else podman would leave out those that are
+// paused.
 func (a engineAPI) list(ctx context.Context, label string) (list []summary, err error) {
 	if err := a.negotiate(ctx); err != nil {
 		return nil, err

@@ -1,7 +1,9 @@
-// Package docker lists the containers of Docker or podman that have the label muster.service, as a source for package registrar.
+// Package docker lists the containers of Docker or podman that have the label muster.service, as a source for package
+// registrar.
 //
-// The list of the engine says which containers run. Their ports and their health need an inspection of each, which costs more. Events only
-// make a list or an inspection happen sooner, because engines lose events, and podman has none for the beginning of a stop.
+// The list of the engine says which containers run. Their ports and their health need an inspection of each, which
+// costs more. Events only make a list or an inspection happen sooner, because engines lose events, and podman has none
+// for the beginning of a stop.
 package docker
 
 import (
@@ -26,20 +28,23 @@ import (
 )
 
 const (
-	// The time between two lists is listPause times the duration of a list, within these limits. So lists take about 5% of a slow
-	// engine's time. A container without events is inspected every maxInterval.
+	// The time between two lists is listPause times the duration of a list, within these limits. So lists take about 5%
+	// of a slow engine's time. A container without events is inspected every maxInterval.
 	minInterval = time.Second
 	maxInterval = 30 * time.Second
 	listPause   = 20
 
-	// eventDelay is how long events are collected. A start causes several, and some arrive before their change is visible.
+	// eventDelay is how long events are collected.
+	// A start causes several, and some arrive before their change is visible.
 	eventDelay = 100 * time.Millisecond
 
-	// inspectTimeout is short, because a container that hangs delays the others. It is also the delay before the next try.
+	// inspectTimeout is short, because a container that hangs delays the others.
+	// It is also the delay before the next try.
 	inspectTimeout      = 3 * time.Second
 	parallelInspections = 8
 
-	// stopMargin is how long after its stop timeout a container counts as stopping. If it still runs then, it has ignored the signal.
+	// stopMargin is how long after its stop timeout a container counts as stopping.
+	// If it still runs then, it has ignored the signal.
 	stopMargin = time.Minute
 )
 
@@ -180,7 +185,7 @@ func (e *Engine) List(ctx context.Context) ([]registrar.Entry, error) {
 func (e *Engine) setContainers(list []summary) {
 	containers := map[string]*container{}
 	for _, s := range list {
-		if s.State != "running" && s.State != "paused" || s.Labels[serviceLabel] == "" || strings.EqualFold(s.Labels[oneOffLabel], "true") {
+		if (s.State != "running" && s.State != "paused") || s.Labels[serviceLabel] == "" || strings.EqualFold(s.Labels[oneOffLabel], "true") {
 			continue
 		}
 		c := cmp.Or(e.containers[s.ID], new(container))
@@ -240,8 +245,8 @@ func (c *container) inspect(ctx context.Context, api engineAPI) error {
 	return nil
 }
 
-// noteStop records that a container has got its stop signal, because Docker lists it as running until it exits. Other signals, such as SIGHUP
-// for a reload, do not count.
+// noteStop records that a container has got its stop signal, because Docker lists it as running until it exits. Other
+// signals, such as SIGHUP for a reload, do not count.
 func (c *container) noteStop(event events.Message) {
 	config := c.details.Config
 	switch {

@@ -103,7 +103,8 @@ func (f *fakeEngine) stream(w http.ResponseWriter, r *http.Request) {
 func (f *fakeEngine) record(entries []registrar.Entry, err error) {
 	var words []string
 	for _, e := range entries {
-		words = append(words, fmt.Sprint(strings.TrimPrefix(e.Origin, "container "), "=", cmp.Or(e.Health.Status, "unreadable")))
+		words = append(words,
+			fmt.Sprint(strings.TrimPrefix(e.Origin, "container "), "=", cmp.Or(e.Health.Status, "unreadable")))
 	}
 	if err != nil {
 		words = append(words, "error")
@@ -112,7 +113,9 @@ func (f *fakeEngine) record(entries []registrar.Entry, err error) {
 }
 
 func (f *fakeEngine) send(action events.Action, id, signal string) {
-	f.events <- events.Message{Action: action, Actor: events.Actor{ID: id, Attributes: map[string]string{"signal": signal}}}
+	f.events <- events.Message{
+		Action: action, Actor: events.Actor{ID: id, Attributes: map[string]string{"signal": signal}},
+	}
 }
 
 func (f *fakeEngine) want(after time.Duration, want string) {

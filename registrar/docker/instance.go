@@ -20,12 +20,13 @@ const (
 	portLabel    = "muster.port"
 	networkLabel = "muster.network"
 
-	// oneOffLabel marks a container of `docker compose run`. It has the labels of its service, but runs another command.
+	// oneOffLabel marks a container of `docker compose run`.
+	// It has the labels of its service, but runs another command.
 	oneOffLabel = "com.docker.compose.oneoff"
 )
 
-// instanceID returns an ID that outlasts a restart with another port, so that a maintenance does too. Other hosts have containers with the
-// same name, so it ends with the hash of the owner.
+// instanceID returns an ID that outlasts a restart with another port, so that a maintenance does too. Other hosts have
+// containers with the same name, so it ends with the hash of the owner.
 func (e *Engine) instanceID(name string) string { return name + "-" + registrar.Hash(e.Owner()) }
 
 // instanceOf returns the instance that the labels of a container describe.

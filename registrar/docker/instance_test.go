@@ -14,7 +14,10 @@ func TestInstanceOf(t *testing.T) {
 		{ports: anywhere, want: `"address":"127.0.0.7","port":3,`},
 		{ports: `"80/tcp": [{"HostIp": "", "HostPort": "3"}]`, want: `"address":"127.0.0.7","port":3,`},
 		{ports: `"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "2"}]`, want: `"address":"127.0.0.1","port":2,`},
-		{ports: `"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "2"}, {"HostIp": "192.0.2.1", "HostPort": "3"}]`, want: `"192.0.2.1","port":3,`},
+		{
+			ports: `"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "2"}, {"HostIp": "192.0.2.1", "HostPort": "3"}]`,
+			want:  `"192.0.2.1","port":3,`,
+		},
 		{ports: `"80/tcp": [{"HostIp": "::", "HostPort": "2"}]`, want: "not published"},
 		{ports: `"80/tcp": null`, want: "not published"},
 		{ports: anywhere + `, "443/tcp": null`, want: "exactly one"},
@@ -26,7 +29,10 @@ func TestInstanceOf(t *testing.T) {
 		{ports: anywhere, labels: "network=back", want: `"address":"127.0.1.2","port":80,`},
 		{ports: anywhere, labels: "network=front", want: "its networks are [back]"},
 		{ports: anywhere, labels: "networks=back", want: "muster.networks is unknown"},
-		{ports: anywhere, labels: "zone=z weight=5 tags=a,b, meta.a.b=c", want: `"zone":"z","weight":5,"tags":["a","b"],"metadata":{"a.b":"c"`},
+		{
+			ports: anywhere, labels: "zone=z weight=5 tags=a,b, meta.a.b=c",
+			want: `"zone":"z","weight":5,"tags":["a","b"],"metadata":{"a.b":"c"`,
+		},
 		{ports: anywhere, labels: "weight=0", want: "muster.weight"},
 		{ports: anywhere, labels: "check-http=/up", want: `"path":"/up"`},
 		{ports: anywhere, labels: "owner=x meta.muster.owner=x", want: `"muster.owner":"docker:h@127.0.0.7"`},
@@ -34,8 +40,10 @@ func TestInstanceOf(t *testing.T) {
 		{ports: anywhere, labels: "service=_hosts", want: "reserved"},
 	} {
 		var c details
-		if err := json.Unmarshal(fmt.Appendf(nil, `{"Config": {"Labels": {"muster.service": "web"}}, "HostConfig": {"NetworkMode": %q},
-			"NetworkSettings": {"Ports": {%s}, "Networks": {"back": {"Gateway": "<nil>", "IPAddress": "127.0.1.2"}}}}`, test.mode, test.ports), &c); err != nil {
+		if err := json.Unmarshal(fmt.Appendf(nil,
+			`{"Config": {"Labels": {"muster.service": "web"}}, "HostConfig": {"NetworkMode": %q},
+			"NetworkSettings": {"Ports": {%s}, "Networks": {"back": {"Gateway": "<nil>", "IPAddress": "127.0.1.2"}}}}`,
+			test.mode, test.ports), &c); err != nil {
 			t.Fatal(err)
 		}
 		for label := range strings.FieldsSeq(test.labels) {

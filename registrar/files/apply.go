@@ -40,8 +40,8 @@ func (s *Set) Clear() {
 	s.policies = nil
 }
 
-// Apply makes the registry match the set. It checks all permissions before the first write. If a write fails, earlier ones stay, and the
-// next call does the rest.
+// Apply makes the registry match the set. It checks all permissions before the first write. If a write fails, earlier
+// ones stay, and the next call does the rest.
 func (s *Set) Apply(ctx context.Context, client *apiclient.Client, o Options) (Result, error) {
 	instances, err := s.compareInstances(ctx, client, o)
 	if err != nil {
@@ -74,7 +74,7 @@ func (s *Set) compareInstances(ctx context.Context, client *apiclient.Client, o 
 		all = append(all, plan...)
 	}
 	for _, c := range all {
-		if c.Action == registrar.Refuse || c.Action == registrar.Deregister && o.Prune && c.Err != nil {
+		if c.Action == registrar.Refuse || (c.Action == registrar.Deregister && o.Prune && c.Err != nil) {
 			return nil, fmt.Errorf("%s: %w", c.Origin, c.Err)
 		}
 	}

@@ -18,7 +18,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// instanceFields are the fields of an instance that a file may set. The API accepts some more and ignores them, such as maintenance.
+// instanceFields are the fields of an instance that a file may set.
+// The API accepts some more and ignores them, such as maintenance.
 var instanceFields = []string{"service", "id", "address", "port", "zone", "weight", "tags", "metadata", "checks", "identity"}
 
 // Set is the content of several files. The zero Set is empty.
@@ -33,7 +34,8 @@ type policy struct {
 	registry.Policy
 }
 
-// Add checks a file and adds its content. The error names the line of each wrong instance and policy. Do not use the set after an error.
+// Add checks a file and adds its content. The error names the line of each wrong instance and policy.
+// Do not use the set after an error.
 func (s *Set) Add(name string, text []byte) error {
 	if s.owners == nil {
 		s.owners, s.origins = map[string][]registrar.Entry{}, map[string]string{}
@@ -163,7 +165,8 @@ func (p *parser) check(n *yaml.Node, err error) bool {
 
 func (p *parser) origin(line int) string { return fmt.Sprintf("%s, line %d", p.file, line) }
 
-// lineOf returns the line of a path such as .checks[0].port within a node. If the path leads nowhere, it returns the given line.
+// lineOf returns the line of a path such as .checks[0].port within a node.
+// If the path leads nowhere, it returns the given line.
 func lineOf(n *yaml.Node, line int, path string) int {
 	for position, child := range n.Content {
 		key, steps := child, []string{fmt.Sprintf("[%d]", position)}

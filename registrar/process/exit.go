@@ -26,10 +26,11 @@ type StartError struct{ err error }
 
 func (e *StartError) Error() string { return "start the process: " + e.err.Error() }
 
-// Status returns the exit status that a shell would have: 127 if the command is missing, and 126 if it can't be executed.
+// Status returns the exit status that a shell would have: 127 if the command is missing, and 126 if it can't be
+// executed.
 func (e *StartError) Status() int {
 	lookup, _ := errors.AsType[*exec.Error](e.err)
-	if errors.Is(e.err, fs.ErrNotExist) || errors.Is(e.err, exec.ErrNotFound) && !existsInPath(lookup.Name) {
+	if errors.Is(e.err, fs.ErrNotExist) || (errors.Is(e.err, exec.ErrNotFound) && !existsInPath(lookup.Name)) {
 		return 127
 	}
 	return 126

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Raise terminates this process by a signal, without a core dump, which could replace that of the child. It returns if the signal has
-// no effect, as in PID 1. The caller must then exit.
+// Raise terminates this process by a signal, without a core dump, which could replace that of the child. It returns if
+// the signal has no effect, as in PID 1. The caller must then exit.
 func Raise(s syscall.Signal) {
 	_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // RLIMIT_CORE does not apply to dumps into a pipe.
 

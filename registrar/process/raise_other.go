@@ -8,8 +8,8 @@ import (
 	"unsafe"
 )
 
-// Raise terminates this process by a signal, without a core dump, which could replace that of the child. It returns if the signal has
-// no effect. The caller must then exit.
+// Raise terminates this process by a signal, without a core dump, which could replace that of the child. It returns if
+// the signal has no effect. The caller must then exit.
 func Raise(s syscall.Signal) {
 	_ = syscall.Setrlimit(syscall.RLIMIT_CORE, &syscall.Rlimit{})
 

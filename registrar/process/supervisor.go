@@ -1,5 +1,5 @@
-// Package process runs the child process of muster run, and keeps it registered while it can respond ([Run]). It also reaps
-// orphans if this process is PID 1.
+// Package process runs the child process of muster run, and keeps it registered while it can respond ([Run]). It also
+// reaps orphans if this process is PID 1.
 //
 // This package is part of the command line. It is not a stable API.
 package process
@@ -28,8 +28,9 @@ const (
 	slowStart = 10 * time.Second
 )
 
-// Config says how [Run] registers the child. All functions are required. Run calls them one at a time, from several goroutines,
-// and never after it has returned. Those with a context must return when it ends, because a stop waits for them.
+// Config says how [Run] registers the child. All functions are required. Run calls them one at a time, from several
+// goroutines, and never after it has returned. Those with a context must return when it ends, because a stop waits for
+// them.
 type Config struct {
 	Client    *client.Client // Run does not close it.
 	Instance  registry.Instance
@@ -43,11 +44,12 @@ type Config struct {
 	OnError     func(error)                                     // gets the error of CheckAccess, a registration, drain or deregistration
 }
 
-// Run starts command as a child, passes on signals to it, and keeps it registered until it exits. Before it passes on the first
-// SIGTERM or SIGINT, it drains the instance. Neither the end of ctx nor a failed registration stops the child.
+// Run starts command as a child, passes on signals to it, and keeps it registered until it exits. Before it passes on
+// the first SIGTERM or SIGINT, it drains the instance. Neither the end of ctx nor a failed registration stops the
+// child.
 //
-// Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child, and another error if it can't wait.
-// As PID 1, Run reaps all children, so nothing else may wait for a child at the same time.
+// Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child, and another error if
+// it can't wait. As PID 1, Run reaps all children, so nothing else may wait for a child at the same time.
 func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 	child, err := startChild(command)
 	if err != nil {
@@ -80,8 +82,8 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 	return childErr
 }
 
-// keepRegistered registers the instance as soon as it can respond, and watches it until ctx ends. It returns the registration,
-// or nil if there is none.
+// keepRegistered registers the instance as soon as it can respond, and watches it until ctx ends. It returns the
+// registration, or nil if there is none.
 func (c *Config) keepRegistered(ctx context.Context) *client.Registration {
 	if err := c.CheckAccess(); err != nil {
 		c.OnError(err)
@@ -105,8 +107,8 @@ func (c *Config) keepRegistered(ctx context.Context) *client.Registration {
 	return r
 }
 
-// retry repeats a step before the registration until it succeeds. It reports the first error after the quiet time, and returns
-// false if ctx ends.
+// retry repeats a step before the registration until it succeeds.
+// It reports the first error after the quiet time, and returns false if ctx ends.
 func (c *Config) retry(ctx context.Context, interval, quiet time.Duration, step func() error) bool {
 	start, reported := time.Now(), false
 	for err := step(); err != nil; err = step() {
@@ -121,8 +123,8 @@ func (c *Config) retry(ctx context.Context, interval, quiet time.Duration, step 
 	return true
 }
 
-// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout changes nothing: it
-// would take all instances of an overloaded service out of discovery.
+// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout changes nothing:
+// it would take all instances of an overloaded service out of discovery.
 func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
 	const closed = "the port refuses connections"
 	for open, reported := true, false; concurrent.Sleep(ctx, portInterval); {
@@ -141,8 +143,8 @@ func reportPort(ctx context.Context, r *client.Registration, instance *registry.
 	}
 }
 
-// tryPort opens and closes a connection to an instance. If its address does not belong to this machine, the same port of
-// localhost counts too: a machine behind NAT may be unable to reach its own public address.
+// tryPort opens and closes a connection to an instance. If its address does not belong to this machine, the same port
+// of localhost counts too: a machine behind NAT may be unable to reach its own public address.
 func tryPort(ctx context.Context, instance *registry.Instance) error {
 	connect := func(host string) error {
 		dialer := net.Dialer{Timeout: portInterval}

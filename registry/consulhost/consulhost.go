@@ -1,7 +1,7 @@
 // Package consulhost has the rules for the hosts of Consul's API, which Consul calls nodes; see decision 26.
 //
-// A host that has an address, metadata or checks of its own has a record: an instance of [registry.HostService]. The ID of each
-// instance on a host contains the host, because Consul's IDs are only unique on one host.
+// A host that has an address, metadata or checks of its own has a record: an instance of [registry.HostService]. The ID
+// of each instance on a host contains the host, because Consul's IDs are only unique on one host.
 package consulhost
 
 import (
@@ -19,7 +19,8 @@ import (
 // RecordConsulID is the [registry.Consul.ID] of the record of every host.
 const RecordConsulID = "host"
 
-// The IDs of the checks that clients of Consul know. They say something about other instances, so no instance may register them.
+// The IDs of the checks that clients of Consul know.
+// They say something about other instances, so no instance may register them.
 const (
 	AgentCheck              = "serfHealth"
 	MaintenanceCheck        = "_node_maintenance"     // A record has it while its host is in maintenance. Its notes are the reason.
@@ -37,7 +38,7 @@ func InstanceID(id, host string) string {
 		return name
 	}
 	name = strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == ':' || r == '-' {
+		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == ':' || r == '-' {
 			return r
 		}
 		return '_'
@@ -47,8 +48,8 @@ func InstanceID(id, host string) string {
 	return name[:min(len(name), registry.MaxNameBytes-len(suffix))] + suffix
 }
 
-// IDOf returns the [InstanceID] for a normalized instance of Consul's API. Consul's default ID is the name of the service, so all
-// spellings of it give the same instance.
+// IDOf returns the [InstanceID] for a normalized instance of Consul's API. Consul's default ID is the name of the
+// service, so all spellings of it give the same instance.
 func IDOf(i *registry.Instance) string {
 	if registry.FoldName(i.Consul.ID) == i.Service {
 		return InstanceID(i.Service, i.Consul.Host)
@@ -89,8 +90,9 @@ func MaintenanceOf(record *registry.Instance) (m registry.Maintenance) {
 // Records returns the record of a host, or nil.
 type Records func(host string) *registry.Instance
 
-// Apply returns a new version of an instance that follows the records of hosts. An instance of Consul's API gets the address, the
-// status and the maintenance of its host. Every instance gets the maintenance of the host at its address. Its own maintenance stays.
+// Apply returns a new version of an instance that follows the records of hosts. An instance of Consul's API gets the
+// address, the status and the maintenance of its host. Every instance gets the maintenance of the host at its address.
+// Its own maintenance stays.
 func Apply(at registry.Revision, old *registry.Instance, records Records) *registry.Instance {
 	next, record := *old, records(Of(old))
 	next.HostFailure = ""
@@ -115,7 +117,8 @@ func Apply(at registry.Revision, old *registry.Instance, records Records) *regis
 	return &next
 }
 
-// ValidateID returns a [registry.InvalidError] if the service or an ID in an instance of Consul's API does not fit its host.
+// ValidateID returns a [registry.InvalidError] if the service or an ID in an instance of Consul's API does not fit its
+// host.
 func ValidateID(i *registry.Instance) error {
 	switch c := i.Consul; {
 	case c != nil && i.Service == registry.HostService && c.ID != RecordConsulID:
@@ -125,7 +128,7 @@ func ValidateID(i *registry.Instance) error {
 	case c != nil && i.Service != registry.HostService:
 		for _, check := range i.Checks {
 			id, isMaintenance := strings.CutPrefix(check.Name, ServiceMaintenanceCheck)
-			if check.Name == AgentCheck || check.Name == MaintenanceCheck || isMaintenance && id != c.ID {
+			if check.Name == AgentCheck || check.Name == MaintenanceCheck || (isMaintenance && id != c.ID) {
 				return &registry.InvalidError{Field: "checks", Reason: fmt.Sprintf("must not have the reserved ID %.100q", check.Name)}
 			}
 		}

@@ -69,8 +69,8 @@ func (u UpdateCheck) Next(old *registry.Instance, at registry.Revision) (*regist
 	return at.ReportHealth(old, u.Check, u.Report, u.Preserved)
 }
 
-// FollowHost updates an instance after the record of its host has changed; see package consulhost. The log does not carry it:
-// the catalog applies it together with the change of the record.
+// FollowHost updates an instance after the record of its host has changed; see package consulhost. The log does not
+// carry it: the catalog applies it together with the change of the record.
 type FollowHost struct {
 	Service, ID string
 	Records     consulhost.Records

@@ -16,7 +16,8 @@ import (
 
 func TestReportHealth(t *testing.T) {
 	for _, check := range []string{"", "http"} {
-		s, result := apply(t, stateAfter(t, sample.Register(sample.Checked())), sample.Report(check, registry.Unhealthy, "refused"))
+		s, result := apply(t, stateAfter(t, sample.Register(sample.Checked())),
+			sample.Report(check, registry.Unhealthy, "refused"))
 		if i := result.Instance; !result.Changed || i.ModifyIndex != 2 || i.CreateIndex != 1 || i.Incarnation != 1 ||
 			i.Status != registry.Unhealthy || s.Service("payments").Index() != 2 {
 			t.Errorf("check %q: got %+v; want an unhealthy instance, modified at index 2", check, result)
@@ -38,11 +39,13 @@ func TestReportHealth(t *testing.T) {
 			t.Errorf("check %q: stored %+v; want %+v", check, got, want)
 		}
 		if i.ModifyIndex != 2 || next.Service("payments").Index() != 2 || next.Index() != 3 {
-			t.Errorf("check %q: the instance is at %d, the service at %d, the state at %d; want 2, 2 and 3", check, i.ModifyIndex,
+			t.Errorf("check %q: the instance is at %d, the service at %d, the state at %d; want 2, 2 and 3", check,
+				i.ModifyIndex,
 				next.Service("payments").Index(), next.Index())
 		}
 		changes := slices.Collect(txn.ChangesFrom(0))
-		if len(changes) != 1 || changes[0].Visible() || !reflect.DeepEqual(changes[0].New, i) || len(txn.Changed()) != 0 {
+		if len(changes) != 1 || changes[0].Visible() || !reflect.DeepEqual(changes[0].New, i) ||
+			len(txn.Changed()) != 0 {
 			t.Errorf("check %q: changes %+v of services %q; want one invisible change", check, changes, txn.Changed())
 		}
 
@@ -63,7 +66,8 @@ func TestReportHealthErrors(t *testing.T) {
 	sample.WantInvalid(t, sample.Report("", registry.Healthy, strings.Repeat("x", 4_097)).Validate(), "output")
 	sample.WantInvalid(t, sample.Report("", registry.Healthy, "\xff").Validate(), "output")
 
-	_, err := stateAfter(t, sample.Register(sample.Checked())).Txn().Apply(2, sample.Report("tcp", registry.Healthy, ""))
+	_, err := stateAfter(t, sample.Register(sample.Checked())).Txn().
+		Apply(2, sample.Report("tcp", registry.Healthy, ""))
 	if !errors.Is(err, registry.ErrCheckNotFound) {
 		t.Errorf("unknown check: got %v; want ErrCheckNotFound", err)
 	}

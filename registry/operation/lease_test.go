@@ -12,7 +12,9 @@ import (
 )
 
 func leased() registry.Instance {
-	return sample.Instance(func(i *registry.Instance) { i.Lease = &registry.Lease{TTL: registry.Duration(time.Minute)} })
+	return sample.Instance(func(i *registry.Instance) {
+		i.Lease = &registry.Lease{TTL: registry.Duration(time.Minute)}
+	})
 }
 
 func leaseAt(index uint64) operation.LeaseName {
@@ -36,7 +38,8 @@ func TestLeaseExpiresAndRevives(t *testing.T) {
 		i = result.Instance
 		if !result.Changed || i.Expired || i.Status != registry.Healthy ||
 			i.ModifyIndex != 3 || i.LeaseIndex != 3 || i.Incarnation != c.incarnation {
-			t.Errorf("revived by %T: %+v; want a healthy instance at index 3 with incarnation %d", c.op, result, c.incarnation)
+			t.Errorf("revived by %T: %+v; want a healthy instance at index 3 with incarnation %d", c.op, result,
+				c.incarnation)
 		}
 	}
 	s, result := apply(t, expired, operation.DeregisterExpired{LeaseName: leaseAt(1)})
@@ -66,22 +69,25 @@ func TestOutdatedLeaseOperationsHaveNoEffect(t *testing.T) {
 		state *catalog.State
 		op    operation.Operation
 	}{
-		"expire an earlier lease":                {renewed, operation.ExpireLease{LeaseName: leaseAt(1)}},
-		"expire an expired lease":                {expired, operation.ExpireLease{LeaseName: leaseAt(1)}},
-		"expire a removed lease":                 {noLease, operation.ExpireLease{LeaseName: leaseAt(1)}},
-		"expire without a lease":                 {noLease, operation.ExpireLease{LeaseName: leaseAt(0)}},
-		"expire without an instance":             {catalog.NewState(), operation.ExpireLease{LeaseName: leaseAt(1)}},
-		"revive a running lease":                 {running, operation.ReviveLease{LeaseName: leaseAt(1)}},
-		"revive another lease":                   {expired, operation.ReviveLease{LeaseName: leaseAt(7)}},
-		"revive without an instance":             {catalog.NewState(), operation.ReviveLease{LeaseName: leaseAt(1)}},
-		"deregister with a running lease":        {running, operation.DeregisterExpired{LeaseName: leaseAt(1)}},
-		"deregister with another lease":          {expired, operation.DeregisterExpired{LeaseName: leaseAt(7)}},
-		"deregister without an instance":         {catalog.NewState(), operation.DeregisterExpired{LeaseName: leaseAt(1)}},
+		"expire an earlier lease":         {renewed, operation.ExpireLease{LeaseName: leaseAt(1)}},
+		"expire an expired lease":         {expired, operation.ExpireLease{LeaseName: leaseAt(1)}},
+		"expire a removed lease":          {noLease, operation.ExpireLease{LeaseName: leaseAt(1)}},
+		"expire without a lease":          {noLease, operation.ExpireLease{LeaseName: leaseAt(0)}},
+		"expire without an instance":      {catalog.NewState(), operation.ExpireLease{LeaseName: leaseAt(1)}},
+		"revive a running lease":          {running, operation.ReviveLease{LeaseName: leaseAt(1)}},
+		"revive another lease":            {expired, operation.ReviveLease{LeaseName: leaseAt(7)}},
+		"revive without an instance":      {catalog.NewState(), operation.ReviveLease{LeaseName: leaseAt(1)}},
+		"deregister with a running lease": {running, operation.DeregisterExpired{LeaseName: leaseAt(1)}},
+		"deregister with another lease":   {expired, operation.DeregisterExpired{LeaseName: leaseAt(7)}},
+		"deregister without an instance": {
+			catalog.NewState(), operation.DeregisterExpired{LeaseName: leaseAt(1)},
+		},
 		"deregister after the lease was removed": {noLease, operation.DeregisterExpired{LeaseName: leaseAt(1)}},
 	} {
 		after, result := apply(t, c.state, c.op)
 		before, _ := c.state.Instance("payments", "p1")
-		if now, _ := after.Instance("payments", "p1"); !reflect.DeepEqual(now, before) || result.Changed || result.Created {
+		if now, _ := after.Instance("payments", "p1"); !reflect.DeepEqual(now, before) || result.Changed ||
+			result.Created {
 			t.Errorf("%s: %+v became %+v; want no change", name, before, now)
 		}
 	}

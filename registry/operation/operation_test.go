@@ -41,7 +41,8 @@ func TestValidName(t *testing.T) {
 				}
 				sample.WantInvalid(t, i.Validate(), field)
 				sample.WantInvalid(t, operation.Deregister{Service: i.Service, ID: i.ID}.Validate(), field)
-				sample.WantInvalid(t, operation.ReportHealth{Service: i.Service, ID: i.ID, Report: report}.Validate(), field)
+				sample.WantInvalid(t,
+					operation.ReportHealth{Service: i.Service, ID: i.ID, Report: report}.Validate(), field)
 				sample.WantInvalid(t, operation.SetMaintenance{Service: i.Service, ID: i.ID}.Validate(), field)
 			}
 		}
@@ -64,9 +65,11 @@ func TestValidateText(t *testing.T) {
 			t.Run(fmt.Sprintf("%+q", text), func(t *testing.T) {
 				maintenance := registry.Maintenance{Enabled: true, Reason: text}
 				for field, v := range map[string]interface{ Validate() error }{
-					"reason":  operation.SetMaintenance{Service: "payments", ID: "p1", Maintenance: maintenance},
-					"zone":    sample.Register(sample.Instance(func(i *registry.Instance) { i.Zone = text })),
-					"tags[1]": sample.Register(sample.Instance(func(i *registry.Instance) { i.Tags = []string{"fine", text} })),
+					"reason": operation.SetMaintenance{Service: "payments", ID: "p1", Maintenance: maintenance},
+					"zone":   sample.Register(sample.Instance(func(i *registry.Instance) { i.Zone = text })),
+					"tags[1]": sample.Register(sample.Instance(func(i *registry.Instance) {
+						i.Tags = []string{"fine", text}
+					})),
 					fmt.Sprintf("metadata[%q]", text): sample.Register(sample.Instance(func(i *registry.Instance) {
 						i.Metadata = map[string]string{text: "fine"}
 					})),
@@ -92,7 +95,9 @@ func TestValidateText(t *testing.T) {
 }
 
 func TestValidateOperationsOfTheLeader(t *testing.T) {
-	longest := operation.Cause{Evidence: strings.Repeat("\n", 4_096), SeenBy: slices.Repeat([]string{strings.Repeat("n", 128)}, 8)}
+	longest := operation.Cause{
+		Evidence: strings.Repeat("\n", 4_096), SeenBy: slices.Repeat([]string{strings.Repeat("n", 128)}, 8),
+	}
 	for _, c := range []struct {
 		service, id string
 		cause       operation.Cause
@@ -153,7 +158,7 @@ func TestSetMaintenance(t *testing.T) {
 			t.Errorf("%+v: discoverable %t, %d healthy; want it discoverable only without a maintenance",
 				step.op, i.Discoverable(), service.Healthy())
 		}
-		if step.changed && i.ModifyIndex != s.Index() || !step.changed && service != before {
+		if (step.changed && i.ModifyIndex != s.Index()) || (!step.changed && service != before) {
 			t.Errorf("%+v: at index %d of %d; want a new index only for a change", step.op, i.ModifyIndex, s.Index())
 		}
 	}

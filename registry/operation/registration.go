@@ -14,13 +14,13 @@ type Register struct {
 	Instance registry.Instance // normalized; the registry keeps what it points to
 	If       Precondition
 
-	// Again means that the process has registered the instance before. So it is not a new process, and the operation fails
-	// with [registry.ErrSuperseded] if the instance has another registration ID.
+	// Again means that the process has registered the instance before. So it is not a new process, and the operation
+	// fails with [registry.ErrSuperseded] if the instance has another registration ID.
 	Again bool
 
-	// HostIndex keeps one tenant from moving a named host of Consul's API while another one adds an instance to it. It is the index at
-	// which the host was read, or 0. A new instance is refused if the record has changed since. A change of the record is refused if
-	// the host has gained an instance since.
+	// HostIndex keeps one tenant from moving a named host of Consul's API while another one adds an instance to it. It
+	// is the index at which the host was read, or 0. A new instance is refused if the record has changed since. A
+	// change of the record is refused if the host has gained an instance since.
 	HostIndex uint64
 }
 
@@ -45,8 +45,8 @@ func (r Register) Next(old *registry.Instance, at registry.Revision) (*registry.
 	return at.Register(old, r.Instance)
 }
 
-// Deregister removes an instance. It fails with [registry.ErrInstanceNotFound] if the instance does not exist, even if a
-// precondition was set.
+// Deregister removes an instance. It fails with [registry.ErrInstanceNotFound] if the instance does not exist, even if
+// a precondition was set.
 type Deregister struct {
 	Service, ID string
 	If          Precondition
@@ -73,8 +73,8 @@ func (d Deregister) Next(old *registry.Instance, _ registry.Revision) (*registry
 	return nil, d.If.check(old, d.Service, d.ID)
 }
 
-// Precondition makes an operation fail with [registry.ErrPreconditionFailed] unless the instance has the expected version.
-// The zero Precondition always holds.
+// Precondition makes an operation fail with [registry.ErrPreconditionFailed] unless the instance has the expected
+// version. The zero Precondition always holds.
 type Precondition struct {
 	Match  uint64 // the expected ModifyIndex, unless it is 0
 	Absent bool   // the instance must not exist

@@ -40,7 +40,8 @@ func TestRegisterCreatesInstance(t *testing.T) {
 func TestRegisterSameDocumentChangesNothing(t *testing.T) {
 	before := stateAfter(t, sample.Register(sample.Checked()), sample.Report("http", registry.Unhealthy, "refused"))
 	after, result := apply(t, before, sample.Register(sample.Checked()))
-	if result.Created || result.Changed || before.Service("payments") != after.Service("payments") || after.Index() != 3 {
+	if result.Created || result.Changed || before.Service("payments") != after.Service("payments") ||
+		after.Index() != 3 {
 		t.Errorf("got %+v at index %d; want no change at index 3", result, after.Index())
 	}
 }
@@ -61,8 +62,10 @@ func TestRegisterIgnoresOrderOfTagsAndChecks(t *testing.T) {
 		t.Errorf("another order counts as a change: %+v", result.Instance)
 	}
 	for _, changed := range []operation.Operation{
-		with([]string{"v2"}, registry.CheckTCP, registry.CheckHTTP), with([]string{"v2", "us"}, registry.CheckTCP, registry.CheckHTTP),
-		with([]string{"v2", "eu"}, registry.CheckTCP), with([]string{"v2", "eu"}, registry.CheckTCP, registry.CheckGRPC),
+		with([]string{"v2"}, registry.CheckTCP, registry.CheckHTTP),
+		with([]string{"v2", "us"}, registry.CheckTCP, registry.CheckHTTP),
+		with([]string{"v2", "eu"}, registry.CheckTCP),
+		with([]string{"v2", "eu"}, registry.CheckTCP, registry.CheckGRPC),
 	} {
 		if _, result := apply(t, before, changed); !result.Changed {
 			t.Errorf("not a change: %+v", changed)
@@ -70,7 +73,8 @@ func TestRegisterIgnoresOrderOfTagsAndChecks(t *testing.T) {
 	}
 }
 
-// TestRegisterDetectsChangeOfAnyField changes one field at a time, so that a new field can't be forgotten in the comparison.
+// TestRegisterDetectsChangeOfAnyField changes one field at a time, so that a new field can't be forgotten in the
+// comparison.
 func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
 	full := sample.Instance(func(i *registry.Instance) {
 		i.Zone, i.Tags, i.Metadata = "eu-1a", []string{"v1"}, map[string]string{"version": "1"}
@@ -81,8 +85,10 @@ func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
 	setByRegistry := map[string]bool{
 		"status": true, "reported.status": true, "reported.output": true,
 		"maintenance.enabled": true, "maintenance.reason": true, "maintenance.host": true, "display_name": true,
-		"create_index": true, "modify_index": true, "incarnation": true, "expired": true, "host_failure": true, "-": true, "-[0]": true,
-		"checks[0].status": true, "checks[0].output": true, "checks[0].preserved": true, "checks[0].-": true, "lease.-": true,
+		"create_index": true, "modify_index": true, "incarnation": true, "expired": true, "host_failure": true,
+		"-": true, "-[0]": true,
+		"checks[0].status": true, "checks[0].output": true, "checks[0].preserved": true, "checks[0].-": true,
+		"lease.-": true,
 	}
 	fields := 0
 	eachField(reflect.ValueOf(&full).Elem(), func(name string, change func(*registry.Instance)) {
@@ -122,7 +128,9 @@ func eachField(v reflect.Value, visit func(name string, change func(*registry.In
 				if name != "" {
 					within = name + "." + within
 				}
-				walk(field.Type, within, func(v reflect.Value) reflect.Value { return get(v).FieldByIndex(field.Index) })
+				walk(field.Type, within, func(v reflect.Value) reflect.Value {
+					return get(v).FieldByIndex(field.Index)
+				})
 			}
 		case reflect.Pointer:
 			change(func(v reflect.Value) { v.SetZero() })
@@ -149,7 +157,9 @@ func eachField(v reflect.Value, visit func(name string, change func(*registry.In
 
 func TestRegisterKeepsHealthAndMaintenance(t *testing.T) {
 	first := sample.Instance(func(i *registry.Instance) {
-		i.Checks = []registry.Check{{Name: "same", Type: registry.CheckHTTP}, {Name: "changed", Type: registry.CheckHTTP}}
+		i.Checks = []registry.Check{
+			{Name: "same", Type: registry.CheckHTTP}, {Name: "changed", Type: registry.CheckHTTP},
+		}
 	})
 	maintenance := registry.Maintenance{Enabled: true, Reason: "deploy"}
 	s := stateAfter(t,
@@ -198,9 +208,11 @@ func TestRegisterDropsResultsOfAnotherProcess(t *testing.T) {
 		op    operation.Operation
 		keeps bool
 	}{
-		"same document":                    {running, sample.Register(first), true},
-		"other weight":                     {running, change(func(i *registry.Instance) { i.Weight = 1 }), true},
-		"other address":                    {running, change(func(i *registry.Instance) { i.Address = "10.9.9.9" }), false},
+		"same document": {running, sample.Register(first), true},
+		"other weight":  {running, change(func(i *registry.Instance) { i.Weight = 1 }), true},
+		"other address": {
+			running, change(func(i *registry.Instance) { i.Address = "10.9.9.9" }), false,
+		},
 		"other port":                       {running, change(func(i *registry.Instance) { i.Port++ }), false},
 		"same document, lease expired":     {expired, sample.Register(first), false},
 		"other weight, lease expired":      {expired, change(func(i *registry.Instance) { i.Weight = 1 }), false},
@@ -209,7 +221,8 @@ func TestRegisterDropsResultsOfAnotherProcess(t *testing.T) {
 	} {
 		_, result := apply(t, c.state, c.op)
 		i := result.Instance
-		if c.keeps && (i.Status != registry.Unhealthy || i.Reported.Output != "draining" || i.Checks[0].Output != "503") {
+		if c.keeps &&
+			(i.Status != registry.Unhealthy || i.Reported.Output != "draining" || i.Checks[0].Output != "503") {
 			t.Errorf("%s: the results were dropped: %+v", name, i)
 		}
 		if !c.keeps && (i.Status != registry.Unknown || i.Reported != registry.Report{} || i.Checks[0].Output != "") {
@@ -219,7 +232,8 @@ func TestRegisterDropsResultsOfAnotherProcess(t *testing.T) {
 }
 
 func TestPreconditions(t *testing.T) {
-	empty, version2 := catalog.NewState(), stateAfter(t, sample.Register(sample.Instance()), sample.Report("", registry.Healthy, ""))
+	empty, version2 := catalog.NewState(),
+		stateAfter(t, sample.Register(sample.Instance()), sample.Report("", registry.Healthy, ""))
 	failed := registry.ErrPreconditionFailed
 	same, other := sample.Instance(), sample.Instance(func(i *registry.Instance) { i.Port = 9090 })
 	absent := operation.Precondition{Absent: true}
@@ -241,9 +255,11 @@ func TestPreconditions(t *testing.T) {
 		"replace what does not exist":           {empty, operation.Register{Instance: other, If: match(1)}, failed},
 		"deregister":                            {version2, deregister(match(2)), nil},
 		"deregister another version":            {version2, deregister(match(3)), failed},
-		"deregister what does not exist":        {empty, deregister(operation.Precondition{}), registry.ErrInstanceNotFound},
-		"deregister a version of nothing":       {empty, deregister(match(3)), registry.ErrInstanceNotFound},
-		"deregister only if absent":             {version2, deregister(absent), failed},
+		"deregister what does not exist": {
+			empty, deregister(operation.Precondition{}), registry.ErrInstanceNotFound,
+		},
+		"deregister a version of nothing": {empty, deregister(match(3)), registry.ErrInstanceNotFound},
+		"deregister only if absent":       {version2, deregister(absent), failed},
 	} {
 		sample.WantInvalid(t, c.op.Validate(), "")
 		if _, err := c.state.Txn().Apply(9, c.op); !errors.Is(err, c.want) {
@@ -263,7 +279,8 @@ func TestDeregisterReturnsLastVersion(t *testing.T) {
 		after.Service("payments") != nil || after.Len() != 0 {
 		t.Errorf("got %+v, %d instances; want the last version and no instances", result, after.Len())
 	}
-	if _, result = apply(t, after, sample.Register(sample.Instance())); !result.Created || result.Instance.CreateIndex != 3 {
+	if _, result = apply(t, after, sample.Register(sample.Instance())); !result.Created ||
+		result.Instance.CreateIndex != 3 {
 		t.Errorf("registered again: %+v; want a creation at index 3", result)
 	}
 }

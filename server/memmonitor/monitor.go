@@ -1,4 +1,5 @@
-// Package memmonitor keeps a node within the available memory. It sets the limit of the Go runtime, and adapts the garbage collector.
+// Package memmonitor keeps a node within the available memory.
+// It sets the limit of the Go runtime, and adapts the garbage collector.
 package memmonitor
 
 import (
@@ -20,20 +21,20 @@ import (
 )
 
 const (
-	// goShare is the part of the available memory that the Go runtime may use. The rest is for what it does not count: the
-	// binary itself, the pages of files that bbolt uses, sockets and page tables.
+	// goShare is the part of the available memory that the Go runtime may use. The rest is for what it does not count:
+	// the binary itself, the pages of files that bbolt uses, sockets and page tables.
 	goShare = 0.85
 
 	// lowMemoryShare is the part of the limit above which the garbage collector slows the node down.
 	lowMemoryShare = 0.75
 
-	// Between two garbage collections, the heap grows by minGCPercent, but by minHeapGrowth bytes at least. With Go's default of
-	// 100%, a large node needs too much memory, and a small one collects too often.
+	// Between two garbage collections, the heap grows by minGCPercent, but by minHeapGrowth bytes at least. With Go's
+	// default of 100%, a large node needs too much memory, and a small one collects too often.
 	minGCPercent  = 35
 	minHeapGrowth = 16 << 20
 
-	// The heap may also grow by its size minus largeHeap bytes, if that is more. Collecting a large heap costs several times as much
-	// for each byte.
+	// The heap may also grow by its size minus largeHeap bytes, if that is more. Collecting a large heap costs several
+	// times as much for each byte.
 	largeHeap = 128 << 20
 )
 
@@ -67,8 +68,8 @@ func usedMemory() uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// Start measures the memory after garbage collections and adapts the collector to it, until stop is called. The environment
-// variable GOGC takes precedence.
+// Start measures the memory after garbage collections and adapts the collector to it, until stop is called. The
+// environment variable GOGC takes precedence.
 func (m *Monitor) Start() (stop func()) {
 	return concurrent.Start(context.Background(), func(ctx context.Context) {
 		for ctx.Err() == nil {
@@ -103,7 +104,7 @@ func gcPercent(used, limit uint64) int {
 
 func (m *Monitor) update() {
 	used, threshold, wasLow := m.used(), uint64(float64(m.limit)*lowMemoryShare), m.low.Load()
-	low := used > threshold || wasLow && used > threshold-threshold/8 // Otherwise it could change all the time.
+	low := used > threshold || (wasLow && used > threshold-threshold/8) // Otherwise it could change all the time.
 	m.low.Store(low)
 	log := m.log.With("used", humanize.IBytes(used), "limit", humanize.IBytes(m.limit))
 	switch {

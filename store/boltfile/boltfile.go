@@ -38,8 +38,8 @@ type File struct {
 	created bool
 }
 
-// Open opens and locks a file and checks its structure. It returns [ErrInUse] if the file is locked, a [CorruptError] if the
-// structure is corrupted, or an error of the file system.
+// Open opens and locks a file and checks its structure. It returns [ErrInUse] if the file is locked, a [CorruptError]
+// if the structure is corrupted, or an error of the file system.
 //
 // bbolt locks the same open file again, which succeeds.
 func (f *File) Open(path string, flag int, mode os.FileMode) (*os.File, error) {
@@ -67,7 +67,8 @@ func (f *File) Open(path string, flag int, mode os.FileMode) (*os.File, error) {
 // Created reports whether the file was missing or empty when it was opened.
 func (f *File) Created() bool { return f.created }
 
-// RemoveIfCreated removes a new file that could not be initialized, for example on a full disk. It would look corrupted next time.
+// RemoveIfCreated removes a new file that could not be initialized, for example on a full disk.
+// It would look corrupted next time.
 func (f *File) RemoveIfCreated() {
 	if f.created {
 		_ = os.Remove(f.file.Name()) // The caller reports the first error.
@@ -82,8 +83,9 @@ func (f *File) Release() {
 	}
 }
 
-// WithRecover calls f, which uses bbolt. It returns a [CorruptError] if f panics or can't read the memory into which the
-// file is mapped. After a panic in a write, bbolt may hold its locks forever: do not use it again, not even to close it.
+// WithRecover calls f, which uses bbolt. It returns a [CorruptError] if f panics or can't read the memory into which
+// the file is mapped. After a panic in a write, bbolt may hold its locks forever: do not use it again, not even to
+// close it.
 func WithRecover(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // only for this goroutine
 	defer func() {

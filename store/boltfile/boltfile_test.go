@@ -116,7 +116,10 @@ func TestCheckDetectsCorruptedStructure(t *testing.T) {
 	}{
 		{"branch is its own child", branch, func(p page) { put(p, first+8, branch) }, "is used twice"},
 		{"child after the end", branch, func(p page) { put(p, first+8, uint64(1<<40)) }, "after the last page"},
-		{"child is the free list", branch, func(p page) { put(p, first+8, meta.freeList) }, "0x10 instead of branch or leaf"},
+		{
+			"child is the free list", branch, func(p page) { put(p, first+8, meta.freeList) },
+			"0x10 instead of branch or leaf",
+		},
 		{"branch without children", branch, func(p page) { put(p, 10, uint16(0)) }, "has no elements"},
 		{"branch with too many children", branch, func(p page) { put(p, 10, uint16(1<<15)) }, "is misplaced"},
 		{"branch without its last child", branch, func(p page) { put(p, 10, uint16(p.count()-1)) }, "is misplaced"},
@@ -126,7 +129,11 @@ func TestCheckDetectsCorruptedStructure(t *testing.T) {
 		{"leaf key too high", leaf, func(p page) { copy(elements(t, p)[0].key, "~") }, "is out of order"},
 		{"duplicate leaf key", leaf, func(p page) { e := elements(t, p); copy(e[1].key, e[0].key) }, "is out of order"},
 		{"leaf value after the end", leaf, func(p page) { put(p, first+12, uint32(1<<31)) }, "is misplaced"},
-		{"leaf value too short", leaf, func(p page) { put(p, first+12, uint32(number(p[first+12:])-1)) }, "is misplaced"},
+		{
+			"leaf value too short", leaf, func(p page) {
+				put(p, first+12, uint32(number(p[first+12:])-1))
+			}, "is misplaced",
+		},
 		{"leaf value is a bucket", leaf, func(p page) { put(p, first, uint32(bucketFlag)) }, "has no valid page"},
 		{"leaf without its last element", leaf, func(p page) { put(p, 10, uint16(p.count()-1)) }, "is misplaced"},
 		{"leaf without elements", leaf, func(p page) { put(p, 10, uint16(0)) }, "has no elements"},
@@ -134,22 +141,44 @@ func TestCheckDetectsCorruptedStructure(t *testing.T) {
 		{"too many overflow pages", leaf, func(p page) { put(p, 12, uint32(1<<20)) }, "after the last page"},
 		{"missing overflow page", large, func(p page) { put(p, 12, p.overflow()-1) }, "is misplaced"},
 		{"unused overflow pages", large, func(p page) { put(p, first+12, uint32(100)) }, "but 4 overflow pages"},
-		{"bucket after the end", meta.root, func(p page) { put(bucketAt(p, 1), 0, uint64(1<<40)) }, "after the last page"},
+		{
+			"bucket after the end", meta.root, func(p page) {
+				put(bucketAt(p, 1), 0, uint64(1<<40))
+			}, "after the last page",
+		},
 		{"truncated bucket", meta.root, func(p page) { put(p, first+12, uint32(3)) }, "is truncated"},
-		{"inline bucket without an element", meta.root, func(p page) { put(inlineAt(p), 10, uint16(1)) }, "is misplaced"},
-		{"inline bucket without elements", meta.root, func(p page) { put(inlineAt(p), 10, uint16(0)) }, "has no elements"},
+		{
+			"inline bucket without an element", meta.root, func(p page) {
+				put(inlineAt(p), 10, uint16(1))
+			}, "is misplaced",
+		},
+		{
+			"inline bucket without elements", meta.root, func(p page) {
+				put(inlineAt(p), 10, uint16(0))
+			}, "has no elements",
+		},
 		{"inline bucket with unused bytes", meta.root, func(p page) {
 			put(inlineAt(p), headerSize+elementSize+12, uint32(0)) // the length of the second value
 		}, "its page has"},
-		{"inline bucket of unknown kind", meta.root, func(p page) { put(inlineAt(p), 8, uint16(9)) }, "has no valid page"},
+		{
+			"inline bucket of unknown kind", meta.root, func(p page) {
+				put(inlineAt(p), 8, uint16(9))
+			}, "has no valid page",
+		},
 		{"root without elements", meta.root, func(p page) { put(p, 10, uint16(0)) }, "has no elements"},
-		{"free list of another kind", meta.freeList, func(p page) { put(p, 8, uint16(leafPage)) }, "0x2 instead of free list"},
+		{
+			"free list of another kind", meta.freeList, func(p page) { put(p, 8, uint16(leafPage)) },
+			"0x2 instead of free list",
+		},
 		{"free list too long", meta.freeList, func(p page) {
 			put(p, 10, uint16(1<<16-1))
 			put(p, first, uint64(1<<60))
 		}, "ends before"},
 		{"free list with a used page", meta.freeList, func(p page) { put(p, first, meta.root) }, "free list: page"},
-		{"free list with a meta page", meta.freeList, func(p page) { put(p, first, uint64(1)) }, "page 1 is used twice"},
+		{
+			"free list with a meta page", meta.freeList, func(p page) { put(p, first, uint64(1)) },
+			"page 1 is used twice",
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			corrupted := bytes.Clone(content)
@@ -285,7 +314,8 @@ func TestHalfCreatedFileIsCreatedAgain(t *testing.T) {
 		if err != nil || !f.Created() {
 			t.Fatalf("got %v, want a new file", err)
 		}
-		if _, err := file.Write(make([]byte, 3*os.Getpagesize())); err != nil { // The disk has no space for the fourth page.
+		// The disk has no space for the fourth page.
+		if _, err := file.Write(make([]byte, 3*os.Getpagesize())); err != nil {
 			t.Fatal(err)
 		}
 		f.RemoveIfCreated()

@@ -34,9 +34,9 @@ const (
 	noFreeList = 1<<64 - 1 // in place of its page, if the file has no free list
 )
 
-// checkFile checks the structure of a bbolt file of the given size: every page has the right ID and is used once, keys are in
-// order, and the content of a page has no gaps, so a corrupted length can't hide a record. It returns a [CorruptError] or an
-// error of the file system.
+// checkFile checks the structure of a bbolt file of the given size: every page has the right ID and is used once, keys
+// are in order, and the content of a page has no gaps, so a corrupted length can't hide a record. It returns a
+// [CorruptError] or an error of the file system.
 func checkFile(file io.ReaderAt, size int64) error {
 	err := check(file, size)
 	if _, ok := errors.AsType[*fs.PathError](err); ok || err == nil {
@@ -69,9 +69,9 @@ type meta struct {
 	transaction uint64
 }
 
-// readMeta returns the newer meta page. Transactions write the two pages alternately. If one is corrupted, bbolt uses the other
-// one and silently returns to the state before the last transaction. So both must be valid here. An interrupted transaction
-// corrupts neither, because a meta page fits into one sector of the disk.
+// readMeta returns the newer meta page. Transactions write the two pages alternately. If one is corrupted, bbolt uses
+// the other one and silently returns to the state before the last transaction. So both must be valid here. An
+// interrupted transaction corrupts neither, because a meta page fits into one sector of the disk.
 func readMeta(file io.ReaderAt) (meta, error) {
 	first, err := parseMeta(file, 0)
 	if err != nil {
@@ -226,7 +226,7 @@ func (c *checker) elements(p page, low, high []byte) (end int, err error) {
 			return 0, err
 		}
 		order := bytes.Compare(e.key, low)
-		if order < 0 || order == 0 && n > 0 || high != nil && bytes.Compare(e.key, high) >= 0 {
+		if order < 0 || (order == 0 && n > 0) || (high != nil && bytes.Compare(e.key, high) >= 0) {
 			return 0, fmt.Errorf("page %d: the key %q is out of order", p.id(), e.key)
 		}
 		switch {

@@ -143,8 +143,8 @@ func BenchmarkPublish(b *testing.B) {
 	}
 }
 
-// BenchmarkChangeLogMemory changes 100,000 instances until the change log can't grow any more, and reports the memory of the
-// change log and of the same state without it.
+// BenchmarkChangeLogMemory changes 100,000 instances until the change log can't grow any more, and reports the memory
+// of the change log and of the same state without it.
 func BenchmarkChangeLogMemory(b *testing.B) {
 	const instances = 100_000
 	for _, services := range []int{1, 1_000, 100_000} {

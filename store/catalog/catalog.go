@@ -29,16 +29,16 @@ func New(s *State) *Catalog {
 // State returns the newest State. It takes no lock.
 func (c *Catalog) State() *State { return c.state.Load() }
 
-// Publish replaces the State. Then it notifies the subscribers of the changed services and the goroutines that wait for its
-// index. The index must not decrease.
+// Publish replaces the State. Then it notifies the subscribers of the changed services and the goroutines that wait for
+// its index. The index must not decrease.
 func (c *Catalog) Publish(next *State, changed []string) {
 	c.state.Store(next)
 	c.subscriptions.notify(changed)
 	c.waiters.notify(next.Index())
 }
 
-// WaitForIndex waits until the index of the newest State is at least the given one. It returns the error of ctx if ctx ends
-// before.
+// WaitForIndex waits until the index of the newest State is at least the given one.
+// It returns the error of ctx if ctx ends before.
 func (c *Catalog) WaitForIndex(ctx context.Context, index uint64) error {
 	if c.State().Index() >= index {
 		return nil

@@ -36,7 +36,8 @@ func TestWaitForIndex(t *testing.T) {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if err := c.WaitForIndex(ctx, 6); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 5*time.Second {
+		if err := c.WaitForIndex(ctx, 6); !errors.Is(err, context.DeadlineExceeded) ||
+			time.Since(began) != 5*time.Second {
 			t.Errorf("got %v after %v; want DeadlineExceeded after 5s", err, time.Since(began))
 		}
 
@@ -135,7 +136,8 @@ func TestNotificationIsNotMissed(t *testing.T) {
 			for index := range uint64(rounds) {
 				start <- index + 1
 				if err := wait(c, sub, index+1); err != nil || c.State().Index() != index+1 {
-					t.Errorf("round %d: got %v at index %d; want no error at the next index", index, err, c.State().Index())
+					t.Errorf("round %d: got %v at index %d; want no error at the next index", index, err,
+						c.State().Index())
 					break
 				}
 			}

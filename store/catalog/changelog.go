@@ -10,10 +10,11 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
-// The limits of the change log. A watcher that missed more than the change log holds gets a snapshot instead of a delta.
+// The limits of the change log. A watcher that missed more than the change log holds gets a snapshot instead of a
+// delta.
 const (
-	// A service remembers half as many changes as it has instances, or more as long as they fit into generationBytes. All
-	// services together are limited by [memlimit.ChangeLogs].
+	// A service remembers half as many changes as it has instances, or more as long as they fit into generationBytes.
+	// All services together are limited by [memlimit.ChangeLogs].
 	generationBytes = 32 << 10
 	minChangeBytes  = 1 << 10
 
@@ -45,11 +46,12 @@ type InstanceDiff struct {
 	New      *registry.Instance   // nil if the instance does not exist
 }
 
-// ChangeLogFloor returns the index at which the change log begins. The state does not know which services disappeared before.
+// ChangeLogFloor returns the index at which the change log begins.
+// The state does not know which services disappeared before.
 func (s *State) ChangeLogFloor() uint64 { return s.log.floor }
 
-// Tombstone returns a service that lost its last instance after the [State.ChangeLogFloor], or nil. It has no instances,
-// but an index and a change log.
+// Tombstone returns a service that lost its last instance after the [State.ChangeLogFloor], or nil. It has no
+// instances, but an index and a change log.
 func (s *State) Tombstone(name string) *Service {
 	service, _ := s.log.tombstones.Get(name)
 	return service
@@ -62,8 +64,8 @@ func (s *State) serviceOrTombstone(name string) *Service {
 	return cmp.Or(s.Service(name), s.Tombstone(name))
 }
 
-// ChangedSince returns the services and tombstones that changed after an index, sorted by name. If the index is below the
-// [State.ChangeLogFloor], services that disappeared may be missing.
+// ChangedSince returns the services and tombstones that changed after an index, sorted by name. If the index is below
+// the [State.ChangeLogFloor], services that disappeared may be missing.
 func (s *State) ChangedSince(index uint64) []*Service {
 	var changed []*Service
 	if s.log.changed.reaches(index) {
@@ -87,8 +89,8 @@ func (s *State) ChangedSince(index uint64) []*Service {
 	return changed
 }
 
-// ChangedAmong returns those of the sorted names whose services may have changed after an index. Its cost depends on the number of
-// changes or of names, whichever is smaller.
+// ChangedAmong returns those of the sorted names whose services may have changed after an index. Its cost depends on
+// the number of changes or of names, whichever is smaller.
 func (s *State) ChangedAmong(names []string, index uint64) []string {
 	if index < s.log.floor || !s.log.changed.reaches(index) {
 		return names
@@ -107,8 +109,8 @@ func (s *State) ChangedAmong(names []string, index uint64) []string {
 	return slices.Compact(changed)
 }
 
-// DiffSince returns the instances that changed after an index, sorted by ID. It returns false if the change log does not reach
-// back to the index.
+// DiffSince returns the instances that changed after an index, sorted by ID. It returns false if the change log does
+// not reach back to the index.
 func (s *Service) DiffSince(index uint64) ([]InstanceDiff, bool) {
 	if !s.changes.reaches(index) {
 		return nil, false
@@ -163,8 +165,8 @@ func (t *Txn) logChange(s *Service, id string, old record) {
 	t.setChangeLog(s, s.changes.add(s.index, change, size, limit{count: max(s.len/2, 1), bytes: generationBytes}))
 }
 
-// limitChangeLogs shortens the change logs if they exceed their size limit, first those of the services that have not changed for
-// the longest time. It frees a quarter of the size limit, because it has to visit all services.
+// limitChangeLogs shortens the change logs if they exceed their size limit, first those of the services that have not
+// changed for the longest time. It frees a quarter of the size limit, because it has to visit all services.
 func (s *State) limitChangeLogs() {
 	limit := memlimit.ChangeLogs.Bytes(s.instances)
 	if s.log.bytes <= limit {

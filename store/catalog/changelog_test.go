@@ -35,7 +35,7 @@ func describe(diffs []catalog.InstanceDiff) string {
 func wantDiff(t *testing.T, s *catalog.Service, index uint64, want string) {
 	t.Helper()
 	got, known := s.DiffSince(index)
-	if known != (want != "unknown") || known && describe(got) != want {
+	if known != (want != "unknown") || (known && describe(got) != want) {
 		t.Errorf("since %d: got %q, %t, want %q", index, describe(got), known, want)
 	}
 	if _, ok := s.IndexAt(index); ok != known {
@@ -98,8 +98,9 @@ func TestOldChangesAreForgotten(t *testing.T) {
 	}
 	for index := uint64(1); index < changes; index++ {
 		diffs, known := s.Service("a").DiffSince(index)
-		if known && len(diffs[0].Previous) != int(changes-index) || !known && index >= changes-32 {
-			t.Errorf("since %d: got %s, %t; want all versions for the last 32 changes at least", index, describe(diffs), known)
+		if (known && len(diffs[0].Previous) != int(changes-index)) || (!known && index >= changes-32) {
+			t.Errorf("since %d: got %s, %t; want all versions for the last 32 changes at least", index,
+				describe(diffs), known)
 		}
 	}
 	if _, known := s.Service("a").DiffSince(1); known {
@@ -115,7 +116,8 @@ func TestTombstone(t *testing.T) {
 		operation.Deregister{Service: "a", ID: "2"},
 	)
 	a := s.Tombstone("a")
-	if s.Service("a") != nil || a == nil || a.Len() != 0 || a.Index() != 4 || a.Healthy() != 0 || s.ChangeLogFloor() != 0 {
+	if s.Service("a") != nil || a == nil || a.Len() != 0 || a.Index() != 4 || a.Healthy() != 0 ||
+		s.ChangeLogFloor() != 0 {
 		t.Fatalf("got %+v; want an empty tombstone at index 4", a)
 	}
 	wantDiff(t, a, 1, "1 <1, 2 <2")
@@ -165,7 +167,8 @@ func TestOldTombstonesAreRemoved(t *testing.T) {
 	for n := range uint64(services) {
 		exists := s.Tombstone(fmt.Sprint("s", n)) != nil
 		if removed := 2*n + 2; exists != (removed > floor) {
-			t.Fatalf("service %d was removed at %d, the floor is %d: tombstone %t; want the opposite", n, removed, floor, exists)
+			t.Fatalf("service %d was removed at %d, the floor is %d: tombstone %t; want the opposite", n, removed,
+				floor, exists)
 		}
 		if exists {
 			tombstones++
@@ -209,7 +212,8 @@ func TestChangeLogIsLimited(t *testing.T) {
 		for round := range uint64(rounds) {
 			diffs, known := service.DiffSince(service.Index() - round*services)
 			if known && round > 0 && (len(diffs) != 1 || len(diffs[0].Previous) != int(round)) {
-				t.Fatalf("service %s, %d changes back: got %q, want all of them or none", service.Name(), round, describe(diffs))
+				t.Fatalf("service %s, %d changes back: got %q, want all of them or none", service.Name(), round,
+					describe(diffs))
 			}
 		}
 	}
@@ -252,8 +256,8 @@ type event struct {
 	old         *registry.Instance
 }
 
-// TestChangeLogMatchesLog applies random operations to a State, restores the State now and then, and compares its change log
-// with a complete log. The change log may be shorter, but must not differ.
+// TestChangeLogMatchesLog applies random operations to a State, restores the State now and then, and compares its
+// change log with a complete log. The change log may be shorter, but must not differ.
 func TestChangeLogMatchesLog(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		state := catalog.NewState()
@@ -327,7 +331,8 @@ func checkChangeLog(t *rapid.T, s *catalog.State, log []event, position uint64) 
 		from, known := service.IndexAt(position)
 		switch {
 		case known != complete:
-			t.Fatalf("service %q since %d: DiffSince returned %t, IndexAt %t; want the same", name, position, complete, known)
+			t.Fatalf("service %q since %d: DiffSince returned %t, IndexAt %t; want the same", name, position,
+				complete, known)
 		case !complete && position >= s.ChangeLogFloor() && after[name] <= 32:
 			t.Fatalf("service %q since %d: %d changes are not in the change log", name, position, after[name])
 		case !complete:

@@ -13,8 +13,8 @@ import (
 )
 
 // The instances of Consul's API depend on the record of their host; see package consulhost. A change of the record that
-// watchers would see changes them at the same index. So all APIs show the same status, and the index of a service covers its hosts.
-// The maintenance of a host also changes all other instances at its address.
+// watchers would see changes them at the same index. So all APIs show the same status, and the index of a service
+// covers its hosts. The maintenance of a host also changes all other instances at its address.
 
 // HostRecord returns the record of a host, or nil.
 func (s *State) HostRecord(host string) *registry.Instance {
@@ -24,11 +24,12 @@ func (s *State) HostRecord(host string) *registry.Instance {
 	return nil
 }
 
-// HostOutputs counts the changes of hosts that have only changed the output of a check. Only states of one process are comparable.
+// HostOutputs counts the changes of hosts that have only changed the output of a check.
+// Only states of one process are comparable.
 func (s *State) HostOutputs() uint64 { return s.hostOutputs }
 
-// checkHosts returns a [registry.ErrPreconditionFailed] if the changes would leave two instances with one of Consul's IDs on a host,
-// or an instance on a named host without a record. Only a concurrent write causes that.
+// checkHosts returns a [registry.ErrPreconditionFailed] if the changes would leave two instances with one of Consul's
+// IDs on a host, or an instance on a named host without a record. Only a concurrent write causes that.
 func (t *Txn) checkHosts(changes []operation.Change) error {
 	existsAfter := func(service, id string) bool {
 		for _, c := range changes {
@@ -57,7 +58,7 @@ func (t *Txn) checkHosts(changes []operation.Change) error {
 			conflict = c.New == nil && consulhost.IsNamed(consulhost.Of(i)) && othersRemain(i, byHost, consulhost.Of(i))
 		case registers:
 			conflict = othersRemain(i, byConsulID, i.Consul.ID, consulhost.Of(i)) ||
-				consulhost.IsNamed(consulhost.Of(i)) && !existsAfter(registry.HostService, consulhost.RecordID(consulhost.Of(i)))
+				(consulhost.IsNamed(consulhost.Of(i)) && !existsAfter(registry.HostService, consulhost.RecordID(consulhost.Of(i))))
 		}
 		if conflict {
 			return fmt.Errorf("%w: another write has changed the host %q", registry.ErrPreconditionFailed, consulhost.Of(i))
@@ -131,8 +132,9 @@ func (t *Txn) onHost(host string) (instances []*registry.Instance) {
 	return instances
 }
 
-// OnMachine returns the instances of Consul's API on a host, and all others that have the host as their address, sorted by service.
-// It searches the whole registry: only a maintenance needs it, and a lookup by address would cost memory for each instance.
+// OnMachine returns the instances of Consul's API on a host, and all others that have the host as their address, sorted
+// by service. It searches the whole registry: only a maintenance needs it, and a lookup by address would cost memory
+// for each instance.
 func (t *Txn) OnMachine(host string) (instances []*registry.Instance) {
 	names := slices.AppendSeq(t.base.services.Keys(), maps.Keys(t.services))
 	slices.Sort(names)
@@ -149,8 +151,8 @@ func (t *Txn) OnMachine(host string) (instances []*registry.Instance) {
 	return instances
 }
 
-// IndirectChanges returns how many other instances an operation may change, because it changes the record of their host. For a
-// maintenance, all instances count, because all are searched.
+// IndirectChanges returns how many other instances an operation may change, because it changes the record of their
+// host. For a maintenance, all instances count, because all are searched.
 func (s *State) IndirectChanges(op operation.Operation) (count int) {
 	service, id := op.Target()
 	if service != registry.HostService {

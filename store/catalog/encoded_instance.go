@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// record is an instance in the encoding of the table of instances. It needs a quarter of the memory of a decoded instance, and
-// has no pointers for the garbage collector to follow. The empty record stands for no instance.
+// record is an instance in the encoding of the table of instances. It needs a quarter of the memory of a decoded
+// instance, and has no pointers for the garbage collector to follow. The empty record stands for no instance.
 type record string
 
 // encode returns the record of an instance, which may be nil.
@@ -61,7 +61,8 @@ func (s *Service) Outlines() iter.Seq[*registry.Instance] {
 	}
 }
 
-// decodedInstances holds the instances of one version of a service, sorted by ID. Readers decode each when they first need it.
+// decodedInstances holds the instances of one version of a service, sorted by ID.
+// Readers decode each when they first need it.
 type decodedInstances struct {
 	of    *tree[record]
 	slots []instanceSlot
@@ -75,8 +76,8 @@ type instanceSlot struct {
 
 // decodeAll yields the instances of the service, sorted by ID.
 //
-// The service keeps them until the next garbage collection, and its next versions decode only those that have changed. So a
-// service that is read often is rarely decoded, and the others need no memory for it.
+// The service keeps them until the next garbage collection, and its next versions decode only those that have changed.
+// So a service that is read often is rarely decoded, and the others need no memory for it.
 func (s *Service) decodeAll(yield func(*registry.Instance) bool) {
 	decoded := s.decodedInstances()
 	defer runtime.KeepAlive(decoded) // Concurrent readers must find it.

@@ -86,7 +86,8 @@ func TestTransactionsOnOneStateAreIndependent(t *testing.T) {
 					hash.Add(i)
 				}
 				if want := catalog.InstanceTable(s).Hash(); hash != want {
-					t.Errorf("the instances at index %d have the hash %s, want that of the table, %s", s.Index(), hash, want)
+					t.Errorf("the instances at index %d have the hash %s, want that of the table, %s",
+						s.Index(), hash, want)
 				}
 			}
 		})

@@ -15,8 +15,8 @@ type Encoding struct {
 	done bool
 }
 
-// Encoded returns the result of encode and keeps it until the service changes. All callers must pass an equivalent function.
-// The first callers may call it concurrently. An error is not kept.
+// Encoded returns the result of encode and keeps it until the service changes. All callers must pass an equivalent
+// function. The first callers may call it concurrently. An error is not kept.
 func (s *Service) Encoded(encode func() (*Encoding, error)) (*Encoding, error) {
 	if e := s.encoded.Load(); e != nil {
 		return e, nil
@@ -28,8 +28,8 @@ func (s *Service) Encoded(encode func() (*Encoding, error)) (*Encoding, error) {
 	return e, err
 }
 
-// Summary is like [Service.Encoded] for a small value, such as counts. All callers must pass the same function. The value should
-// keep no strings of instances: each is a part of a whole registration.
+// Summary is like [Service.Encoded] for a small value, such as counts. All callers must pass the same function. The
+// value should keep no strings of instances: each is a part of a whole registration.
 func Summary[T any](s *Service, summarize func(*Service) T) T {
 	summary, ok := s.summary.Load().(T)
 	if !ok {
@@ -63,8 +63,9 @@ type encodingEntry struct {
 	kept     *Encoding // nil unless the key says so
 }
 
-// EncodedAs is like [Service.Encoded] for any number of encodings. Concurrent calls with the same key wait for one result. Clients
-// choose most keys, so the service keeps such an encoding only while a reader has it, and then until the next garbage collection.
+// EncodedAs is like [Service.Encoded] for any number of encodings. Concurrent calls with the same key wait for one
+// result. Clients choose most keys, so the service keeps such an encoding only while a reader has it, and then until
+// the next garbage collection.
 func (s *Service) EncodedAs(key EncodingKey, encode func() ([]byte, error)) (_ *Encoding, err error) {
 	e := s.encodings.find(key)
 	e.mu.Lock()

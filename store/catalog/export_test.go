@@ -6,8 +6,8 @@ const (
 	MinChangedServices = minChangedServices
 )
 
-// ChangeLogSize returns how many bytes the change logs of the services and tombstones have: as the state counts them, and in
-// fact. It also returns how many changed services the state remembers.
+// ChangeLogSize returns how many bytes the change logs of the services and tombstones have: as the state counts them,
+// and in fact. It also returns how many changed services the state remembers.
 func (s *State) ChangeLogSize() (counted, bytes, changedServices int) {
 	for service := range s.Services() {
 		bytes += service.changes.bytes()

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
-// RetainedMaintenance is the maintenance of a deregistered instance. It continues if the instance is registered again in
-// time, so that the restart of an application does not undo the decision of an operator.
+// RetainedMaintenance is the maintenance of a deregistered instance. It continues if the instance is registered again
+// in time, so that the restart of an application does not undo the decision of an operator.
 type RetainedMaintenance struct {
 	Service, ID string
 	Reason      string
@@ -33,8 +33,8 @@ func (m *RetainedMaintenance) compare(other *RetainedMaintenance) int {
 	return cmp.Or(strings.Compare(m.Service, other.Service), strings.Compare(m.ID, other.ID))
 }
 
-// Retained returns the retained maintenances, sorted by service and ID. Some may have ended: only operations remove them,
-// so that all nodes have the same state. Do not change the result.
+// Retained returns the retained maintenances, sorted by service and ID. Some may have ended: only operations remove
+// them, so that all nodes have the same state. Do not change the result.
 func (s *State) Retained() []*RetainedMaintenance { return s.retained }
 
 // SetClient sets the client of the following operations, for [registry.Instance.MaintenanceBy].
@@ -102,9 +102,9 @@ func (t *Txn) updateRetained(c operation.Change) {
 	}
 }
 
-// limitRetained removes retained maintenances until they fit into the size limit: first those that have ended, and then the oldest
-// of the client that holds most. Below the limit, those that have ended stay. If the time alone decided, a leader whose clock is
-// ahead would remove them all permanently.
+// limitRetained removes retained maintenances until they fit into the size limit: first those that have ended, and then
+// the oldest of the client that holds most. Below the limit, those that have ended stay. If the time alone decided, a
+// leader whose clock is ahead would remove them all permanently.
 func (t *Txn) limitRetained() {
 	size := 0
 	for _, m := range t.next.retained {

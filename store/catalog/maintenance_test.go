@@ -56,7 +56,8 @@ func TestRetainedMaintenanceEnds(t *testing.T) {
 func TestExpiredInstanceRetainsMaintenanceWithinTheLimit(t *testing.T) {
 	var full []*catalog.RetainedMaintenance
 	for n := range memlimit.Maintenances.Bytes(0) / (96 + len("web00000")) {
-		full = append(full, &catalog.RetainedMaintenance{Service: "web", ID: fmt.Sprintf("%05d", n), Until: registry.Time(1 + n)})
+		full = append(full,
+			&catalog.RetainedMaintenance{Service: "web", ID: fmt.Sprintf("%05d", n), Until: registry.Time(1 + n)})
 	}
 	txn := catalog.NewState().Txn()
 	txn.RestoreRetained(full)

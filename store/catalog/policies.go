@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// A policy reaches watchers in the snapshots of its service, while the service has instances. So the change log of a service begins
-// again when its policy changes, and when a service with a policy gets its first instance. Watches then can't send a delta.
+// A policy reaches watchers in the snapshots of its service, while the service has instances. So the change log of a
+// service begins again when its policy changes, and when a service with a policy gets its first instance. Watches then
+// can't send a delta.
 
 // Policy returns the policy of a service, or nil. The service need not exist. Do not change the result.
 func (s *State) Policy(service string) *registry.Policy {
@@ -35,7 +36,8 @@ func (s *Service) Policy() *registry.Policy {
 // Policy returns the current policy of a service in the transaction, or nil.
 func (t *Txn) Policy(service string) *registry.Policy { return t.next.Policy(service) }
 
-// SetPolicy replaces the policy of a service at an index. Nil deletes it. The error is a [registry.InvalidError] if there are too many.
+// SetPolicy replaces the policy of a service at an index. Nil deletes it.
+// The error is a [registry.InvalidError] if there are too many.
 func (t *Txn) SetPolicy(index uint64, service string, p *registry.Policy) error {
 	if err := t.storePolicy(service, p); err != nil {
 		return err

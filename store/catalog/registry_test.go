@@ -56,9 +56,11 @@ func callRegistry(t *rapid.T, reg *registry.Registry) (operation.Operation, erro
 	case "deregister":
 		return operation.Deregister{Service: service, ID: id}, reg.Deregister(service, id)
 	default:
-		check, status := pick(t, "check", "", "x"), pick(t, "status", registry.Healthy, registry.Unhealthy, registry.Warning)
+		check, status := pick(t, "check", "", "x"),
+			pick(t, "status", registry.Healthy, registry.Unhealthy, registry.Warning)
 		r := registry.Report{Status: status, Output: pick(t, "output", "", "o")}
-		return operation.ReportHealth{Service: service, ID: id, Check: check, Report: r}, reg.ReportHealth(service, id, check, r)
+		return operation.ReportHealth{Service: service, ID: id, Check: check, Report: r},
+			reg.ReportHealth(service, id, check, r)
 	}
 }
 

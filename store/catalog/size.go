@@ -14,8 +14,8 @@ const (
 	lookupBytes   = 32
 )
 
-// instanceSize returns the estimated memory of an instance. The record counts twice, because the response to a discovery is kept too.
-// The snapshot that a watched service keeps does not count.
+// instanceSize returns the estimated memory of an instance. The record counts twice, because the response to a
+// discovery is kept too. The snapshot that a watched service keeps does not count.
 func instanceSize(i *registry.Instance, r record) int {
 	if i == nil {
 		return 0
@@ -36,8 +36,8 @@ func (t *Txn) resize(s *Service, by int) {
 	t.next.largest = min(max(t.next.largest, s.size), t.next.size)
 }
 
-// Size returns the estimated memory of the instances, services and policies in bytes. It does not include the change log. A policy
-// counts with its maximum size, so that even a full registry has room for a rollback.
+// Size returns the estimated memory of the instances, services and policies in bytes. It does not include the change
+// log. A policy counts with its maximum size, so that even a full registry has room for a rollback.
 func (s *State) Size() int {
 	return s.size + serviceBytes*s.services.Len() + registry.MaxPolicyBytes*s.policies.Len()
 }

@@ -42,7 +42,8 @@ func NewState() *State {
 // Index returns the index of the last log entry that was applied, even if the entry changed nothing.
 func (s *State) Index() uint64 { return s.index }
 
-// ChangeIndex returns an index after which no service has changed. It is that of the last change, unless the state was loaded since.
+// ChangeIndex returns an index after which no service has changed.
+// It is that of the last change, unless the state was loaded since.
 func (s *State) ChangeIndex() uint64 { return max(s.changed, s.log.floor) }
 
 // Len returns the number of instances of all services.
@@ -135,8 +136,8 @@ func (s *Service) Get(id string) *registry.Instance {
 // Instances yields the instances with any status, sorted by ID.
 func (s *Service) Instances() iter.Seq[*registry.Instance] { return s.decodeAll }
 
-// Select returns the instances that the query selects, sorted by ID. The result is never nil, so that it is a list in JSON. A filter
-// stops when ctx ends. Then the error is the cause of ctx.
+// Select returns the instances that the query selects, sorted by ID. The result is never nil, so that it is a list in
+// JSON. A filter stops when ctx ends. Then the error is the cause of ctx.
 func (s *Service) Select(ctx context.Context, q registry.Query) ([]*registry.Instance, error) {
 	selected := []*registry.Instance{}
 	if q.IsZero() {
@@ -156,7 +157,8 @@ func (s *Service) Select(ctx context.Context, q registry.Query) ([]*registry.Ins
 // treeDegree keeps the nodes of a tree small, because a change copies all nodes on its path.
 const treeDegree = 8
 
-// tree is a sorted map. Readers take no lock, so the tree of a [State] or a [Service] must never change: change a [clone].
+// tree is a sorted map. Readers take no lock, so the tree of a [State] or a [Service] must never change: change a
+// [clone].
 type tree[V any] = btree.Map[string, V]
 
 func newTree[V any]() *tree[V] { return btree.NewMap[string, V](treeDegree) }

@@ -61,8 +61,8 @@ func (t instanceTable) Segments() iter.Seq[table.Segment] {
 					}
 				}
 			}
-			// The pointer is weak: after a deployment, the previous versions of all instances would need as much memory as the
-			// current ones.
+			// The pointer is weak: after a deployment, the previous versions of all instances would need as much memory
+			// as the current ones.
 			if !yield(table.Segment{Start: service.name, Records: records, Version: weak.Make(service)}) {
 				return
 			}
@@ -125,13 +125,14 @@ func (t maintenanceTable) Segments() iter.Seq[table.Segment] {
 	})
 }
 
-// Loader checks the records of the four tables and builds a [State]. The records of each table must be sorted by key, and
-// the instances must come before the services.
+// Loader checks the records of the four tables and builds a [State]. The records of each table must be sorted by key,
+// and the instances must come before the services.
 type Loader struct {
-	// If Visit is set, it gets the instances and may keep and change them. The state then has no instances and services.
+	// If Visit is set, it gets the instances and may keep and change them.
+	// The state then has no instances and services.
 	//
-	// Visit is for backups, which come from outside, so the loader then validates all fields. It does not for the files of the
-	// node: a stricter rule in a later version must not keep the node from starting.
+	// Visit is for backups, which come from outside, so the loader then validates all fields. It does not for the files
+	// of the node: a stricter rule in a later version must not keep the node from starting.
 	Visit func(*registry.Instance)
 
 	txn       *Txn
@@ -246,7 +247,8 @@ func (l *Loader) Services() []ServiceSummary { return l.services }
 // VisitedHash returns the hash of the records that the state lacks because of Visit.
 func (l *Loader) VisitedHash() codec.Hash { return l.visited }
 
-// Finish returns the state at an index. It returns an error if a service is missing, or if the number of instances differs.
+// Finish returns the state at an index. It returns an error if a service is missing, or if the number of instances
+// differs.
 func (l *Loader) Finish(index uint64, instances int) (*State, error) {
 	if l.complete < len(l.services) {
 		return nil, l.errMissingService()
@@ -259,8 +261,8 @@ func (l *Loader) Finish(index uint64, instances int) (*State, error) {
 	return l.txn.Commit(), nil
 }
 
-// validateStored checks an instance of a backup: the fields of its registration, and those that operations have set since. It accepts
-// every instance that valid operations can produce.
+// validateStored checks an instance of a backup: the fields of its registration, and those that operations have set
+// since. It accepts every instance that valid operations can produce.
 func validateStored(i *registry.Instance) error {
 	reported := registry.Report{Status: cmp.Or(i.Reported.Status, registry.Healthy), Output: i.Reported.Output}
 	err := cmp.Or(consulhost.ValidateID(i), i.Validate(),

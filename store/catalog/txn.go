@@ -36,8 +36,8 @@ func (s *State) Txn() *Txn {
 }
 
 // Apply applies valid operations at one index: all of them, or none if one fails. If there are several operations, the
-// error is an [operation.Error]. Operations must have different targets, so that two versions of an instance never share
-// an index.
+// error is an [operation.Error]. Operations must have different targets, so that two versions of an instance never
+// share an index.
 func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Result, error) {
 	if err := ValidateTargets(ops); err != nil {
 		return nil, err
@@ -122,8 +122,8 @@ func ValidateTargets(ops []operation.Operation) error {
 // SetIndex sets the index of the state, unless the index is lower. Call it for log entries that change no instance.
 func (t *Txn) SetIndex(index uint64) { t.next.index = max(t.next.index, index) }
 
-// SetTime sets the time of the following operations, for [registry.Instance.StatusSince] and the other times of an instance.
-// Operations, [Txn.Restore] and [Txn.RestoreServiceIndex] also use it for [Service.ChangedAt].
+// SetTime sets the time of the following operations, for [registry.Instance.StatusSince] and the other times of an
+// instance. Operations, [Txn.Restore] and [Txn.RestoreServiceIndex] also use it for [Service.ChangedAt].
 func (t *Txn) SetTime(now time.Time) { t.now = registry.TimeOf(now) }
 
 // Instance returns the current version of an instance in the transaction, or nil if it does not exist.
@@ -235,8 +235,8 @@ func (t *Txn) service(name string) *Service {
 	return s
 }
 
-// store changes an instance to the record r. It returns its service and its previous record. It keeps no pointer to the instances,
-// and needs only their outlines.
+// store changes an instance to the record r. It returns its service and its previous record. It keeps no pointer to the
+// instances, and needs only their outlines.
 func (t *Txn) store(c operation.Change, r record) (s *Service, old record) {
 	s = t.service(c.Instance().Service)
 	t.next.instances -= s.len

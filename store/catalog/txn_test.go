@@ -66,8 +66,9 @@ func TestFailedBatchChangesNothing(t *testing.T) {
 		t.Errorf("got index %d, %d instances; want no change", next.Index(), next.Len())
 	}
 
-	_, err = catalog.NewState().Txn().Apply(1, sample.Register(sample.Named("a", "1")), sample.Register(sample.Named("a", "2")),
-		sample.Report("", registry.Healthy, ""), sample.Register(sample.Named("a", "1")))
+	_, err = catalog.NewState().Txn().
+		Apply(1, sample.Register(sample.Named("a", "1")), sample.Register(sample.Named("a", "2")),
+			sample.Report("", registry.Healthy, ""), sample.Register(sample.Named("a", "1")))
 	failed, ok = errors.AsType[*operation.Error](err)
 	if !ok || failed.Position != 3 {
 		t.Fatalf("two operations on one instance: got %v; want an error at position 3", err)
@@ -246,7 +247,7 @@ func applyToBoth(t *rapid.T, txn *catalog.Txn, m *model, index uint64, ops []ope
 			t.Fatalf("got error %v, want %v", err, wantErr)
 		}
 		of, ok := errors.AsType[*operation.Error](err)
-		if ok != (len(ops) > 1) || ok && of.Position != position {
+		if ok != (len(ops) > 1) || (ok && of.Position != position) {
 			t.Fatalf("got error %v, want one of operation %d", err, position)
 		}
 		return
@@ -373,7 +374,9 @@ func (m *model) clone() *model {
 	return &model{m.index, maps.Clone(m.instances), maps.Clone(m.services), maps.Clone(m.retained)}
 }
 
-func (m *model) applyAll(index uint64, ops []operation.Operation) (results []operation.Result, position int, err error) {
+func (m *model) applyAll(
+	index uint64, ops []operation.Operation,
+) (results []operation.Result, position int, err error) {
 	seen := map[target]bool{}
 	for n, op := range ops {
 		service, id := op.Target()
@@ -399,7 +402,7 @@ func (m *model) apply(index uint64, op operation.Operation) (operation.Result, e
 	i := *old.Clone()
 	switch op := op.(type) {
 	case operation.Register:
-		if op.If.Absent && exists || op.If.Match != 0 && (!exists || old.ModifyIndex != op.If.Match) {
+		if (op.If.Absent && exists) || (op.If.Match != 0 && (!exists || old.ModifyIndex != op.If.Match)) {
 			return operation.Result{}, registry.ErrPreconditionFailed
 		}
 		if exists && !old.Expired && fmt.Sprint(document(old)) == fmt.Sprint(document(op.Instance)) {
@@ -429,7 +432,7 @@ func (m *model) apply(index uint64, op operation.Operation) (operation.Result, e
 		if !exists {
 			return operation.Result{}, registry.ErrInstanceNotFound
 		}
-		if op.If.Absent || op.If.Match != 0 && old.ModifyIndex != op.If.Match {
+		if op.If.Absent || (op.If.Match != 0 && old.ModifyIndex != op.If.Match) {
 			return operation.Result{}, registry.ErrPreconditionFailed
 		}
 		delete(m.instances, target{service, id})
@@ -535,7 +538,8 @@ func document(i registry.Instance) string {
 	for _, c := range i.Checks {
 		checks.WriteString(fmt.Sprintf(" %s:%d", c.Name, c.Port))
 	}
-	return fmt.Sprintf("%d %q%s %t", i.Port, slices.Sorted(slices.Values(i.Tags)), checks.String(), i.Lease != nil) // Tags are a set.
+	// Tags are a set.
+	return fmt.Sprintf("%d %q%s %t", i.Port, slices.Sorted(slices.Values(i.Tags)), checks.String(), i.Lease != nil)
 }
 
 func modelStatus(i registry.Instance) registry.Status {

@@ -1,8 +1,8 @@
 // Package checkpoint keeps a recent state of a node in a bbolt file, with a bucket for each table.
 //
-// The Raft log is the source of truth. A checkpoint is written in the background and may be older, so that a node does not
-// have to replay the whole log when it starts. It holds exactly one state: an interrupted save leaves the previous one, and
-// checksums, a count and a hash reveal any corruption.
+// The Raft log is the source of truth. A checkpoint is written in the background and may be older, so that a node does
+// not have to replay the whole log when it starts. It holds exactly one state: an interrupted save leaves the previous
+// one, and checksums, a count and a hash reveal any corruption.
 //
 // This package is part of the Muster server. It is not a stable API.
 package checkpoint
@@ -30,7 +30,8 @@ import (
 
 // The reasons why a checkpoint can't be used. They are wrapped with details.
 var (
-	// ErrCorrupt means that the file differs from what was saved. The state can be rebuilt from the Raft snapshot and log.
+	// ErrCorrupt means that the file differs from what was saved.
+	// The state can be rebuilt from the Raft snapshot and log.
 	ErrCorrupt = errors.New("corrupted")
 
 	// ErrNewerFormat means that a newer version of muster wrote the file.
@@ -38,13 +39,13 @@ var (
 )
 
 const (
-	// A file is compacted when it is larger than minCompactSize, and compactRatio times larger than its content. bbolt never
-	// shrinks a file, not even after a restore or a large registry.
+	// A file is compacted when it is larger than minCompactSize, and compactRatio times larger than its content. bbolt
+	// never shrinks a file, not even after a restore or a large registry.
 	minCompactSize = 64 << 20
 	compactRatio   = 4
 
-	// mappedSize is the address space that is reserved for a file. Each time bbolt maps more, it copies all changes of the
-	// transaction. growthStep is by how much the file grows ahead of its content.
+	// mappedSize is the address space that is reserved for a file. Each time bbolt maps more, it copies all changes of
+	// the transaction. growthStep is by how much the file grows ahead of its content.
 	mappedSize = 1 << 30
 	growthStep = 32 << 10
 
@@ -155,8 +156,8 @@ func (c *File) Load(more ...store.Table) (store.State, error) {
 // Save replaces the content of the file. When it returns, the state is on disk. If it fails or is interrupted, the file
 // has the old or the new state, and Save can be called again.
 //
-// Save writes only what has changed. To find it quickly, the state should share memory with the previous one. Sometimes Save
-// also compacts the file, which takes longer.
+// Save writes only what has changed. To find it quickly, the state should share memory with the previous one. Sometimes
+// Save also compacts the file, which takes longer.
 func (c *File) Save(s store.State) error {
 	if err := c.save(s); err != nil {
 		return fmt.Errorf("save the checkpoint %s: %w", c.path, err)
@@ -204,9 +205,9 @@ func (c *File) save(s store.State) error {
 	return nil
 }
 
-// unmapPages takes the pages of the file out of the memory of the process. They stay in the cache of the kernel as long as it
-// has room. The mapping is shared and read-only, so no data is lost. Errors are ignored, because they only leave the pages
-// where they are.
+// unmapPages takes the pages of the file out of the memory of the process. They stay in the cache of the kernel as long
+// as it has room. The mapping is shared and read-only, so no data is lost. Errors are ignored, because they only leave
+// the pages where they are.
 func (c *File) unmapPages() {
 	_ = c.db.View(func(tx *bbolt.Tx) error {
 		_, _, _ = syscall.Syscall(syscall.SYS_MADVISE, c.db.Info().Data, uintptr(tx.Size()), syscall.MADV_DONTNEED)
@@ -259,8 +260,9 @@ const (
 	headerKey    = "header"
 )
 
-// format is the version of the checkpoint's format. It is the same as fsm.CommandVersion, because a new version of the commands
-// stores data that older versions of muster would lose. Until the state includes such a command, a node can be downgraded.
+// format is the version of the checkpoint's format. It is the same as fsm.CommandVersion, because a new version of the
+// commands stores data that older versions of muster would lose. Until the state includes such a command, a node can be
+// downgraded.
 const format = 1
 
 // header is JSON, so that all later versions can read it.
@@ -324,7 +326,8 @@ func describe(s store.State) map[string]*savedTable {
 	return tables
 }
 
-// write replaces the saved state with the next one. It returns what the buckets contain if the transaction is committed.
+// write replaces the saved state with the next one.
+// It returns what the buckets contain if the transaction is committed.
 func (c *File) write(tx *bbolt.Tx, next store.State, header []byte) (map[string]*savedTable, error) {
 	meta, err := tx.CreateBucketIfNotExists([]byte(headerBucket))
 	if err != nil {

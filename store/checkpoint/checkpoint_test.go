@@ -83,7 +83,7 @@ func readFile(path string) (store.State, error) {
 // requireError checks that an error is one line with the given strings.
 func requireError(t testing.TB, err, want error, texts ...string) {
 	t.Helper()
-	if err == nil || want != nil && !errors.Is(err, want) || strings.Contains(err.Error(), "\n") {
+	if err == nil || (want != nil && !errors.Is(err, want)) || strings.Contains(err.Error(), "\n") {
 		t.Fatalf("got error %v, want one line with %v", err, want)
 	}
 	for _, text := range texts {
@@ -113,7 +113,8 @@ func TestOpenCreatesFile(t *testing.T) {
 func TestOpenFails(t *testing.T) {
 	dir := t.TempDir()
 	file, text := filepath.Join(dir, "file"), filepath.Join(dir, "text")
-	err := errors.Join(os.WriteFile(file, nil, 0o600), os.WriteFile(text, bytes.Repeat([]byte("text\n"), 10_000), 0o600))
+	err := errors.Join(os.WriteFile(file, nil, 0o600),
+		os.WriteFile(text, bytes.Repeat([]byte("text\n"), 10_000), 0o600))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -258,8 +259,10 @@ func TestSaveUnrelatedState(t *testing.T) {
 		"same length": {addRecords(other, 19), store.RestoreStaging{}.Add("a", []byte("uno")).Add("a", []byte("due"))},
 		"longer":      {addRecords(other, 30), staging.Add("a", []byte("three"))},
 		"shorter":     {addRecords(other, 5), store.RestoreStaging{}.Add("a", []byte("uno"))},
-		"older":       {addRecords(recordsFrom(5), 25), store.RestoreStaging{}.Finish(store.RestoreResult{ID: "z", Index: 9})},
-		"empty":       {},
+		"older": {
+			addRecords(recordsFrom(5), 25), store.RestoreStaging{}.Finish(store.RestoreResult{ID: "z", Index: 9}),
+		},
+		"empty": {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, s := open(t, newPath(t))
@@ -315,7 +318,9 @@ func TestSaveWritesOnlyDifferences(t *testing.T) {
 	before := newState(1_000)
 	txn := before.Registry.Txn()
 	for _, op := range []operation.Operation{
-		operation.SetMaintenance{Service: "service-00003", ID: "10.0.0.35:8080", Maintenance: registry.Maintenance{Enabled: true}},
+		operation.SetMaintenance{
+			Service: "service-00003", ID: "10.0.0.35:8080", Maintenance: registry.Maintenance{Enabled: true},
+		},
 		operation.Deregister{Service: "service-00009", ID: "10.0.0.91:8080"},
 	} {
 		if _, err := txn.Apply(1_001, op); err != nil {
@@ -340,8 +345,8 @@ func TestSaveWritesOnlyDifferences(t *testing.T) {
 	s := with(after, restore, store.IdempotencyRecords{}, history.History{})
 	all = pagesWritten(c, func() { save(t, c, s) })
 
-	// bbolt writes the whole last leaf, and splits a leaf only at five keys. So two new chunks cost five and four chunks. One
-	// more would exceed the limit.
+	// bbolt writes the whole last leaf, and splits a leaf only at five keys. So two new chunks cost five and four
+	// chunks. One more would exceed the limit.
 	added := pagesWritten(c, func() {
 		for range 2 {
 			restore = restore.Add("a", make([]byte, 100_000))
@@ -418,8 +423,8 @@ func TestPanicInSave(t *testing.T) {
 	requireState(t, got, s)
 }
 
-// A power failure leaves any subset of the sectors that were written since the last sync. A transaction syncs before and
-// after it writes its meta page. So until the first sync, the file has the old meta pages and any of the other new
+// A power failure leaves any subset of the sectors that were written since the last sync. A transaction syncs before
+// and after it writes its meta page. So until the first sync, the file has the old meta pages and any of the other new
 // sectors.
 func TestPowerFailureInSaveKeepsOldState(t *testing.T) {
 	const sector = 512
@@ -514,8 +519,8 @@ func TestKilledProcessLeavesCompleteState(t *testing.T) {
 	}
 }
 
-// waitForCommit waits until a transaction changes a meta page, which is its last step. If the file is replaced meanwhile, it
-// stops after the time of two saves.
+// waitForCommit waits until a transaction changes a meta page, which is its last step. If the file is replaced
+// meanwhile, it stops after the time of two saves.
 func waitForCommit(t *testing.T, path string, save time.Duration) {
 	t.Helper()
 	metaPages := func() []byte {
@@ -610,7 +615,8 @@ func TestMostlyEmptyFileIsCompacted(t *testing.T) {
 		save(t, c, small)
 		save(t, c, small)
 		if size := fileSize(t, path); size > large/compactRatio {
-			t.Errorf("the file has %d bytes for 5000 instances, and %d bytes for 100; want at most a quarter", large, size)
+			t.Errorf("the file has %d bytes for 5000 instances, and %d bytes for 100; want at most a quarter",
+				large, size)
 		}
 		requireState(t, mustLoad(t, c), small)
 		_, err := Open(path)
@@ -665,7 +671,8 @@ func TestFileDoesNotGrowWithoutLimit(t *testing.T) {
 	}
 	requireState(t, mustLoad(t, c), s)
 	if compactions < 3 || largest > 16<<20 {
-		t.Errorf("the file was compacted %d times and grew to %d bytes; want at least 3 times and at most 16 MiB", compactions, largest)
+		t.Errorf("the file was compacted %d times and grew to %d bytes; want at least 3 times and at most 16 MiB",
+			compactions, largest)
 	}
 }
 
@@ -682,7 +689,8 @@ func TestUnfinishedCompaction(t *testing.T) {
 		t.Errorf("got error %v; want one that names the new file", err)
 	}
 	requireState(t, mustLoad(t, c), small) // Only the compaction has failed.
-	err := errors.Join(c.Close(), os.RemoveAll(path+compactSuffix), os.WriteFile(path+compactSuffix, []byte("half"), 0o600))
+	err := errors.Join(c.Close(), os.RemoveAll(path+compactSuffix),
+		os.WriteFile(path+compactSuffix, []byte("half"), 0o600))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -707,7 +715,9 @@ func BenchmarkSave(b *testing.B) {
 		}
 	}
 	txn.SetIndex(benchmarkInstances)
-	for name, s := range map[string]store.State{"100 changes": large, "100 changes in one service": stateOf(txn.Commit())} {
+	for name, s := range map[string]store.State{
+		"100 changes": large, "100 changes in one service": stateOf(txn.Commit()),
+	} {
 		b.Run(name, func(b *testing.B) {
 			c, _ := open(b, newPath(b))
 			save(b, c, s)
@@ -912,8 +922,10 @@ func TestFileTruncatedWhileOpenIsDetected(t *testing.T) {
 func TestLoadDetectsWrongRecords(t *testing.T) {
 	s := newState(30)
 	s = with(s,
-		store.RestoreStaging{}.Finish(store.RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")).Add("b", []byte("two")),
-		addRecords(store.IdempotencyRecords{}, 3), history.History{}.Add(newTransition(0), history.Cause{Rule: history.RuleRegistered}))
+		store.RestoreStaging{}.Finish(store.RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")).
+			Add("b", []byte("two")),
+		addRecords(store.IdempotencyRecords{}, 3),
+		history.History{}.Add(newTransition(0), history.Cause{Rule: history.RuleRegistered}))
 	instance, err := s.Registry.Instance("service-00001", "10.0.0.15:8080")
 	if err != nil {
 		t.Fatal(err)
@@ -923,7 +935,9 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 	changed := instance.Clone()
 	changed.Port++
 	key, otherKey := []byte(instance.Service+"\x00"+instance.ID), []byte(other.Service+"\x00"+other.ID)
-	instances := map[string][]byte{"other": codec.AppendInstance(nil, other), "changed": codec.AppendInstance(nil, changed)}
+	instances := map[string][]byte{
+		"other": codec.AppendInstance(nil, other), "changed": codec.AppendInstance(nil, changed),
+	}
 
 	type change = func(b *bbolt.Bucket) error
 	remove := func(key []byte) change { return func(b *bbolt.Bucket) error { return b.Delete(key) } }
@@ -967,7 +981,9 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 			path := newPath(t)
 			c, _ := open(t, path)
 			save(t, c, s)
-			if err := c.db.Update(func(tx *bbolt.Tx) error { return test.change(tx.Bucket([]byte(test.bucket))) }); err != nil {
+			if err := c.db.Update(func(tx *bbolt.Tx) error {
+				return test.change(tx.Bucket([]byte(test.bucket)))
+			}); err != nil {
 				t.Fatal(err)
 			}
 			_, err := c.Load()
@@ -1022,7 +1038,8 @@ func TestHeaderFormat(t *testing.T) {
 	s := newState(3)
 	s.Index, s.Commands = 1<<64-1, 2
 	b, err := encodeHeader(s)
-	want := `{"format":1,"min_reader":2,"cluster_id":"01J0CLUSTER","index":18446744073709551615,"term":3,"state_hash":"` +
+	want := `{"format":1,"min_reader":2,"cluster_id":"01J0CLUSTER","index":18446744073709551615,"term":3,` +
+		`"state_hash":"` +
 		s.Hash().String() + `","instances":3,"commands":2}`
 	if got := string(b[4:]); got != want || err != nil {
 		t.Errorf("got  %s\nwant %s, %v", got, want, err)

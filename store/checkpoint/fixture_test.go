@@ -40,7 +40,9 @@ func put(bucket *bbolt.Bucket, key, value []byte) error {
 }
 
 // with returns the state at the next index with other parts.
-func with(s store.State, restore store.RestoreStaging, idempotency store.IdempotencyRecords, transitions history.History) store.State {
+func with(
+	s store.State, restore store.RestoreStaging, idempotency store.IdempotencyRecords, transitions history.History,
+) store.State {
 	txn := s.Registry.Txn()
 	txn.SetIndex(s.Index + 1)
 	next := stateOf(txn.Commit())
@@ -55,7 +57,8 @@ func changeState(s store.State, random *rand.Rand, n int) store.State {
 	services := []string{"a", "a.b", "a:1", "b/c", "payments"}
 	txn := s.Registry.Txn()
 	for index := s.Index + 1; index <= s.Index+uint64(n); index++ {
-		service, id := services[random.IntN(len(services))], fmt.Sprintf("%s-%03d", services[random.IntN(2)], random.IntN(60))
+		service, id := services[random.IntN(len(services))],
+			fmt.Sprintf("%s-%03d", services[random.IntN(2)], random.IntN(60))
 		txn.SetTime(registry.Time(index).Time())
 		if _, err := txn.Apply(index, randomOperation(random, service, id)); err != nil {
 			txn.SetIndex(index) // The instance does not exist.
@@ -94,7 +97,8 @@ func newState(n int) store.State {
 				Name: "http", Type: registry.CheckHTTP, Path: "/health", Interval: 1e10, Timeout: 2e9, Rise: 1, Fall: 3,
 				Status: registry.Healthy, Output: "200 OK",
 			}},
-			Status: registry.Healthy, CreateIndex: uint64(k + 1), ModifyIndex: uint64(k + 1), Incarnation: uint64(k + 1),
+			Status: registry.Healthy, CreateIndex: uint64(k + 1), ModifyIndex: uint64(k + 1),
+			Incarnation: uint64(k + 1),
 		})
 	}
 	txn.SetIndex(uint64(n))
@@ -105,7 +109,8 @@ func requireState(t testing.TB, got, want store.State) {
 	t.Helper()
 	content := func(s store.State) map[string]string {
 		m := map[string]string{"": fmt.Sprint(s.ClusterID, s.Index, s.Term, s.Hash(), s.Commands,
-			s.Restore().ID(), len(s.Restore().Chunks()), s.Restore().LastResult(), s.Idempotency().Next(), s.History().Next())}
+			s.Restore().ID(), len(s.Restore().Chunks()), s.Restore().LastResult(), s.Idempotency().Next(),
+			s.History().Next())}
 		for service := range s.Registry.Services() {
 			m[service.Name()] = fmt.Sprint(service.Index(), service.ChangedAt())
 			for i := range service.Instances() {
@@ -138,7 +143,9 @@ func recordKeys(r store.IdempotencyRecords) (keys []string) {
 }
 
 func newTransition(n uint64) *history.Transition {
-	return &history.Transition{Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: history.ConditionHealthy}
+	return &history.Transition{
+		Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: history.ConditionHealthy,
+	}
 }
 
 // changeHistory adds and removes random transitions.

@@ -19,8 +19,8 @@ func Checksum(parts ...[]byte) (sum uint32) {
 	return sum
 }
 
-// AppendChecksummed appends the CRC32C of a payload and the payload to b. Use it where the length is stored elsewhere, as in
-// a database. For a stream, use a [Writer].
+// AppendChecksummed appends the CRC32C of a payload and the payload to b. Use it where the length is stored elsewhere,
+// as in a database. For a stream, use a [Writer].
 func AppendChecksummed(b, payload []byte) []byte {
 	b = binary.LittleEndian.AppendUint32(b, Checksum(payload))
 	return append(b, payload...)
@@ -38,7 +38,8 @@ func VerifyChecksum(b []byte) ([]byte, error) {
 	return payload, nil
 }
 
-// EncodeJSON returns v as JSON after its checksum. Use it for small records that all later versions must be able to read.
+// EncodeJSON returns v as JSON after its checksum.
+// Use it for small records that all later versions must be able to read.
 func EncodeJSON(v any) ([]byte, error) {
 	b, err := json.Marshal(v)
 	return AppendChecksummed(nil, b), err
@@ -53,8 +54,8 @@ func DecodeJSON(b []byte, v any) error {
 	return json.Unmarshal(b, v)
 }
 
-// In a stream, the length of the payload stands before the checksum, which covers the length too. Otherwise a run of zeros
-// would be valid empty records.
+// In a stream, the length of the payload stands before the checksum, which covers the length too. Otherwise a run of
+// zeros would be valid empty records.
 const (
 	lengthSize = 4
 	headerSize = lengthSize + crc32.Size
@@ -94,13 +95,13 @@ type Reader struct {
 	payload bytes.Buffer
 }
 
-// NewReader returns a reader of records with up to limit bytes. It never reads beyond the current record, so r should be
-// buffered.
+// NewReader returns a reader of records with up to limit bytes.
+// It never reads beyond the current record, so r should be buffered.
 func NewReader(r io.Reader, limit int) *Reader { return &Reader{r: r, limit: limit} }
 
-// Next returns the payload of the next record, which is valid until the next call. It returns [io.EOF] at the end of the
-// stream, and [ErrCorrupt] if a record is corrupted, cut off or too large. The memory depends on the bytes that arrive, not on
-// the stored length.
+// Next returns the payload of the next record, which is valid until the next call. It returns [io.EOF] at the end of
+// the stream, and [ErrCorrupt] if a record is corrupted, cut off or too large. The memory depends on the bytes that
+// arrive, not on the stored length.
 func (r *Reader) Next() ([]byte, error) {
 	var header [headerSize]byte
 	switch _, err := io.ReadFull(r.r, header[:]); {

@@ -93,7 +93,7 @@ func TestReaderDetectsCutRecords(t *testing.T) {
 
 		_, err := readAll(bytes.NewReader(whole[:cut]))
 		if between := slices.Contains(boundaries, cut); between != (err == nil) ||
-			err != nil && !errors.Is(err, codec.ErrCorrupt) {
+			(err != nil && !errors.Is(err, codec.ErrCorrupt)) {
 			t.Fatalf("cut at %d, between records: %t, error %v; want an error only within a record", cut, between, err)
 		}
 	})
@@ -182,7 +182,7 @@ func FuzzReader(f *testing.F) {
 			t.Fatalf("not an ErrCorrupt: %v", err)
 		}
 		again := streamOf(t, records)
-		if !bytes.HasPrefix(b, again) || err == nil && len(again) != len(b) {
+		if !bytes.HasPrefix(b, again) || (err == nil && len(again) != len(b)) {
 			t.Fatalf("%x reads as %x, which is written as %x", b, records, again)
 		}
 	})

@@ -21,8 +21,9 @@ var ErrCorrupt = errors.New("corrupt record")
 //		codec.Number(c, 2, "height", &p.height)
 //	}
 //
-// The numbers are stored, so they must not change or be reused. The names appear in errors. The function must not change the
-// record by itself: other goroutines may read a record that is being encoded, and [Decode] may call the function again.
+// The numbers are stored, so they must not change or be reused. The names appear in errors. The function must not
+// change the record by itself: other goroutines may read a record that is being encoded, and [Decode] may call the
+// function again.
 //
 // Zero values are left out, except in lists.
 type Coder struct {
@@ -60,8 +61,8 @@ func Append(b []byte, fields func(*Coder)) []byte {
 	return append(b, c.out...)
 }
 
-// Decode decodes b into a zero record. It skips unknown fields. It can't panic or need much more memory than b, whatever b
-// contains. The error is [ErrCorrupt].
+// Decode decodes b into a zero record. It skips unknown fields. It can't panic or need much more memory than b,
+// whatever b contains. The error is [ErrCorrupt].
 func Decode(b []byte, fields func(*Coder)) error { return coders.Get().(*Coder).decode(b, fields) }
 
 // decode is [Decode] with a coder from the pool. It puts the coder back.
@@ -76,16 +77,16 @@ func (c *Coder) decode(b []byte, fields func(*Coder)) (err error) {
 	return err
 }
 
-// ShareStrings makes the decoder copy the rest of the current message once for all its strings, instead of each string by itself.
-// That is faster, but each string keeps the whole copy in memory.
+// ShareStrings makes the decoder copy the rest of the current message once for all its strings, instead of each string
+// by itself. That is faster, but each string keeps the whole copy in memory.
 func (c *Coder) ShareStrings() {
 	if c.at.number != 0 && c.at.strings == "" {
 		c.at.strings, c.at.stringsStart = string(c.in[c.at.start:c.at.limit]), c.at.start
 	}
 }
 
-// decodeMessage calls fields until the message is used up. One call is enough if the message has only known fields, in the
-// order of the description.
+// decodeMessage calls fields until the message is used up. One call is enough if the message has only known fields, in
+// the order of the description.
 func (c *Coder) decodeMessage(start, limit int, fields func()) {
 	c.at.end, c.at.limit = start, limit
 	c.next()

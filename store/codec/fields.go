@@ -89,7 +89,8 @@ func Array(c *Coder, number protowire.Number, name string, b []byte) {
 	}
 }
 
-// DecodeEach describes a list that the caller encodes and decodes by itself. The elements are parts of the input of [Decode].
+// DecodeEach describes a list that the caller encodes and decodes by itself.
+// The elements are parts of the input of [Decode].
 func DecodeEach(c *Coder, number protowire.Number, name string, decode func(element []byte) error) {
 	for c.reads(number, name, protowire.BytesType) {
 		if err := decode(c.value()); err != nil {
@@ -122,8 +123,8 @@ func optional[T any](c *Coder, number protowire.Number, name string, p **T, fiel
 	}
 }
 
-// maxElements limits the elements in all lists of a record, because two bytes can become a struct of hundreds of bytes. The
-// largest valid write has less than 9,000.
+// maxElements limits the elements in all lists of a record, because two bytes can become a struct of hundreds of bytes.
+// The largest valid write has less than 9,000.
 const maxElements = 1 << 16
 
 // List describes a list with a message for each element.

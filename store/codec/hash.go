@@ -14,8 +14,8 @@ import (
 const digestSize = 32
 
 // Digest identifies the document that a client registered. It does not depend on what the
-// registry adds, such as the status, the indexes and the results of the checks, on the registration ID, the display name, or the
-// order of tags and checks.
+// registry adds, such as the status, the indexes and the results of the checks, on the registration ID, the display
+// name, or the order of tags and checks.
 func Digest(i *registry.Instance) string {
 	document := *i
 	document.Tags = sorted(i.Tags, strings.Compare)
@@ -37,9 +37,9 @@ func sorted[T any](list []T, compare func(a, b T) int) []T {
 	return slices.SortedFunc(slices.Values(list), compare)
 }
 
-// Hash is the hash of a set of records. It can be updated with each change of the set, in any order. Equal sets have the
-// same hash, and the zero Hash is that of the empty set. The hash reveals faults, but not attacks: different sets with the
-// same hash can be made up.
+// Hash is the hash of a set of records. It can be updated with each change of the set, in any order. Equal sets have
+// the same hash, and the zero Hash is that of the empty set. The hash reveals faults, but not attacks: different sets
+// with the same hash can be made up.
 type Hash [sha256.Size]byte
 
 // Add adds an instance to the set, with the SHA-256 of its encoding. The set must not contain the instance.

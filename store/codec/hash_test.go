@@ -90,7 +90,8 @@ func TestHashOfEmptySetIsZero(t *testing.T) {
 
 // Nodes of different versions compare hashes and digests.
 func TestHashAndDigestAreStable(t *testing.T) {
-	got, want := hashOf([]*registry.Instance{full()}).String(), "033b4b5c725b3b4377a42aa4ec01f2f6020bcb96c2d1b7fc69063882bfe01925"
+	got, want := hashOf([]*registry.Instance{full()}).
+		String(), "033b4b5c725b3b4377a42aa4ec01f2f6020bcb96c2d1b7fc69063882bfe01925"
 	if got != want {
 		t.Errorf("hash %s, want %s", got, want)
 	}

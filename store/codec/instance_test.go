@@ -28,11 +28,15 @@ func full() *registry.Instance {
 		Service: "payments", ID: "payments-1", Address: "10.0.0.7", Port: 8080, Zone: "eu-1a", Weight: 100,
 		Tags:     []string{"v2", "canary"},
 		Metadata: map[string]string{"version": "2.3.1", "team": "billing"},
-		Lease:    &registry.Lease{TTL: registry.Duration(15 * time.Second), DeregisterAfter: registry.Duration(10 * time.Minute)},
+		Lease: &registry.Lease{
+			TTL: registry.Duration(15 * time.Second), DeregisterAfter: registry.Duration(10 * time.Minute),
+		},
 		Checks: []registry.Check{{
 			Name: "http", Type: registry.CheckHTTP, Port: 8081,
-			Interval: registry.Duration(10 * time.Second), Timeout: registry.Duration(2 * time.Second), Rise: 1, Fall: 3,
-			Path: "/health", Method: "GET", Headers: map[string]string{"Accept": "text/plain"}, ExpectStatus: 200, ExpectBody: "OK",
+			Interval: registry.Duration(10 * time.Second), Timeout: registry.Duration(2 * time.Second),
+			Rise: 1, Fall: 3,
+			Path: "/health", Method: "GET", Headers: map[string]string{"Accept": "text/plain"}, ExpectStatus: 200,
+			ExpectBody:  "OK",
 			GRPCService: "pay", TLS: true, TLSSkipVerify: true, Status: registry.Healthy, Output: "200 OK",
 		}},
 		Status:      registry.Healthy,
@@ -127,7 +131,8 @@ func TestEmptyInstanceHasNoBytes(t *testing.T) {
 
 func TestEmptyElementsAreKept(t *testing.T) {
 	want := &registry.Instance{
-		Tags: []string{"", ""}, Metadata: map[string]string{"": ""}, Lease: &registry.Lease{}, Checks: []registry.Check{{}, {}},
+		Tags: []string{"", ""}, Metadata: map[string]string{"": ""}, Lease: &registry.Lease{},
+		Checks: []registry.Check{{}, {}},
 	}
 	got, err := codec.DecodeInstance(codec.AppendInstance(nil, want))
 	if err != nil {
@@ -173,11 +178,26 @@ func TestDecodeInstanceErrorNamesField(t *testing.T) {
 		{"a number that is too long", append([]byte{4<<3 | 0}, bytes.Repeat([]byte{0xff}, 11)...),
 			"byte 1: the value of field 4 is malformed"},
 		{"no field at all", []byte{0}, "byte 0: the start of a field is malformed"},
-		{"a number where a string belongs", []byte{1<<3 | 0, 5}, "service: byte 1: the value has wire type 0 instead of 2"},
-		{"a string where a number belongs", []byte{1<<3 | 2, 0, 4<<3 | 2, 0}, "port: byte 4: the value has wire type 2 instead of 0"},
-		{"a number where a message belongs", []byte{9<<3 | 0, 5}, "lease: byte 1: the value has wire type 0 instead of 2"},
-		{"a string where a bool belongs, inside a check", append(check(), check(14<<3|2, 0)...), "checks: tls: byte 6: the value"},
-		{"a pair that is cut off", []byte{8<<3 | 2, 3, 1<<3 | 2, 5, 'a'}, "metadata: byte 3: the value of field 1 is cut off"},
+		{
+			"a number where a string belongs", []byte{1<<3 | 0, 5},
+			"service: byte 1: the value has wire type 0 instead of 2",
+		},
+		{
+			"a string where a number belongs", []byte{1<<3 | 2, 0, 4<<3 | 2, 0},
+			"port: byte 4: the value has wire type 2 instead of 0",
+		},
+		{
+			"a number where a message belongs", []byte{9<<3 | 0, 5},
+			"lease: byte 1: the value has wire type 0 instead of 2",
+		},
+		{
+			"a string where a bool belongs, inside a check", append(check(), check(14<<3|2, 0)...),
+			"checks: tls: byte 6: the value",
+		},
+		{
+			"a pair that is cut off", []byte{8<<3 | 2, 3, 1<<3 | 2, 5, 'a'},
+			"metadata: byte 3: the value of field 1 is cut off",
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			i, err := codec.DecodeInstance(test.bytes)
@@ -257,19 +277,21 @@ func BenchmarkDecodeInstance(b *testing.B) {
 func anyInstance() *rapid.Generator[*registry.Instance] {
 	return rapid.Custom(func(t *rapid.T) *registry.Instance {
 		return &registry.Instance{
-			Service:     text().Draw(t, "service"),
-			ID:          text().Draw(t, "id"),
-			Address:     text().Draw(t, "address"),
-			Port:        rapid.Int().Draw(t, "port"),
-			Zone:        text().Draw(t, "zone"),
-			Weight:      rapid.Int().Draw(t, "weight"),
-			Tags:        rapid.SliceOfN(text(), 0, 4).Draw(t, "tags"),
-			Metadata:    pairs().Draw(t, "metadata"),
-			Lease:       rapid.Ptr(anyLease(), true).Draw(t, "lease"),
-			Checks:      rapid.SliceOfN(anyCheck(), 0, 3).Draw(t, "checks"),
-			Status:      status().Draw(t, "status"),
-			Reported:    registry.Report{Status: status().Draw(t, "reported"), Output: text().Draw(t, "output")},
-			Maintenance: registry.Maintenance{Enabled: rapid.Bool().Draw(t, "maintenance"), Reason: text().Draw(t, "reason")},
+			Service:  text().Draw(t, "service"),
+			ID:       text().Draw(t, "id"),
+			Address:  text().Draw(t, "address"),
+			Port:     rapid.Int().Draw(t, "port"),
+			Zone:     text().Draw(t, "zone"),
+			Weight:   rapid.Int().Draw(t, "weight"),
+			Tags:     rapid.SliceOfN(text(), 0, 4).Draw(t, "tags"),
+			Metadata: pairs().Draw(t, "metadata"),
+			Lease:    rapid.Ptr(anyLease(), true).Draw(t, "lease"),
+			Checks:   rapid.SliceOfN(anyCheck(), 0, 3).Draw(t, "checks"),
+			Status:   status().Draw(t, "status"),
+			Reported: registry.Report{Status: status().Draw(t, "reported"), Output: text().Draw(t, "output")},
+			Maintenance: registry.Maintenance{
+				Enabled: rapid.Bool().Draw(t, "maintenance"), Reason: text().Draw(t, "reason"),
+			},
 			CreateIndex: rapid.Uint64().Draw(t, "create index"),
 			ModifyIndex: rapid.Uint64().Draw(t, "modify index"),
 			Incarnation: rapid.Uint64().Draw(t, "incarnation"),
@@ -323,7 +345,9 @@ func duration() *rapid.Generator[registry.Duration] {
 
 func status() *rapid.Generator[registry.Status] {
 	return rapid.OneOf(
-		rapid.SampledFrom([]registry.Status{"", registry.Healthy, registry.Unhealthy, registry.Unknown, registry.Warning}),
+		rapid.SampledFrom([]registry.Status{
+			"", registry.Healthy, registry.Unhealthy, registry.Unknown, registry.Warning,
+		}),
 		rapid.Map(text(), func(s string) registry.Status { return registry.Status(s) }),
 	)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// OperationFields describes an operation. It is one field, whose number is the kind of the operation. An unknown kind is an
-// error: a node that skipped an operation would have another state than the others.
+// OperationFields describes an operation. It is one field, whose number is the kind of the operation. An unknown kind
+// is an error: a node that skipped an operation would have another state than the others.
 func OperationFields(c *Coder, op *operation.Operation) {
 	start := len(c.out)
 	c.ShareStrings()

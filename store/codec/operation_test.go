@@ -44,7 +44,9 @@ func anyOperation() *rapid.Generator[operation.Operation] {
 				Preserved: rapid.Bool().Draw(t, "preserved"), TimedOut: rapid.Bool().Draw(t, "timed out"), Cause: cause,
 			}
 		default:
-			maintenance := registry.Maintenance{Enabled: rapid.Bool().Draw(t, "enabled"), Reason: text().Draw(t, "reason")}
+			maintenance := registry.Maintenance{
+				Enabled: rapid.Bool().Draw(t, "enabled"), Reason: text().Draw(t, "reason"),
+			}
 			return operation.SetMaintenance{Service: service, ID: id, Maintenance: maintenance}
 		}
 	})
@@ -97,7 +99,10 @@ func TestDecodeOperationRejectsUnknownKinds(t *testing.T) {
 		{"two", []byte{2<<3 | 2, 0, 4<<3 | 2, 0}, "there is a second operation"},
 		{"two in the other order", []byte{4<<3 | 2, 0, 2<<3 | 2, 0}, "there is a second operation"},
 		{"one that is cut off", []byte{2<<3 | 2, 9, 1<<3 | 2}, "byte 1: the value of field 2 is cut off"},
-		{"one with a number for a name", []byte{2<<3 | 2, 2, 1 << 3, 1}, "operation: service: byte 3: the value has wire type 0"},
+		{
+			"one with a number for a name", []byte{2<<3 | 2, 2, 1 << 3, 1},
+			"operation: service: byte 3: the value has wire type 0",
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			op, err := decodeOperation(test.bytes)

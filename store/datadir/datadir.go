@@ -32,12 +32,13 @@ type Dir struct {
 	lock *os.File
 }
 
-// BecomeOwner makes a process of root continue as the owner of the data directory. Otherwise the owner, who usually runs the node,
-// could not read the files that the process creates. If the directory does not exist, it gets the owner of its parent. If it
-// belongs to root and others may write there, as in volumes of containers, the owner of its files counts.
+// BecomeOwner makes a process of root continue as the owner of the data directory. Otherwise the owner, who usually
+// runs the node, could not read the files that the process creates. If the directory does not exist, it gets the owner
+// of its parent. If it belongs to root and others may write there, as in volumes of containers, the owner of its files
+// counts.
 //
-// Root may lack the capability to change its user. It then stays root, unless the files are private to another user, or that user
-// has put a symbolic link there, through which root would overwrite any file.
+// Root may lack the capability to change its user. It then stays root, unless the files are private to another user, or
+// that user has put a symbolic link there, through which root would overwrite any file.
 //
 // Only the effective user and group of the process change. Call it before other goroutines depend on them.
 func BecomeOwner(path string) error {
@@ -68,7 +69,7 @@ func BecomeOwner(path string) error {
 		return nil
 	}
 	_ = syscall.Setegid(group)
-	if lock.Uid != 0 && lock.Mode&unix.S_IWGRP == 0 || hasLinks(path) {
+	if (lock.Uid != 0 && lock.Mode&unix.S_IWGRP == 0) || hasLinks(path) {
 		return fmt.Errorf("continue as the owner of the files in %s: %w; start muster as user %d, or with the capability CAP_SETUID",
 			path, err, owner.Uid)
 	}
@@ -79,12 +80,12 @@ func BecomeOwner(path string) error {
 func hasLinks(dir string) bool {
 	entries, _ := os.ReadDir(dir) // What root can't read, it can't follow.
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
-		return e.Type()&fs.ModeSymlink != 0 || e.IsDir() && hasLinks(filepath.Join(dir, e.Name()))
+		return e.Type()&fs.ModeSymlink != 0 || (e.IsDir() && hasLinks(filepath.Join(dir, e.Name())))
 	})
 }
 
-// Open locks the data directory and creates it if it is missing. It returns [ErrInUse] if another process has locked it. The
-// lock ends with the process.
+// Open locks the data directory and creates it if it is missing. It returns [ErrInUse] if another process has locked
+// it. The lock ends with the process.
 func Open(path string) (*Dir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("create the data directory: %w", err)
@@ -142,8 +143,8 @@ func (d *Dir) Exposed() (mode fs.FileMode, exposed bool, err error) {
 // Close unlocks the directory. All files in it must be closed.
 func (d *Dir) Close() error { return d.lock.Close() }
 
-// Quarantine moves a file or directory of the data directory dir to its quarantine, and adds the time to its name. It returns
-// the new path. Muster never reads the quarantine. Operators can inspect and delete its content.
+// Quarantine moves a file or directory of the data directory dir to its quarantine, and adds the time to its name. It
+// returns the new path. Muster never reads the quarantine. Operators can inspect and delete its content.
 func Quarantine(dir, path string) (moved string, err error) {
 	quarantine := filepath.Join(dir, quarantineName)
 	if err := os.MkdirAll(quarantine, 0o700); err != nil {
@@ -177,7 +178,8 @@ func Rename(from, to string) error {
 	return Sync(filepath.Dir(to))
 }
 
-// Sync makes the content of a file durable, or the entries of a directory after a file in it was created, renamed or removed.
+// Sync makes the content of a file durable, or the entries of a directory after a file in it was created, renamed or
+// removed.
 func Sync(path string) error {
 	f, err := os.Open(path)
 	if err != nil {

@@ -1,7 +1,7 @@
 // Package diskspace monitors the free space on the disk of the data directory.
 //
-// A node whose disk is full can't write its Raft log and must end. So a part of the disk is reserved: when less is free, the
-// node rejects new writes and gives up leadership, but can still store what other nodes replicate to it.
+// A node whose disk is full can't write its Raft log and must end. So a part of the disk is reserved: when less is
+// free, the node rejects new writes and gives up leadership, but can still store what other nodes replicate to it.
 //
 // This package is part of the Muster server. It is not a stable API.
 package diskspace
@@ -43,8 +43,8 @@ type Usage struct {
 	Total   uint64
 	Reserve uint64
 
-	// Low is true from when Free falls below Reserve until it exceeds Reserve by an eighth. Otherwise small temporary files
-	// could change it all the time.
+	// Low is true from when Free falls below Reserve until it exceeds Reserve by an eighth. Otherwise small temporary
+	// files could change it all the time.
 	Low bool
 }
 
@@ -84,7 +84,7 @@ func (m *Monitor) update() error {
 	if u.Reserve == 0 {
 		u.Reserve = min(defaultReserve, total/defaultShare)
 	}
-	u.Low = free < u.Reserve || wasLow && free < u.Reserve+u.Reserve/8
+	u.Low = free < u.Reserve || (wasLow && free < u.Reserve+u.Reserve/8)
 	m.latest.Store(u)
 
 	logger := m.logger.With("directory", m.dir, "free", mebibytes(free), "reserve", mebibytes(u.Reserve))

@@ -1,5 +1,5 @@
-// Package diskstall notices writes to the disk that do not finish. A network volume or a failing disk can block a sync forever,
-// without an error.
+// Package diskstall notices writes to the disk that do not finish.
+// A network volume or a failing disk can block a sync forever, without an error.
 //
 // This package is part of the Muster server. It is not a stable API.
 package diskstall
@@ -17,8 +17,8 @@ const (
 	// baseLimit is how long a write may take, before the multiplier.
 	baseLimit = 10 * time.Second
 
-	// PieceBytes is how much a disk must write within the limit. A slow disk is not a stalled one, so sync a large file after
-	// each piece of this size.
+	// PieceBytes is how much a disk must write within the limit. A slow disk is not a stalled one, so sync a large file
+	// after each piece of this size.
 	PieceBytes = 4 << 20
 )
 
@@ -53,8 +53,8 @@ func (m *Monitor) Watch(path string, f func() error) error {
 	return f()
 }
 
-// Begin is like [Monitor.Watch], for a write of any size. Call end once, when the write has returned. A write that can't be synced
-// in pieces gets the limit once more for each [PieceBytes].
+// Begin is like [Monitor.Watch], for a write of any size. Call end once, when the write has returned. A write that
+// can't be synced in pieces gets the limit once more for each [PieceBytes].
 func (m *Monitor) Begin(path string, bytes int64) (end func()) {
 	if m == nil {
 		return func() {}

@@ -160,8 +160,8 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// truncate shortens a string without cutting a character into pieces. It returns a copy, because the string may be a part of a whole
-// registration.
+// truncate shortens a string without cutting a character into pieces. It returns a copy, because the string may be a
+// part of a whole registration.
 func truncate(text string, maxBytes int) string {
 	if len(text) > maxBytes {
 		text = strings.ToValidUTF8(text[:maxBytes], "")

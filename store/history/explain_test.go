@@ -17,7 +17,8 @@ func TestExplainReplacedRegistration(t *testing.T) {
 		Metadata: map[string]string{"version": "2.3.1", "old": ""},
 	}
 	next := registry.Instance{
-		Service: "payments", ID: "p1", Address: "10.0.0.8", Port: 8081, Zone: "a", Weight: 50, Tags: []string{"v3", "canary"},
+		Service: "payments", ID: "p1", Address: "10.0.0.8", Port: 8081, Zone: "a", Weight: 50,
+		Tags:     []string{"v3", "canary"},
 		Metadata: map[string]string{"version": strings.Repeat("é", 100)}, Lease: &registry.Lease{TTL: 15e9},
 		Checks: []registry.Check{{Type: registry.CheckTCP}},
 	}

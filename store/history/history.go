@@ -1,5 +1,6 @@
-// Package history records how and why instances have changed. A [Transition] is one change, and [Explain] finds its cause.
-// [History] is the table of transitions in the replicated state. An [Index] keeps it within its limits and serves queries.
+// Package history records how and why instances have changed. A [Transition] is one change, and [Explain] finds its
+// cause. [History] is the table of transitions in the replicated state. An [Index] keeps it within its limits and
+// serves queries.
 //
 // This package is part of the Muster server. It is not a stable API.
 package history
@@ -16,8 +17,8 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// History holds the transitions of instances, in their order. Each has a number that is never used again. Transitions stay
-// after their instance is deregistered.
+// History holds the transitions of instances, in their order. Each has a number that is never used again. Transitions
+// stay after their instance is deregistered.
 //
 // A value is immutable, like a [table.Ring].
 type History struct {
@@ -80,8 +81,8 @@ type Transition struct {
 	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
 	From, To    Condition
 
-	// Truncated means that the size limit has removed older changes of conditions. Each transition copies it from the one before, so it
-	// survives a snapshot.
+	// Truncated means that the size limit has removed older changes of conditions. Each transition copies it from the
+	// one before, so it survives a snapshot.
 	Truncated bool
 
 	Cause *Cause // transitions may share it

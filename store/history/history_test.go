@@ -52,7 +52,8 @@ func TestTransitionsShareTheirCause(t *testing.T) {
 			Rule: RuleLeaseExpired, Term: 3, Cause: operation.Cause{Evidence: "no heartbeat", SeenBy: []string{node}},
 		}
 	}
-	h := History{}.Add(newTransition(0), cause("n1")).Add(newTransition(1), cause("n1")).Add(newTransition(2), cause("n2"))
+	h := History{}.Add(newTransition(0), cause("n1")).Add(newTransition(1), cause("n1")).
+		Add(newTransition(2), cause("n2"))
 	if h.At(0).Cause != h.At(1).Cause || h.At(1).Cause == h.At(2).Cause {
 		t.Errorf("got %p, %p, %p; want only the first two causes shared", h.At(0).Cause, h.At(1).Cause, h.At(2).Cause)
 	}
@@ -90,18 +91,22 @@ func TestTransitionRoundTrip(t *testing.T) {
 			From:    Condition(rapid.IntRange(0, int(NumConditions)-1).Draw(t, "from")),
 			To:      Condition(rapid.IntRange(0, int(NumConditions)-1).Draw(t, "to")),
 			Cause: &Cause{
-				Rule:  Rule(rapid.IntRange(1, int(NumRules)-1).Draw(t, "rule")),
-				By:    codec.Client{Address: rapid.String().Draw(t, "address"), UserAgent: rapid.String().Draw(t, "user agent")},
+				Rule: Rule(rapid.IntRange(1, int(NumRules)-1).Draw(t, "rule")),
+				By: codec.Client{
+					Address: rapid.String().Draw(t, "address"), UserAgent: rapid.String().Draw(t, "user agent"),
+				},
 				Term:  rapid.Uint64().Draw(t, "term"),
 				Check: rapid.String().Draw(t, "check"),
 				Cause: operation.Cause{
-					Evidence: rapid.String().Draw(t, "evidence"), SeenBy: rapid.SliceOfN(rapid.String(), 0, 3).Draw(t, "seen by"),
+					Evidence: rapid.String().Draw(t, "evidence"),
+					SeenBy:   rapid.SliceOfN(rapid.String(), 0, 3).Draw(t, "seen by"),
 				},
 			},
 		}
 		for range rapid.IntRange(0, 2).Draw(t, "changes") {
 			change := FieldChange{
-				Field: rapid.String().Draw(t, "field"), Old: rapid.String().Draw(t, "old"), New: rapid.String().Draw(t, "new"),
+				Field: rapid.String().Draw(t, "field"), Old: rapid.String().Draw(t, "old"),
+				New: rapid.String().Draw(t, "new"),
 			}
 			want.Cause.Changes = append(want.Cause.Changes, change)
 		}
@@ -133,7 +138,8 @@ func TestDecodeTransitionRejectsUnknownValues(t *testing.T) {
 
 func FuzzDecodeTransition(f *testing.F) {
 	f.Add(appendTransition(nil, &Transition{
-		Service: "a", ID: "b", Cause: &Cause{Rule: RuleLeaseExpired, Cause: operation.Cause{Evidence: "late", SeenBy: []string{"n1"}}},
+		Service: "a", ID: "b",
+		Cause: &Cause{Rule: RuleLeaseExpired, Cause: operation.Cause{Evidence: "late", SeenBy: []string{"n1"}}},
 	}))
 	f.Add(appendTransition(nil, &Transition{Service: "a", ID: "b", Cause: &Cause{
 		Rule: RuleRegistered, By: codec.Client{Address: "10.0.0.7", UserAgent: "curl/8"},

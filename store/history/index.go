@@ -75,8 +75,8 @@ type Origin struct {
 	Instances   int // in the registry after the change, for the size limits
 }
 
-// Record adds a change to the newest history if it changes the condition of the instance, its registration or the reason
-// of its maintenance.
+// Record adds a change to the newest history if it changes the condition of the instance, its registration or the
+// reason of its maintenance.
 func (x *Index) Record(history History, o Origin, change operation.Change) History {
 	from, to := ConditionOf(change.Old), ConditionOf(change.New)
 	if from == to && !change.Visible() {
@@ -120,7 +120,8 @@ func (x *Index) Count(to Condition, rule Rule) uint64 {
 	return x.counts[to][rule].Load()
 }
 
-// OfInstance returns the transitions of an instance up to an index, the newest first. The instance may have been deregistered.
+// OfInstance returns the transitions of an instance up to an index, the newest first.
+// The instance may have been deregistered.
 func (x *Index) OfInstance(history History, service, id string, upTo uint64) (transitions []*Transition) {
 	numbers := x.newestFirst(service, id)
 	for _, number := range numbers {
@@ -156,8 +157,8 @@ type List struct {
 	Transitions []*Transition // the newest first
 	More        bool          // older transitions match too, but the limit is reached
 
-	// CompleteSince is when the history begins, because older transitions were removed. This does not consider updates. It is
-	// zero if the history reaches back to Since.
+	// CompleteSince is when the history begins, because older transitions were removed. This does not consider updates.
+	// It is zero if the history reaches back to Since.
 	CompleteSince time.Time
 }
 
@@ -183,8 +184,8 @@ func (x *Index) Select(history History, q Query) (list List) {
 	return list
 }
 
-// historyBegin returns the time of the oldest transition before which others were removed that a query would include. It
-// returns the zero time if there is none.
+// historyBegin returns the time of the oldest transition before which others were removed that a query would include.
+// It returns the zero time if there is none.
 func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

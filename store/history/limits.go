@@ -10,11 +10,12 @@ const (
 	// MaxTransitionsPerInstance keeps an instance that changes all the time from displacing the history of the others.
 	MaxTransitionsPerInstance = 100
 
-	// MaxUpdatesPerInstance is how many updates of one instance are kept; see [Transition.isUpdate]. Updates have limits of
-	// their own, because some clients register again with new metadata every few seconds.
+	// MaxUpdatesPerInstance is how many updates of one instance are kept; see [Transition.isUpdate]. Updates have
+	// limits of their own, because some clients register again with new metadata every few seconds.
 	MaxUpdatesPerInstance = 10
 
-	// transitionBytes is the memory of a transition without its strings, with a cause and an entry in the [Index] of its own.
+	// transitionBytes is the memory of a transition without its strings, with a cause and an entry in the [Index] of
+	// its own.
 	transitionBytes = 384
 )
 
@@ -60,8 +61,8 @@ func sizeOf(t *Transition, c *Cause) int {
 	return size
 }
 
-// addWithinLimits adds a transition to the history of a registry with a number of instances. It removes the oldest transitions
-// that exceed a size limit, and one of the same instance if that has too many.
+// addWithinLimits adds a transition to the history of a registry with a number of instances. It removes the oldest
+// transitions that exceed a size limit, and one of the same instance if that has too many.
 func (x *Index) addWithinLimits(history History, t Transition, cause Cause, instances int) History {
 	k := kindOf(&t)
 	t.Truncated = history.truncated()
@@ -89,8 +90,8 @@ func (x *Index) addWithinLimits(history History, t Transition, cause Cause, inst
 	return x.remove(history, numbers[0])
 }
 
-// mostRepeated returns the oldest update of those fields that changed most often. So a field that changes all the time does
-// not displace the rest.
+// mostRepeated returns the oldest update of those fields that changed most often. So a field that changes all the time
+// does not displace the rest.
 func mostRepeated(history History, numbers []uint64) (oldest uint64) {
 	changes := make([][]FieldChange, len(numbers))
 	for n, number := range numbers {

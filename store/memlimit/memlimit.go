@@ -1,10 +1,10 @@
-// Package memlimit limits the memory for what a node keeps about the past, such as the history of instances that are gone. It also
-// divides the memory limit of a node; see [Node].
+// Package memlimit limits the memory for what a node keeps about the past, such as the history of instances that are
+// gone. It also divides the memory limit of a node; see [Node].
 //
-// A size limit depends only on the number of registered instances, like the memory that docs/explanation/scaling.md names. It never depends
-// on the settings or the machine of a node, because all nodes must remove the same records from the replicated state. For the
-// same reason, the size of a record is an estimate: a constant plus the length of its strings. A change of such a limit or
-// estimate changes the hash of the state; see fsm.CommandVersion.
+// A size limit depends only on the number of registered instances, like the memory that docs/explanation/scaling.md
+// names. It never depends on the settings or the machine of a node, because all nodes must remove the same records from
+// the replicated state. For the same reason, the size of a record is an estimate: a constant plus the length of its
+// strings. A change of such a limit or estimate changes the hash of the state; see fsm.CommandVersion.
 package memlimit
 
 import "cmp"
@@ -40,8 +40,8 @@ func (r Records) Bytes(instances int) int {
 	return limit.base + limit.perInstance*min(instances, MaxInstances)
 }
 
-// Node is the memory limit of one node in bytes. 0 stands for 1 GiB. Nodes can have different limits, so a quota never decides
-// how a log entry is applied. It decides only what a node accepts.
+// Node is the memory limit of one node in bytes. 0 stands for 1 GiB. Nodes can have different limits, so a quota never
+// decides how a log entry is applied. It decides only what a node accepts.
 type Node uint64
 
 func (n Node) fraction(divisor uint64) int {
@@ -54,8 +54,8 @@ func (n Node) PeerCalls() int { return n.fraction(8) }
 // State returns how large the registry may become, as the catalog estimates its size.
 func (n Node) State() int { return n.fraction(4) }
 
-// Requests returns the bytes for requests in progress and unread responses. However large the machine is, clients need little more than
-// one response of the size of the state.
+// Requests returns the bytes for requests in progress and unread responses. However large the machine is, clients need
+// little more than one response of the size of the state.
 func (n Node) Requests(state int) int { return min(n.fraction(4), 128<<20+state) }
 
 // Headers returns the bytes for the headers of requests that have no client yet.
@@ -70,8 +70,8 @@ func (n Node) Watches() int { return min(n.fraction(8), 1<<30) }
 // Encoding returns the bytes for the temporary buffers of the responses that are being built.
 func (n Node) Encoding() int { return n.fraction(2) }
 
-// Connections returns how many connections of clients may be open. An idle one takes about 20 KiB. While it sends large events, it
-// takes up to 50 KiB, and 70 KiB with TLS.
+// Connections returns how many connections of clients may be open. An idle one takes about 20 KiB. While it sends large
+// events, it takes up to 50 KiB, and 70 KiB with TLS.
 func (n Node) Connections(tls bool) int {
 	if tls {
 		return n.fraction(80 << 10)
@@ -79,5 +79,6 @@ func (n Node) Connections(tls bool) int {
 	return n.fraction(64 << 10)
 }
 
-// LogBatch returns the bytes for one batch of Raft log entries. A node that catches up has about five batches in memory.
+// LogBatch returns the bytes for one batch of Raft log entries.
+// A node that catches up has about five batches in memory.
 func (n Node) LogBatch() int { return n.fraction(24) }

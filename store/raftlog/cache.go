@@ -26,13 +26,14 @@ func newLogCache(disk raft.LogStore) (logCache, error) {
 // StoreLog implements [raft.LogStore].
 func (c logCache) StoreLog(entry *raft.Log) error { return c.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs implements [raft.LogStore]. The cache can't have other entries with the same indexes: Raft deletes an entry before
-// it replaces it, and that empties the cache.
+// StoreLogs implements [raft.LogStore]. The cache can't have other entries with the same indexes: Raft deletes an entry
+// before it replaces it, and that empties the cache.
 func (c logCache) StoreLogs(entries []*raft.Log) error {
 	if slices.ContainsFunc(entries, func(e *raft.Log) bool { return len(e.Data) > maxCachedEntryBytes }) {
 		return c.disk.StoreLogs(entries)
 	}
-	// On the leader, an entry is a part of a larger value with the results of its writes, which must not stay in memory.
+	// On the leader, an entry is a part of a larger value with the results of its writes, which must not stay in
+	// memory.
 	copies := make([]*raft.Log, len(entries))
 	for n, entry := range entries {
 		copies[n] = new(*entry)

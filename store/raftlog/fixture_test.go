@@ -312,7 +312,8 @@ func (f *follower) append(term, previous, previousTerm, committed uint64, entrie
 func (f *follower) appendFirst(last uint64) {
 	f.t.Helper()
 	configuration := &raft.Log{
-		Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(servers("node-1", "node-2", "node-3")),
+		Index: 1, Term: 1, Type: raft.LogConfiguration,
+		Data: raft.EncodeConfiguration(servers("node-1", "node-2", "node-3")),
 	}
 	if !f.append(1, 0, 0, 0, configuration) || !f.append(1, 1, 1, 1, commands(1, 2, last)...) {
 		f.t.Fatal("the first entries were rejected")

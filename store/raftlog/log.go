@@ -15,8 +15,8 @@ import (
 
 // logStore adds a checksum to every entry of the Raft log.
 //
-// The checksum is at the end of the entry's extensions, which exist for wrappers like this one. It is removed when the entry
-// is read, so Raft never sees it or sends it to other nodes.
+// The checksum is at the end of the entry's extensions, which exist for wrappers like this one. It is removed when the
+// entry is read, so Raft never sees it or sends it to other nodes.
 type logStore struct {
 	path   string
 	bolt   raft.LogStore
@@ -139,9 +139,9 @@ func (s *logStore) index(get func() (uint64, error)) (index uint64, err error) {
 
 // failStopStore is the log and the stable store as Raft sees them.
 //
-// hashicorp/raft panics if it can't read an entry or write its term. The process would then exit with pages of stack traces
-// instead of one line that says what to do. failStopStore ends only the goroutine that called it. Raft does nothing more in
-// this node's name, and the process exits because the error was reported to [Config.OnFailure].
+// hashicorp/raft panics if it can't read an entry or write its term. The process would then exit with pages of stack
+// traces instead of one line that says what to do. failStopStore ends only the goroutine that called it. Raft does
+// nothing more in this node's name, and the process exits because the error was reported to [Config.OnFailure].
 type failStopStore struct {
 	raft.LogStore
 	raft.StableStore

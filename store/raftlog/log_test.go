@@ -30,7 +30,8 @@ func TestLogReturnsEntriesUnchanged(t *testing.T) {
 			Extensions: rapid.SliceOf(rapid.Byte()).Draw(t, "extensions"),
 		}
 		if rapid.Bool().Draw(t, "has a time") {
-			entry.AppendedAt = time.Unix(rapid.Int64Range(0, 1<<35).Draw(t, "s"), rapid.Int64Range(0, 1e9-1).Draw(t, "ns"))
+			entry.AppendedAt = time.Unix(rapid.Int64Range(0, 1<<35).Draw(t, "s"),
+				rapid.Int64Range(0, 1e9-1).Draw(t, "ns"))
 		}
 		stored := entry
 		if err := s.Log().StoreLog(&stored); err != nil {
@@ -49,17 +50,20 @@ func TestLogReturnsEntriesUnchanged(t *testing.T) {
 // All these entries are valid for bbolt and for its encoding.
 func TestCorruptedEntryIsFatal(t *testing.T) {
 	for name, corrupt := range map[string]func(entry *raft.Log){
-		"term":              func(e *raft.Log) { e.Term ^= 4 },
-		"type":              func(e *raft.Log) { e.Type = raft.LogNoop },
-		"data":              func(e *raft.Log) { e.Data[0] ^= 1 },
-		"shorter data":      func(e *raft.Log) { e.Data = e.Data[:1] },
-		"time":              func(e *raft.Log) { e.AppendedAt = e.AppendedAt.Add(1) },
-		"checksum":          func(e *raft.Log) { e.Extensions[0] ^= 1 },
-		"no checksum":       func(e *raft.Log) { e.Extensions = nil },
-		"half a checksum":   func(e *raft.Log) { e.Extensions = e.Extensions[:2] },
-		"data in extension": func(e *raft.Log) { e.Extensions = append(e.Data[1:], e.Extensions...); e.Data = e.Data[:1] },
-		"index":             func(e *raft.Log) { e.Index++ },
-		"another entry":     func(e *raft.Log) { *e = *withChecksum(commands(2, 6, 6)[0]) },
+		"term":            func(e *raft.Log) { e.Term ^= 4 },
+		"type":            func(e *raft.Log) { e.Type = raft.LogNoop },
+		"data":            func(e *raft.Log) { e.Data[0] ^= 1 },
+		"shorter data":    func(e *raft.Log) { e.Data = e.Data[:1] },
+		"time":            func(e *raft.Log) { e.AppendedAt = e.AppendedAt.Add(1) },
+		"checksum":        func(e *raft.Log) { e.Extensions[0] ^= 1 },
+		"no checksum":     func(e *raft.Log) { e.Extensions = nil },
+		"half a checksum": func(e *raft.Log) { e.Extensions = e.Extensions[:2] },
+		"data in extension": func(e *raft.Log) {
+			e.Extensions = append(e.Data[1:], e.Extensions...)
+			e.Data = e.Data[:1]
+		},
+		"index":         func(e *raft.Log) { e.Index++ },
+		"another entry": func(e *raft.Log) { *e = *withChecksum(commands(2, 6, 6)[0]) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
@@ -159,7 +163,8 @@ func TestNoWriteAfterFailedWrite(t *testing.T) {
 				}
 			}
 			if writes := disk.writes.Load(); writes > 0 || len(n.failures) != 1 {
-				t.Errorf("%d writes reached the disk after the failure, %d failures were reported, want 0 and 1", writes, len(n.failures))
+				t.Errorf("%d writes reached the disk after the failure, %d failures were reported, want 0 and 1",
+					writes, len(n.failures))
 			}
 			requireError(t, n.failure(), errDisk, n.path("raft.db"))
 			n.close(s)
@@ -172,7 +177,8 @@ func TestFailedWriteOnLeaderEndsNode(t *testing.T) {
 	s := n.open()
 	disk := injectFailures(s)
 	f := n.startRaft(s, new(testFSM), func(c *raft.Config) {
-		c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = 50*time.Millisecond, 50*time.Millisecond, 50*time.Millisecond
+		c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = 50*time.Millisecond, 50*time.Millisecond,
+			50*time.Millisecond
 	})
 	n.must(f.raft.BootstrapCluster(servers(n.raftID)).Error())
 	testutil.Eventually(t, timeout, func() error { return f.raft.Apply([]byte("first"), time.Second).Error() })

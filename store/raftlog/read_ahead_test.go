@@ -33,7 +33,8 @@ func TestReplayOfLargeEntriesWaitsForTheStateMachine(t *testing.T) {
 				f.append(1, 2, 1, 1, largeCommands(readAheadBytes/2, 3, 20)...)
 				go f.append(1, 20, 1, 20)
 				time.Sleep(time.Second)
-				if queued := f.raft.Stats()["fsm_pending"]; queued != "4" { // entry 2, and the entries that reach readAheadBytes
+				// entry 2, and the entries that reach readAheadBytes
+				if queued := f.raft.Stats()["fsm_pending"]; queued != "4" {
 					t.Errorf("%s entries are queued for the state machine, want 4", queued)
 				}
 				want := uint64(20)

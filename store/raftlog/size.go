@@ -49,7 +49,8 @@ func (s *logSizes) remove(first, last uint64) {
 	}
 }
 
-// excess returns the index up to which the log must be deleted so that about keep bytes remain, or 0. It is less than before.
+// excess returns the index up to which the log must be deleted so that about keep bytes remain, or 0.
+// It is less than before.
 func (s *logSizes) excess(keep int64, before uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,8 +84,9 @@ func (s *Store) NewestSnapshot() (index uint64, bytes int64) {
 	return 0, 0
 }
 
-// TrimLog deletes the oldest entries until about keep bytes remain, which must be more than 0. It keeps the last entry of the
-// newest snapshot and all later ones. It can be called while Raft runs. An error is also reported to [Config.OnFailure].
+// TrimLog deletes the oldest entries until about keep bytes remain, which must be more than 0. It keeps the last entry
+// of the newest snapshot and all later ones. It can be called while Raft runs. An error is also reported to
+// [Config.OnFailure].
 func (s *Store) TrimLog(keep int64) error {
 	snapshot, _ := s.NewestSnapshot()
 	if last := s.log.sizes.excess(keep, snapshot); last > 0 {

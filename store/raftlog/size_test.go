@@ -56,7 +56,8 @@ func TestTrimKeepsTheNewestBytesAndWhatNoSnapshotIncludes(t *testing.T) {
 			}
 			n.must(s.TrimLog(3 * segmentBytes))
 			if log, err := s.extent(); err != nil || log.First != step.first || log.Last != 10 {
-				t.Errorf("with a snapshot at %d the log has %s (%v), want %d to 10", step.snapshot, log, err, step.first)
+				t.Errorf("with a snapshot at %d the log has %s (%v), want %d to 10", step.snapshot, log,
+					err, step.first)
 			}
 		}
 	})

@@ -201,8 +201,9 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return meta, content, err
 }
 
-// NeedsSnapshot reports whether Raft has found the content of a snapshot corrupted, and no other has been written since. A leader
-// would try to send it again and again, and the follower would not catch up (hashicorp/raft 522). It can be called while Raft runs.
+// NeedsSnapshot reports whether Raft has found the content of a snapshot corrupted, and no other has been written
+// since. A leader would try to send it again and again, and the follower would not catch up (hashicorp/raft 522). It
+// can be called while Raft runs.
 func (s *Store) NeedsSnapshot() bool { return s.snapshots.corrupted.Load() }
 
 // Create implements [raft.SnapshotStore].
@@ -226,8 +227,8 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	return &snapshotSink{SnapshotSink: files, store: s}, nil
 }
 
-// checkFreeSpace fails if the disk has fewer free bytes than a snapshot needs. An unfinished snapshot would use up the space that
-// the log needs, and a node that can't write its log must end.
+// checkFreeSpace fails if the disk has fewer free bytes than a snapshot needs. An unfinished snapshot would use up the
+// space that the log needs, and a node that can't write its log must end.
 func (s *snapshotStore) checkFreeSpace(needed int64) error {
 	free, _, err := diskspace.Measure(s.path)
 	if err != nil {
@@ -266,8 +267,8 @@ func (s *snapshotStore) writeError(err error) error {
 	return s.fatal.set(fmt.Errorf("write a Raft snapshot to %s: %w", s.path, err))
 }
 
-// snapshotSink receives the content of a new snapshot. Only the first call of Close or Cancel has an effect, because both
-// Raft and the state machine call them.
+// snapshotSink receives the content of a new snapshot. Only the first call of Close or Cancel has an effect, because
+// both Raft and the state machine call them.
 type snapshotSink struct {
 	raft.SnapshotSink
 	store    *snapshotStore
@@ -276,8 +277,8 @@ type snapshotSink struct {
 	err      error
 }
 
-// Write syncs after each piece. With one sync at the end, a large snapshot would look like a disk that hangs, and would delay
-// the writes of the log.
+// Write syncs after each piece. With one sync at the end, a large snapshot would look like a disk that hangs, and would
+// delay the writes of the log.
 func (s *snapshotSink) Write(b []byte) (n int, err error) {
 	err = s.store.watch(func() error {
 		n, err = s.SnapshotSink.Write(b)
@@ -319,8 +320,8 @@ func (s *snapshotSink) Cancel() error {
 	return s.err
 }
 
-// remove deletes what was written of the snapshot, because hashicorp/raft does not do so after every error. It returns cause
-// and its own error.
+// remove deletes what was written of the snapshot, because hashicorp/raft does not do so after every error.
+// It returns cause and its own error.
 func (s *snapshotSink) remove(cause error) error {
 	defer s.store.config.Stalls.Begin(s.store.path, 0)()
 	dir := filepath.Join(s.store.path, s.ID())
@@ -328,9 +329,9 @@ func (s *snapshotSink) remove(cause error) error {
 	return errors.Join(s.store.writeError(cause), s.store.writeError(err))
 }
 
-// Spool copies a snapshot of size bytes to a file, and returns that file for reading. The file has no name, so that it disappears
-// when it is closed or the process exits. Spool returns a [fault.ErrDiskFull] unless the disk has room for the file, and for the
-// snapshot that Raft makes of it. It can be called concurrently.
+// Spool copies a snapshot of size bytes to a file, and returns that file for reading. The file has no name, so that it
+// disappears when it is closed or the process exits. Spool returns a [fault.ErrDiskFull] unless the disk has room for
+// the file, and for the snapshot that Raft makes of it. It can be called concurrently.
 func (s *Store) Spool(snapshot io.Reader, size int64) (io.ReadCloser, error) {
 	if err := s.snapshots.checkFreeSpace(2 * size); err != nil {
 		return nil, err
@@ -357,7 +358,8 @@ func (s *Store) Spool(snapshot io.Reader, size int64) (io.ReadCloser, error) {
 	return file, nil
 }
 
-// spoolWriter watches the writes to a file. They are not synced, but a disk that hangs blocks them too, once the cache is full.
+// spoolWriter watches the writes to a file. They are not synced, but a disk that hangs blocks them too, once the cache
+// is full.
 type spoolWriter struct {
 	file  *os.File
 	store *snapshotStore

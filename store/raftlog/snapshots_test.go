@@ -186,7 +186,8 @@ func TestFailedSnapshotEndsNodeUnlessDiskIsFull(t *testing.T) {
 				s := n.open()
 				file, createErr := s.snapshots.files.Create(1, 8, 1, servers(n.raftID), 1, transport(t))
 				n.must(createErr)
-				if got := use(&snapshotSink{SnapshotSink: failingSink{file, err}, store: s.snapshots}); !errors.Is(got, err) {
+				if got := use(&snapshotSink{SnapshotSink: failingSink{file, err}, store: s.snapshots}); !errors.Is(got,
+					err) {
 					t.Errorf("got error %v, want %v", got, err)
 				}
 				if reported := n.failure() != nil; reported != fatal {

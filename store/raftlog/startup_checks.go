@@ -65,14 +65,14 @@ func (s *Store) checkLog() error {
 	return s.stable.update(func(r *stableRecord) { r.Closed = nil })
 }
 
-// Recover prepares the storage for [Store.StartRaft]. The state machine has loaded a checkpoint that includes the log up to
-// the index applied. Recover reports whether this checkpoint includes the newest snapshot.
+// Recover prepares the storage for [Store.StartRaft]. The state machine has loaded a checkpoint that includes the log
+// up to the index applied. Recover reports whether this checkpoint includes the newest snapshot.
 //
-// Only the checkpoint says what was applied. A node that was killed while it installed a snapshot has the snapshot on disk,
-// but not in its state machine.
+// Only the checkpoint says what was applied. A node that was killed while it installed a snapshot has the snapshot on
+// disk, but not in its state machine.
 //
-// Recover fails if log, snapshots and checkpoint do not fit together. It removes corrupted entries that the snapshot includes. But
-// it fails if the last entry of the log is corrupted.
+// Recover fails if log, snapshots and checkpoint do not fit together. It removes corrupted entries that the snapshot
+// includes. But it fails if the last entry of the log is corrupted.
 func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 	snapshot, err := s.snapshots.newest()
 	if err != nil {
@@ -90,16 +90,16 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 		return false, refuse(errSnapshotMissing, "the log has %s, and the newest intact snapshot ends at %d",
 			log, snapshot.Index)
 	}
-	// To form a cluster, Raft writes the term 1 and then the first entry. If the second write has failed, the term would keep it from
-	// trying again. There is no election in that term, so the node may forget it.
+	// To form a cluster, Raft writes the term 1 and then the first entry. If the second write has failed, the term
+	// would keep it from trying again. There is no election in that term, so the node may forget it.
 	if term, _ := s.stable.GetUint64([]byte(currentTermKey)); term == 1 && log.Last == 0 && snapshot.Index == 0 {
 		return true, s.stable.SetUint64([]byte(currentTermKey), 0)
 	}
 	return applied >= snapshot.Index, s.checkEntries(log, snapshot.Index)
 }
 
-// checkEntries verifies all entries of the log and counts their bytes. It deletes corrupted entries, and those before them,
-// if the snapshot includes them. Otherwise this node would fail as soon as a follower needs them.
+// checkEntries verifies all entries of the log and counts their bytes. It deletes corrupted entries, and those before
+// them, if the snapshot includes them. Otherwise this node would fail as soon as a follower needs them.
 func (s *Store) checkEntries(log extent, snapshot uint64) error {
 	var corrupted uint64
 	s.log.sizes.remove(0, log.Last)

@@ -55,25 +55,32 @@ func TestRecover(t *testing.T) {
 		"log with a gap before the snapshot's end": {
 			applied: 22, log: append(commands(1, 1, 5), commands(2, 21, 23)...), snapshots: []snapshot{{20, 2}},
 		},
-		"two snapshots": {applied: 7, log: commands(1, 1, 9), snapshots: []snapshot{{4, 1}, {8, 1}}, wantSnapshot: true},
+		"two snapshots": {
+			applied: 7, log: commands(1, 1, 9), snapshots: []snapshot{{4, 1}, {8, 1}}, wantSnapshot: true,
+		},
 		"divergent log": {applied: 8, log: commands(1, 2, 10), snapshots: []snapshot{{8, 2}}, wantLogGone: true},
 		"divergent log and old checkpoint": {
 			applied: 3, log: commands(1, 2, 10), snapshots: []snapshot{{8, 2}}, wantLogGone: true, wantSnapshot: true,
 		},
-		"log ends before the snapshot": {applied: 8, log: commands(1, 2, 7), snapshots: []snapshot{{8, 2}}, wantLogGone: true},
+		"log ends before the snapshot": {
+			applied: 8, log: commands(1, 2, 7), snapshots: []snapshot{{8, 2}}, wantLogGone: true,
+		},
 
 		"checkpoint after the log": {
 			applied: 10, log: commands(1, 1, 9), wantErr: errLogLost, wantText: "includes entry 10",
 		},
 		"checkpoint after log and snapshot": {
-			applied: 10, log: commands(1, 5, 9), snapshots: []snapshot{{8, 1}}, wantErr: errLogLost, wantText: "entries 5 to 9",
+			applied: 10, log: commands(1, 5, 9), snapshots: []snapshot{{8, 1}}, wantErr: errLogLost,
+			wantText: "entries 5 to 9",
 		},
 		"checkpoint only": {applied: 1, wantErr: errLogLost, wantText: "no entries"},
 		"checkpoint after a divergent log": {
-			applied: 9, log: commands(1, 1, 9), snapshots: []snapshot{{8, 2}}, wantErr: errLogLost, wantText: "no entries",
+			applied: 9, log: commands(1, 1, 9), snapshots: []snapshot{{8, 2}}, wantErr: errLogLost,
+			wantText: "no entries",
 		},
 		"gap between snapshot and log": {
-			applied: 9, log: commands(1, 8, 9), snapshots: []snapshot{{6, 1}}, wantErr: errSnapshotMissing, wantText: "ends at 6",
+			applied: 9, log: commands(1, 8, 9), snapshots: []snapshot{{6, 1}}, wantErr: errSnapshotMissing,
+			wantText: "ends at 6",
 		},
 		"log without its first entry": {
 			applied: 9, log: commands(1, 2, 9), wantErr: errSnapshotMissing, wantText: "entries 2 to 9",
@@ -188,7 +195,8 @@ func TestOpenRefusesLogThatLostEntriesWhileClosed(t *testing.T) {
 	n := newTestNode(t)
 	n.use(func(s *Store) { n.must(s.Log().StoreLogs(commands(1, 1, 9))) })
 	n.editLog(func(logs *bbolt.Bucket) error { return logs.Delete(binary.BigEndian.AppendUint64(nil, 9)) })
-	n.requireRefusal(errCorrupt, "had entries 1 to 9 (term 1) when it was closed, and now has entries 1 to 8", joinAgain)
+	n.requireRefusal(errCorrupt,
+		"had entries 1 to 9 (term 1) when it was closed, and now has entries 1 to 8", joinAgain)
 }
 
 func TestOpenAfterCrash(t *testing.T) {

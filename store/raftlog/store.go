@@ -54,8 +54,9 @@ type Store struct {
 	snapshots *snapshotStore
 }
 
-// Open opens the storage, or creates it for a new node. Corrupted snapshots are moved to the quarantine. If the files can't
-// be used, the error wraps one of this package or of the file system. The caller must hold the lock on the data directory.
+// Open opens the storage, or creates it for a new node. Corrupted snapshots are moved to the quarantine. If the files
+// can't be used, the error wraps one of this package or of the file system. The caller must hold the lock on the data
+// directory.
 func Open(c Config) (_ *Store, err error) {
 	dir := filepath.Join(c.DataDir, "raft")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -89,7 +90,7 @@ func Open(c Config) (_ *Store, err error) {
 
 func (s *Store) openBolt(path string) error {
 	info, err := os.Stat(path)
-	if !s.config.New && (errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0) {
+	if !s.config.New && (errors.Is(err, fs.ErrNotExist) || (err == nil && info.Size() == 0)) {
 		return refuse(errLogLost, "%s is missing or empty", path)
 	}
 	err = boltfile.WithRecover(func() (err error) {
@@ -110,8 +111,8 @@ func (s *Store) openBolt(path string) error {
 	return nil
 }
 
-// fileWriter runs the writes to raft.db, and watches each for a stall. bbolt has one writer at a time. A small write that waits
-// for a large one has not stalled, so its time begins only when it has the lock.
+// fileWriter runs the writes to raft.db, and watches each for a stall. bbolt has one writer at a time. A small write
+// that waits for a large one has not stalled, so its time begins only when it has the lock.
 type fileWriter struct {
 	path   string
 	stalls *diskstall.Monitor
@@ -160,8 +161,8 @@ func (s *Store) StartRaft(config *raft.Config, fsm raft.BatchingFSM, transport r
 	return r, nil
 }
 
-// failStopMachine ends the node if the state machine can't restore a snapshot. Otherwise Raft would try an older snapshot, or
-// continue as if the newest one had been applied.
+// failStopMachine ends the node if the state machine can't restore a snapshot. Otherwise Raft would try an older
+// snapshot, or continue as if the newest one had been applied.
 type failStopMachine struct {
 	raft.BatchingFSM
 	fatal *fatalError
@@ -174,8 +175,8 @@ func (m failStopMachine) Restore(content io.ReadCloser) error {
 // Sync writes the term and the vote again, to show that the disk works. It can be called while Raft runs.
 func (s *Store) Sync() error { return s.stable.update(func(*stableRecord) {}) }
 
-// Close records the extent of the log, so that the next start notices if entries were lost, and closes the files. Raft must
-// have stopped.
+// Close records the extent of the log, so that the next start notices if entries were lost, and closes the files.
+// Raft must have stopped.
 func (s *Store) Close() error {
 	if s.fatal.get() != nil {
 		return s.release()
@@ -187,7 +188,8 @@ func (s *Store) Close() error {
 	return errors.Join(err, s.release())
 }
 
-// release closes the files. It does not close bbolt after a failure, because bbolt may then wait for its own locks forever.
+// release closes the files. It does not close bbolt after a failure, because bbolt may then wait for its own locks
+// forever.
 func (s *Store) release() error {
 	if s.bolt == nil || s.fatal.get() != nil {
 		s.file.Release()

@@ -121,8 +121,9 @@ func (s crashingStore) Set(key, value []byte) error {
 	return s.StableStore.Set(key, value)
 }
 
-// The node has voted for node-3 in term 5. It crashes while it votes for node-2 in term 6. Then node-3 requests a vote in
-// term 6, without the entries that a majority has acknowledged. With the stable store of raft-boltdb, it would get the vote.
+// The node has voted for node-3 in term 5. It crashes while it votes for node-2 in term 6. Then node-3 requests a vote
+// in term 6, without the entries that a majority has acknowledged. With the stable store of raft-boltdb, it would get
+// the vote.
 func TestCrashWithinVoteDoesNotElectStaleCandidate(t *testing.T) {
 	for name, test := range map[string]struct {
 		open    func(raft.StableStore) raft.StableStore
@@ -160,7 +161,8 @@ func TestCrashWithinVoteDoesNotElectStaleCandidate(t *testing.T) {
 				request := &raft.RequestVoteRequest{
 					RPCHeader: rpcHeader(candidate), Term: 6, LastLogIndex: lastIndex, LastLogTerm: lastTerm,
 				}
-				if err := errors.Join(peer.RequestVote("node-1", address, request, &response), r.Shutdown().Error()); err != nil {
+				if err := errors.Join(peer.RequestVote("node-1", address, request, &response),
+					r.Shutdown().Error()); err != nil {
 					t.Fatal(err)
 				}
 				return response.Granted

@@ -11,11 +11,11 @@ import (
 // pageSize is the number of slots in a page of a ring.
 const pageSize = 256
 
-// Ring is a persistent list of numbered items. Items are added at the end and can be removed anywhere. Numbers start at 0
-// and are never used again, so a number means the same item on all nodes.
+// Ring is a persistent list of numbered items. Items are added at the end and can be removed anywhere. Numbers start at
+// 0 and are never used again, so a number means the same item on all nodes.
 //
-// A ring is immutable: its methods return a changed copy, which shares most pages with the original. It can be read by any
-// number of goroutines, but only one at a time may call Add. The zero value is empty.
+// A ring is immutable: its methods return a changed copy, which shares most pages with the original. It can be read by
+// any number of goroutines, but only one at a time may call Add. The zero value is empty.
 type Ring[T any] struct {
 	pages []*page[T] // in the order of their numbers; only the last one may be empty
 	skip  int        // removed slots at the start of the first page
@@ -24,7 +24,8 @@ type Ring[T any] struct {
 	next  uint64 // number of the next item
 }
 
-// page holds consecutive items. Rings may share the last page and see different parts of it. All other pages are immutable.
+// page holds consecutive items. Rings may share the last page and see different parts of it.
+// All other pages are immutable.
 type page[T any] struct {
 	filled int // used slots, by the longest ring that shares the page
 	slots  [pageSize]slot[T]
@@ -170,8 +171,8 @@ func (r Ring[T]) Remove(number uint64) Ring[T] {
 	return r
 }
 
-// replace replaces n pages from page k with one page that has the given slots. Without slots it removes the pages, except at
-// the end: a page that is already shared as a full one must not become the last page, which Add would fill.
+// replace replaces n pages from page k with one page that has the given slots. Without slots it removes the pages,
+// except at the end: a page that is already shared as a full one must not become the last page, which Add would fill.
 func (r Ring[T]) replace(k, n int, a, b []slot[T]) Ring[T] {
 	last := k+n == len(r.pages)
 	own := &page[T]{filled: len(a) + len(b)}
@@ -215,11 +216,11 @@ func (r Ring[T]) Pages(encode func([]byte, *T) []byte) iter.Seq[Segment] {
 	}
 }
 
-// SkipTo prepares the ring for the record with a key of [Ring.Pages], by making its number the next one. It returns an error
-// if the key is invalid, or if the ring has maxItems already.
+// SkipTo prepares the ring for the record with a key of [Ring.Pages], by making its number the next one. It returns an
+// error if the key is invalid, or if the ring has maxItems already.
 //
-// The records do not contain the next number. So a table must not remove its newest item: a node that has loaded the records
-// would use that number again.
+// The records do not contain the next number. So a table must not remove its newest item: a node that has loaded the
+// records would use that number again.
 func (r Ring[T]) SkipTo(key []byte, maxItems int) (Ring[T], error) {
 	if len(key) != numberSize || r.count >= maxItems {
 		return r, errors.New("a record has no number, or there are too many")

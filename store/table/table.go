@@ -1,5 +1,5 @@
-// Package table defines how a table of the replicated state shows its content: as a hash, and as records that are sorted by
-// key. Snapshots and checkpoints need no more, so each table can keep the structure in memory that suits it.
+// Package table defines how a table of the replicated state shows its content: as a hash, and as records that are
+// sorted by key. Snapshots and checkpoints need no more, so each table can keep the structure in memory that suits it.
 //
 // This package is part of the Muster server. It is not a stable API.
 package table
@@ -14,12 +14,12 @@ import (
 
 // Content is an immutable version of a table.
 type Content interface {
-	// Hash returns the table's part of the state's hash, in constant time. It covers all that the records contain, and is
-	// zero for an empty table.
+	// Hash returns the table's part of the state's hash, in constant time. It covers all that the records contain, and
+	// is zero for an empty table.
 	Hash() codec.Hash
 
-	// Segments yields all records in the order of their keys. Equal contents have equal records, but may divide them into
-	// different segments.
+	// Segments yields all records in the order of their keys.
+	// Equal contents have equal records, but may divide them into different segments.
 	Segments() iter.Seq[Segment]
 }
 
@@ -36,7 +36,8 @@ type Segment struct {
 	Version any
 }
 
-// OneSegment returns the segments of a table that is small enough for a checkpoint to compare all records after a change.
+// OneSegment returns the segments of a table that is small enough for a checkpoint to compare all records after a
+// change.
 func OneSegment(records Records) iter.Seq[Segment] {
 	return slices.Values([]Segment{{Records: records}})
 }

@@ -1,5 +1,6 @@
-// Package architecture checks rules about the repository as a whole: which package may import which, that every documented
-// guarantee names a test that exists, that the links of the documentation resolve, and that the code compiles for other platforms.
+// Package architecture checks rules about the repository as a whole: which package may import which, that every
+// documented guarantee names a test that exists, that the links of the documentation resolve, and that the code
+// compiles for other platforms.
 package architecture
 
 import (
@@ -34,8 +35,8 @@ func TestGuaranteesNameTheirTests(t *testing.T) {
 	}
 }
 
-// checkGuarantees returns the tests in a document that do not exist, and the rows of its tables of guarantees that name no
-// test. Such a table has a first column with the title "guarantee".
+// checkGuarantees returns the tests in a document that do not exist, and the rows of its tables of guarantees that name
+// no test. Such a table has a first column with the title "guarantee".
 func checkGuarantees(text string, exists func(dir, name string) bool) (problems []string) {
 	inTable := false
 	for line := range strings.Lines(text) {
@@ -58,7 +59,8 @@ func checkGuarantees(text string, exists func(dir, name string) bool) (problems 
 }
 
 func TestCheckGuarantees(t *testing.T) {
-	text := "| guarantee | tests |\n| --- | --- |\n| a | `store.TestA` |\n| b | `fsm.TestB` |\n| c | `make` |\n\n| other |\n| `make` |\n"
+	text := "| guarantee | tests |\n| --- | --- |\n| a | `store.TestA` |\n| b | `fsm.TestB` |\n| c | `make` |\n\n" +
+		"| other |\n| `make` |\n"
 	exists := func(dir, name string) bool { return dir+"."+name == "store.TestA" }
 	want := []string{"test fsm.TestB does not exist", "no test for: | c | `make` |"}
 	if got := checkGuarantees(text, exists); !slices.Equal(got, want) {

@@ -211,7 +211,8 @@ func goFiles(t *testing.T, repository fs.FS, dir string) (files []string) {
 
 // An application that uses the SDK chooses its own exporter, or none.
 func TestPublicPackagesLinkNoExporter(t *testing.T) {
-	wantNoDependency(t, []string{"./client/...", "./clienttest"}, "go.opentelemetry.io/otel/sdk", "go.opentelemetry.io/otel/exporters")
+	wantNoDependency(t, []string{"./client/...", "./clienttest"}, "go.opentelemetry.io/otel/sdk",
+		"go.opentelemetry.io/otel/exporters")
 }
 
 // A node must also run on the log in memory, on any platform.

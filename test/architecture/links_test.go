@@ -33,7 +33,8 @@ func TestLinksResolve(t *testing.T) {
 	}
 }
 
-// brokenLinks returns the relative links in Markdown files, and the pages in Go files, whose file or heading does not exist.
+// brokenLinks returns the relative links in Markdown files, and the pages in Go files, whose file or heading does not
+// exist.
 func brokenLinks(t *testing.T, repository fs.FS) (problems []string) {
 	t.Helper()
 	err := fs.WalkDir(repository, ".", func(file string, entry fs.DirEntry, err error) error {
@@ -85,7 +86,8 @@ func checkLink(t *testing.T, repository fs.FS, target string) string {
 	if _, err := fs.Stat(repository, file); err != nil {
 		return file + " does not exist"
 	}
-	if hasAnchor && path.Ext(file) == ".md" && !slices.Contains(anchorsOf(readWithoutCodeBlocks(t, repository, file)), anchor) {
+	if hasAnchor && path.Ext(file) == ".md" &&
+		!slices.Contains(anchorsOf(readWithoutCodeBlocks(t, repository, file)), anchor) {
 		return file + " has no heading #" + anchor
 	}
 	return ""

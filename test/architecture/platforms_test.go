@@ -8,8 +8,9 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// The binary and the tests of `make test` must compile for macOS, and the SDK for Windows. The test only checks the types, because
-// compiling all dependencies for two more platforms takes minutes. `make packages` builds the binary for macOS.
+// The binary and the tests of `make test` must compile for macOS, and the SDK for Windows. The test only checks the
+// types, because compiling all dependencies for two more platforms takes minutes. `make packages` builds the binary for
+// macOS.
 func TestCodeCompilesForOtherPlatforms(t *testing.T) {
 	for _, c := range []struct {
 		os, arch, dir string
@@ -18,7 +19,10 @@ func TestCodeCompilesForOtherPlatforms(t *testing.T) {
 	}{
 		{"darwin", "arm64", ".", true, []string{"./..."}},
 		{"darwin", "arm64", "test", true, []string{"./failover"}},
-		{"windows", "amd64", ".", false, []string{"./registry/...", "./client/...", "./clienttest/...", "./lb/...", "./breaker/...", "./health"}},
+		{
+			"windows", "amd64", ".", false,
+			[]string{"./registry/...", "./client/...", "./clienttest/...", "./lb/...", "./breaker/...", "./health"},
+		},
 	} {
 		loaded, err := packages.Load(&packages.Config{
 			// With these flags, Load reads the source of the dependencies, and does not compile them.

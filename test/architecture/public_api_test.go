@@ -24,7 +24,9 @@ func TestPublicAPIShowsOnlyPublicTypes(t *testing.T) {
 		path, file, _ := strings.Cut(line, " ")
 		files[path] = file
 	}
-	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
+	compiled := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
+		return os.Open(files[path])
+	})
 	for _, path := range public {
 		p, err := compiled.Import(path)
 		if err != nil {

@@ -51,7 +51,8 @@ type setup struct {
 }
 
 var smallSetup = setup{
-	callers: 4, servers: 5, serviceTime: 80 * time.Millisecond, load: 0.6, warmup: time.Second, duration: 3 * time.Second,
+	callers: 4, servers: 5, serviceTime: 80 * time.Millisecond, load: 0.6, warmup: time.Second,
+	duration: 3 * time.Second,
 }
 
 // callsPerSecond returns the rate of all callers together.
@@ -158,7 +159,8 @@ func cpuTicks(t testing.TB) (busy, total uint64) {
 	stat, err := os.ReadFile("/proc/stat")
 	must(t, err)
 	var user, nice, system, idle, ioWait, irq, softIRQ, steal uint64
-	_, err = fmt.Sscanf(string(stat), "cpu %d %d %d %d %d %d %d %d", &user, &nice, &system, &idle, &ioWait, &irq, &softIRQ, &steal)
+	_, err = fmt.Sscanf(string(stat), "cpu %d %d %d %d %d %d %d %d", &user, &nice, &system, &idle, &ioWait, &irq,
+		&softIRQ, &steal)
 	must(t, err)
 	busy = user + nice + system + irq + softIRQ + steal
 	return busy, busy + idle + ioWait
@@ -189,7 +191,8 @@ func BenchmarkAllStrategies(b *testing.B) {
 	// Calls take long, so that a machine with two cores can keep 20 servers busy.
 	full := setup{callers: 20, servers: 20, serviceTime: 100 * time.Millisecond, load: 0.7,
 		warmup: 2 * time.Second, duration: time.Duration(seconds) * time.Second}
-	b.Logf("%d callers, %.0f calls per second; %d servers with %d workers each, exponential service time with mean %s; %s per strategy",
+	b.Logf("%d callers, %.0f calls per second; %d servers with %d workers each, exponential service time with mean "+
+		"%s; %s per strategy",
 		full.callers, full.callsPerSecond(), full.servers, workers, full.serviceTime, full.duration)
 	for _, s := range scenarios {
 		if len(selected[s]) == 0 {
@@ -209,7 +212,8 @@ func BenchmarkAllStrategies(b *testing.B) {
 			fmt.Print(table(s, rows...)) // without the indentation of b.Log
 			adaptive, least := results["adaptive"], results["least-connections"]
 			if s == changingSlow && adaptive.calls > 0 && least.calls > 0 && adaptive.p99 > least.p99*4/5 {
-				b.Errorf("the p99 of adaptive is %s, more than 80%% of the %s of least-connections", adaptive.p99, least.p99)
+				b.Errorf("the p99 of adaptive is %s, more than 80%% of the %s of least-connections",
+					adaptive.p99, least.p99)
 			}
 			if s == oneFails && adaptive.failed >= 0.001 {
 				b.Errorf("%.2f%% of the calls failed with adaptive, want less than 0.1%%", 100*adaptive.failed)
@@ -218,8 +222,9 @@ func BenchmarkAllStrategies(b *testing.B) {
 	}
 }
 
-// selectStrategies parses a selection such as "changes: adaptive, least-connections; fails: adaptive". Each part has a word from the names of
-// scenarios, and the strategies to run in them. No strategy means all, and an empty selection means everything.
+// selectStrategies parses a selection such as "changes: adaptive, least-connections; fails: adaptive". Each part has a
+// word from the names of scenarios, and the strategies to run in them. No strategy means all, and an empty selection
+// means everything.
 func selectStrategies(selection string) (map[scenario][]string, error) {
 	selected := map[scenario][]string{}
 	for part := range strings.SplitSeq(selection, ";") {
@@ -276,13 +281,15 @@ func TestSelectStrategies(t *testing.T) {
 // A server that fails immediately has no calls in flight, so least-connections sends it more calls than other servers.
 func BenchmarkAdaptiveAvoidsFailingServer(b *testing.B) {
 	for b.Loop() {
-		least, adaptive := smallSetup.measure(b, "least-connections", oneFails), smallSetup.measure(b, "adaptive", oneFails)
+		least, adaptive := smallSetup.measure(b, "least-connections", oneFails),
+			smallSetup.measure(b, "adaptive", oneFails)
 		b.Log(table(oneFails, least, adaptive))
 		if least.failed == 0 {
 			b.Error("no call failed with least-connections, so no server failed")
 		}
 		if adaptive.failed >= least.failed/2 {
-			b.Errorf("%.2f%% of the calls failed with adaptive, want less than half of the %.2f%% with least-connections", 100*adaptive.failed, 100*least.failed)
+			b.Errorf("%.2f%% of the calls failed with adaptive, want less than half of the %.2f%% with "+
+				"least-connections", 100*adaptive.failed, 100*least.failed)
 		}
 	}
 }
@@ -290,7 +297,8 @@ func BenchmarkAdaptiveAvoidsFailingServer(b *testing.B) {
 // A slow server can't handle as many calls as the others, so with round robin its queue grows.
 func BenchmarkAdaptiveSendsFewerCallsToSlowServer(b *testing.B) {
 	for b.Loop() {
-		roundRobin, adaptive := smallSetup.measure(b, "round-robin", someSlow), smallSetup.measure(b, "adaptive", someSlow)
+		roundRobin, adaptive := smallSetup.measure(b, "round-robin", someSlow),
+			smallSetup.measure(b, "adaptive", someSlow)
 		b.Log(table(someSlow, roundRobin, adaptive))
 		if adaptive.p99 >= roundRobin.p99 || adaptive.failed > 0 {
 			b.Errorf("adaptive has a p99 of %s and %.2f%% failed calls, want less than the %s of round-robin and none",

@@ -49,7 +49,8 @@ func runCaller(in *json.Decoder, out *json.Encoder) error {
 	// Retries, breakers, ejection and timeouts would hide the effect of the strategy.
 	noBreaker := breaker.DefaultConfig()
 	noBreaker.ConsecutiveFailures, noBreaker.FailureRate = 1<<30, 0
-	transport, err := mesh.New(instances(c.Instances), mesh.WithStrategy(c.Strategy), mesh.WithRetries(0), mesh.WithTryTimeout(0),
+	transport, err := mesh.New(instances(c.Instances), mesh.WithStrategy(c.Strategy), mesh.WithRetries(0),
+		mesh.WithTryTimeout(0),
 		mesh.WithBalancer(lb.WithBreaker(noBreaker), lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1})))
 	if err != nil {
 		return err

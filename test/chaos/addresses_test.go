@@ -14,7 +14,11 @@ import (
 // moveFaults let nodes return with their disks at other HTTP, peer and gossip addresses.
 var moveFaults = []fault{
 	{"node moved to new addresses", func(c *cluster) func() { return moveToNew(c, c.shuffled()[:1]) }},
-	{"two or all nodes moved to new addresses", func(c *cluster) func() { return moveToNew(c, c.shuffled()[:2+c.random.IntN(2)]) }},
+	{
+		"two or all nodes moved to new addresses", func(c *cluster) func() {
+			return moveToNew(c, c.shuffled()[:2+c.random.IntN(2)])
+		},
+	},
 	{"nodes moved to the former addresses of others", func(c *cluster) func() {
 		nodes := c.shuffled()[:2+c.random.IntN(2)]
 		to := map[*testcluster.Process]int{}
@@ -57,8 +61,8 @@ func (c *cluster) unusedAddresses() (unused []int) {
 	return unused
 }
 
-// addressBook has the current base URL of each node. Clients know the nodes by name, as they would with DNS. It is safe for
-// concurrent use.
+// addressBook has the current base URL of each node. Clients know the nodes by name, as they would with DNS.
+// It is safe for concurrent use.
 type addressBook struct{ byName sync.Map }
 
 func (b *addressBook) update(nodes ...*testcluster.Process) {

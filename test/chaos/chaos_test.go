@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 	testcluster.RunTests(m)
 }
 
-// 20 writers and 20 readers use the same few instances, and 50 watchers follow all services, while faults happen. After each
-// round of three faults, the calls must be linearizable, and all nodes and watchers must have the same state.
+// 20 writers and 20 readers use the same few instances, and 50 watchers follow all services, while faults happen. After
+// each round of three faults, the calls must be linearizable, and all nodes and watchers must have the same state.
 func TestConsistencyUnderRandomFaults(t *testing.T) {
 	if !testcluster.InNamespace() {
 		testutil.SkipUnavailable(t, "this machine does not allow network namespaces")
@@ -85,7 +85,8 @@ func (r *run) round() {
 		lasted := time.Since(began)
 		r.awaitHealthy()
 		if _, now := r.leaders.result(); now > longest {
-			r.t.Logf("the fault lasted %.1f s, and caused the longest time without a leader so far: %.1f s", lasted.Seconds(), now.Seconds())
+			r.t.Logf("the fault lasted %.1f s, and caused the longest time without a leader so far: %.1f s",
+				lasted.Seconds(), now.Seconds())
 		}
 	}
 	round.Stop()
@@ -107,8 +108,8 @@ func (r *run) round() {
 	})
 }
 
-// observeLeaders polls whether the nodes report to be the leader, until the test ends. An isolated leader does so until it
-// notices the isolation.
+// observeLeaders polls whether the nodes report to be the leader, until the test ends.
+// An isolated leader does so until it notices the isolation.
 func (r *run) observeLeaders() {
 	r.leaders.restart()
 	for _, name := range r.names {

@@ -22,8 +22,8 @@ import (
 	"github.com/musterhq/muster/test/workload"
 )
 
-// startClients starts 20 writers and 20 readers. Half of the readers make linearizable reads, the others read the state of single
-// nodes. The caller must close the returned clients.
+// startClients starts 20 writers and 20 readers. Half of the readers make linearizable reads, the others read the state
+// of single nodes. The caller must close the returned clients.
 func (r *run) startClients(round *workload.Round) (clients []client) {
 	r.writes.restart()
 	start := func(call func(workload.Client)) {
@@ -59,10 +59,16 @@ func (r *run) newClient() client {
 }
 
 // clientOf returns a client of the nodes with these names. Their port does not matter; see [addressBook.resolve].
-func (r *run) clientOf(names []string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *apiclient.Client {
-	options := apiclient.Options{Addresses: names, Transport: &http.Transport{DialContext: dial, TLSClientConfig: r.tls}}
+func (r *run) clientOf(
+	names []string, dial func(ctx context.Context, network, address string) (net.Conn, error),
+) *apiclient.Client {
+	options := apiclient.Options{
+		Addresses: names, Transport: &http.Transport{DialContext: dial, TLSClientConfig: r.tls},
+	}
 	if r.token != "" { // The CA makes the client use HTTPS.
-		options.Credentials = apiclient.Credentials{Token: auth.Secret(r.token), CAFile: filepath.Join(r.spare.PKI, auth.CAFile)}
+		options.Credentials = apiclient.Credentials{
+			Token: auth.Secret(r.token), CAFile: filepath.Join(r.spare.PKI, auth.CAFile),
+		}
 	}
 	client, err := apiclient.NewWith(options)
 	if err != nil {
@@ -80,7 +86,8 @@ func (c client) write(call consistency.Call) (err error) {
 	case consistency.Deregister:
 		_, err = apiclient.Do(ctx, c.Client, apiclient.Deregister(call.Service, call.ID, 0))
 	default:
-		_, err = apiclient.Do(ctx, c.Client, apiclient.ReportHealth(call.Service, call.ID, api.HealthReport{Status: call.Status}))
+		_, err = apiclient.Do(ctx, c.Client,
+			apiclient.ReportHealth(call.Service, call.ID, api.HealthReport{Status: call.Status}))
 	}
 	c.run.checkAccepted(err)
 	if err == nil {
@@ -89,7 +96,8 @@ func (c client) write(call consistency.Call) (err error) {
 	return err
 }
 
-// checkAccepted fails the test if a call has failed because of the token. No fault may make the cluster refuse a valid one.
+// checkAccepted fails the test if a call has failed because of the token.
+// No fault may make the cluster refuse a valid one.
 func (r *run) checkAccepted(err error) {
 	if errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrForbidden) {
 		r.t.Errorf("%v, want that the token is accepted", err)
@@ -99,7 +107,8 @@ func (r *run) checkAccepted(err error) {
 func (c client) read(service string) (api.DiscoverResponse, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
-	response, err := apiclient.Do(ctx, c.Client, apiclient.Discover(service, apiclient.Query{Status: registry.StatusAny, Linearizable: true}))
+	response, err := apiclient.Do(ctx, c.Client,
+		apiclient.Discover(service, apiclient.Query{Status: registry.StatusAny, Linearizable: true}))
 	c.run.checkAccepted(err)
 	return response.Body, err
 }
@@ -115,8 +124,8 @@ func (r *run) readAll(round *workload.Round) map[string][]*registry.Instance {
 	return all
 }
 
-// readNodes returns a function that reads the state of a random node, and passes the highest index of earlier responses as
-// min_index. No response may have a lower index.
+// readNodes returns a function that reads the state of a random node, and passes the highest index of earlier responses
+// as min_index. No response may have a lower index.
 func (r *run) readNodes(round *workload.Round) func(workload.Client) {
 	index := uint64(0)
 	return func(c workload.Client) {
@@ -128,12 +137,13 @@ func (r *run) readNodes(round *workload.Round) func(workload.Client) {
 		if response.Status == http.StatusUnauthorized || response.Status == http.StatusForbidden {
 			r.t.Errorf("%s responds with %s, want that the token is accepted", url, response.Body)
 		}
-		if err != nil || response.Status != http.StatusOK && response.Status != http.StatusNotFound {
+		if err != nil || (response.Status != http.StatusOK && response.Status != http.StatusNotFound) {
 			return
 		}
 		got, err := strconv.ParseUint(response.Index(), 10, 64)
 		if err != nil || got < index {
-			r.t.Errorf("a client has seen index %d, and %s responds with index %q, want no lower one", index, url, response.Index())
+			r.t.Errorf("a client has seen index %d, and %s responds with index %q, want no lower one", index, url,
+				response.Index())
 			return
 		}
 		index = got

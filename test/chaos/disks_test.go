@@ -79,8 +79,8 @@ func fillDisk(c *cluster, p *testcluster.Process) func() {
 	}
 }
 
-// failDisk makes all reads and writes of a running node fail. The node must exit and log the reason, because its memory may
-// contain data that the disk has lost.
+// failDisk makes all reads and writes of a running node fail. The node must exit and log the reason, because its memory
+// may contain data that the disk has lost.
 func failDisk(c *cluster, p *testcluster.Process) func() {
 	before := len(p.Log())
 	c.disks[p].CutPower()

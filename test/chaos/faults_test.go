@@ -78,7 +78,8 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 	}
 	if secure {
 		t.Log("the cluster is secure")
-		c.token = testcluster.CreateToken(t, c.Leader().HTTP, "chaos", auth.Permissions{Write: auth.Patterns{"r*"}}).Secret
+		c.token = testcluster.CreateToken(t, c.Leader().HTTP, "chaos",
+			auth.Permissions{Write: auth.Patterns{"r*"}}).Secret
 		var err error
 		if c.tls, err = testcluster.ClientTLS(c.Nodes[0].PKI); err != nil {
 			t.Fatal(err)
@@ -341,8 +342,10 @@ func TestPacketFaultsAffectOneDirection(t *testing.T) {
 	}
 	from, to, other := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	connect := func(to *testcluster.Process, timeout time.Duration) error {
-		return exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/"+from.Name, //nolint:gosec // a name of this test
-			"curl", "-s", "-o", "/dev/null", "--connect-timeout", fmt.Sprint(timeout.Seconds()), to.HTTP+"/healthz").Run()
+		//nolint:gosec // a name of this test
+		return exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/"+from.Name,
+			"curl", "-s", "-o", "/dev/null", "--connect-timeout", fmt.Sprint(timeout.Seconds()), to.HTTP+"/healthz").
+			Run()
 	}
 	const delay = time.Second
 	c.SetPacketFaults(from, to, testcluster.PacketFaults{Delay: delay, Duplicates: 0.5}, 1)

@@ -52,8 +52,9 @@ var rollingReplacement = fault{"all nodes replaced one after the other", func(c 
 		err := p.AwaitReady(ctx)
 		cancel()
 		if err != nil {
-			c.t.Fatalf("the replacement of %s is not ready after a minute. If the cluster has lost its majority, an earlier "+
-				"replacement was ready before it voted: %q\n%v\n%s", p.Name, ready, err, tail(p.Log()))
+			c.t.Fatalf(
+				"the replacement of %s is not ready after a minute. If the cluster has lost its majority, an earlier "+
+					"replacement was ready before it voted: %q\n%v\n%s", p.Name, ready, err, tail(p.Log()))
 		}
 		ready = append(ready, fmt.Sprintf("%s was ready after %s", p.Name, time.Since(start).Round(time.Millisecond)))
 	}
@@ -62,17 +63,20 @@ var rollingReplacement = fault{"all nodes replaced one after the other", func(c 
 		c.awaitVoters("")
 		c.awaitStatus(func(status api.Cluster) error {
 			if status.ID != clusterID {
-				c.t.Fatalf("the replacements have formed the new cluster %s, and all writes of %s are lost", status.ID, clusterID)
+				c.t.Fatalf("the replacements have formed the new cluster %s, and all writes of %s are lost",
+					status.ID, clusterID)
 			}
 			return nil
 		})
 	}
 }}
 
-// minReplacementRun is the shortest run that includes [rollingReplacement] by default. Each node takes 10 to 15 s to get its vote.
+// minReplacementRun is the shortest run that includes [rollingReplacement] by default.
+// Each node takes 10 to 15 s to get its vote.
 const minReplacementRun = 2 * time.Minute
 
-// remove removes a node from the cluster, and returns its Raft ID. The process still runs, and must reject all requests.
+// remove removes a node from the cluster, and returns its Raft ID.
+// The process still runs, and must reject all requests.
 func (c *cluster) remove(p *testcluster.Process) (raftID string) {
 	c.t.Helper()
 	raftID = c.raftID(p)
@@ -108,8 +112,8 @@ func requireRejection(ctx context.Context, p *testcluster.Process) error {
 	return nil
 }
 
-// replace starts a stopped node with an empty disk. It waits until the new node has replaced the old one as a voter, because
-// the next fault may need that vote.
+// replace starts a stopped node with an empty disk. It waits until the new node has replaced the old one as a voter,
+// because the next fault may need that vote.
 func (c *cluster) replace(p *testcluster.Process) {
 	c.t.Helper()
 	raftID := c.raftID(p)

@@ -41,7 +41,8 @@ type Call struct {
 // Instance returns the instance that a registration writes.
 func (c Call) Instance() registry.Instance {
 	return registry.Instance{
-		Service: c.Service, ID: c.ID, Address: "10.0.0.7", Port: 8080, Metadata: map[string]string{"version": c.Version},
+		Service: c.Service, ID: c.ID, Address: "10.0.0.7", Port: 8080,
+		Metadata: map[string]string{"version": c.Version},
 	}
 }
 
@@ -98,8 +99,8 @@ func (h *History) NextService(random *rand.Rand) string {
 
 func instanceID(n int) string { return "i" + strconv.Itoa(n) }
 
-// RecordWrite records a write that a client started at a time and that has just returned an error or nil. It reports whether
-// the write was applied or rejected by the registry.
+// RecordWrite records a write that a client started at a time and that has just returned an error or nil. It reports
+// whether the write was applied or rejected by the registry.
 func (h *History) RecordWrite(client int, start time.Duration, c Call, err error) (decided bool) {
 	switch {
 	case err == nil:
@@ -161,8 +162,8 @@ func (h *History) operations() []porcupine.Operation {
 	return all
 }
 
-// Check returns an error if the calls are not linearizable, or if the timeout is too short to find out. If they are not,
-// Check writes an HTML page with the calls to a file.
+// Check returns an error if the calls are not linearizable, or if the timeout is too short to find out. If they are
+// not, Check writes an HTML page with the calls to a file.
 func (h *History) Check(timeout time.Duration, file string) error {
 	verdict, info := porcupine.CheckOperationsVerbose(model, h.operations(), timeout)
 	switch verdict {
@@ -203,7 +204,8 @@ func step(i instance, c Call, r result) (possible bool, next instance) {
 		return i == instance{exists: !r.absent, version: r.version, status: r.status}, i
 	case c.Kind == Register:
 		// A new registration keeps the reported status.
-		return r.unknown || !r.absent, instance{exists: true, version: c.Version, status: cmp.Or(i.status, registry.Healthy)}
+		return r.unknown ||
+			!r.absent, instance{exists: true, version: c.Version, status: cmp.Or(i.status, registry.Healthy)}
 	case !i.exists:
 		return r.unknown || r.absent, i
 	case c.Kind == Deregister:

@@ -39,8 +39,10 @@ func TestCheckFindsCallsThatAreNotLinearizable(t *testing.T) {
 	}{
 		"sequential calls": {linearizable: true, calls: []recorded{
 			{1, read, notFound}, {1, unhealthy, notFound}, {1, register1, ok}, {2, read, shows1}, {2, unhealthy, ok},
-			{1, register2, ok}, {2, read, &result{version: "2", status: registry.Unhealthy}}, // The status survives a replacement.
-			{1, deregister, ok}, {1, deregister, notFound}, {1, register1, ok}, {2, read, shows1}, // The status was deleted.
+			// The status survives a replacement.
+			{1, register2, ok}, {2, read, &result{version: "2", status: registry.Unhealthy}},
+			// The status was deleted.
+			{1, deregister, ok}, {1, deregister, notFound}, {1, register1, ok}, {2, read, shows1},
 		}},
 		"stale read":                {calls: []recorded{{1, register1, ok}, {1, register2, ok}, {2, read, shows1}}},
 		"lost write":                {calls: []recorded{{1, register1, ok}, {2, read, notFound}}},
@@ -75,8 +77,10 @@ func TestCheckFindsCallsThatAreNotLinearizable(t *testing.T) {
 				}
 				file := filepath.Join(t.TempDir(), "calls.html")
 				err := h.Check(0, file)
-				if test.linearizable && err != nil || !test.linearizable && (err == nil || !strings.Contains(err.Error(), file)) {
-					t.Errorf("linearizable: %v; Check returns %v, want an error that names the file exactly if it is not",
+				if (test.linearizable && err != nil) ||
+					(!test.linearizable && (err == nil || !strings.Contains(err.Error(), file))) {
+					t.Errorf(
+						"linearizable: %v; Check returns %v, want an error that names the file exactly if it is not",
 						test.linearizable, err)
 				}
 			})

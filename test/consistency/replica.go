@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Versions compares what clients observed. Two clients that have a service with the same index must have the same instances.
-// It is safe for concurrent use.
+// Versions compares what clients observed. Two clients that have a service with the same index must have the same
+// instances. It is safe for concurrent use.
 type Versions struct {
 	mu           sync.Mutex
 	contents     map[version]string
@@ -75,7 +75,8 @@ func Format(instances []*registry.Instance) string {
 
 // Replica holds the services as a watcher has them. It is safe for concurrent use.
 //
-// It applies events only when it has received an event with an ID, because the state between two IDs may never have existed.
+// It applies events only when it has received an event with an ID, because the state between two IDs may never have
+// existed.
 type Replica struct {
 	name     string
 	versions *Versions
@@ -89,7 +90,8 @@ type Replica struct {
 // NewReplica returns an empty replica of a watcher with a name. It adds each state of a service to versions.
 func NewReplica(name string, versions *Versions) *Replica {
 	return &Replica{
-		name: name, versions: versions, services: map[string]map[string]*registry.Instance{}, indexes: map[string]uint64{},
+		name: name, versions: versions, services: map[string]map[string]*registry.Instance{},
+		indexes: map[string]uint64{},
 	}
 }
 
@@ -100,8 +102,8 @@ func (r *Replica) Interrupt() {
 	r.unapplied = nil
 }
 
-// Receive receives the next event. It returns an error if the event is invalid, or if a service or an instance goes back to
-// an earlier index.
+// Receive receives the next event. It returns an error if the event is invalid, or if a service or an instance goes
+// back to an earlier index.
 func (r *Replica) Receive(e api.Event) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -32,15 +32,18 @@ const paintTimer = `
 		return await end - start;
 	}`
 
-// BenchmarkOverview measures the page with 2,000 called services and 10,000 instances. The first paint lasts from the start of the
-// navigation until the services are on the screen. An update lasts from sending a write until it is on the screen.
+// BenchmarkOverview measures the page with 2,000 called services and 10,000 instances. The first paint lasts from the
+// start of the navigation until the services are on the screen. An update lasts from sending a write until it is on the
+// screen.
 func BenchmarkOverview(b *testing.B) {
 	tab := newBrowser(b)
 	node := startCluster(b).Nodes[0].HTTP
 	var all []registry.Instance
 	var reports []api.CallReport
 	for n := range 2000 {
-		reports = append(reports, api.CallReport{From: "web", To: fmt.Sprint("service-", n), Period: registry.Duration(time.Minute), Count: 60})
+		reports = append(reports, api.CallReport{
+			From: "web", To: fmt.Sprint("service-", n), Period: registry.Duration(time.Minute), Count: 60,
+		})
 		all = append(all, instances(fmt.Sprint("service-", n), 5)...)
 	}
 	register(b, node, all...)

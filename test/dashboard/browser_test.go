@@ -142,8 +142,8 @@ func (b *browser) setColorScheme(scheme string) {
 	}
 }
 
-// inspect checks what holds for every view, on a phone and on a desktop. If MUSTER_SCREENSHOTS names a directory, it saves
-// screenshots there.
+// inspect checks what holds for every view, on a phone and on a desktop.
+// If MUSTER_SCREENSHOTS names a directory, it saves screenshots there.
 func (b *browser) inspect(name string) {
 	b.t.Helper()
 	const problems = `[

@@ -29,7 +29,8 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.await(".feed", `became the leader n\d transferred leadership`)
 	// Behind a balancer, the page must ask for the age of the node that serves its watch.
 	testutil.Eventually(t, timeout, func() error {
-		if !eval[bool](b, `performance.getEntriesByType('resource').some(e => e.name.includes('cluster/self?node=n'))`) {
+		if !eval[bool](b,
+			`performance.getEntriesByType('resource').some(e => e.name.includes('cluster/self?node=n'))`) {
 			return errors.New("the page has not asked for the node of its watch")
 		}
 		return nil
@@ -123,15 +124,21 @@ func TestUnhealthyNodeIsShownWithItsProblem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	expired := &auth.Status{ExpiresAt: time.Now().Add(-time.Hour), CAExpiresAt: time.Now().Add(time.Hour), ReloadError: "tls.key is empty"}
+	expired := &auth.Status{
+		ExpiresAt: time.Now().Add(-time.Hour), CAExpiresAt: time.Now().Add(time.Hour), ReloadError: "tls.key is empty",
+	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /", httputil.NewSingleHostReverseProxy(target))
 	mux.HandleFunc("GET /v1/cluster", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(api.Cluster{ID: "C1", Leader: "n1", Writes: api.Writes{Available: true}, Nodes: []api.Node{
-			{ID: "n1", Role: "voter", State: api.StateLeader, Health: api.NodeHealthy},
-			{ID: "n2", Role: "voter", State: "follower", Health: api.NodeHealthy},
-			{ID: "n3", Role: "voter", State: api.StateUnknown, Health: api.NodeUnhealthy, Problem: "its certificate has expired", TLS: expired},
-		}})
+		_ = json.NewEncoder(w).
+			Encode(api.Cluster{ID: "C1", Leader: "n1", Writes: api.Writes{Available: true}, Nodes: []api.Node{
+				{ID: "n1", Role: "voter", State: api.StateLeader, Health: api.NodeHealthy},
+				{ID: "n2", Role: "voter", State: "follower", Health: api.NodeHealthy},
+				{
+					ID: "n3", Role: "voter", State: api.StateUnknown, Health: api.NodeUnhealthy,
+					Problem: "its certificate has expired", TLS: expired,
+				},
+			}})
 	})
 	proxy := httptest.NewServer(mux)
 	defer proxy.Close()

@@ -45,7 +45,8 @@ func TestScreenshotsOfTheDemo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	time.Sleep(4 * time.Minute) // No screenshot is taken before the pause, because its CPU time would show in the latency.
+	// No screenshot is taken before the pause, because its CPU time would show in the latency.
+	time.Sleep(4 * time.Minute)
 	press("p")
 	b.await(".partly", "^payments canary stable 5 of 6")
 	time.Sleep(40 * time.Second)

@@ -29,7 +29,8 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	}
 	// The window divides these reports. The counts are large, so that rounding does not change a share.
 	reportCalls(t, node, api.CallReport{
-		From: "orders", To: "payments", Period: period, Count: 9_000_000, Failed: 900_000, Retries: 1_000_000, Latencies: took(80, 9_000_000),
+		From: "orders", To: "payments", Period: period, Count: 9_000_000, Failed: 900_000, Retries: 1_000_000,
+		Latencies: took(80, 9_000_000),
 		Tries: []api.TryReport{
 			{Version: "2.8.0", Result: api.ResultSuccess, Count: 7_900_000, Latencies: took(20, 7_900_000)},
 			{Version: "2.8.0", Result: api.ResultClientError, Count: 200_000},
@@ -53,7 +54,8 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	b.click(".failing a")
 	b.await("h1", "^payments 10% of calls fail$")
 	b.await(".tries h2", `10% were retries\.$`)
-	b.await("[aria-label=Result] td:last-child, [aria-label=Result] tbody th", "^success 79% status 5xx 18% status 4xx 2% timeout 1%$")
+	b.await("[aria-label=Result] td:last-child, [aria-label=Result] tbody th",
+		"^success 79% status 5xx 18% status 4xx 2% timeout 1%$")
 	b.await("[aria-label=Version] tbody", `^2\.8\.0 81% 0% \d+ ms 2\.9\.0 19% 100% \d+ ms$`)
 	b.await(".instances .failing", `^p4 2\.9\.0 \S+ pci canary failing with status 500 100 none$`)
 	b.inspect("failing-service")

@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Each line has a caller, and the services that it calls with the calls per second and, optionally, the percentage that fails.
+// Each line has a caller, and the services that it calls with the calls per second and, optionally, the percentage that
+// fails.
 const (
 	smallShop = `web checkout:120 catalog:340
 		checkout payments:45 inventory:90
@@ -52,7 +53,8 @@ const (
 		fraud accounts:4`
 )
 
-// reportPairs reports a minute of calls in the format of smallShop, and returns the names in it. The instance p1 of payments fails.
+// reportPairs reports a minute of calls in the format of smallShop, and returns the names in it.
+// The instance p1 of payments fails.
 func reportPairs(t *testing.T, node, pairs string) map[string]bool {
 	t.Helper()
 	names := map[string]bool{}
@@ -67,7 +69,8 @@ func reportPairs(t *testing.T, node, pairs string) map[string]bool {
 			}
 			count, latency := 60*rate, time.Second/time.Duration(rate)
 			r := api.CallReport{
-				From: fields[0], To: to, Period: registry.Duration(time.Minute), Count: count, Failed: count * percent / 100,
+				From: fields[0], To: to, Period: registry.Duration(time.Minute), Count: count,
+				Failed:    count * percent / 100,
 				Latencies: []api.LatencyBucket{{UpTo: registry.Duration(latency), Count: count}},
 			}
 			if to == "payments" {
@@ -151,9 +154,11 @@ func TestMapShowsEncryptedAndRefusedCalls(t *testing.T) {
 	b.await(".map-legend", "Encrypted.*Would be refused.*Refused")
 	b.inspect("map-mutual-tls")
 	for selector, want := range map[string]string{
-		".lock": "payments → ledger,shop → payments", ".would_be_refused .cross": "cron → payments", ".refused .cross": "reports → ledger",
+		".lock": "payments → ledger,shop → payments", ".would_be_refused .cross": "cron → payments",
+		".refused .cross": "reports → ledger",
 	} {
-		const pairs = `[...document.querySelectorAll('.map %s')].map(e => e.parentNode.textContent.split(':')[0]).sort().join()`
+		const pairs = `[...document.querySelectorAll('.map %s')].map(e => ` +
+			`e.parentNode.textContent.split(':')[0]).sort().join()`
 		if got := eval[string](b, pairs, selector); got != want {
 			t.Errorf("%s: got %q, want %q", selector, got, want)
 		}

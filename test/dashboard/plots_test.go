@@ -58,7 +58,8 @@ func TestPlotsShowCallsAndStatusChanges(t *testing.T) {
 		b.press(kb.ArrowLeft)
 	}
 
-	early := eval[[]float64](b, "(r => [r.x + r.width / 4, r.y + 10])(document.querySelector('.plot').getBoundingClientRect())")
+	early := eval[[]float64](b,
+		"(r => [r.x + r.width / 4, r.y + 10])(document.querySelector('.plot').getBoundingClientRect())")
 	run(b, chromedp.MouseEvent("mouseMoved", early[0], early[1]))
 	b.await(".plots", `Calls per second 20/s `)
 	b.inspect("plots-cursor")

@@ -34,7 +34,8 @@ func TestInstanceThatRetriesHideIsNamed(t *testing.T) {
 
 	machines[2].status.Store(http.StatusServiceUnavailable)
 	start := time.Now()
-	b.await(".lead, .caution", `p3 (fails with |of payments \()status 503`) // It counts as failing after its second failure.
+	// It counts as failing after its second failure.
+	b.await(".lead, .caution", `p3 (fails with |of payments \()status 503`)
 	b.show("services/payments")
 	b.await(".tries", "p3: status 503")
 	want := regexp.MustCompile(`p3\b.*status 503`)
@@ -46,7 +47,8 @@ func TestInstanceThatRetriesHideIsNamed(t *testing.T) {
 	}
 	t.Logf("the dashboard and muster calls named the instance after %.1f s", time.Since(start).Seconds())
 	policy := `{"split": {"2.4": 5}, "timeout": "5s", "routes": [{"prefix": "/prices/", "retries": 0}]}`
-	if response, err := testcluster.Do(t.Context(), http.MethodPut, node+"/v1/policies/payments", policy); response.Status != http.StatusOK {
+	if response, err := testcluster.Do(t.Context(), http.MethodPut, node+"/v1/policies/payments",
+		policy); response.Status != http.StatusOK {
 		t.Fatalf("set the policy: %v, %s", err, response.Body)
 	}
 	b.await(".policy", `(?s)2\.4: 5%, rest: 95%.*timeout 5s.*/prices/.*retries 0`)
@@ -72,8 +74,8 @@ func startProxy(t *testing.T, node string) string {
 	return "http://" + address
 }
 
-// keepCalling calls a service 200 times a second until the test ends. A failed call fails the test. The calls overlap, because
-// otherwise the balancer may send all of them to the fastest instances.
+// keepCalling calls a service 200 times a second until the test ends. A failed call fails the test. The calls overlap,
+// because otherwise the balancer may send all of them to the fastest instances.
 func keepCalling(t *testing.T, proxy, service string) {
 	var caller sync.WaitGroup
 	t.Cleanup(caller.Wait)

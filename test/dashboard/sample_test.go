@@ -137,7 +137,8 @@ func (m *machine) host(zone string, all ...*registry.Instance) {
 func registerShop(t testing.TB, node string) (fail func()) {
 	t.Helper()
 	var all []registry.Instance
-	for n, name := range strings.Fields(`accounts admin audit barcodes basket catering chat checkout currency delays email
+	for n, name := range strings.Fields(
+		`accounts admin audit barcodes basket catering chat checkout currency delays email
 		events-intake fare-rules fares feature-flags fraud gate-api geo identity invoices jobs journey-planner kiosk-api loyalty
 		media mobile-api notifications partner-api push realtime recommendations reports scheduler search seat-map sessions
 		stations tax tickets timetable vouchers web`) {
@@ -172,14 +173,19 @@ func reportShopCalls(t testing.TB, node string) {
 		{"web", "checkout", 18000, 162, 410}, {"mobile-api", "checkout", 25000, 225, 396},
 		{"kiosk-api", "checkout", 1300, 11, 430},
 		{"partner-api", "checkout", 1900, 17, 402}, {"admin", "refunds", 12, 12, 1}, {"admin", "reports", 48, 0, 900},
-		{"checkout", "payments", 6000, 126, 380}, {"checkout", "refunds", 54, 54, 1}, {"checkout", "fares", 43000, 0, 60},
+		{"checkout", "payments", 6000, 126, 380}, {"checkout", "refunds", 54, 54, 1},
+		{"checkout", "fares", 43000, 0, 60},
 		{"checkout", "basket", 47000, 0, 12}, {"checkout", "loyalty", 5400, 0, 33}, {"checkout", "tax", 5800, 0, 8},
-		{"payments", "ledger", 5700, 108, 340}, {"payments", "fraud", 5800, 0, 85}, {"payments", "currency", 2400, 0, 7},
-		{"booking", "payments", 720, 14, 371}, {"gate-api", "gate-scanner", 8400, 520, 2000}, {"ledger", "audit", 5700, 0, 28},
+		{"payments", "ledger", 5700, 108, 340}, {"payments", "fraud", 5800, 0, 85},
+		{"payments", "currency", 2400, 0, 7},
+		{"booking", "payments", 720, 14, 371}, {"gate-api", "gate-scanner", 8400, 520, 2000},
+		{"ledger", "audit", 5700, 0, 28},
 	} {
 		request.Calls = append(request.Calls, api.CallReport{
 			From: c.from, To: c.to, Period: registry.Duration(time.Minute), Count: c.count, Failed: c.failed,
-			Latencies: []api.LatencyBucket{{UpTo: registry.Duration(c.milliseconds * time.Millisecond), Count: c.count}},
+			Latencies: []api.LatencyBucket{
+				{UpTo: registry.Duration(c.milliseconds * time.Millisecond), Count: c.count},
+			},
 		})
 	}
 	send(t, http.MethodPost, node+"/v1/heartbeats", encode(t, request))

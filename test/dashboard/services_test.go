@@ -132,11 +132,14 @@ func TestOutageIsExplained(t *testing.T) {
 
 	reportShopCalls(t, node)
 	fail()
-	send(t, http.MethodPut, instanceURL(node, "payments", "p9")+"/maintenance", `{"enabled": true, "reason": "kernel update"}`)
-	send(t, http.MethodPut, instanceURL(node, "timetable", "t2")+"/maintenance", `{"enabled": true, "reason": "schema change"}`)
+	send(t, http.MethodPut, instanceURL(node, "payments", "p9")+"/maintenance",
+		`{"enabled": true, "reason": "kernel update"}`)
+	send(t, http.MethodPut, instanceURL(node, "timetable", "t2")+"/maintenance",
+		`{"enabled": true, "reason": "schema change"}`)
 
 	b.click(`.map [data-name="checkout"]`)
-	b.await("h1", `^0\.9% of the calls to checkout fail\. Its calls to refunds \(100%\) and payments \(2\.1%\) are failing\.$`)
+	b.await("h1",
+		`^0\.9% of the calls to checkout fail\. Its calls to refunds \(100%\) and payments \(2\.1%\) are failing\.$`)
 	b.inspect("calls")
 	b.press("j" + kb.ArrowRight + kb.ArrowRight)
 	b.await(":focus", "^ledger$")
@@ -251,7 +254,8 @@ func TestNoPermission(t *testing.T) {
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /muster/", http.StripPrefix("/muster", httputil.NewSingleHostReverseProxy(target)))
-	mux.Handle("GET /muster/v1/me", respondWith(http.StatusOK, `{"name": "ana", "permissions": {"read": ["fare*"], "write": ["fares"]}}`))
+	mux.Handle("GET /muster/v1/me",
+		respondWith(http.StatusOK, `{"name": "ana", "permissions": {"read": ["fare*"], "write": ["fares"]}}`))
 	mux.Handle("GET /muster/v1/calls", respondWith(http.StatusForbidden, `{"code": "forbidden"}`))
 	mux.Handle("PUT /", respondWith(http.StatusForbidden, `{"code": "forbidden", "detail": "the token has expired"}`))
 	proxy := httptest.NewServer(mux)
@@ -277,7 +281,8 @@ func TestNoPermission(t *testing.T) {
 func TestInstancesOfConsulsAPIAreShown(t *testing.T) {
 	b := newBrowser(t)
 	node := startNode(t)
-	send(t, "PUT", node+"/v1/agent/service/register", `{"Name": "web", "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}}`)
+	send(t, "PUT", node+"/v1/agent/service/register",
+		`{"Name": "web", "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}}`)
 	b.open(node)
 	b.await("h1", `^web is healthy\.$`)
 	send(t, "PUT", node+"/v1/agent/check/register", `{"Name": "disk", "TTL": "1h"}`)

@@ -37,7 +37,8 @@ type secureNode struct {
 func startSecureNode(t *testing.T) *secureNode {
 	t.Helper()
 	dir := t.TempDir()
-	err := auth.Init(dir, "", auth.Subject{Role: auth.RoleNode, Name: "n1"}, auth.Subject{Role: auth.RoleOperator, Name: "ana"})
+	err := auth.Init(dir, "", auth.Subject{Role: auth.RoleNode, Name: "n1"},
+		auth.Subject{Role: auth.RoleOperator, Name: "ana"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +116,8 @@ func (b *browser) signIn(secret string) {
 // expectNowhere fails the test if the document, its URL or a request's URL contains a string.
 func (b *browser) expectNowhere(text string) {
 	b.t.Helper()
-	const all = `[document.documentElement.outerHTML, location.href, ...performance.getEntries().map(e => e.name)].join()`
+	const all = `[document.documentElement.outerHTML, location.href, ...performance.getEntries().map(e => ` +
+		`e.name)].join()`
 	if strings.Contains(eval[string](b, all), text) {
 		b.t.Errorf("the page has %q, want it nowhere", text)
 	}
@@ -216,14 +218,15 @@ func TestNoFormWithCertificateOrPlainHTTP(t *testing.T) {
 	b.inspect("sign-in-plain-http")
 }
 
-// awaitLoad runs a function that makes the page load again, and waits for the new page. A script that waits for a frame would
-// fail during the load.
+// awaitLoad runs a function that makes the page load again, and waits for the new page. A script that waits for a frame
+// would fail during the load.
 func (b *browser) awaitLoad(cause func()) {
 	b.t.Helper()
 	eval[bool](b, "window.old = true")
 	cause()
 	testutil.Eventually(b.t, timeout, func() error {
-		_, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool]("if (window.old) throw new Error('the page has not loaded again'); true"))
+		_, err := chromedp.Run(b.ctx,
+			chromedp.Evaluate[bool]("if (window.old) throw new Error('the page has not loaded again'); true"))
 		return err
 	})
 }

@@ -71,7 +71,8 @@ func TestChart(t *testing.T) {
 func (k *kubelet) installVariant(t *testing.T, namespace, flags string) {
 	t.Helper()
 	must(t, k.api.do(t.Context(), http.MethodPost, apiServer+"/api/v1/namespaces",
-		fmt.Sprintf(`{"metadata": {"name": %q, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}`, namespace), nil))
+		fmt.Sprintf(`{"metadata": {"name": %q, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}}`,
+			namespace), nil))
 	k.run(t, "helm install muster deploy/helm/muster -n "+namespace+" --set insecure=true "+flags)
 }
 
@@ -83,8 +84,10 @@ func (k *kubelet) testPodSecurity(t *testing.T) {
 
 // The kubelet lacks the image, so the pods are only scheduled. The variant also has the values that no other test sets.
 func (k *kubelet) testSpread(t *testing.T) {
-	k.installVariant(t, "spread", "--set voters=5,image.tag=other,'image.pullSecrets={registry}',podLabels.team=a,podAnnotations.a=b "+
-		"--set 'tolerations[0].operator=Exists',services.dns.clusterIP=10.96.0.10,services.api.type=NodePort,services.api.annotations.a=b")
+	k.installVariant(t, "spread",
+		"--set voters=5,image.tag=other,'image.pullSecrets={registry}',podLabels.team=a,podAnnotations.a=b "+
+			"--set 'tolerations[0].operator=Exists',services.dns.clusterIP=10.96.0.10,services.api.type=NodePort,"+
+			"services.api.annotations.a=b")
 	k.awaitOutput(t, "kubectl -n spread get pods -o yaml", "anti-affinity") // why the fifth pod has no machine
 	await(t, func() error {
 		if got, want := k.machines(t, "spread"), []string{"", "m1", "m2", "m3", "m4"}; !slices.Equal(got, want) {
@@ -132,7 +135,8 @@ func (k *kubelet) testInsecureCluster(t *testing.T) {
 	w.wantNoLoss(t)
 	k.run(t, strings.ReplaceAll(guide(t, "Rolling back"), "-n muster", "-n insecure")+
 		"kubectl -n insecure rollout status statefulset/muster")
-	if spec := k.run(t, "kubectl -n insecure get statefulset muster -o jsonpath={.spec}"); strings.Contains(spec, "--wrong") ||
+	if spec := k.run(t, "kubectl -n insecure get statefulset muster -o jsonpath={.spec}"); strings.Contains(spec,
+		"--wrong") ||
 		!strings.Contains(spec, `"partition":0`) {
 		t.Errorf("the rollback is not complete: %s", spec)
 	}
@@ -161,7 +165,8 @@ func install(t *testing.T, k *kubelet) *release {
 	r.awaitEndpoints(t, voters...)
 
 	var token api.CreatedToken
-	must(t, json.Unmarshal([]byte(k.run(t, r.muster+"muster token create test --write '*' --identity web -o json")), &token))
+	must(t, json.Unmarshal([]byte(k.run(t, r.muster+"muster token create test --write '*' --identity web -o json")),
+		&token))
 	config, err := testcluster.ClientTLS(filepath.Join(k.shell.dir, "pki"))
 	must(t, err)
 	config.ServerName = "muster.muster.svc"
@@ -192,7 +197,8 @@ func (r *release) awaitEndpoints(t *testing.T, pods ...string) {
 	}
 }
 
-// awaitRoles waits until each node sees exactly the three voters and these read replicas, alive and at their current addresses.
+// awaitRoles waits until each node sees exactly the three voters and these read replicas, alive and at their current
+// addresses.
 func (r *release) awaitRoles(t *testing.T, replicas ...string) {
 	t.Helper()
 	names := slices.Concat(voters, replicas)
@@ -218,7 +224,8 @@ func (r *release) awaitRoles(t *testing.T, replicas ...string) {
 
 func (r *release) testSecure(t *testing.T) {
 	r.awaitRoles(t)
-	if err := (caller{tls: r.caller.tls}).get(t.Context(), r.url+api.PathCluster, nil); !strings.Contains(fmt.Sprint(err), ": 401 ") {
+	if err := (caller{tls: r.caller.tls}).get(t.Context(), r.url+api.PathCluster,
+		nil); !strings.Contains(fmt.Sprint(err), ": 401 ") {
 		t.Errorf("a call without a token: got %v, want 401", err)
 	}
 	wantCertificate(t, r.caller, r.url)
@@ -249,7 +256,8 @@ func (r *release) testRollingUpdate(t *testing.T) {
 	stop := sync.OnceFunc(concurrent.Start(t.Context(), func(ctx context.Context) {
 		repeat(ctx, func() {
 			reads++
-			if err := errors.Join(r.caller.get(ctx, r.url+api.PathServices, nil), register(ctx)); err != nil && ctx.Err() == nil {
+			if err := errors.Join(r.caller.get(ctx, r.url+api.PathServices, nil), register(ctx)); err != nil &&
+				ctx.Err() == nil {
 				t.Errorf("during the update: %v", err)
 			}
 		})
@@ -279,7 +287,8 @@ func (r *release) testRollingUpdate(t *testing.T) {
 // The new Secret has no gossip key and no CA for services, like one of cert-manager.
 func (r *release) testRenewal(t *testing.T) {
 	r.run(t, guide(t, "Renewing the certificate")+
-		`kubectl -n muster patch secret muster-tls -p '{"data": {"gossip.keys": null, "services.crt": null, "services.key": null}}'`)
+		`kubectl -n muster patch secret muster-tls -p '{"data": {"gossip.keys": null, "services.crt": null, `+
+		`"services.key": null}}'`)
 	dir := filepath.Join(r.shell.dir, "pki/nodes")
 	want, err := tls.LoadX509KeyPair(dir+"/tls.crt", dir+"/tls.key")
 	must(t, err)
@@ -333,7 +342,8 @@ func (r *release) testNoLeader(t *testing.T) {
 	if started.probe(t.Context(), started.ReadinessProbe) == nil {
 		t.Error("a node that has started without a leader is ready")
 	}
-	must(t, errors.Join(started.probe(t.Context(), started.LivenessProbe), survivor.probe(t.Context(), survivor.LivenessProbe),
+	must(t, errors.Join(started.probe(t.Context(), started.LivenessProbe),
+		survivor.probe(t.Context(), survivor.LivenessProbe),
 		survivor.probe(t.Context(), survivor.ReadinessProbe)))
 	r.awaitEndpoints(t, "muster-0")
 	must(t, r.caller.get(t.Context(), r.url+"/v1/services/www", nil))

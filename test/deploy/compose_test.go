@@ -53,7 +53,8 @@ type composeService struct {
 func composeServices(t *testing.T, profiles string) map[string]composeService {
 	t.Helper()
 	testutil.RequireTools(t, "docker-compose")
-	return parseCompose(t, newShell(t).run(t, "COMPOSE_PROFILES="+profiles+" docker-compose -f deploy/compose.yaml config --format json"))
+	return parseCompose(t,
+		newShell(t).run(t, "COMPOSE_PROFILES="+profiles+" docker-compose -f deploy/compose.yaml config --format json"))
 }
 
 func parseCompose(t *testing.T, output string) map[string]composeService {
@@ -141,14 +142,17 @@ func TestComposeCluster(t *testing.T) {
 	t.Log("TLS, tokens and the CA for services")
 	e.down(t, composeNodes...)
 	sh := newShell(t)
-	sh.run(t, testcluster.Binary(t)+" tls init --node muster1=muster1,127.0.0.1 --node muster2=muster2,127.0.0.1 --node muster3=muster3,127.0.0.1")
+	sh.run(t, testcluster.Binary(t)+
+		" tls init --node muster1=muster1,127.0.0.1 --node muster2=muster2,127.0.0.1 --node muster3=muster3,127.0.0.1")
 	sh.run(t, "chown -R 65532 pki/muster?")
-	e.services = parseCompose(t, sh.run(t, "docker-compose -f deploy/compose.yaml -f deploy/compose.secure.yaml config --format json"))
+	e.services = parseCompose(t,
+		sh.run(t, "docker-compose -f deploy/compose.yaml -f deploy/compose.secure.yaml config --format json"))
 	e.up(t, composeNodes...)
 	e.awaitHealthy(t, composeNodes...)
 	operator, err := tls.LoadX509KeyPair(sh.dir+"/pki/operator/tls.crt", sh.dir+"/pki/operator/tls.key")
 	must(t, err)
-	wantCertificate(t, caller{tls: &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{operator}}}, "https://127.0.0.1:7310")
+	wantCertificate(t, caller{tls: &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{operator}}},
+		"https://127.0.0.1:7310")
 }
 
 // wantCertificate fails unless a node issues a certificate to a service.
@@ -156,14 +160,16 @@ func wantCertificate(t *testing.T, c caller, node string) {
 	t.Helper()
 	request, err := auth.NewCertificateRequest()
 	must(t, err)
-	must(t, c.do(t.Context(), http.MethodPost, node+"/v1/certificates", fmt.Sprintf(`{"service": "web", "csr": %q}`, request.CSR), nil))
+	must(t, c.do(t.Context(), http.MethodPost, node+"/v1/certificates",
+		fmt.Sprintf(`{"service": "web", "csr": %q}`, request.CSR), nil))
 }
 
 // wantAddress waits until a DNS server answers with one address for a name.
 func wantAddress(t *testing.T, network, server, name, want string) {
 	t.Helper()
 	await(t, func() error {
-		response, _, err := (&dns.Client{Net: network}).ExchangeContext(t.Context(), new(dns.Msg).SetQuestion(name, dns.TypeA), server)
+		response, _, err := (&dns.Client{Net: network}).ExchangeContext(t.Context(),
+			new(dns.Msg).SetQuestion(name, dns.TypeA), server)
 		if err == nil && (len(response.Answer) != 1 || dns.Field(response.Answer[0], 1) != want) {
 			err = fmt.Errorf("%s answers %v, want %s", server, response, want)
 		}
@@ -246,8 +252,10 @@ func (e *engine) create(t *testing.T, s composeService) *container {
 	link, err := e.bridge.Attach()
 	must(t, err)
 	c := &container{
-		link: link, hostname: s.Hostname, dir: t.TempDir(), resolvConf: "nameserver " + e.bridge.Address + "\noptions ndots:0\n",
-		mounts: []mount{binary}, readOnly: s.ReadOnly, user: syscall.Credential{Uid: uint32(user), Gid: uint32(user)},
+		link: link, hostname: s.Hostname, dir: t.TempDir(),
+		resolvConf: "nameserver " + e.bridge.Address + "\noptions ndots:0\n",
+		mounts:     []mount{binary}, readOnly: s.ReadOnly,
+		user: syscall.Credential{Uid: uint32(user), Gid: uint32(user)},
 	}
 	for name, value := range s.Environment {
 		c.env = append(c.env, name+"="+value)

@@ -26,7 +26,8 @@ const (
 	imageUser       = 65532
 )
 
-// container is what a container engine gives to a process: a network, a host name, a user, and a root with nothing but the mounts.
+// container is what a container engine gives to a process: a network, a host name, a user, and a root with nothing but
+// the mounts.
 type container struct {
 	link       testcluster.Link
 	hostname   string
@@ -54,7 +55,8 @@ func (c *container) start(output io.Writer, line ...string) (*process, error) {
 	p := &process{command: &exec.Cmd{Path: line[0], Args: line}, exited: make(chan struct{})}
 	p.command.Dir, p.command.Env, p.command.Stdout, p.command.Stderr = "/", c.env, output, output
 	p.command.SysProcAttr = &syscall.SysProcAttr{
-		Chroot: filepath.Join(c.dir, "root"), Credential: &c.user, Cloneflags: syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL,
+		Chroot: filepath.Join(c.dir, "root"), Credential: &c.user, Cloneflags: syscall.CLONE_NEWPID,
+		Pdeathsig: syscall.SIGKILL,
 	}
 	started := make(chan error)
 	go func() {
@@ -77,7 +79,8 @@ func (c *container) enter() error {
 		return err
 	}
 	defer network.Close()
-	if err := cmp.Or(unix.Setns(int(network.Fd()), unix.CLONE_NEWNET), unix.Unshare(unix.CLONE_NEWNS|unix.CLONE_NEWUTS)); err != nil {
+	if err := cmp.Or(unix.Setns(int(network.Fd()), unix.CLONE_NEWNET),
+		unix.Unshare(unix.CLONE_NEWNS|unix.CLONE_NEWUTS)); err != nil {
 		return fmt.Errorf("enter the namespaces: %w", err)
 	}
 	root := filepath.Join(c.dir, "root")

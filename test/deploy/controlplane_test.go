@@ -59,10 +59,12 @@ func startKubernetes(t *testing.T) *kubernetes {
 
 	k.start(t, "etcd --data-dir etcd --unsafe-no-fsync")
 	await(t, func() error { return caller{}.get(t.Context(), "http://127.0.0.1:2379/health", nil) })
-	k.start(t, "kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir certificates --token-auth-file tokens.csv "+
-		"--service-account-issuer test --service-account-key-file accounts.key --service-account-signing-key-file accounts.key "+
-		"--bind-address 127.0.0.1 --advertise-address 127.0.0.1 --endpoint-reconciler-type none "+
-		"--service-cluster-ip-range 10.96.0.0/24 --disable-admission-plugins TaintNodesByCondition")
+	k.start(t,
+		"kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir certificates --token-auth-file tokens.csv "+
+			"--service-account-issuer test --service-account-key-file accounts.key --service-account-signing-key-file "+
+			"accounts.key "+
+			"--bind-address 127.0.0.1 --advertise-address 127.0.0.1 --endpoint-reconciler-type none "+
+			"--service-cluster-ip-range 10.96.0.0/24 --disable-admission-plugins TaintNodesByCondition")
 	await(t, func() error { return k.api.get(t.Context(), apiServer+"/readyz", nil) })
 	k.addMachines(t)
 	k.start(t, "kube-scheduler --kubeconfig kubeconfig --leader-elect=false --secure-port 0")

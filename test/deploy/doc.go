@@ -1,5 +1,6 @@
 // Package deploy tests the Helm chart and the compose file without a container engine.
 //
-// Helm, Docker Compose and the control plane of Kubernetes are the real binaries. The tests replace the container engine, the
-// kubelet, kube-proxy and the name servers. They need Linux, root, and the tools that scripts/install-tools.sh installs.
+// Helm, Docker Compose and the control plane of Kubernetes are the real binaries. The tests replace the container
+// engine, the kubelet, kube-proxy and the name servers. They need Linux, root, and the tools that
+// scripts/install-tools.sh installs.
 package deploy

@@ -220,7 +220,8 @@ func (k *kubelet) startContainer(ctx context.Context, p *pod, link testcluster.L
 	return err
 }
 
-// prepareVolume returns the directory of a volume. That of a claim is like a new file system to which fsGroup was applied.
+// prepareVolume returns the directory of a volume.
+// That of a claim is like a new file system to which fsGroup was applied.
 func (k *kubelet) prepareVolume(ctx context.Context, p *pod, v volumeSpec) (string, error) {
 	name := v.PersistentVolumeClaim.ClaimName
 	if name == "" {
@@ -235,7 +236,8 @@ func (k *kubelet) prepareVolume(ctx context.Context, p *pod, v volumeSpec) (stri
 		os.Chown(dir, 0, int(p.Spec.SecurityContext.FSGroup)), os.Chmod(dir, 0o775|fs.ModeSetgid))
 }
 
-// projectSecrets writes the files of Secrets if they have changed. Each file is a link into ..data, which links to the latest version.
+// projectSecrets writes the files of Secrets if they have changed.
+// Each file is a link into ..data, which links to the latest version.
 func (k *kubelet) projectSecrets(ctx context.Context, p *pod, v volumeSpec) error {
 	files := map[string]string{}
 	for _, source := range v.Projected.Sources {
@@ -266,9 +268,11 @@ func (k *kubelet) projectSecrets(ctx context.Context, p *pod, v volumeSpec) erro
 	return errors.Join(err, os.Symlink(version, dir+"/..data_tmp"), os.Rename(dir+"/..data_tmp", dir+"/..data"))
 }
 
-// watchContainer runs the probes, reports the status and updates the Secrets. It fails the test if a probe demands a restart.
+// watchContainer runs the probes, reports the status and updates the Secrets.
+// It fails the test if a probe demands a restart.
 func (k *kubelet) watchContainer(ctx context.Context, p *pod) {
-	startup, liveness, readiness := prober{probeSpec: p.StartupProbe}, prober{probeSpec: p.LivenessProbe}, prober{probeSpec: p.ReadinessProbe}
+	startup, liveness, readiness := prober{probeSpec: p.StartupProbe}, prober{probeSpec: p.LivenessProbe},
+		prober{probeSpec: p.ReadinessProbe}
 	var reported string
 	var projected time.Time
 	repeat(ctx, func() {
@@ -281,7 +285,8 @@ func (k *kubelet) watchContainer(ctx context.Context, p *pod) {
 			k.report(ctx, liveness.runIfDue(ctx, p))
 			_ = readiness.runIfDue(ctx, p)
 		}
-		status := fmt.Sprintf(`{"status": {"phase": "Running", "podIP": %q, "conditions": [{"type": "Ready", "status": %q}]}}`,
+		status := fmt.Sprintf(
+			`{"status": {"phase": "Running", "podIP": %q, "conditions": [{"type": "Ready", "status": %q}]}}`,
 			p.link.Address, map[bool]string{true: "True", false: "False"}[readiness.passing])
 		if status != reported {
 			reported = status

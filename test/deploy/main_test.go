@@ -119,7 +119,8 @@ func (s *shell) run(t *testing.T, script string) string {
 // wantError fails the test unless a script fails with an error that contains a string.
 func (s *shell) wantError(t *testing.T, script, want string) {
 	t.Helper()
-	if _, err := s.try(t.Context(), script); err == nil || !strings.Contains(strings.TrimPrefix(err.Error(), script), want) {
+	if _, err := s.try(t.Context(), script); err == nil ||
+		!strings.Contains(strings.TrimPrefix(err.Error(), script), want) {
 		t.Errorf("%s: got %v, want an error with %q", script, err, want)
 	}
 }

@@ -22,7 +22,8 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// serveNames answers DNS at an IP address until the end of the test. It keeps each result of lookup for a time, also an empty one.
+// serveNames answers DNS at an IP address until the end of the test.
+// It keeps each result of lookup for a time, also an empty one.
 func serveNames(t *testing.T, ip string, keep time.Duration, lookup func(name string) []string) {
 	t.Helper()
 	type result struct {
@@ -61,7 +62,8 @@ func serveNames(t *testing.T, ip string, keep time.Duration, lookup func(name st
 	})
 }
 
-// portForward passes each TCP connection to the address that choose returns, until the test ends or the listener is closed.
+// portForward passes each TCP connection to the address that choose returns, until the test ends or the listener is
+// closed.
 func portForward(t *testing.T, address string, choose func() string) net.Listener {
 	t.Helper()
 	listener, err := net.Listen("tcp", address)
@@ -122,7 +124,8 @@ func (c caller) do(ctx context.Context, method, url, body string, into any) erro
 	if c.token != "" {
 		request.Header.Set("Authorization", "Bearer "+c.token)
 	}
-	response, err := cmp.Or(c.transport, &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls}).RoundTrip(request)
+	response, err := cmp.Or(c.transport, &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls}).
+		RoundTrip(request)
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", method, url, err)
 	}

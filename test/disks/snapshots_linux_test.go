@@ -54,7 +54,8 @@ func (s *smallStore) open() {
 
 func (s *smallStore) beginSnapshot(index uint64) (raft.SnapshotSink, error) {
 	address, transport := raft.NewInmemTransport("")
-	return s.Snapshots().Create(1, index, 1, raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: address}}}, 1, transport)
+	return s.Snapshots().
+		Create(1, index, 1, raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: address}}}, 1, transport)
 }
 
 func (s *smallStore) createSnapshot(index uint64) {
@@ -80,7 +81,8 @@ func (s *smallStore) requireSnapshots(want ...uint64) {
 	}
 }
 
-// fillDisk creates files of the given size until the disk is full, and then removes some. It returns how to remove the rest.
+// fillDisk creates files of the given size until the disk is full, and then removes some.
+// It returns how to remove the rest.
 func (s *smallStore) fillDisk(size, spare int) (free func()) {
 	s.t.Helper()
 	var paths []string

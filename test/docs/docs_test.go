@@ -67,7 +67,8 @@ func main() {
 
 func TestTutorial(t *testing.T) {
 	sh := startShell(t, root)
-	sh.must("mkdir -p bin && mount -t tmpfs tmpfs bin") // The developer's bin stays as it is. Only this test process sees the mount.
+	// The developer's bin stays as it is. Only this test process sees the mount.
+	sh.must("mkdir -p bin && mount -t tmpfs tmpfs bin")
 	sh.runPage(readPage(t, "docs/tutorial.md"))
 }
 
@@ -94,7 +95,8 @@ func TestComingFromConsul(t *testing.T) {
 	startShellWithMuster(t, t.TempDir()).runPage(readPage(t, "docs/guides/consul.md"))
 }
 
-// The guide needs the package, systemd and Docker. test/packages/check.sh prepares a machine with them, and runs this test.
+// The guide needs the package, systemd and Docker.
+// test/packages/check.sh prepares a machine with them, and runs this test.
 func TestServicesOnMachines(t *testing.T) {
 	machine := os.Getenv("MUSTER_MACHINE")
 	if machine == "" {

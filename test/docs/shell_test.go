@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// downloadModules gets what the pages build, because the namespace has no network. If it fails, the builds report what is missing.
+// downloadModules gets what the pages build, because the namespace has no network.
+// If it fails, the builds report what is missing.
 func downloadModules() {
 	_ = exec.Command("go", "-C", root, "list", "-deps", "./cmd/...", "./examples/...").Run()
 }
@@ -71,7 +72,8 @@ func startShell(t *testing.T, dir string, env ...string) *shell {
 // startShellIn starts a shell in the namespaces of a process.
 func startShellIn(t *testing.T, pid string) *shell {
 	t.Helper()
-	return startBash(t, exec.CommandContext(t.Context(), "nsenter", "--target", pid, "--all", "env", "-i", "PATH=/usr/sbin:/usr/bin", "bash"))
+	return startBash(t, exec.CommandContext(t.Context(), "nsenter", "--target", pid, "--all", "env", "-i",
+		"PATH=/usr/sbin:/usr/bin", "bash"))
 }
 
 func startBash(t *testing.T, bash *exec.Cmd) *shell {
@@ -131,11 +133,13 @@ func (sh *shell) runPage(page string) {
 	}
 }
 
-// run returns the standard output of a script, and whether all its commands succeeded. A directory of the test replaces /tmp/muster.
+// run returns the standard output of a script, and whether all its commands succeeded.
+// A directory of the test replaces /tmp/muster.
 func (sh *shell) run(script string) (output string, ok bool) {
 	sh.t.Helper()
 	script = strings.ReplaceAll(script, "/tmp/muster", sh.scratch)
-	fmt.Fprintf(sh.input, "ok=true; trap ok=false ERR; {\n%s\n} </dev/null; (($? == 0)) || ok=false; printf '\\0%%s\\n' $ok\n", script)
+	fmt.Fprintf(sh.input,
+		"ok=true; trap ok=false ERR; {\n%s\n} </dev/null; (($? == 0)) || ok=false; printf '\\0%%s\\n' $ok\n", script)
 	output, err := sh.output.ReadString(0)
 	result, _ := sh.output.ReadString('\n')
 	if err != nil {
@@ -151,8 +155,8 @@ func (sh *shell) must(script string) {
 	}
 }
 
-// expect retries a command until it prints want. A script, unlike a reader, can be faster than a build in another terminal, an
-// election or a follower.
+// expect retries a command until it prints want. A script, unlike a reader, can be faster than a build in another
+// terminal, an election or a follower.
 func (sh *shell) expect(command, want string) {
 	sh.t.Helper()
 	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
@@ -166,8 +170,10 @@ func (sh *shell) expect(command, want string) {
 	}
 }
 
-// variable matches what differs between runs: indexes, times, the user with the host, which node is the leader, and numbers of calls.
-var variable = regexp.MustCompile(`index \d+|[\d-]{10} [\d:]{8}|\d{8}T\d{6}Z|\(\S+@\S+\)|\bn[123]\b|:73[012]0\b|\d+ of its last \d+|rest's \d+`)
+// variable matches what differs between runs: indexes, times, the user with the host, which node is the leader, and
+// numbers of calls.
+var variable = regexp.MustCompile(
+	`index \d+|[\d-]{10} [\d:]{8}|\d{8}T\d{6}Z|\(\S+@\S+\)|\bn[123]\b|:73[012]0\b|\d+ of its last \d+|rest's \d+`)
 
 // matches reports whether a command has printed what the page shows. There, "..." stands for output that is left out.
 func matches(got, want string) bool {

@@ -14,7 +14,8 @@ func TestMain(m *testing.M) { testcluster.RunTests(m) }
 // Clients write to all three processes while the leader is killed with SIGKILL and restarted.
 func TestKilledLeaderLosesNoAcknowledgedWrite(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3)
-	w := workload.StartWriters(t, c, workload.Options{Writers: 6, NewInstances: true, NoKeys: true, Pause: 10 * time.Millisecond})
+	w := workload.StartWriters(t, c,
+		workload.Options{Writers: 6, NewInstances: true, NoKeys: true, Pause: 10 * time.Millisecond})
 	w.Await(100)
 	leader := c.Leader()
 	leader.Kill()

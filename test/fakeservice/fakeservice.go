@@ -1,7 +1,9 @@
-// Package fakeservice runs instances of a service for tests. Each instance is a process, so a test can kill it, or start it in a
-// network namespace or with muster run. TestMain must pass [Run] to [subprocess.RunRole], with the name [Role].
+// Package fakeservice runs instances of a service for tests. Each instance is a process, so a test can kill it, or
+// start it in a network namespace or with muster run. TestMain must pass [Run] to [subprocess.RunRole], with the name
+// [Role].
 //
-// An instance responds to every path with its version, and to gRPC's health checks. Its [Behavior] makes it slow or lets it fail.
+// An instance responds to every path with its version, and to gRPC's health checks.
+// Its [Behavior] makes it slow or lets it fail.
 package fakeservice
 
 import (
@@ -19,7 +21,8 @@ const Role = "fakeservice"
 // HeaderCallID is a header with which a test can find its call in [Instance.Calls].
 const HeaderCallID = "Call-Id"
 
-// PathHeartbeat responds with the time of the last heartbeat of a registered instance, in JSON. It does not count as a call.
+// PathHeartbeat responds with the time of the last heartbeat of a registered instance, in JSON.
+// It does not count as a call.
 const PathHeartbeat = "/heartbeat"
 
 const startTimeout = time.Minute
@@ -44,7 +47,8 @@ type Registration struct {
 	CAFile, Token string
 }
 
-// Call is a call that an instance has begun to handle. It is recorded even if the instance is killed before it responds.
+// Call is a call that an instance has begun to handle.
+// It is recorded even if the instance is killed before it responds.
 type Call struct {
 	At       time.Time
 	From, To string // IP addresses
@@ -119,7 +123,8 @@ func (i *Instance) Kill() {
 	i.receiving.Wait()
 }
 
-// Terminate sends SIGTERM, and waits until the instance has drained and finished its calls. It returns an error if that has failed.
+// Terminate sends SIGTERM, and waits until the instance has drained and finished its calls.
+// It returns an error if that has failed.
 func (i *Instance) Terminate() error {
 	defer i.receiving.Wait()
 	return i.process.Terminate()

@@ -142,8 +142,8 @@ func (p *process) serveRegistered(ctx context.Context, listener net.Listener) er
 	return errors.Join(drain(ctx, registration), p.server.Shutdown(ctx))
 }
 
-// drain returns when all watchers have confirmed that they no longer use the instance. A node that was restarted recently
-// does not know the watchers from before, and does not confirm. That is not an error here.
+// drain returns when all watchers have confirmed that they no longer use the instance. A node that was restarted
+// recently does not know the watchers from before, and does not confirm. That is not an error here.
 func drain(ctx context.Context, r *client.Registration) error {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()

@@ -25,8 +25,8 @@ var clockChanges = []struct {
 	{"two days apart", testcluster.Clock{Offset: -24 * time.Hour}, testcluster.Clock{Offset: 24 * time.Hour}},
 }
 
-// Wall clocks jump and drift, and leaders are killed. That must not expire or extend a lease, lose a write, or change the leader.
-// Only the time of a transition comes from a wall clock: that of the leader.
+// Wall clocks jump and drift, and leaders are killed. That must not expire or extend a lease, lose a write, or change
+// the leader. Only the time of a transition comes from a wall clock: that of the leader.
 func TestClockChangesAffectNoLeaseOrWrite(t *testing.T) {
 	rounds := int(testutil.EnvNumber(t, "MUSTER_CLOCKS", 0))
 	if rounds == 0 {
@@ -62,8 +62,10 @@ func TestClockChangesAffectNoLeaseOrWrite(t *testing.T) {
 				start := time.Now()
 				registered := registrationTime(t, c, fmt.Sprintf("i%d-%d", round, n))
 				difference := registered.Sub(start.Add(change.leader.Offset)).Abs()
-				if difference > time.Minute && currentTerm(t, c) == term { // After an election, another clock may count.
-					t.Errorf("%s: the time of a transition differs from the leader's clock by %s, want at most a minute",
+				// After an election, another clock may count.
+				if difference > time.Minute && currentTerm(t, c) == term {
+					t.Errorf(
+						"%s: the time of a transition differs from the leader's clock by %s, want at most a minute",
 						change.name, difference)
 				}
 			}
@@ -86,7 +88,8 @@ func TestClockChangesAffectNoLeaseOrWrite(t *testing.T) {
 	w.StopAndVerify()
 	changes := rounds * len(clockChanges)
 	if elections > otherElections+changes/2 { // A busy machine causes elections too.
-		t.Errorf("there were elections after %d of %d clock changes, and %d without one", elections, changes, otherElections)
+		t.Errorf("there were elections after %d of %d clock changes, and %d without one", elections, changes,
+			otherElections)
 	}
 	t.Logf("%d clock changes and %d killed leaders: elections after %d clock changes, and %d without one; %s",
 		changes, rounds, elections, otherElections, w.Stats())

@@ -36,8 +36,8 @@ func trials(t *testing.T, defaultTrials int) int {
 	return int(testutil.EnvNumber(t, "MUSTER_FAULTS", uint64(defaultTrials)))
 }
 
-// frequentSnapshots makes nodes take snapshots every few seconds and keep little log, so that faults also hit snapshots and their
-// transfer to nodes that were down.
+// frequentSnapshots makes nodes take snapshots every few seconds and keep little log, so that faults also hit snapshots
+// and their transfer to nodes that were down.
 var frequentSnapshots = []string{"--snapshot-threshold", "200", "--trailing-logs", "20"}
 
 // One to three random nodes are killed at a time.
@@ -108,8 +108,8 @@ func TestPowerFailureLosesNoAcknowledgedWrite(t *testing.T) {
 	t.Logf("%d power failures: %s", n, w.Stats())
 }
 
-// Nodes are stopped with SIGTERM and restarted, one after the other. Clients may have to retry a write: the kernel resets a
-// connection that arrives at the moment at which a node closes its listener.
+// Nodes are stopped with SIGTERM and restarted, one after the other. Clients may have to retry a write: the kernel
+// resets a connection that arrives at the moment at which a node closes its listener.
 func TestRollingRestartFailsNoWrite(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3)
 	w := workload.StartWriters(t, c, workload.Options{Writers: 8})
@@ -160,7 +160,8 @@ func TestWriteWithoutMajorityIsNotAcknowledged(t *testing.T) {
 		for _, p := range followers {
 			p.Pause()
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // Without followers, the leader steps down in this time.
+		// Without followers, the leader steps down in this time.
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		var writes sync.WaitGroup
 		for i := range 4 {
 			writes.Go(func() {
@@ -184,10 +185,12 @@ func TestWriteWithoutMajorityIsNotAcknowledged(t *testing.T) {
 	testcluster.RequireSameState(t, c)
 }
 
-// The power fails directly after a node has voted to form a cluster. The vote must survive, or the node could vote again.
+// The power fails directly after a node has voted to form a cluster.
+// The vote must survive, or the node could vote again.
 func TestBootstrapVoteSurvivesAPowerFailure(t *testing.T) {
 	disk, address := testcluster.NewDisk(t, 32), testutil.FreeAddress(t)
-	p := testcluster.StartProcess(t, "--bootstrap-expect", "3", "--data-dir", filepath.Join(disk.Path, "data"), "--peer-addr", address)
+	p := testcluster.StartProcess(t, "--bootstrap-expect", "3", "--data-dir", filepath.Join(disk.Path, "data"),
+		"--peer-addr", address)
 	other, err := peer.Open(t.Context(), peer.Config{
 		Network: peer.TCP{}, Listen: "127.0.0.1:0", RaftID: "other", Log: slog.New(slog.DiscardHandler),
 		ClusterID: func() string { return "" }, RecordCluster: func(_, _, _ string) {},
@@ -202,7 +205,8 @@ func TestBootstrapVoteSurvivesAPowerFailure(t *testing.T) {
 			self, err = testcluster.NodeStatus(t.Context(), p.HTTP)
 			return err
 		})
-		vote := fmt.Appendf(nil, `{"cluster_id":%q,"voters":[{"raft_id":"other"},{"raft_id":%q}]}`, clusterID, self.RaftID)
+		vote := fmt.Appendf(nil, `{"cluster_id":%q,"voters":[{"raft_id":"other"},{"raft_id":%q}]}`, clusterID,
+			self.RaftID)
 		_, err := other.Call(t.Context(), peer.Address{HostPort: address}, "bootstrap/vote", vote)
 		return err
 	}
@@ -214,7 +218,8 @@ func TestBootstrapVoteSurvivesAPowerFailure(t *testing.T) {
 	p.Kill()
 	disk.Restore()
 	p.Start()
-	if err := requestVote("second"); !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "voted to form cluster first") {
+	if err := requestVote("second"); !errors.Is(err, fault.ErrConflict) ||
+		!strings.Contains(err.Error(), "voted to form cluster first") {
 		t.Errorf("the second request returned %v, want a conflict that names the first cluster", err)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// A follower and the leader can't reach each other, and the third node reaches both. Clients of the follower can write, and
-// learn which connection is broken.
+// A follower and the leader can't reach each other, and the third node reaches both. Clients of the follower can write,
+// and learn which connection is broken.
 func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 	if !testcluster.InNamespace() {
 		testutil.SkipUnavailable(t, "this machine does not allow network namespaces")
@@ -39,9 +39,11 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 			service := strings.ReplaceAll(cut.name, " ", "-")
 			put := func(id string) testcluster.Response {
 				t.Helper()
-				response := do(t, http.MethodPut, follower.HTTP+api.PathInstance(service, id), `{"address": "10.0.0.8", "port": 80}`)
+				response := do(t, http.MethodPut, follower.HTTP+api.PathInstance(service, id),
+					`{"address": "10.0.0.8", "port": 80}`)
 				if response.Status != http.StatusCreated {
-					t.Fatalf("a write through %s returned %d %s, want 201", follower.Name, response.Status, response.Body)
+					t.Fatalf("a write through %s returned %d %s, want 201", follower.Name, response.Status,
+						response.Body)
 				}
 				return response
 			}
@@ -75,18 +77,22 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 				}
 				return err
 			})
-			read := do(t, http.MethodGet, follower.HTTP+api.PathInstance(service, "meanwhile")+"?wait=10ms&min_index="+response.Index(), "")
-			if read.Status != http.StatusGatewayTimeout || !strings.Contains(string(read.Body), "the leader "+leader.Name) {
+			read := do(t, http.MethodGet,
+				follower.HTTP+api.PathInstance(service, "meanwhile")+"?wait=10ms&min_index="+response.Index(), "")
+			if read.Status != http.StatusGatewayTimeout ||
+				!strings.Contains(string(read.Body), "the leader "+leader.Name) {
 				t.Errorf("%s can't know its write, and returns %d %s, want 504 and the name of the leader",
 					follower.Name, read.Status, read.Body)
 			}
 			shown := clusterAt(t, follower)
-			if !shown.Writes.Available || !strings.Contains(shown.Writes.Reason, leader.Name) || shown.Leader != leader.Name {
+			if !shown.Writes.Available || !strings.Contains(shown.Writes.Reason, leader.Name) ||
+				shown.Leader != leader.Name {
 				t.Errorf("%s shows the leader %q and the writes %+v, want available writes through %s",
 					follower.Name, shown.Leader, shown.Writes, leader.Name)
 			}
 			if now := clusterAt(t, between); now.Leader != leader.Name || now.Term != term {
-				t.Errorf("%s leads in term %d; it was %s in term %d, want no change", now.Leader, now.Term, leader.Name, term)
+				t.Errorf("%s leads in term %d; it was %s in term %d, want no change", now.Leader, now.Term,
+					leader.Name, term)
 			}
 			if log := follower.Log()[logged:]; strings.Contains(log, "election") {
 				t.Errorf("%s speaks of an election, want none:\n%s", follower.Name, log)
@@ -103,7 +109,8 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 		logged := len(follower.Log())
 		leader.Pause()
 		defer leader.Resume()
-		do(t, http.MethodPut, follower.HTTP+api.PathInstance("paused", "meanwhile"), `{"address": "10.0.0.8", "port": 80}`)
+		do(t, http.MethodPut, follower.HTTP+api.PathInstance("paused", "meanwhile"),
+			`{"address": "10.0.0.8", "port": 80}`)
 		if next := c.Leader(); next == leader {
 			t.Fatal("the paused node leads")
 		}

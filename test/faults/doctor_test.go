@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/test/workload"
 )
 
-// doctorFinds runs muster doctor with the address of one node. It returns an error unless exactly these checks fail. Each is
-// given as "check" or "check node".
+// doctorFinds runs muster doctor with the address of one node. It returns an error unless exactly these checks fail.
+// Each is given as "check" or "check node".
 func doctorFinds(t *testing.T, p *testcluster.Process, want ...string) error {
 	t.Helper()
 	command := exec.CommandContext(t.Context(), testcluster.Binary(t), "doctor", "--addr", p.HTTP, "-o", "json")
@@ -68,7 +68,8 @@ func TestDoctorWorksWithoutLeader(t *testing.T) {
 	c.Nodes[1].Kill()
 	c.Nodes[2].Pause()
 	waitForDoctor(t, c.Nodes[0], "reachability n2", "reachability n3", "quorum")
-	waitForDoctor(t, testcluster.StartProcess(t, "--bootstrap-expect", "3", "--join", testutil.FreeAddress(t)), "quorum")
+	waitForDoctor(t,
+		testcluster.StartProcess(t, "--bootstrap-expect", "3", "--join", testutil.FreeAddress(t)), "quorum")
 }
 
 func TestDoctorAcceptsBusyCluster(t *testing.T) {
@@ -86,7 +87,8 @@ func TestDoctorFindsLagAndFullDisk(t *testing.T) {
 	longDoctorTest(t)
 	disk := testcluster.NewDisk(t, 128)
 	data := []string{filepath.Join(t.TempDir(), "n1"), filepath.Join(t.TempDir(), "n2"), filepath.Join(disk.Path, "n3")}
-	c := testcluster.StartProcessesWithData(t, data, "--disk-reserve", "32MiB", "--raft-multiplier=6") // A stalled node runs for a minute.
+	// A stalled node runs for a minute.
+	c := testcluster.StartProcessesWithData(t, data, "--disk-reserve", "32MiB", "--raft-multiplier=6")
 
 	free, _, err := diskspace.Measure(disk.Path)
 	if err != nil {

@@ -17,13 +17,14 @@ import (
 )
 
 const (
-	leaseTTL    = 3 * time.Second
-	expiryDelay = 1500 * time.Millisecond // maximum time from the end of a lease until all nodes show the instance as expired
-	readDelay   = 500 * time.Millisecond  // maximum age of the reads that the test compares
+	leaseTTL = 3 * time.Second
+	// maximum time from the end of a lease until all nodes show the instance as expired
+	expiryDelay = 1500 * time.Millisecond
+	readDelay   = 500 * time.Millisecond // maximum age of the reads that the test compares
 )
 
-// leases are instances with leases. Agents send their heartbeats in batches, each to one node as long as that node responds.
-// Monitors compare the expired instances that each node shows with the heartbeats that were sent.
+// leases are instances with leases. Agents send their heartbeats in batches, each to one node as long as that node
+// responds. Monitors compare the expired instances that each node shows with the heartbeats that were sent.
 type leases struct {
 	t         *testing.T
 	nodes     []string
@@ -60,12 +61,16 @@ type view struct {
 func startLeases(t *testing.T, c *testcluster.Processes, n int, tolerance time.Duration) *leases {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	l := &leases{t: t, nodes: c.URLs(), tolerance: tolerance, cancel: cancel, all: map[string]*lease{}, views: map[string]*view{}}
+	l := &leases{
+		t: t, nodes: c.URLs(), tolerance: tolerance, cancel: cancel, all: map[string]*lease{},
+		views: map[string]*view{},
+	}
 	var operations []string
 	for i := range n {
 		id := fmt.Sprintf("i%05d", i)
 		operations = append(operations, fmt.Sprintf(
-			`{"register": {"service": "leases", "id": %q, "address": "10.0.0.7", "port": 8080, "lease": {"ttl": %q}}}`, id, leaseTTL))
+			`{"register": {"service": "leases", "id": %q, "address": "10.0.0.7", "port": 8080, "lease": {"ttl": %q}}}`,
+			id, leaseTTL))
 		l.active = append(l.active, &lease{id: id, lastAck: time.Now()})
 		l.all[id] = l.active[i]
 	}
@@ -163,8 +168,8 @@ func (l *leases) stopHeartbeats(n int) {
 	l.active = l.active[n:]
 }
 
-// recordFault records that the leader or a node that receives heartbeats fails or returns. Near faults, leases may last twice as
-// long.
+// recordFault records that the leader or a node that receives heartbeats fails or returns.
+// Near faults, leases may last twice as long.
 func (l *leases) recordFault() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -195,14 +200,16 @@ func (l *leases) monitor(ctx context.Context, node string) {
 	}
 }
 
-// check checks that a node shows as expired only instances whose lease has ended, and, if its state is fresh, all of them.
+// check checks that a node shows as expired only instances whose lease has ended, and, if its state is fresh, all of
+// them.
 func (l *leases) check(node string, expired map[string]bool, fresh bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
 	for id := range expired {
 		if one := l.all[id]; !one.stopped || now.Before(one.lastAck.Add(leaseTTL)) {
-			l.t.Errorf("%s shows %s as expired %s after its last acknowledged heartbeat (stopped: %t), want that only for a stopped instance after its TTL",
+			l.t.Errorf("%s shows %s as expired %s after its last acknowledged heartbeat (stopped: %t), "+
+				"want that only for a stopped instance after its TTL",
 				node, id, now.Sub(one.lastAck), one.stopped)
 		}
 	}
@@ -226,7 +233,8 @@ func (l *leases) check(node string, expired map[string]bool, fresh bool) {
 		}
 		took, limit, slowest := now.Sub(one.lastHeartbeat), leaseTTL+expiryDelay, &l.slowest
 		for _, fault := range l.faults {
-			if fault.After(one.lastHeartbeat.Add(-2*time.Second)) && fault.Before(one.lastHeartbeat.Add(leaseTTL+expiryDelay)) {
+			if fault.After(one.lastHeartbeat.Add(-2*time.Second)) &&
+				fault.Before(one.lastHeartbeat.Add(leaseTTL+expiryDelay)) {
 				limit, slowest = 2*leaseTTL+expiryDelay, &l.slowestNear
 			}
 		}
@@ -240,7 +248,8 @@ func (l *leases) check(node string, expired map[string]bool, fresh bool) {
 	}
 }
 
-// stopAndVerify waits until the last leases have ended, and checks that each node has shown all stopped instances as expired.
+// stopAndVerify waits until the last leases have ended, and checks that each node has shown all stopped instances as
+// expired.
 func (l *leases) stopAndVerify() {
 	l.t.Helper()
 	time.Sleep(2*leaseTTL + expiryDelay + readDelay)
@@ -256,8 +265,8 @@ func (l *leases) stopAndVerify() {
 		stopped, l.slowest.Round(time.Millisecond), l.slowestNear.Round(time.Millisecond))
 }
 
-// The leader is killed, the leader is paused, and a follower is cut off. All instances that send heartbeats must stay healthy on
-// all nodes, and all others must expire in time.
+// The leader is killed, the leader is paused, and a follower is cut off. All instances that send heartbeats must stay
+// healthy on all nodes, and all others must expire in time.
 func TestFaultsExpireOnlyStoppedInstances(t *testing.T) {
 	n := int(testutil.EnvNumber(t, "MUSTER_LEASE_COUNT", 300))
 	rounds := min(trials(t, 1), 3) // A round takes a minute.
@@ -297,8 +306,8 @@ func TestFaultsExpireOnlyStoppedInstances(t *testing.T) {
 	l.stopAndVerify()
 }
 
-// The new leader comes long before the agents have found another node. The test above has no such elections, because its proxies
-// keep the ports of a killed node open.
+// The new leader comes long before the agents have found another node. The test above has no such elections, because
+// its proxies keep the ports of a killed node open.
 func TestFastElectionsExpireOnlyStoppedInstances(t *testing.T) {
 	const leases = 300
 	kills := min(trials(t, 2), 30)

@@ -48,7 +48,8 @@ func TestPausedLeaderServesNoStaleRead(t *testing.T) {
 		writeVersion(t, c.Leader(), version)
 		for i, conn := range reads {
 			path := api.PathInstance("paused", fmt.Sprint(i%pausedInstances))
-			if _, err := fmt.Fprintf(conn, "GET %s?consistency=linearizable HTTP/1.1\r\nHost: muster\r\n\r\n", path); err != nil {
+			if _, err := fmt.Fprintf(conn, "GET %s?consistency=linearizable HTTP/1.1\r\nHost: muster\r\n\r\n",
+				path); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -92,7 +93,8 @@ func writeVersion(t *testing.T, node *testcluster.Process, version int) {
 	body := fmt.Sprintf(`{"address": "10.0.0.8", "port": 8080, "metadata": {"version": "%d"}}`, version)
 	for i := range pausedInstances {
 		err := testcluster.Poll(ctx, func(context.Context) error {
-			response, err := testcluster.Do(ctx, http.MethodPut, node.HTTP+api.PathInstance("paused", fmt.Sprint(i)), body)
+			response, err := testcluster.Do(ctx, http.MethodPut,
+				node.HTTP+api.PathInstance("paused", fmt.Sprint(i)), body)
 			if err == nil && response.Status >= 300 {
 				err = fmt.Errorf("%d %s", response.Status, response.Body)
 			}

@@ -22,9 +22,9 @@ import (
 	"github.com/musterhq/muster/test/workload"
 )
 
-// Clients create instances that must not exist yet. Proxies discard most responses, and leaders are killed. Clients then retry
-// the write on the next node with the same idempotency key. If a write was applied twice, the second would be rejected or would
-// change the instance.
+// Clients create instances that must not exist yet. Proxies discard most responses, and leaders are killed. Clients
+// then retry the write on the next node with the same idempotency key. If a write was applied twice, the second would
+// be rejected or would change the instance.
 func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3)
 	random := testutil.NewRand(t)

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/test/workload"
 )
 
-// Random nodes are killed, and watchers continue on other nodes. All watchers must have the same instances at the same index, and
-// in the end those of the cluster.
+// Random nodes are killed, and watchers continue on other nodes. All watchers must have the same instances at the same
+// index, and in the end those of the cluster.
 func TestWatchersMissNothingWhenNodesAreKilled(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3, frequentSnapshots...)
 	random := testutil.NewRand(t)

@@ -49,13 +49,14 @@ func (c *cluster) register(service, check string, addresses ...string) {
 	var operations []string
 	for _, address := range addresses {
 		operations = append(operations, fmt.Sprintf(
-			`{"register": {"service": %q, "id": %q, "address": %q, "port": 80, "checks": [%s]}}`, service, address, address, check))
+			`{"register": {"service": %q, "id": %q, "address": %q, "port": 80, "checks": [%s]}}`, service, address,
+			address, check))
 	}
 	testcluster.Batch(c, c.Nodes[0].HTTP, operations)
 }
 
-// discover returns all instances of a service as a node shows them. There are none if the node has not applied their registration
-// yet.
+// discover returns all instances of a service as a node shows them.
+// There are none if the node has not applied their registration yet.
 func (c *cluster) discover(node *testcluster.Process, service string) (found api.DiscoverResponse) {
 	c.Helper()
 	url := node.HTTP + "/v1/services/" + service + "?status=any"
@@ -117,7 +118,8 @@ func nodeAddress(p *testcluster.Process) string {
 	return address
 }
 
-// startInstances starts a process on a host that passes all checks. With the address ":80", it serves all addresses of the host.
+// startInstances starts a process on a host that passes all checks.
+// With the address ":80", it serves all addresses of the host.
 func startInstances(t testing.TB, host *testcluster.Host, listen string) *fakeservice.Instance {
 	t.Helper()
 	return fakeservice.Start(t, fakeservice.Config{Prefix: host.Prefix(), Listen: listen, Record: true})
@@ -170,7 +172,8 @@ func TestIsolatedNode(t *testing.T) {
 		}
 	}
 	c.waitForHealthy("web", len(all), time.Second)
-	if len(checksBy(server, isolated, cut.Add(testDuration(t)/4))) > 0 { // A check from before the cut may be recorded late.
+	// A check from before the cut may be recorded late.
+	if len(checksBy(server, isolated, cut.Add(testDuration(t)/4))) > 0 {
 		t.Fatalf("checks of %s arrive although its network is cut", isolated.Name)
 	}
 
@@ -220,14 +223,18 @@ func TestKilledUnreachableAndFlappingInstances(t *testing.T) {
 	}
 	startInstances(t, far, ":80")
 	flapping := near.Address(100)
-	everyOtherSecond := fakeservice.Behavior{Failing: fakeservice.Period{Start: time.Now(), Length: time.Second, Every: 2 * time.Second}}
-	fakeservice.Start(t, fakeservice.Config{Prefix: near.Prefix(), Listen: flapping + ":80", Behavior: everyOtherSecond})
+	everyOtherSecond := fakeservice.Behavior{
+		Failing: fakeservice.Period{Start: time.Now(), Length: time.Second, Every: 2 * time.Second},
+	}
+	fakeservice.Start(t,
+		fakeservice.Config{Prefix: near.Prefix(), Listen: flapping + ":80", Behavior: everyOtherSecond})
 
 	flappingWatch := watchService(t, c.Nodes[2], "flapping")
 	c.register("killed", fastCheck, killable...)
 	c.register("unreachable", fastCheck, append(addresses(far, 7), killable[7:]...)...)
 	c.register("half", fastCheck, append(addresses(far, 4), killable[6:]...)...)
-	c.register("flapping", `{"type": "http", "path": "/health", "interval": "1s", "timeout": "500ms", "fall": 1}`, flapping)
+	c.register("flapping",
+		`{"type": "http", "path": "/health", "interval": "1s", "timeout": "500ms", "fall": 1}`, flapping)
 	c.waitForHealthy("killed", 10, 20*time.Second)
 	c.waitForHealthy("unreachable", 10, 20*time.Second)
 	c.waitForHealthy("half", 8, 20*time.Second)
@@ -272,7 +279,8 @@ func TestKilledUnreachableAndFlappingInstances(t *testing.T) {
 	changes := flappingWatch.statusChanges(flapping)
 	last := c.discover(c.Nodes[0], "flapping").Instances[0]
 	if changes > 6 || last.Status != registry.Unhealthy || !strings.HasPrefix(last.Checks[0].Output, "damped: ") {
-		t.Errorf("the flapping instance changed %d times within %s and is %s, want at most 6 changes, unhealthy and damped: %s",
+		t.Errorf("the flapping instance changed %d times within %s and is %s, want at most 6 changes, "+
+			"unhealthy and damped: %s",
 			changes, time.Since(start), last.Status, last.Checks[0].Output)
 	}
 }

@@ -34,7 +34,8 @@ func startZones(t *testing.T) (c *cluster, zones []*testcluster.Host) {
 	return c, zones
 }
 
-// registerInZone registers n instances that fail at their first timeout. That leaves the others the least time to respond.
+// registerInZone registers n instances that fail at their first timeout.
+// That leaves the others the least time to respond.
 func (c *cluster) registerInZone(service string, zone *testcluster.Host, n int) {
 	c.Helper()
 	var operations []string
@@ -66,7 +67,8 @@ func (c *cluster) countInDNS(service string) int {
 
 func TestZoneLosesItsPower(t *testing.T) {
 	c, zones := startZones(t)
-	// When a single instance leaves depends on the time of its check within the interval. The last of many is the reference.
+	// When a single instance leaves depends on the time of its check within the interval.
+	// The last of many is the reference.
 	const singles = 40
 	for n := range singles {
 		c.registerInZone(fmt.Sprint("single", n), zones[0], 1)
@@ -88,7 +90,8 @@ func TestZoneLosesItsPower(t *testing.T) {
 		single = waitFor(fmt.Sprint("single", n), 0)
 	}
 	all := waitFor("web", 2*zoneSize)
-	t.Logf("a single instance has left DNS after %s, and the whole zone after %s; the interval is %s", single, all, zoneInterval)
+	t.Logf("a single instance has left DNS after %s, and the whole zone after %s; the interval is %s", single, all,
+		zoneInterval)
 	if all > single+zoneInterval+200*time.Millisecond { // for the polling
 		t.Error("the zone has left more than one interval later")
 	}

@@ -82,7 +82,9 @@ func BenchmarkHeartbeats(b *testing.B) {
 	const leases, size = 50_000, 500
 	c := testcluster.StartProcesses(b, 3)
 	leader := c.Leader()
-	nodes := map[string]*testcluster.Process{"leader": leader, "receiver": c.Others(leader)[0], "other": c.Others(leader)[1]}
+	nodes := map[string]*testcluster.Process{
+		"leader": leader, "receiver": c.Others(leader)[0], "other": c.Others(leader)[1],
+	}
 	registerMany(b, leader.HTTP, leases, registry.Instance{Lease: &registry.Lease{TTL: registry.Duration(time.Minute)}})
 	client := newKeepAliveClient(b, nodes["receiver"].HTTP)
 	before := map[string]time.Duration{}
@@ -118,8 +120,8 @@ func BenchmarkHeartbeats(b *testing.B) {
 	reportDurations(b, "call", durations)
 }
 
-// BenchmarkMassExpiry measures how long after their TTL 100,000 leases are expired on all nodes. They are renewed at about
-// the same time.
+// BenchmarkMassExpiry measures how long after their TTL 100,000 leases are expired on all nodes.
+// They are renewed at about the same time.
 func BenchmarkMassExpiry(b *testing.B) {
 	const leases, ttl = 100_000, 10 * time.Second
 	c := testcluster.StartProcesses(b, 3)
@@ -133,7 +135,8 @@ func BenchmarkMassExpiry(b *testing.B) {
 			running.Go(func() {
 				ctx, cancel := context.WithTimeout(b.Context(), time.Minute)
 				defer cancel()
-				if _, err := apiclient.Retry(ctx, client, apiclient.SendHeartbeats(10*time.Second, batch...)); err != nil {
+				if _, err := apiclient.Retry(ctx, client,
+					apiclient.SendHeartbeats(10*time.Second, batch...)); err != nil {
 					b.Error(err)
 				}
 			})
@@ -166,7 +169,8 @@ func BenchmarkLeaseFailover(b *testing.B) {
 	for _, leases := range []int{1, 100_000} {
 		b.Run(fmt.Sprint(leases), func(b *testing.B) {
 			c := testcluster.StartProcesses(b, 3)
-			registerMany(b, c.Leader().HTTP, leases, registry.Instance{Lease: &registry.Lease{TTL: registry.Duration(time.Hour)}})
+			registerMany(b, c.Leader().HTTP, leases,
+				registry.Instance{Lease: &registry.Lease{TTL: registry.Duration(time.Hour)}})
 			var durations []time.Duration
 			for b.Loop() {
 				leader := c.Leader()
@@ -182,8 +186,8 @@ func BenchmarkLeaseFailover(b *testing.B) {
 	}
 }
 
-// BenchmarkVisibleOnAnotherFollower measures how long after a write on one follower another one returns it, with the time
-// of the read.
+// BenchmarkVisibleOnAnotherFollower measures how long after a write on one follower another one returns it, with the
+// time of the read.
 func BenchmarkVisibleOnAnotherFollower(b *testing.B) {
 	c := testcluster.StartProcesses(b, 3)
 	followers := c.Others(c.Leader())
@@ -200,7 +204,8 @@ func BenchmarkVisibleOnAnotherFollower(b *testing.B) {
 		}
 		written := time.Now()
 		clients[1-n%2].Observe(response.Cluster, response.Index)
-		if _, err := apiclient.Do(b.Context(), clients[1-n%2], apiclient.Discover("payments", apiclient.Query{})); err != nil {
+		if _, err := apiclient.Do(b.Context(), clients[1-n%2],
+			apiclient.Discover("payments", apiclient.Query{})); err != nil {
 			b.Fatal(err)
 		}
 		writes, visible = append(writes, written.Sub(start)), append(visible, time.Since(written))
@@ -209,8 +214,8 @@ func BenchmarkVisibleOnAnotherFollower(b *testing.B) {
 	reportDurations(b, "visible", visible)
 }
 
-// BenchmarkWatches measures how long after a write 5,000 watches have received it, while 100 others do not read. The nodes
-// and all watches run in this process.
+// BenchmarkWatches measures how long after a write 5,000 watches have received it, while 100 others do not read. The
+// nodes and all watches run in this process.
 func BenchmarkWatches(b *testing.B) {
 	c := testcluster.StartNodes(b, 3, nil)
 	startBlockedWatches(b, c, 100)

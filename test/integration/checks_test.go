@@ -24,8 +24,8 @@ func BenchmarkRecoveryOfHealthChecks(b *testing.B) {
 	}
 }
 
-// checkFailingInstances stops instances with health checks, the last ones while a node is isolated. It returns how long the other
-// nodes took to find those.
+// checkFailingInstances stops instances with health checks, the last ones while a node is isolated. It returns how long
+// the other nodes took to find those.
 func checkFailingInstances(t testing.TB) time.Duration {
 	c := testcluster.StartNodes(t, 3, nil)
 	registerChecked := func(n int, id, address string) {
@@ -74,7 +74,8 @@ func checkFailingInstances(t testing.TB) time.Duration {
 
 	// A node must not check the registry itself.
 	waitFor(t, func(context.Context) error {
-		for _, i := range mustCall(t, c.URL(0), apiclient.Discover("checked", apiclient.Query{Status: registry.StatusAny})).Body.Instances {
+		for _, i := range mustCall(t, c.URL(0),
+			apiclient.Discover("checked", apiclient.Query{Status: registry.StatusAny})).Body.Instances {
 			if i.ID == "registry" && (i.Checks[0].Status != registry.Unknown || i.Checks[0].Output == "") {
 				return fmt.Errorf("the check of a node is %+v", i.Checks[0])
 			}
@@ -93,12 +94,13 @@ func checkFailingInstances(t testing.TB) time.Duration {
 	return time.Since(start)
 }
 
-// The node that runs the check must have a second one confirm the refused connection. That node validates the check again, although
-// the native API would refuse its name and the missing port of its instance.
+// The node that runs the check must have a second one confirm the refused connection. That node validates the check
+// again, although the native API would refuse its name and the missing port of its instance.
 func TestCheckOfConsulsAPIIsConfirmed(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 3)
-	body := fmt.Sprintf(`{"Name": "web", "Check": {"CheckID": %q, "TCP": "localhost:%d", "Interval": "1s", "Status": "passing"}}`,
+	body := fmt.Sprintf(
+		`{"Name": "web", "Check": {"CheckID": %q, "TCP": "localhost:%d", "Interval": "1s", "Status": "passing"}}`,
 		strings.Repeat("x", 200), testutil.FreePorts(t, 0)) // Nothing listens there.
 	r, err := testcluster.Do(t.Context(), http.MethodPut, c.Nodes[0].HTTP+"/v1/agent/service/register", body)
 	if err != nil || r.Status != http.StatusOK {

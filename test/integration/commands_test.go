@@ -24,7 +24,8 @@ func TestRunCommand(t *testing.T) {
 	node := c.Nodes[0].HTTP
 	run := exec.CommandContext(t.Context(), testcluster.Binary(t), "run", "leased", "--addr", node,
 		"--port", "8080", "--id", "a", "--ttl", "2s", "--watch-port=false", "--drain", "30s",
-		"--", "sh", "-c", `trap '"$0" discover leased --addr "$1" || echo stopped; exit 5' TERM; while :; do sleep 0.05; done`,
+		"--", "sh", "-c",
+		`trap '"$0" discover leased --addr "$1" || echo stopped; exit 5' TERM; while :; do sleep 0.05; done`,
 		testcluster.Binary(t), node)
 	var stdout strings.Builder
 	run.Stdout = &stdout
@@ -48,7 +49,8 @@ func TestRunCommand(t *testing.T) {
 	}
 
 	// hashicorp/raft has a global metrics sink, which the binary must connect.
-	if metrics := get(t, node+api.PathMetrics).Body; !strings.Contains(string(metrics), "muster_raft_commit_duration_seconds") {
+	if metrics := get(t, node+api.PathMetrics).Body; !strings.Contains(string(metrics),
+		"muster_raft_commit_duration_seconds") {
 		t.Errorf("there are no metrics of Raft:\n%s", metrics)
 	}
 }
@@ -57,9 +59,11 @@ func TestRunCommand(t *testing.T) {
 func TestRunEndsBySignalOfItsChild(t *testing.T) {
 	t.Parallel()
 	for _, s := range []syscall.Signal{
-		syscall.SIGTERM, syscall.SIGKILL, syscall.SIGQUIT, syscall.SIGABRT, syscall.SIGSEGV, syscall.SIGUSR1, syscall.SIGPIPE,
+		syscall.SIGTERM, syscall.SIGKILL, syscall.SIGQUIT, syscall.SIGABRT, syscall.SIGSEGV, syscall.SIGUSR1,
+		syscall.SIGPIPE,
 	} {
-		script := fmt.Sprintf(`ulimit -c unlimited; exec "$0" run web --port 1 --addr 127.0.0.1:1 -- sh -c 'ulimit -c 0; kill -%d $$'`, s)
+		script := fmt.Sprintf(
+			`ulimit -c unlimited; exec "$0" run web --port 1 --addr 127.0.0.1:1 -- sh -c 'ulimit -c 0; kill -%d $$'`, s)
 		run := exec.CommandContext(t.Context(), "sh", "-c", script, testcluster.Binary(t))
 		run.Dir = t.TempDir()
 		output, err := run.CombinedOutput()
@@ -80,7 +84,8 @@ func TestDevWithoutReaderAndTerminal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dev := exec.CommandContext(t.Context(), testcluster.Binary(t), "dev", "--nodes", "1", "--http-port", "0", "--log-level", "debug")
+	dev := exec.CommandContext(t.Context(), testcluster.Binary(t), "dev", "--nodes", "1", "--http-port", "0",
+		"--log-level", "debug")
 	temporary := t.TempDir()
 	dev.Env = append(os.Environ(), "TMPDIR="+temporary)
 	dev.Stderr = stderr

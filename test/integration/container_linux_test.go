@@ -19,7 +19,8 @@ import (
 // skipUnlessWorks skips a test if a command fails that needs the same privileges.
 func skipUnlessWorks(t *testing.T, line ...string) {
 	t.Helper()
-	if output, err := exec.CommandContext(t.Context(), line[0], line[1:]...).CombinedOutput(); err != nil || os.Geteuid() != 0 {
+	if output, err := exec.CommandContext(t.Context(), line[0], line[1:]...).CombinedOutput(); err != nil ||
+		os.Geteuid() != 0 {
 		testutil.SkipUnavailable(t, "this test needs root and %s: %v %s", line[0], err, output)
 	}
 }
@@ -28,7 +29,8 @@ func skipUnlessWorks(t *testing.T, line ...string) {
 func TestPID1ReapsOrphans(t *testing.T) {
 	t.Parallel()
 	skipUnlessWorks(t, "unshare", "--pid", "--fork", "true")
-	const orphan = `orphan=$(sleep 0.2 >/dev/null & echo $!); while kill -0 $orphan 2>/dev/null; do sleep 0.05; done; kill 1`
+	const orphan = `orphan=$(sleep 0.2 >/dev/null & echo $!); while kill -0 $orphan 2>/dev/null; do sleep 0.05; ` +
+		`done; kill 1`
 	for command, test := range map[string]struct {
 		script string
 		status int

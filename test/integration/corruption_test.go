@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// corruptCheckpoint changes an instance in the checkpoint of a stopped node. The checksums are valid, as after an error in
-// the memory of the node.
+// corruptCheckpoint changes an instance in the checkpoint of a stopped node.
+// The checksums are valid, as after an error in the memory of the node.
 func corruptCheckpoint(t *testing.T, dataDir, service, id string) {
 	t.Helper()
 	file, err := checkpoint.Open(filepath.Join(dataDir, "state.db"))
@@ -39,7 +39,8 @@ func corruptCheckpoint(t *testing.T, dataDir, service, id string) {
 
 func TestNodeWithCorruptedStateExitsAndJoinsAgain(t *testing.T) {
 	t.Parallel()
-	// The node can return after the leader has missed it for 10 s. On a busy machine, there would be elections meanwhile.
+	// The node can return after the leader has missed it for 10 s.
+	// On a busy machine, there would be elections meanwhile.
 	c := testcluster.StartProcesses(t, 3, testcluster.StableLeader)
 	node := c.Others(c.Leader())[0]
 	register(t, c.Leader().HTTP, "payments", "p1")

@@ -143,7 +143,8 @@ func TestDemoExportsEachServiceUnderItsName(t *testing.T) {
 	}
 }
 
-// checkFailingInstance lets an instance fail and repairs it. It is not a test of its own, which would need another demo.
+// checkFailingInstance lets an instance fail and repairs it.
+// It is not a test of its own, which would need another demo.
 func (d *runningDemo) checkFailingInstance() {
 	d.t.Helper()
 	const failing = `(payments-\d) now fails`
@@ -170,8 +171,10 @@ func TestDemoCleansUpAfterSignal(t *testing.T) {
 			_, err := testcluster.NodeStatus(ctx, d.url())
 			return err
 		})
-		if output, err := muster(t, "demo", "--http-port", strconv.Itoa(d.port)); !strings.Contains(output, "already listens") {
-			t.Errorf("a second demo with the same ports printed %q, error %v, want that a process already listens", output, err)
+		if output, err := muster(t, "demo", "--http-port", strconv.Itoa(d.port)); !strings.Contains(output,
+			"already listens") {
+			t.Errorf("a second demo with the same ports printed %q, error %v, want that a process already listens",
+				output, err)
 		}
 		if err := d.command.Process.Signal(signal); err != nil {
 			t.Fatal(err)

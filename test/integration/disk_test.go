@@ -130,8 +130,8 @@ func TestFullDisks(t *testing.T) {
 	testcluster.RequireSameState(t, c)
 }
 
-// changeSyncs changes all further syncs of a file, until the process exits or undo is called. The change is an argument of strace's
-// option inject.
+// changeSyncs changes all further syncs of a file, until the process exits or undo is called.
+// The change is an argument of strace's option inject.
 func changeSyncs(t *testing.T, p *testcluster.Process, file, change string) (undo func()) {
 	t.Helper()
 	output, err := os.Create(filepath.Join(t.TempDir(), "strace"))
@@ -166,7 +166,8 @@ func changeSyncs(t *testing.T, p *testcluster.Process, file, change string) (und
 	return func() { _ = strace.Process.Kill() }
 }
 
-// After a failed sync, the kernel may have dropped the data and report success for the next sync. So the process must exit.
+// After a failed sync, the kernel may have dropped the data and report success for the next sync.
+// So the process must exit.
 func TestFailedSyncStopsTheNode(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 3)
@@ -209,7 +210,8 @@ func TestFailedSyncStopsTheNode(t *testing.T) {
 
 const hangs = "delay_enter=3600s"
 
-// While the thread of the sync is stopped, the process can't end, as with a disk that hangs. So the test looks at its ports.
+// While the thread of the sync is stopped, the process can't end, as with a disk that hangs.
+// So the test looks at its ports.
 func TestNodeWhoseDiskHangsStepsAside(t *testing.T) {
 	t.Parallel()
 	for _, file := range []string{"raft/raft.db", "raft/snapshots", "state.db"} {
@@ -229,8 +231,10 @@ func TestNodeWhoseDiskHangsStepsAside(t *testing.T) {
 				return nil
 			})
 			undo()
-			if status := node.AwaitExit(); status != 1 || !strings.Contains(node.Log(), file+" has not finished within 10s; the other nodes") {
-				t.Errorf("the node exits with status %d, want 1 and a message that names the file:\n%s", status, node.Log())
+			if status := node.AwaitExit(); status != 1 ||
+				!strings.Contains(node.Log(), file+" has not finished within 10s; the other nodes") {
+				t.Errorf("the node exits with status %d, want 1 and a message that names the file:\n%s",
+					status, node.Log())
 			}
 			node.Start()
 			c.AwaitReady()
@@ -248,10 +252,12 @@ func TestStallOfSharedStorageEndsNoNode(t *testing.T) {
 	for _, p := range c.Nodes {
 		undo = append(undo, changeSyncs(t, p, "raft/raft.db", hangs))
 	}
-	_, _ = call(t.Context(), c.Nodes[0].HTTP, apiclient.Register(instance("other", "during"))) // Its outcome is unknown.
+	// Its outcome is unknown.
+	_, _ = call(t.Context(), c.Nodes[0].HTTP, apiclient.Register(instance("other", "during")))
 	for _, p := range c.Nodes {
 		waitFor(t, func(context.Context) error {
-			if response := get(t, p.HTTP+api.PathReadyz); !strings.Contains(string(response.Body), "the disk is stalled") {
+			if response := get(t, p.HTTP+api.PathReadyz); !strings.Contains(string(response.Body),
+				"the disk is stalled") {
 				return fmt.Errorf("/readyz of %s: %s", p.Name, response.Body)
 			}
 			return nil

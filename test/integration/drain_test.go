@@ -87,7 +87,8 @@ func TestDrainWaitsForConsumersOfTheSDK(t *testing.T) {
 		found, err := k.Discover(t.Context(), "payments")
 		gone := func(i registry.Instance) bool { return i.ID == fmt.Sprint("p", n) }
 		if err != nil || slices.ContainsFunc(found, gone) || slices.Contains(caller.known(), fmt.Sprint("p", n)) {
-			t.Errorf("p%d is drained, but the caller discovers %v and its consumer knows %v, error %v", n, found, caller.known(), err)
+			t.Errorf("p%d is drained, but the caller discovers %v and its consumer knows %v, error %v", n, found,
+				caller.known(), err)
 		}
 	}
 
@@ -110,12 +111,13 @@ func TestDrainWaitsForConsumersOfTheSDK(t *testing.T) {
 	leader.Kill()
 	err = <-result
 	if d, ok = errors.AsType[*client.DrainError](err); !ok || d.Err != nil || d.Index == 0 || len(d.Unconfirmed) == 0 {
-		t.Errorf("drain during which the leader was killed: %v, want a DrainError with an index and unconfirmed clients", err)
+		t.Errorf("drain during which the leader was killed: %v, want a DrainError with an index and "+
+			"unconfirmed clients", err)
 	}
 }
 
-// sameUnconfirmed reports whether a drain names the expected clients and nodes. After a timeout, it may also name nodes that
-// responded too late because the machine is busy.
+// sameUnconfirmed reports whether a drain names the expected clients and nodes. After a timeout, it may also name nodes
+// that responded too late because the machine is busy.
 func sameUnconfirmed(got []string, want ...string) bool {
 	late := func(name string) bool {
 		return len(want) > 0 && strings.HasPrefix(name, "node:") && !slices.Contains(want, name)

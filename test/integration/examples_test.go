@@ -109,14 +109,17 @@ func TestShopExample(t *testing.T) {
 	}
 	shop.stop()
 	current.stop()
-	charges := slices.DeleteFunc(collector.Spans(), func(s otlp.Span) bool { return s.Service != "payments" || s.Kind != "server" })
+	charges := slices.DeleteFunc(collector.Spans(), func(s otlp.Span) bool {
+		return s.Service != "payments" || s.Kind != "server"
+	})
 	if len(chargedBy) < 3 || len(charges) < 40 {
 		t.Errorf("%d instances of payments exported %d spans, want at least 3 and 40", len(chargedBy), len(charges))
 	}
 	requireTraces(t, collector.Spans(), charges)
 }
 
-// requireTraces checks that each span of payments belongs to a call of the shop, and this call to a request of a customer.
+// requireTraces checks that each span of payments belongs to a call of the shop, and this call to a request of a
+// customer.
 func requireTraces(t *testing.T, all, payments []otlp.Span) {
 	t.Helper()
 	byID := map[string]otlp.Span{}

@@ -46,7 +46,8 @@ var floods = map[string]func(f *flood){
 		f.repeat(32, func(connection, n int) string {
 			operations := make([]string, 15)
 			for id := range operations {
-				operations[id] = fmt.Sprintf(`{"register": {"service": "large", "id": "%d", "address": "127.0.0.1", "port": 80,
+				operations[id] = fmt.Sprintf(
+					`{"register": {"service": "large", "id": "%d", "address": "127.0.0.1", "port": 80,
 					"metadata": {%s "version": "%d-%d"}}}`, id, metadata, connection, n)
 			}
 			return f.request("POST", api.PathBatch, `{"operations": [`+strings.Join(operations, ",")+"]}")
@@ -79,7 +80,8 @@ var floods = map[string]func(f *flood){
 		f.repeat(1, func(_, n int) string {
 			operations := make([]string, api.MaxOperations)
 			for id := range operations {
-				operations[id] = fmt.Sprintf(`{"register": {"service": "watched", "id": "%d", "address": "127.0.0.1", "port": %d}}`, id, 1+n%1000)
+				operations[id] = fmt.Sprintf(`{"register": {"service": "watched", "id": "%d", `+
+					`"address": "127.0.0.1", "port": %d}}`, id, 1+n%1000)
 			}
 			return f.request("POST", api.PathBatch, `{"operations": [`+strings.Join(operations, ",")+"]}")
 		})
@@ -89,7 +91,8 @@ var floods = map[string]func(f *flood){
 			return f.request("GET", fmt.Sprint(api.PathWatch, "?all=true&filter=port+!=+", connection), "")
 		})
 		f.stall(200, func(connection int) string { // several, so that the buffers of the kernel are full
-			return strings.Repeat(f.request("GET", fmt.Sprint(api.PathServices, "/s01?filter=port+!=+", connection), ""), 100)
+			return strings.Repeat(f.request("GET",
+				fmt.Sprint(api.PathServices, "/s01?filter=port+!=+", connection), ""), 100)
 		})
 	},
 	"unread cached responses": func(f *flood) {
@@ -104,10 +107,10 @@ var floods = map[string]func(f *flood){
 	"connections": func(f *flood) { f.stall(5_000, func(int) string { return "" }) },
 }
 
-// BenchmarkFlood floods the leader of three nodes with 20,000 instances from one client, in each way and then in all together, without
-// and with TLS and tokens. Another client writes, reads, watches and sends heartbeats at the same node. The benchmark fails if one of
-// its requests fails, a lease expires, the leader changes, or a node exceeds its memory. It reports the p99 of the other client.
-// It needs Linux.
+// BenchmarkFlood floods the leader of three nodes with 20,000 instances from one client, in each way and then in all
+// together, without and with TLS and tokens. Another client writes, reads, watches and sends heartbeats at the same
+// node. The benchmark fails if one of its requests fails, a lease expires, the leader changes, or a node exceeds its
+// memory. It reports the p99 of the other client. It needs Linux.
 func BenchmarkFlood(b *testing.B) {
 	run := func(name string, kinds ...string) {
 		b.Run(name, func(b *testing.B) { benchmarkFlood(b, kinds) })
@@ -168,7 +171,8 @@ func newAccess(b *testing.B, p *testcluster.Process, name string) access {
 	if p.PKI == "" {
 		return access{URL: p.HTTP}
 	}
-	token := testcluster.CreateToken(b, p.HTTP, name, auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"*"}})
+	token := testcluster.CreateToken(b, p.HTTP, name,
+		auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{"*"}})
 	return access{p.HTTP, p.OperatorDir(), token.Secret}
 }
 
@@ -193,7 +197,8 @@ type flood struct {
 // floodVariable is the environment variable that makes the test binary run a flood instead of tests.
 const floodVariable = "MUSTER_TEST_FLOOD"
 
-// runInOwnProcess runs the flood in a process of its own. Otherwise the other client would wait for the goroutines of the flood.
+// runInOwnProcess runs the flood in a process of its own.
+// Otherwise the other client would wait for the goroutines of the flood.
 func (f *flood) runInOwnProcess(b *testing.B) {
 	settings, _ := json.Marshal(f) // The type can always be encoded.
 	command := exec.CommandContext(b.Context(), os.Args[0])
@@ -235,7 +240,8 @@ func (f *flood) each(connections int, use func(connection int, conn net.Conn)) {
 				if err != nil {
 					continue
 				}
-				_ = conn.(*net.TCPConn).SetLinger(0) // With many sockets in TIME_WAIT, the kernel needs seconds to find free ports.
+				// With many sockets in TIME_WAIT, the kernel needs seconds to find free ports.
+				_ = conn.(*net.TCPConn).SetLinger(0)
 				if config != nil {
 					conn = tls.Client(conn, config)
 				}
@@ -309,7 +315,9 @@ func startOtherClient(ctx context.Context, b *testing.B, node access) *otherClie
 		"watch": func(int) (string, string, string) { return "GET", api.PathWatch + "?service=good&ack=good", "" },
 	} {
 		c.running.Go(func() {
-			client := &http.Client{Transport: &http.Transport{TLSClientConfig: node.tlsConfig()}, Timeout: 20 * time.Second}
+			client := &http.Client{
+				Transport: &http.Transport{TLSClientConfig: node.tlsConfig()}, Timeout: 20 * time.Second,
+			}
 			defer client.CloseIdleConnections()
 			for n := 0; concurrent.Sleep(ctx, 20*time.Millisecond); n++ {
 				method, target, body := next(n)
@@ -343,7 +351,7 @@ func (c *otherClient) call(client *http.Client, kind, method, target, body strin
 			last = line
 		}
 	}
-	if response.StatusCode >= 300 || err != nil && (kind == "watch" || !errors.Is(err, io.EOF)) {
+	if response.StatusCode >= 300 || (err != nil && (kind == "watch" || !errors.Is(err, io.EOF))) {
 		c.b.Errorf("%s: status %d, %v: %.200s", kind, response.StatusCode, err, last)
 	}
 	c.mu.Lock()

@@ -1,5 +1,5 @@
-// Package integration tests clusters with real sockets and disks through the HTTP API, the command line and the SDK. Most
-// tests start server processes, and kill them. Tests with tight time limits do not run in parallel with others.
+// Package integration tests clusters with real sockets and disks through the HTTP API, the command line and the SDK.
+// Most tests start server processes, and kill them. Tests with tight time limits do not run in parallel with others.
 package integration
 
 import (
@@ -27,8 +27,8 @@ func TestMain(m *testing.M) {
 	testcluster.RunTests(m)
 }
 
-// waitFor calls check until it returns nil, and returns how long that took. It fails the test after a minute, because the
-// machine may be busy. Where the time matters, the test must check it.
+// waitFor calls check until it returns nil, and returns how long that took. It fails the test after a minute, because
+// the machine may be busy. Where the time matters, the test must check it.
 func waitFor(t testing.TB, check func(ctx context.Context) error) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -41,7 +41,9 @@ func waitFor(t testing.TB, check func(ctx context.Context) error) time.Duration 
 }
 
 func clientOf(node string) (*apiclient.Client, error) {
-	return apiclient.NewWith(apiclient.Options{Addresses: []string{node}, Transport: testcluster.Transport{}, Timeout: time.Minute})
+	return apiclient.NewWith(apiclient.Options{
+		Addresses: []string{node}, Transport: testcluster.Transport{}, Timeout: time.Minute,
+	})
 }
 
 // call sends a call to one node.
@@ -168,7 +170,8 @@ func mustMuster(t testing.TB, args ...string) string {
 func requireInstances(t testing.TB, node string, want []string) {
 	t.Helper()
 	ids := map[string]bool{}
-	for _, i := range retry(t, node, apiclient.Discover("payments", apiclient.Query{Linearizable: true})).Body.Instances {
+	for _, i := range retry(t, node,
+		apiclient.Discover("payments", apiclient.Query{Linearizable: true})).Body.Instances {
 		ids[i.ID] = true
 	}
 	for _, id := range want {

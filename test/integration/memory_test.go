@@ -29,9 +29,9 @@ var memorySizes = []struct {
 	{100_000, 5_000, 768, true},
 }
 
-// BenchmarkMemory measures how much memory a node needs if all instances are registered again several times, as by deployments.
-// Ten clients watch everything on each node, and the others one service each. The nodes have the limit that they choose
-// in a cgroup of the given size.
+// BenchmarkMemory measures how much memory a node needs if all instances are registered again several times, as by
+// deployments. Ten clients watch everything on each node, and the others one service each. The nodes have the limit
+// that they choose in a cgroup of the given size.
 func BenchmarkMemory(b *testing.B) {
 	for _, size := range memorySizes {
 		name, flags := fmt.Sprintf("%d instances, %d watches", size.instances, size.watches), []string(nil)
@@ -44,7 +44,8 @@ func BenchmarkMemory(b *testing.B) {
 			deploy(b, c, size.instances, 0)
 			watched := c.Nodes
 			if size.watches > 1_000 {
-				watched = []*testcluster.Process{c.Leader()} // The events of three nodes would overload a small machine.
+				// The events of three nodes would overload a small machine.
+				watched = []*testcluster.Process{c.Leader()}
 			}
 			for _, p := range watched {
 				for n := range size.watches {
@@ -108,8 +109,8 @@ func readWatch(b *testing.B, url string) {
 	b.Cleanup(reading.Wait)
 }
 
-// memoryOf returns a field of a node's status in MiB. VmHWM is the most that it has used since its start. It includes pages of files,
-// which the kernel can remove from memory.
+// memoryOf returns a field of a node's status in MiB. VmHWM is the most that it has used since its start. It includes
+// pages of files, which the kernel can remove from memory.
 func memoryOf(b *testing.B, p *testcluster.Process, field string) int {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
 	match := regexp.MustCompile(field + `:\s*(\d+) kB`).FindSubmatch(status)

@@ -25,7 +25,8 @@ func TestWritesContinueAfterLeaderKill(t *testing.T) {
 			acknowledged = append(acknowledged, id)
 			for _, other := range c.Others(p) {
 				if ids := discover(t, other.HTTP, "payments", index); !slices.Contains(ids, id) {
-					t.Fatalf("%s was registered on %s at index %d, but %s returns %v", id, p.Name, index, other.Name, ids)
+					t.Fatalf("%s was registered on %s at index %d, but %s returns %v", id, p.Name, index,
+						other.Name, ids)
 				}
 			}
 		}

@@ -35,8 +35,8 @@ func TestRotationFailsNoCall(t *testing.T) {
 	r.rotateGossipKeys()
 	r.rotateToken()
 
-	// The directory of the CA still has the old gossip key, so a new node gets that one. It warns after 5 s. That also keeps the
-	// load running until the nodes have closed the connections with old certificates, which takes up to 4 s.
+	// The directory of the CA still has the old gossip key, so a new node gets that one. It warns after 5 s. That also
+	// keeps the load running until the nodes have closed the connections with old certificates, which takes up to 4 s.
 	late := r.Add(testcluster.Secure)
 	r.waitForLog(late.Log, "no node responds at the addresses to join", 1)
 	r.waitForLog(r.Nodes[0].Log, wrongKeyMessage, 1)
@@ -53,8 +53,8 @@ func TestRotationFailsNoCall(t *testing.T) {
 	r.requireNoSecrets()
 }
 
-// rotation is a secure cluster with its clients. The first node reads a copy of its TLS directory, which changes like a Secret that
-// Kubernetes has mounted. The other nodes read their TLS directories in pki.
+// rotation is a secure cluster with its clients. The first node reads a copy of its TLS directory, which changes like a
+// Secret that Kubernetes has mounted. The other nodes read their TLS directories in pki.
 type rotation struct {
 	*testcluster.Processes
 	t         *testing.T
@@ -74,10 +74,12 @@ const (
 )
 
 func startRotation(t *testing.T) *rotation {
-	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect", "3", "--log-level", "debug", testcluster.Secure, testcluster.StableLeader)
+	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect", "3", "--log-level", "debug", testcluster.Secure,
+		testcluster.StableLeader)
 	first := c.Nodes[0]
 	r := &rotation{
-		Processes: c, t: t, pki: first.PKI, operator: first.OperatorDir(), next: t.TempDir(), mount: t.TempDir(), clientDir: t.TempDir(),
+		Processes: c, t: t, pki: first.PKI, operator: first.OperatorDir(), next: t.TempDir(), mount: t.TempDir(),
+		clientDir: t.TempDir(),
 	}
 	r.updateMount()
 	first.AddFlags("--tls-dir", r.mount)
@@ -152,8 +154,10 @@ func (r *rotation) rotateToken() {
 	mustMuster(r.t, "token", "revoke", r.token.ID, "--addr", r.Nodes[0].HTTP, "--tls-dir", r.operator)
 	testcluster.AwaitWrites(r.t, r.URLs()...)
 	for _, p := range r.Nodes {
-		if response, err := registerWithToken(p, r.token, "revoked"); err != nil || response.Status != http.StatusUnauthorized {
-			r.t.Errorf("%s responds to the old token with %d %s %v, want 401", p.Name, response.Status, response.Body, err)
+		if response, err := registerWithToken(p, r.token, "revoked"); err != nil ||
+			response.Status != http.StatusUnauthorized {
+			r.t.Errorf("%s responds to the old token with %d %s %v, want 401", p.Name, response.Status,
+				response.Body, err)
 		}
 	}
 }
@@ -206,7 +210,8 @@ func (r *rotation) startLoad() (stop func()) {
 	for n, p := range r.Nodes {
 		name := fmt.Sprint("sdk", n)
 		sdk := newClient(t, client.Config{
-			TokenFile: filepath.Join(r.clientDir, tokenFile), CAFile: filepath.Join(r.pki, auth.CAFile), Logger: r.newLogger(name),
+			TokenFile: filepath.Join(r.clientDir, tokenFile), CAFile: filepath.Join(r.pki, auth.CAFile),
+			Logger: r.newLogger(name),
 		}, p)
 		leased, err := sdk.Register(calls, instance(name, "leased"), client.WithTTL(3*time.Second))
 		r.must(err)
@@ -237,7 +242,8 @@ func (r *rotation) startLoad() (stop func()) {
 		if now := r.countElections(); now != elections {
 			t.Errorf("the rotations have caused %d elections, want none", now-elections)
 		}
-		testcluster.Batch(t, leader.HTTP, []string{`{"register": {"service":"watched","id":"last","address":"10.0.0.7","port":8080}}`})
+		testcluster.Batch(t, leader.HTTP,
+			[]string{`{"register": {"service":"watched","id":"last","address":"10.0.0.7","port":8080}}`})
 		waitForWatches(t, watches, "last")
 		for n := range watches {
 			if log := r.sdkLog(n)(); strings.Contains(log, "level=WARN") {
@@ -262,8 +268,8 @@ func (r *rotation) countElections() (n int) {
 	return n
 }
 
-// change lets edit change the files in pki, and waits until all nodes and the clients with these logs have loaded them. The first
-// node gets them last, so that the nodes have different files for a second.
+// change lets edit change the files in pki, and waits until all nodes and the clients with these logs have loaded them.
+// The first node gets them last, so that the nodes have different files for a second.
 func (r *rotation) change(edit func(), clientLogs ...func() string) {
 	r.t.Helper()
 	load := func(edit func(), logs ...func() string) {
@@ -281,13 +287,17 @@ func (r *rotation) change(edit func(), clientLogs ...func() string) {
 	r.collectKeys()
 }
 
-// updateMount copies the first node's TLS directory as Kubernetes does: each file is a link into ..data, which is a link that is replaced.
+// updateMount copies the first node's TLS directory as Kubernetes does: each file is a link into ..data, which is a
+// link that is replaced.
 func (r *rotation) updateMount() {
 	version, data := ".."+rand.Text(), filepath.Join(r.mount, "..data")
 	r.must(os.Mkdir(filepath.Join(r.mount, version), 0o700))
-	for _, name := range []string{auth.CAFile, auth.CertificateFile, auth.KeyFile, auth.GossipKeysFile, auth.ServicesCAFile, auth.ServicesKeyFile} {
+	for _, name := range []string{
+		auth.CAFile, auth.CertificateFile, auth.KeyFile, auth.GossipKeysFile, auth.ServicesCAFile, auth.ServicesKeyFile,
+	} {
 		r.write(r.read(r.pki, r.Nodes[0].Name, name), name, filepath.Join(r.mount, version))
-		if err := os.Symlink(filepath.Join("..data", name), filepath.Join(r.mount, name)); !errors.Is(err, os.ErrExist) {
+		if err := os.Symlink(filepath.Join("..data", name), filepath.Join(r.mount, name)); !errors.Is(err,
+			os.ErrExist) {
 			r.must(err)
 		}
 	}
@@ -297,11 +307,13 @@ func (r *rotation) updateMount() {
 
 // tls runs a command of muster tls for all nodes.
 func (r *rotation) tls(command, dir string, flags ...string) {
-	mustMuster(r.t, append([]string{"tls", command, "--dir", dir, "--node", "n1", "--node", "n2", "--node", "n3"}, flags...)...)
+	mustMuster(r.t,
+		append([]string{"tls", command, "--dir", dir, "--node", "n1", "--node", "n2", "--node", "n3"}, flags...)...)
 }
 
 func (r *rotation) createToken(name string) api.CreatedToken {
-	token := testcluster.CreateToken(r.t, r.Nodes[0].HTTP, name, auth.Permissions{Write: auth.Patterns{"plain", "sdk*", "watched"}})
+	token := testcluster.CreateToken(r.t, r.Nodes[0].HTTP, name,
+		auth.Permissions{Write: auth.Patterns{"plain", "sdk*", "watched"}})
 	r.secrets = append(r.secrets, token.Secret)
 	return token
 }
@@ -337,7 +349,9 @@ func (r *rotation) collectKeys() {
 
 func (r *rotation) requireNoSecrets() {
 	r.collectKeys()
-	texts := map[string]string{"the logs of the clients": r.operatorLog() + r.sdkLog(0)() + r.sdkLog(1)() + r.sdkLog(2)()}
+	texts := map[string]string{
+		"the logs of the clients": r.operatorLog() + r.sdkLog(0)() + r.sdkLog(1)() + r.sdkLog(2)(),
+	}
 	for _, p := range r.Nodes {
 		metrics := get(r.t, p.HTTP+api.PathMetrics)
 		if metrics.Status != http.StatusOK {
@@ -360,7 +374,8 @@ func (r *rotation) waitForLog(log func() string, pattern string, count int) {
 	r.t.Helper()
 	waitFor(r.t, func(context.Context) error {
 		if text := log(); len(regexp.MustCompile(pattern).FindAllStringIndex(text, count)) < count {
-			return fmt.Errorf("want %q %d times in the log that ends with:\n%s", pattern, count, text[max(0, len(text)-2000):])
+			return fmt.Errorf("want %q %d times in the log that ends with:\n%s", pattern, count,
+				text[max(0, len(text)-2000):])
 		}
 		return nil
 	})

@@ -167,8 +167,8 @@ func BenchmarkRecoveryOfRegistrations(b *testing.B) {
 	}
 }
 
-// registerDuringOutages returns how long heartbeats took to continue after the leader was killed and after all nodes had
-// restarted, and how long the client took to register changed instances again.
+// registerDuringOutages returns how long heartbeats took to continue after the leader was killed and after all nodes
+// had restarted, and how long the client took to register changed instances again.
 func registerDuringOutages(t testing.TB, ttl time.Duration) (failover, restart, repair time.Duration) {
 	const count = 200
 	c := testcluster.StartProcesses(t, 3)
@@ -177,7 +177,8 @@ func registerDuringOutages(t testing.TB, ttl time.Duration) (failover, restart, 
 	k := newClient(t, client.Config{Transport: transport}, c.Nodes...)
 	var all []*client.Registration
 	for n := range count {
-		r, err := k.Register(t.Context(), instance("payments", fmt.Sprint("p", n)), client.WithTTL(ttl), client.InBackground())
+		r, err := k.Register(t.Context(), instance("payments", fmt.Sprint("p", n)), client.WithTTL(ttl),
+			client.InBackground())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -188,7 +189,8 @@ func registerDuringOutages(t testing.TB, ttl time.Duration) (failover, restart, 
 		return waitFor(t, func(context.Context) error {
 			for _, r := range all {
 				if s := r.Status(); s.State != client.Registered || s.LastHeartbeat.Before(since) {
-					return fmt.Errorf("the state of %s is %v, its last heartbeat was at %s", r.Instance().ID, s.State, s.LastHeartbeat)
+					return fmt.Errorf("the state of %s is %v, its last heartbeat was at %s", r.Instance().ID, s.State,
+						s.LastHeartbeat)
 				}
 			}
 			return nil

@@ -75,9 +75,10 @@ func readDuringRestore(ctx context.Context, t *testing.T, p *testcluster.Process
 			names = append(names, s.Name)
 		}
 		now := strings.Join(names, " ")
-		valid := now == "payments unsaved" && last != "payments saved" || now == "payments saved"
+		valid := (now == "payments unsaved" && last != "payments saved") || now == "payments saved"
 		if err != nil || response.Index < lastIndex || !valid {
-			t.Errorf("%s changed from %q at index %d to %q at index %d, error %v, want one change to the restored state, and no lower index",
+			t.Errorf("%s changed from %q at index %d to %q at index %d, error %v, want one change to the restored "+
+				"state, and no lower index",
 				p.Name, last, lastIndex, now, response.Index, err)
 			return
 		}

@@ -56,8 +56,10 @@ func TestRegistrationThroughAFollowerIsOneTrace(t *testing.T) {
 			got = append(got, s.Service+" "+s.Instance+": "+pathTo(s, spans))
 		}
 		// On a busy machine, the SDK may also have tried another node.
-		if slices.ContainsFunc(want, func(line string) bool { return !slices.Contains(got, line) }) || !otlp.Connected(spans) {
-			return fmt.Errorf("got the spans\n%s\nwant one trace with\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+		if slices.ContainsFunc(want, func(line string) bool { return !slices.Contains(got, line) }) ||
+			!otlp.Connected(spans) {
+			return fmt.Errorf("got the spans\n%s\nwant one trace with\n%s", strings.Join(got, "\n"),
+				strings.Join(want, "\n"))
 		}
 		if id := "trace_id=" + spans[0].TraceID; !strings.Contains(follower.Log(), id) {
 			return fmt.Errorf("the log of the follower has no %s", id)
@@ -74,15 +76,19 @@ func pathTo(s otlp.Span, all []otlp.Span) string {
 	return s.Name
 }
 
-// The exporter would wait for an hour, and its queue is full after one write. So a request or a stop that waited for it would fail.
+// The exporter would wait for an hour, and its queue is full after one write.
+// So a request or a stop that waited for it would fail.
 func TestCollectorThatIsDownDelaysNothing(t *testing.T) {
 	t.Parallel()
-	unresponsive, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") // The kernel accepts connections.
+	// The kernel accepts connections.
+	unresponsive, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = unresponsive.Close() })
-	for name, address := range map[string]string{"unresponsive": unresponsive.Addr().String(), "refusing": testutil.FreeAddress(t)} {
+	for name, address := range map[string]string{
+		"unresponsive": unresponsive.Addr().String(), "refusing": testutil.FreeAddress(t),
+	} {
 		for _, protocol := range []string{"http/protobuf", "grpc"} {
 			t.Run(name+" "+protocol, func(t *testing.T) {
 				t.Parallel()
@@ -97,7 +103,8 @@ func TestCollectorThatIsDownDelaysNothing(t *testing.T) {
 					register(t, p.HTTP, "payments", fmt.Sprint("p", n))
 				}
 				if err := p.Stop(); err != nil || !strings.Contains(p.Log(), `level=ERROR msg="tracing has failed"`) {
-					t.Errorf("got the error %v and the log\n%s\nwant an orderly stop, and the failure of the export in the log", err, p.Log())
+					t.Errorf("got the error %v and the log\n%s\n"+
+						"want an orderly stop, and the failure of the export in the log", err, p.Log())
 				}
 			})
 		}

@@ -138,8 +138,8 @@ func (w *rawWatch) apply(line []byte) error {
 	return nil
 }
 
-// eventIndex returns the id of an event, or 0. It does not decode the event, so that thousands of watches leave time for the
-// nodes.
+// eventIndex returns the id of an event, or 0.
+// It does not decode the event, so that thousands of watches leave time for the nodes.
 func eventIndex(line []byte) uint64 {
 	_, id, _ := bytes.Cut(line[:min(len(line), 64)], []byte(`"id":`))
 	end := bytes.IndexAny(id, ",}")
@@ -169,8 +169,8 @@ func waitForIndex(t testing.TB, watches []*rawWatch, index uint64) []time.Time {
 	return times
 }
 
-// startBlockedWatches starts watches that read nothing, although their first event has 5 MB. That is more than the buffers
-// of the connection can hold.
+// startBlockedWatches starts watches that read nothing, although their first event has 5 MB. That is more than the
+// buffers of the connection can hold.
 func startBlockedWatches(t testing.TB, c *testcluster.Cluster, count int) {
 	t.Helper()
 	large := instance("large", "")
@@ -193,7 +193,8 @@ func requireBlocked(t testing.TB, c *testcluster.Cluster, reading int) {
 	t.Helper()
 	written := 0
 	for n := range c.Nodes {
-		_, value, _ := strings.Cut(string(get(t, c.URL(n)+api.PathMetrics).Body), `muster_watch_events_total{event="snapshot"} `)
+		_, value, _ := strings.Cut(string(get(t, c.URL(n)+api.PathMetrics).Body),
+			`muster_watch_events_total{event="snapshot"} `)
 		value, _, _ = strings.Cut(value, "\n")
 		count, err := strconv.Atoi(value)
 		if err != nil {

@@ -32,13 +32,15 @@ func TestConsulClientPassesItsOwnTests(t *testing.T) {
 	names := strings.Fields(string(list))
 
 	standIn := t.TempDir()
-	if output, err := command(t, "go", "build", "-buildvcs=false", "-o", standIn, "./consul").CombinedOutput(); err != nil {
+	if output, err := command(t, "go", "build", "-buildvcs=false", "-o", standIn, "./consul").
+		CombinedOutput(); err != nil {
 		t.Fatalf("build the stand-in: %v\n%s", err, output)
 	}
 	t.Setenv("PATH", standIn+":"+filepath.Dir(testcluster.Binary(t))+":"+os.Getenv("PATH"))
 
 	// Each test waits 2 s for its server, so many can run concurrently.
-	suite := command(t, "go", "test", "-json", "-count=1", "-vet=off", "-parallel=12", "-run", "^("+strings.Join(names, "|")+")$",
+	suite := command(t, "go", "test", "-json", "-count=1", "-vet=off", "-parallel=12", "-run",
+		"^("+strings.Join(names, "|")+")$",
 		"github.com/hashicorp/consul/api")
 	suite.Stderr = t.Output()
 	events, _ := suite.Output() // The expected failures are an error too.
@@ -74,18 +76,20 @@ func TestConsulClientWatches(t *testing.T) {
 	services := startWatch(t, map[string]any{"type": "services"}, func(services map[string][]string) (words []string) {
 		return services["web"]
 	})
-	service := startWatch(t, map[string]any{"type": "service", "service": "web"}, func(entries []*consul.ServiceEntry) (words []string) {
-		for _, entry := range entries {
-			words = append(words, entry.Service.ID+"="+entry.Checks.AggregatedStatus())
-		}
-		return words
-	})
-	checks := startWatch(t, map[string]any{"type": "checks", "state": "critical"}, func(checks []*consul.HealthCheck) (words []string) {
-		for _, check := range checks {
-			words = append(words, check.CheckID)
-		}
-		return words
-	})
+	service := startWatch(t, map[string]any{"type": "service", "service": "web"},
+		func(entries []*consul.ServiceEntry) (words []string) {
+			for _, entry := range entries {
+				words = append(words, entry.Service.ID+"="+entry.Checks.AggregatedStatus())
+			}
+			return words
+		})
+	checks := startWatch(t, map[string]any{"type": "checks", "state": "critical"},
+		func(checks []*consul.HealthCheck) (words []string) {
+			for _, check := range checks {
+				words = append(words, check.CheckID)
+			}
+			return words
+		})
 	nodes := startWatch(t, map[string]any{"type": "nodes"}, func(nodes []*consul.Node) (words []string) {
 		for _, node := range nodes {
 			words = append(words, node.Address)
@@ -174,7 +178,8 @@ func TestConsulClientKeepsItsTTLCheckWhileTheLeaderIsKilled(t *testing.T) {
 	}
 	// A read could miss a short time in which the check was critical. The index would still have changed.
 	if after := instance(); after.Status != registry.Healthy || after.ModifyIndex != before.ModifyIndex {
-		t.Errorf("the instance is %s since index %d, want healthy since %d", after.Status, after.ModifyIndex, before.ModifyIndex)
+		t.Errorf("the instance is %s since index %d, want healthy since %d", after.Status, after.ModifyIndex,
+			before.ModifyIndex)
 	}
 
 	await(t, "without updates", consul.HealthCritical, status)

@@ -19,7 +19,8 @@ func TestPodman(t *testing.T) { testContainers(t, "podman") }
 
 func TestDocker(t *testing.T) {
 	if _, err := exec.LookPath("dockerd"); err != nil {
-		testutil.SkipUnavailable(t, "dockerd is not on PATH; make interop does not install it, because its package starts a daemon")
+		testutil.SkipUnavailable(t,
+			"dockerd is not on PATH; make interop does not install it, because its package starts a daemon")
 	}
 	testContainers(t, "docker")
 }
@@ -30,9 +31,11 @@ func testContainers(t *testing.T, tool string) {
 	sync := e.startSync()
 	const checked = "--health-cmd 'test ! -e /sick || ! echo disk full' --health-interval 1s --health-retries 1"
 
-	e.step("a bad container and a start", "$E network create --internal $(test $E = docker || echo --disable-dns) closed;"+
-		e.create("bad", "--network closed")+e.create("one", "-p 8101:80"), "one:8101")
-	if response, err := testcluster.Get(t.Context(), "http://127.0.0.1:8101/bin/sh"); err != nil || response.Status != 200 {
+	e.step("a bad container and a start",
+		"$E network create --internal $(test $E = docker || echo --disable-dns) closed;"+
+			e.create("bad", "--network closed")+e.create("one", "-p 8101:80"), "one:8101")
+	if response, err := testcluster.Get(t.Context(), "http://127.0.0.1:8101/bin/sh"); err != nil ||
+		response.Status != 200 {
 		t.Errorf("the registered port does not lead to the container: %v, status %d", err, response.Status)
 	}
 	e.step("pause", "$E pause one", "one:8101!")
@@ -55,7 +58,8 @@ func testContainers(t *testing.T, tool string) {
 	sync = e.startSync()
 	e.awaitMetric("muster_sync_instances 2\n")
 	e.awaitMetric("muster_sync_refused_entries 1\n")
-	e.run("touch /run/stopped; pid=$(cat /run/engine.pid); kill $pid; while kill -0 $pid; do sleep 0.1; done; sleep 2; rm /run/stopped")
+	e.run("touch /run/stopped; pid=$(cat /run/engine.pid); kill $pid; while kill -0 $pid; do sleep 0.1; done; " +
+		"sleep 2; rm /run/stopped")
 	e.awaitMetric("muster_sync_list_age_seconds 0.")
 	e.awaitMetric("muster_sync_registry_age_seconds 0.")
 	e.muster("sync", "docker", "--remove", "--host-name", "another")
@@ -71,11 +75,13 @@ func testContainers(t *testing.T, tool string) {
 		{"registry", e.node.Kill, func() { e.node.Start(); must(t, e.node.AwaitReady(t.Context())) }},
 	} {
 		port := fmt.Sprint(8110 + n)
-		e.step("preparation", e.create("one", "-p 8102:80")+e.create("two", "-p 8103:80 "+checked)+e.check("two", "healthy")+"$E rm -f started;"+
+		e.step("preparation", e.create("one", "-p 8102:80")+e.create("two", "-p 8103:80 "+checked)+
+			e.check("two", "healthy")+"$E rm -f started;"+
 			e.create("killed", "-p 8104:80")+e.create("paused", "-p 8105:80")+e.create("stopped", "-p 8106:80"),
 			"killed:8104 one:8102 paused:8105 stopped:8106 two:8103")
 		outage.begin()
-		e.run("$E kill killed; $E pause paused; $E stop -t 0 stopped; $E exec two touch /sick;" + e.check("two", "unhealthy") +
+		e.run("$E kill killed; $E pause paused; $E stop -t 0 stopped; $E exec two touch /sick;" +
+			e.check("two", "unhealthy") +
 			e.create("one", "-p "+port+":80") + e.create("started", "-p 8107:80"))
 		outage.end()
 		e.step("return of the "+outage.name, "", "one:"+port+" paused:8105! started:8107 two:8103!")
@@ -85,7 +91,8 @@ func testContainers(t *testing.T, tool string) {
 	sync.terminate()
 	sync.awaitExit()
 	e.muster("sync", "docker", "--remove")
-	if plan := e.muster("sync", "docker", "--dry-run"); !strings.Contains(plan, "3 changes") || !strings.Contains(plan, "muster.port") {
+	if plan := e.muster("sync", "docker", "--dry-run"); !strings.Contains(plan, "3 changes") ||
+		!strings.Contains(plan, "muster.port") {
 		t.Errorf("want three registrations and the bad container in\n%s", plan)
 	}
 	e.step("--remove", "$E rm -f $($E ps -aq)", none)
@@ -113,7 +120,9 @@ func startEngine(t *testing.T, tool string) *engine {
 	var output testutil.LogBuffer
 	c := exec.CommandContext(t.Context(), "unshare", "--mount", "--cgroup", "./engine.sh", tool, socket)
 	c.Stdout, c.Stderr = &output, &output
-	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWPID, UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
+	c.SysProcAttr = &syscall.SysProcAttr{
+		Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWPID, UseCgroupFD: true, CgroupFD: int(cgroup.Fd()),
+	}
 	must(t, c.Start())
 	t.Cleanup(func() {
 		_ = c.Wait()
@@ -129,7 +138,8 @@ func startEngine(t *testing.T, tool string) *engine {
 
 // newCgroup returns an empty cgroup that is removed after the test.
 func newCgroup(t *testing.T) *os.File {
-	root, _ := exec.CommandContext(t.Context(), "findmnt", "--first-only", "-n", "-t", "cgroup2", "-o", "TARGET").Output()
+	root, _ := exec.CommandContext(t.Context(), "findmnt", "--first-only", "-n", "-t", "cgroup2", "-o", "TARGET").
+		Output()
 	dir, err := os.MkdirTemp(cmp.Or(strings.TrimSpace(string(root)), "/no-cgroup2"), "muster-")
 	if err != nil {
 		testutil.SkipUnavailable(t, "containers need root and cgroup v2: %v", err)
@@ -138,7 +148,9 @@ func newCgroup(t *testing.T) *os.File {
 	must(t, err)
 	t.Cleanup(func() {
 		_ = cgroup.Close()
-		testutil.Eventually(t, timeout, func() error { return exec.Command("find", dir, "-depth", "-type", "d", "-delete").Run() })
+		testutil.Eventually(t, timeout, func() error {
+			return exec.Command("find", dir, "-depth", "-type", "d", "-delete").Run()
+		})
 	})
 	return cgroup
 }
@@ -156,12 +168,14 @@ func (e *engine) run(script string) {
 
 // create returns the commands that start a container, in place of one with the same name.
 func (e *engine) create(name, flags string) string {
-	return fmt.Sprintf("$E rm -f %s; $E run -d --name %[1]s --stop-timeout 0 -l muster.service=web %s localhost/busybox httpd -f;", name, flags)
+	return fmt.Sprintf("$E rm -f %s; $E run -d --name %[1]s --stop-timeout 0 -l muster.service=web %s "+
+		"localhost/busybox httpd -f;", name, flags)
 }
 
 // check returns the commands that wait for a result of a HEALTHCHECK. Without systemd, podman has no timer for it.
 func (e *engine) check(name, want string) string {
-	return fmt.Sprintf("until [ $($E inspect -f {{.State.Health.Status}} %s) = %s ]; do $E healthcheck run %[1]s 2>/dev/null || sleep 0.05; done;", name, want)
+	return fmt.Sprintf("until [ $($E inspect -f {{.State.Health.Status}} %s) = %s ]; do $E healthcheck run %[1]s "+
+		"2>/dev/null || sleep 0.05; done;", name, want)
 }
 
 // step runs a script, and waits for instances in the form NAME:PORT. An unhealthy one ends with !.
@@ -192,7 +206,8 @@ func (e *engine) step(name, script, want string) {
 }
 
 func (e *engine) startSync() *process {
-	return startProcess(e.t, nil, testcluster.Binary(e.t), "sync", "docker", "--addr", e.node.HTTP, "--metrics-addr", "127.0.0.1:7390")
+	return startProcess(e.t, nil, testcluster.Binary(e.t), "sync", "docker", "--addr", e.node.HTTP, "--metrics-addr",
+		"127.0.0.1:7390")
 }
 
 func (e *engine) awaitMetric(text string) {
@@ -208,7 +223,8 @@ func (e *engine) awaitMetric(text string) {
 
 func (e *engine) muster(args ...string) string {
 	e.t.Helper()
-	output, err := exec.CommandContext(e.t.Context(), testcluster.Binary(e.t), append(args, "--addr", e.node.HTTP)...).CombinedOutput()
+	output, err := exec.CommandContext(e.t.Context(), testcluster.Binary(e.t), append(args, "--addr", e.node.HTTP)...).
+		CombinedOutput()
 	if err != nil {
 		e.t.Fatalf("muster %v: %v: %s", args, err, output)
 	}

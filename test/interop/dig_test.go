@@ -17,7 +17,8 @@ func TestDigGetsAServiceOf500Instances(t *testing.T) {
 	want := map[string][]string{}
 	for i := range 500 {
 		address, port := fmt.Sprintf("127.1.%d.%d", i/250, i%250+1), 9000+i
-		operations = append(operations, fmt.Sprintf(`{"register": {"service": "large", "address": %q, "port": %d}}`, address, port))
+		operations = append(operations,
+			fmt.Sprintf(`{"register": {"service": "large", "address": %q, "port": %d}}`, address, port))
 		want["A"] = append(want["A"], address)
 		want["SRV"] = append(want["SRV"], fmt.Sprintf("%s:%d", address, port))
 	}
@@ -41,8 +42,8 @@ func TestDigGetsAServiceOf500Instances(t *testing.T) {
 	}
 }
 
-// endpoints returns the sorted addresses of a name in the output of dig. Those of SRV records are from the additional section, and
-// have their ports.
+// endpoints returns the sorted addresses of a name in the output of dig. Those of SRV records are from the additional
+// section, and have their ports.
 func endpoints(output, name string) []string {
 	addresses := map[string][]string{}
 	var services [][]string

@@ -43,7 +43,8 @@ func TestHAProxyDropsADeregisteredInstanceWithinTwoSeconds(t *testing.T) {
 		deregister(t, step.deregister)
 		time.Sleep(limit)
 		if got := reached(t, "127.0.0.1:8002"); got != step.want {
-			t.Errorf("%v after the deregistration of %s: requests reached %q, want %q", limit, step.deregister, got, step.want)
+			t.Errorf("%v after the deregistration of %s: requests reached %q, want %q", limit, step.deregister,
+				got, step.want)
 		}
 	}
 }
@@ -69,7 +70,8 @@ func TestUnbound(t *testing.T) {
 
 func TestDnsmasq(t *testing.T) {
 	startDev(t)
-	start(t, "dnsmasq", "--no-daemon", "--port", "8054", "--listen-address", "127.0.0.1", "--bind-interfaces", "--stop-dns-rebind",
+	start(t, "dnsmasq", "--no-daemon", "--port", "8054", "--listen-address", "127.0.0.1", "--bind-interfaces",
+		"--stop-dns-rebind",
 		"--conf-file="+example(t, "dnsmasq.conf"))
 	requireResolverFollows(t, "8054")
 }
@@ -114,7 +116,8 @@ func scraped(t *testing.T, job string) string {
 	}
 	var ids []string
 	for _, target := range targets.Data.ActiveTargets {
-		healthy := target.DiscoveredLabels["__meta_muster_health"] == "healthy" || target.DiscoveredLabels["__meta_consul_health"] == "passing"
+		healthy := target.DiscoveredLabels["__meta_muster_health"] == "healthy" ||
+			target.DiscoveredLabels["__meta_consul_health"] == "passing"
 		if healthy && target.Health == "up" && target.Labels["job"] == job && target.Labels["service"] == "payments" {
 			ids = append(ids, target.Labels["instance"])
 		}
@@ -129,7 +132,8 @@ const (
 	none   = "none"
 )
 
-// requireFollows changes the instances of payments. After each change, it waits until a tool uses exactly the healthy ones.
+// requireFollows changes the instances of payments.
+// After each change, it waits until a tool uses exactly the healthy ones.
 func requireFollows(t *testing.T, used func() string) {
 	t.Helper()
 	failing := startInstance(t, first)
@@ -153,15 +157,16 @@ func requireFollowsRollback(t *testing.T, used func() string) {
 	registerInstance(t, second)
 	await(t, "before the rollout", first+" "+second, used)
 	// The tool reports no calls, so the rollout gives up.
-	rollout := exec.CommandContext(t.Context(), testcluster.Binary(t), "rollout", "payments", second, "--max-wait", "1s", "--addr", devAPI)
+	rollout := exec.CommandContext(t.Context(), testcluster.Binary(t), "rollout", "payments", second, "--max-wait",
+		"1s", "--addr", devAPI)
 	if output, _ := rollout.CombinedOutput(); !strings.Contains(string(output), "rolled back") {
 		t.Fatalf("got %s, want a rollback", output)
 	}
 	await(t, "after the rollback", first, used)
 }
 
-// startInstance starts an instance of payments and registers it. It serves requests even while its check fails and after its
-// deregistration, so a tool can learn of both only from Muster.
+// startInstance starts an instance of payments and registers it. It serves requests even while its check fails and
+// after its deregistration, so a tool can learn of both only from Muster.
 func startInstance(t *testing.T, address string) (failing *atomic.Bool) {
 	t.Helper()
 	failing = new(atomic.Bool)
@@ -185,7 +190,8 @@ func startInstance(t *testing.T, address string) (failing *atomic.Bool) {
 // registerInstance uses the address as the ID and as the version.
 func registerInstance(t *testing.T, address string) {
 	t.Helper()
-	testcluster.Batch(t, devAPI, []string{fmt.Sprintf(`{"register": {"service": "payments", "id": %q, "address": %[1]q, "port": 8080,
+	testcluster.Batch(t, devAPI,
+		[]string{fmt.Sprintf(`{"register": {"service": "payments", "id": %q, "address": %[1]q, "port": 8080,
 		"metadata": {"version": %[1]q},
 		"tags": ["traefik.enable=true", "metrics"], "checks": [{"type": "http", "interval": "1s", "timeout": "1s", "fall": 2}]}}`, address)})
 }

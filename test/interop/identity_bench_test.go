@@ -75,13 +75,17 @@ func BenchmarkMutualTLS(b *testing.B) {
 	s.enforce("payments", "shop")
 	sdk := func(name, service string, options ...mesh.Option) *callPath {
 		c := s.httpClient(s.client("shop", service != "plain"), options...)
-		return &callPath{name: name, call: func() error { return postSecret(c, "http://"+service+"/") }, pids: []int{os.Getpid()}}
+		return &callPath{
+			name: name, call: func() error { return postSecret(c, "http://"+service+"/") }, pids: []int{os.Getpid()},
+		}
 	}
-	if ratio := comparePaths(b, sdk("SDK, open connections, plain", "plain"), sdk("SDK, open connections, mutual TLS", "payments")); ratio > 1.25 {
+	if ratio := comparePaths(b, sdk("SDK, open connections, plain", "plain"),
+		sdk("SDK, open connections, mutual TLS", "payments")); ratio > 1.25 {
 		b.Errorf("mutual TLS needs %.2f times the CPU time, want at most 1.25", ratio)
 	}
 	noReuse := mesh.WithBase(&http.Transport{DisableKeepAlives: true})
-	comparePaths(b, sdk("SDK, a connection for each call, plain", "plain", noReuse), sdk("SDK, a connection for each call, mutual TLS", "payments", noReuse))
+	comparePaths(b, sdk("SDK, a connection for each call, plain", "plain", noReuse),
+		sdk("SDK, a connection for each call, mutual TLS", "payments", noReuse))
 
 	w := workload{"", http.MethodPost, "/", []byte(secret), []byte(secret)}
 	backend := startBackend(b, []workload{w})
@@ -90,13 +94,17 @@ func BenchmarkMutualTLS(b *testing.B) {
 		call := func() error { return c.call(b.Context(), w.method, "backend", w.path, w.body, new(bytes.Buffer)) }
 		return &callPath{name: name, call: call, pids: []int{first.command.Process.Pid, second.command.Process.Pid}}
 	}
-	forward := s.start("backend", fmt.Sprintf("run backend --port %d --identity --forward %s -- sleep 600", testutil.FreePorts(b, 0), backend))
-	plain, secure, outer, inner := testutil.FreeAddress(b), testutil.FreeAddress(b), testutil.FreeAddress(b), testutil.FreeAddress(b)
+	forward := s.start("backend",
+		fmt.Sprintf("run backend --port %d --identity --forward %s -- sleep 600", testutil.FreePorts(b, 0), backend))
+	plain, secure, outer, inner := testutil.FreeAddress(b), testutil.FreeAddress(b), testutil.FreeAddress(b),
+		testutil.FreeAddress(b)
 	comparePaths(b,
 		through("proxy and --forward, plain", plain, s.start("shop", "proxy --listen "+plain), forward),
-		through("proxy and --forward, mutual TLS", secure, s.start("shop", "proxy --identity shop --listen "+secure), forward),
+		through("proxy and --forward, mutual TLS", secure,
+			s.start("shop", "proxy --identity shop --listen "+secure), forward),
 		through("HAProxy for HTTP and HAProxy for TCP, mutual TLS", outer,
-			s.startHAProxy("shop", "mode http\n http-reuse always\n bind "+outer+"\n server s "+inner+" verifyhost backend"),
+			s.startHAProxy("shop",
+				"mode http\n http-reuse always\n bind "+outer+"\n server s "+inner+" verifyhost backend"),
 			s.startHAProxy("backend", "mode tcp\n server s "+backend+"\n bind "+inner)),
 	)
 

@@ -82,14 +82,18 @@ func (s *secureSystem) enforce(service, callers string) {
 
 // start runs muster with the token of an application.
 func (s *secureSystem) start(name, line string, more ...string) *process {
-	env := []string{"MUSTER_ADDR=" + strings.Join(s.URLs(), ","), "MUSTER_CA_FILE=" + s.pki + "/ca.crt", "MUSTER_TOKEN=" + s.token(name)}
+	env := []string{
+		"MUSTER_ADDR=" + strings.Join(s.URLs(), ","), "MUSTER_CA_FILE=" + s.pki + "/ca.crt",
+		"MUSTER_TOKEN=" + s.token(name),
+	}
 	return startProcess(s.t, env, testcluster.Binary(s.t), append(strings.Fields(line), more...)...)
 }
 
 // files returns the directory in which a proxy keeps the files of an identity, and the socket "api".
 func (s *secureSystem) files(name string) (dir string) {
 	dir = s.t.TempDir()
-	s.start(name, fmt.Sprintf("proxy --listen 127.0.0.1:0 --identity %s --identity-dir %s --identity-socket %[2]s/api", name, dir))
+	s.start(name, fmt.Sprintf("proxy --listen 127.0.0.1:0 --identity %s --identity-dir %s --identity-socket %[2]s/api",
+		name, dir))
 	s.await(func() error { _, err := os.Stat(dir + "/api"); return err })
 	return dir
 }
@@ -141,7 +145,8 @@ func (s *secureSystem) serve(name string, protocol registry.CheckType, identity 
 	l, err := net.Listen("tcp", fmt.Sprint(instanceHost, ":", port))
 	must(s.t, err)
 	l = c.Listener(l)
-	httpServer, grpcServer, statuses := &http.Server{Handler: http.HandlerFunc(echo)}, grpc.NewServer(), health.NewServer()
+	httpServer, grpcServer, statuses := &http.Server{Handler: http.HandlerFunc(echo)}, grpc.NewServer(),
+		health.NewServer()
 	statuses.SetServingStatus(secret, healthpb.HealthCheckResponse_SERVING)
 	healthpb.RegisterHealthServer(grpcServer, statuses)
 	if protocol == registry.CheckGRPC {
@@ -151,7 +156,8 @@ func (s *secureSystem) serve(name string, protocol registry.CheckType, identity 
 	}
 	s.t.Cleanup(func() { _ = l.Close() })
 	checks := []registry.Check{{Type: protocol, Interval: registry.Duration(time.Second)}}
-	r, err := c.Register(s.t.Context(), registry.Instance{Service: name, Address: instanceHost, Port: port, Checks: checks})
+	r, err := c.Register(s.t.Context(),
+		registry.Instance{Service: name, Address: instanceHost, Port: port, Checks: checks})
 	must(s.t, err)
 	s.awaitHealthy(name, port)
 	return l.Addr().String(), func() {
@@ -174,7 +180,8 @@ func (s *secureSystem) serveOrders(identity bool) (stop func()) {
 	port := testutil.FreePorts(s.t, 0, 1)
 	defer s.awaitHealthy("orders", port)
 	if identity {
-		return s.runPython("orders", fmt.Sprintf("--port %d --identity --forward 127.0.0.1:%d", port, port+1), "orders.py", "127.0.0.1", fmt.Sprint(port+1))
+		return s.runPython("orders", fmt.Sprintf("--port %d --identity --forward 127.0.0.1:%d", port, port+1),
+			"orders.py", "127.0.0.1", fmt.Sprint(port+1))
 	}
 	return s.runPython("orders", fmt.Sprint("--port ", port), "orders.py", instanceHost, fmt.Sprint(port))
 }
@@ -196,7 +203,8 @@ func (s *secureSystem) grpcCaller(target string, options ...grpc.DialOption) fun
 	must(s.t, err)
 	s.t.Cleanup(func() { _ = conn.Close() })
 	return func() error {
-		_, err := healthpb.NewHealthClient(conn).Check(context.Background(), &healthpb.HealthCheckRequest{Service: secret})
+		_, err := healthpb.NewHealthClient(conn).
+			Check(context.Background(), &healthpb.HealthCheckRequest{Service: secret})
 		return err
 	}
 }
@@ -207,7 +215,8 @@ func (s *secureSystem) callFromGo(identity bool, calls *atomic.Int64) (stop func
 	options, err := grpcresolver.DialOptions(c)
 	must(s.t, err)
 	overHTTP := s.httpClient(c)
-	overGRPC := s.grpcCaller("muster:///ledger", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+	overGRPC := s.grpcCaller("muster:///ledger",
+		append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	repeat := func(call func() error) func(context.Context) {
 		return func(ctx context.Context) {
 			for concurrent.Sleep(ctx, 3*time.Millisecond) {
@@ -220,7 +229,8 @@ func (s *secureSystem) callFromGo(identity bool, calls *atomic.Int64) (stop func
 		}
 	}
 	stopCalls := concurrent.Start(s.t.Context(), repeat(overGRPC),
-		repeat(func() error { return postSecret(overHTTP, "http://payments/") }), repeat(func() error { return postSecret(overHTTP, "http://orders/") }))
+		repeat(func() error { return postSecret(overHTTP, "http://payments/") }),
+		repeat(func() error { return postSecret(overHTTP, "http://orders/") }))
 	s.t.Cleanup(stopCalls)
 	return func() {
 		stopCalls()
@@ -228,7 +238,8 @@ func (s *secureSystem) callFromGo(identity bool, calls *atomic.Int64) (stop func
 	}
 }
 
-// capture counts the packets from and to the instances until it is stopped, and those of them with the secret or with HTTP.
+// capture counts the packets from and to the instances until it is stopped, and those of them with the secret or with
+// HTTP.
 func capture(t *testing.T) (stop func() (packets, readable int)) {
 	const ipv4 = 0x0008 // ETH_P_IP in the byte order of the network
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, ipv4)
@@ -239,7 +250,8 @@ func capture(t *testing.T) (stop func() (packets, readable int)) {
 	reading.Go(func() {
 		for n, err := socket.Read(packet); err == nil; n, err = socket.Read(packet) {
 			if host.Equal(packet[12:16]) || host.Equal(packet[16:20]) {
-				if packets++; bytes.Contains(packet[:n], []byte(secret)) || bytes.Contains(packet[:n], []byte("HTTP/1.")) {
+				if packets++; bytes.Contains(packet[:n], []byte(secret)) ||
+					bytes.Contains(packet[:n], []byte("HTTP/1.")) {
 					readable++
 				}
 			}
@@ -299,7 +311,9 @@ func TestMutualTLSFailsNoCall(t *testing.T) {
 	must(t, s.operator("enforce payments on --force"))
 
 	next := testutil.NewPKI(t)
-	for _, step := range [][]string{{s.pki + "/services.crt", next + "/services.crt"}, {next + "/services.key"}, {next + "/services.crt"}} {
+	for _, step := range [][]string{
+		{s.pki + "/services.crt", next + "/services.crt"}, {next + "/services.key"}, {next + "/services.crt"},
+	} {
 		t.Log("rotation:", filepath.Base(step[0]))
 		testutil.Concatenate(t, filepath.Join(s.pki, filepath.Base(step[0])), step...)
 		must(t, s.operator("tls issue --services --dir "+s.pki))
@@ -319,8 +333,10 @@ func TestMutualTLSFailsNoCall(t *testing.T) {
 
 	packets, readable := stopCapture()
 	fromPython, _ := os.ReadFile(results)
-	t.Logf("%d calls from Go, %d from Python; %d of %d packets are readable", calls.Load(), bytes.Count(fromPython, []byte("\n")), readable, packets)
-	if failed := bytes.ReplaceAll(fromPython, []byte("ok\n"), nil); len(failed) > 0 || len(fromPython) == 0 || readable > 0 || packets == 0 {
+	t.Logf("%d calls from Go, %d from Python; %d of %d packets are readable", calls.Load(),
+		bytes.Count(fromPython, []byte("\n")), readable, packets)
+	if failed := bytes.ReplaceAll(fromPython, []byte("ok\n"), nil); len(failed) > 0 || len(fromPython) == 0 ||
+		readable > 0 || packets == 0 {
 		t.Errorf("want no readable packet, and no failed call from Python: %.1000s", failed)
 	}
 }
@@ -343,14 +359,18 @@ func TestGoSPIFFEAndCurlGetIn(t *testing.T) {
 			t.Errorf("the socket has the mode %s", info.Mode())
 		}
 		to := func(service string) *tls.Config {
-			return tlsconfig.MTLSClientConfig(source, bundles, tlsconfig.AuthorizeID(spiffeid.RequireFromString("spiffe://muster/service/"+service)))
+			return tlsconfig.MTLSClientConfig(source, bundles,
+				tlsconfig.AuthorizeID(spiffeid.RequireFromString("spiffe://muster/service/"+service)))
 		}
-		curl := exec.CommandContext(t.Context(), "curl", "-fsS", "--noproxy", "*", "--cacert", dir+"/ca.crt", "--cert", dir+"/tls.crt",
+		curl := exec.CommandContext(t.Context(), "curl", "-fsS", "--noproxy", "*", "--cacert", dir+"/ca.crt", "--cert",
+			dir+"/tls.crt",
 			"--key", dir+"/tls.key", "--connect-to", "::"+payments, "https://payments.service.muster/")
 		for tool, err := range map[string]error{
-			"go-spiffe":           postSecret(&http.Client{Transport: &http.Transport{TLSClientConfig: to("payments")}}, "https://"+payments),
-			"go-spiffe with gRPC": s.grpcCaller(ledger, grpc.WithTransportCredentials(credentials.NewTLS(to("ledger"))))(),
-			"curl":                curl.Run(),
+			"go-spiffe": postSecret(&http.Client{Transport: &http.Transport{TLSClientConfig: to("payments")}},
+				"https://"+payments),
+			"go-spiffe with gRPC": s.grpcCaller(ledger,
+				grpc.WithTransportCredentials(credentials.NewTLS(to("ledger"))))(),
+			"curl": curl.Run(),
 		} {
 			if (err == nil) != allowed {
 				t.Errorf("%s as %s: got %v, want to get in: %t", tool, name, err, allowed)
@@ -377,7 +397,9 @@ http {
   }
 }`, port, payments))
 	start(t, "nginx", "-p", dir, "-c", dir+"/nginx.conf", "-e", "stderr")
-	must(t, s.operator(fmt.Sprint("register gateway --identity --check-http / --interval 1s --address 127.0.0.1 --port ", port)))
+	must(t,
+		s.operator(fmt.Sprint("register gateway --identity --check-http / --interval 1s --address 127.0.0.1 --port ",
+			port)))
 	s.awaitHealthy("gateway", port)
 	shop := s.httpClient(s.client("shop", true))
 	must(t, postSecret(shop, "http://gateway/"))
@@ -389,7 +411,8 @@ func TestForwardDeliversAllAfterTheApplicationHasExited(t *testing.T) {
 server = socket.create_server(("127.0.0.1", %d))
 while not (conn := server.accept()[0]).recv(1): pass
 conn.sendall(bytes(%d))`
-	s.start("files", fmt.Sprintf("run files --port %d --identity --forward 127.0.0.1:%d -- python3 -c", port, port+1), fmt.Sprintf(script, port+1, size))
+	s.start("files", fmt.Sprintf("run files --port %d --identity --forward 127.0.0.1:%d -- python3 -c", port, port+1),
+		fmt.Sprintf(script, port+1, size))
 	s.awaitHealthy("files", port)
 	dialer, err := mesh.NewDialer(s.client("shop", true))
 	must(t, err)

@@ -76,7 +76,8 @@ func promtool(t *testing.T, input []byte, args ...string) string {
 	return string(output)
 }
 
-// A misspelled metric or label is no error in Prometheus. So each query must also have a result, with the labels of its legend.
+// A misspelled metric or label is no error in Prometheus.
+// So each query must also have a result, with the labels of its legend.
 func TestPrometheusEvaluatesTheDashboardAndTheAlerts(t *testing.T) {
 	startPrometheus(t, startWithTraffic(t, testcluster.Secure))
 	dashboard := readDashboard(t)
@@ -100,7 +101,8 @@ func TestPrometheusEvaluatesTheDashboardAndTheAlerts(t *testing.T) {
 	for _, p := range dashboard.Panels {
 		for _, target := range p.Targets {
 			labels := submatches(`{{(\w+)}}`, target.LegendFormat)
-			labels = slices.DeleteFunc(labels, func(l string) bool { return l == "reason" }) // It is empty while writes succeed.
+			// It is empty while writes succeed.
+			labels = slices.DeleteFunc(labels, func(l string) bool { return l == "reason" })
 			awaitResult(t, variables.Replace(target.Expr), labels...)
 		}
 	}
@@ -121,9 +123,11 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 	cluster := startWithTraffic(t, testcluster.Secure)
 	startPrometheus(t, cluster)
 	testcluster.Batch(t, cluster.Leader().HTTP, []string{
-		`{"register": {"service": "expired", "id": "a", "address": "127.0.0.4", "port": 8080, "lease": {"ttl": "10s"}}}`,
+		`{"register": {"service": "expired", "id": "a", "address": "127.0.0.4", "port": 8080, ` +
+			`"lease": {"ttl": "10s"}}}`,
 		`{"register": {"service": "removed", "id": "a", "address": "127.0.0.4", "port": 8080}}`,
-		`{"register": {"service": "orders", "id": "b", "address": "127.0.0.4", "port": 8080}}`, // Its other instance comes and goes.
+		// Its other instance comes and goes.
+		`{"register": {"service": "orders", "id": "b", "address": "127.0.0.4", "port": 8080}}`,
 	})
 	testcluster.Batch(t, cluster.Leader().HTTP, []string{`{"deregister": {"service": "removed", "id": "a"}}`})
 	checkAlerts := func() error {
@@ -227,7 +231,8 @@ func submatches(pattern, text string) (found []string) {
 // startPrometheus starts a Prometheus that has the alerts, and scrapes a secure cluster and the proxy.
 func startPrometheus(t *testing.T, cluster *testcluster.Processes) {
 	t.Helper()
-	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus", auth.Permissions{Metrics: true, Read: auth.Patterns{"*"}})
+	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus",
+		auth.Permissions{Metrics: true, Read: auth.Patterns{"*"}})
 	alerts, err := filepath.Abs(alertsFile)
 	must(t, err)
 	config := filepath.Join(t.TempDir(), "prometheus.yml")
@@ -263,7 +268,8 @@ func query(t *testing.T, expression string) ([]sample, error) {
 		Status, Error string
 		Data          struct{ Result []sample }
 	}
-	response, err := testcluster.Get(t.Context(), "http://"+prometheusAddr+"/api/v1/query?query="+url.QueryEscape(expression))
+	response, err := testcluster.Get(t.Context(),
+		"http://"+prometheusAddr+"/api/v1/query?query="+url.QueryEscape(expression))
 	if err == nil {
 		err = response.Decode(&result)
 	}
@@ -288,8 +294,8 @@ func awaitResult(t *testing.T, expression string, labels ...string) {
 	})
 }
 
-// startWithTraffic starts three nodes and a proxy, and calls them until the test ends. It returns after an election and a first call of
-// each kind, because some series exist only from then on.
+// startWithTraffic starts three nodes and a proxy, and calls them until the test ends. It returns after an election and
+// a first call of each kind, because some series exist only from then on.
 func startWithTraffic(t *testing.T, flags ...string) *testcluster.Processes {
 	t.Helper()
 	cluster := testcluster.StartProcesses(t, 3, append(flags, testcluster.StableLeader)...)
@@ -308,7 +314,8 @@ func startWithTraffic(t *testing.T, flags ...string) *testcluster.Processes {
 	testcluster.Batch(t, former.HTTP, []string{
 		`{"register": {"service": "payments", "id": "a", "address": "` + first + `", "port": 8080,
 			"checks": [{"type": "http", "interval": "1s", "timeout": "1s"}]}}`,
-		`{"register": {"service": "broken", "id": "a", "address": "` + second + `", "port": 8080}}`, // refuses connections
+		// refuses connections
+		`{"register": {"service": "broken", "id": "a", "address": "` + second + `", "port": 8080}}`,
 	})
 
 	proxy := []string{"proxy", "--addr", former.HTTP, "--listen", proxyAddr, "--tcp", proxyTCPAddr + "=payments"}
@@ -332,15 +339,20 @@ func sendTraffic(ctx context.Context, nodes []string) error {
 	var errs []error
 	for _, node := range nodes {
 		for _, call := range [][3]string{
-			{http.MethodPut, "/v1/services/orders/instances/a", `{"address": "127.0.0.4", "port": 8080, "lease": {"ttl": "30s"}}`},
+			{
+				http.MethodPut, "/v1/services/orders/instances/a",
+				`{"address": "127.0.0.4", "port": 8080, "lease": {"ttl": "30s"}}`,
+			},
 			{http.MethodPost, "/v1/services/orders/instances/a/heartbeat"},
 			{http.MethodDelete, "/v1/services/orders/instances/a"},
 			{http.MethodGet, "/v1/services/payments"},
 			{http.MethodGet, "/v1/health/service/payments"},
 			{http.MethodGet, "/v1/cluster/snapshot"},
 		} {
-			if response, err := testcluster.Do(ctx, call[0], node+call[1], call[2]); err != nil || response.Status >= 300 {
-				errs = append(errs, err, fmt.Errorf("%s %s: status %d, want success: %s", call[0], call[1], response.Status, response.Body))
+			if response, err := testcluster.Do(ctx, call[0], node+call[1], call[2]); err != nil ||
+				response.Status >= 300 {
+				errs = append(errs, err,
+					fmt.Errorf("%s %s: status %d, want success: %s", call[0], call[1], response.Status, response.Body))
 			}
 		}
 		watching, cancel := context.WithTimeout(ctx, 100*time.Millisecond) // This also limits the rate of the calls.

@@ -32,8 +32,9 @@ func TestPolyglotLosesNoCallDuringRestartsAndFailover(t *testing.T) {
 	defer calls.stop()
 	calls.awaitServedBy(old...)
 
-	// The seed decides which restart coincides with the failover, and how far its drain has come. At least one restart comes
-	// before it, and one after it. From the failover on, each drain takes its full 3 s, because the killed node does not confirm it.
+	// The seed decides which restart coincides with the failover, and how far its drain has come. At least one restart
+	// comes before it, and one after it. From the failover on, each drain takes its full 3 s, because the killed node
+	// does not confirm it.
 	random := testutil.NewRand(t)
 	failover, delay := 1+random.IntN(2), 100*time.Microsecond<<random.IntN(8)
 	var replacements []*instance
@@ -86,7 +87,8 @@ func TestPolyglotOrderIsOneTrace(t *testing.T) {
 		}
 		parent = s.ID
 		if s.Kind == "client" {
-			got = append(got, fmt.Sprintf("%s calls %s:%s", s.Service, s.Attributes["server.address"], s.Attributes["network.peer.port"]))
+			got = append(got, fmt.Sprintf("%s calls %s:%s", s.Service, s.Attributes["server.address"],
+				s.Attributes["network.peer.port"]))
 		} else {
 			got = append(got, s.Service)
 		}
@@ -150,7 +152,8 @@ func (p *polyglot) awaitRegistered(instances ...*instance) {
 func order(ctx context.Context, c caller, count int) ([]string, error) {
 	const priceOfTea = 3
 	var body bytes.Buffer
-	if err := c.call(ctx, http.MethodPost, "orders", "/orders", fmt.Appendf(nil, `{"item": "tea", "count": %d}`, count), &body); err != nil {
+	if err := c.call(ctx, http.MethodPost, "orders", "/orders", fmt.Appendf(nil, `{"item": "tea", "count": %d}`, count),
+		&body); err != nil {
 		return nil, err
 	}
 	var response struct {

@@ -25,8 +25,9 @@ import (
 const (
 	benchConnections = 32
 	benchRounds      = 60
-	benchSample      = 100 * time.Millisecond // of one proxy with one workload; the speed of a shared machine changes within seconds
-	maxProxyMemory   = 24                     // MiB that are not shared with other processes
+	// of one proxy with one workload; the speed of a shared machine changes within seconds
+	benchSample    = 100 * time.Millisecond
+	maxProxyMemory = 24 // MiB that are not shared with other processes
 )
 
 // workload is a call of the service backend, and the response that it must get.
@@ -44,9 +45,9 @@ type contender struct {
 	peak float64            // the largest private memory after a sample, in MiB
 }
 
-// BenchmarkProxy compares the CPU time and the memory of muster proxy with those of Traefik and HAProxy. The proxies alternate,
-// so that a change of the machine's speed affects all of them. Run it with -benchtime 1x. The variable BASELINE can name
-// another build of muster to compare with.
+// BenchmarkProxy compares the CPU time and the memory of muster proxy with those of Traefik and HAProxy. The proxies
+// alternate, so that a change of the machine's speed affects all of them. Run it with -benchtime 1x. The variable
+// BASELINE can name another build of muster to compare with.
 func BenchmarkProxy(b *testing.B) {
 	kib := bytes.Repeat([]byte("0123456789abcdef"), 64)
 	workloads := []workload{
@@ -109,7 +110,8 @@ func BenchmarkProxy(b *testing.B) {
 }
 
 func printComparison(b *testing.B, workloads []workload, all []*contender, traefik *contender) {
-	fmt.Printf("\nCPU time for a call with %d connections, and its ratio to Traefik's: means of %d rounds\n\n", benchConnections, benchRounds)
+	fmt.Printf("\nCPU time for a call with %d connections, and its ratio to Traefik's: means of %d rounds\n\n",
+		benchConnections, benchRounds)
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
 	for _, w := range workloads {
 		fmt.Fprintf(table, "\t%s", w.name)
@@ -154,7 +156,8 @@ func (c *contender) measure(b *testing.B, w workload) float64 {
 func (c *contender) check(b *testing.B, w workload, response *bytes.Buffer) error {
 	err := c.call(b.Context(), w.method, "backend", w.path, w.body, response)
 	if err == nil && !bytes.Equal(response.Bytes(), w.response) {
-		err = fmt.Errorf("got %d bytes %.40q, want %d bytes %.40q", response.Len(), response, len(w.response), w.response)
+		err = fmt.Errorf("got %d bytes %.40q, want %d bytes %.40q", response.Len(), response,
+			len(w.response), w.response)
 	}
 	return err
 }
@@ -165,7 +168,8 @@ func (c *contender) ratio(other *contender, w workload) float64 {
 
 func (c *contender) cpuTime(b *testing.B) time.Duration { return cpuTimeOf(b, c.command.Process.Pid) }
 
-// cpuTimeOf returns the user and system time of all threads. It reads the clock of clock_getcpuclockid(3); /proc has steps of 10 ms.
+// cpuTimeOf returns the user and system time of all threads.
+// It reads the clock of clock_getcpuclockid(3); /proc has steps of 10 ms.
 func cpuTimeOf(b *testing.B, pid int) time.Duration {
 	var t unix.Timespec
 	must(b, unix.ClockGettime(int32(^pid<<3|2), &t))
@@ -206,12 +210,14 @@ func startRegistryWith(b *testing.B, backends []string) (nodes []string) {
 	nodes = testcluster.StartProcesses(b, 1).URLs()
 	for _, backend := range backends {
 		host, port, _ := strings.Cut(backend, ":")
-		testcluster.Batch(b, nodes[0], []string{fmt.Sprintf(`{"register": {"service": "backend", "address": %q, "port": %s}}`, host, port)})
+		testcluster.Batch(b, nodes[0],
+			[]string{fmt.Sprintf(`{"register": {"service": "backend", "address": %q, "port": %s}}`, host, port)})
 	}
 	return nodes
 }
 
-// startTraefikWith starts Traefik without access logs, metrics and traces. It keeps 200 idle connections to each backend by default.
+// startTraefikWith starts Traefik without access logs, metrics and traces.
+// It keeps 200 idle connections to each backend by default.
 func startTraefikWith(b *testing.B, backends []string) (p *process, address string) {
 	address, config := testutil.FreeAddress(b), filepath.Join(b.TempDir(), "routes.yml")
 	testutil.WriteFile(b, config, fmt.Sprintf(`
@@ -227,7 +233,8 @@ http:
 		"--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"), address
 }
 
-// startHAProxyWith starts HAProxy as one process without logs. Without maxconn, it sizes its tables by the limit of open files.
+// startHAProxyWith starts HAProxy as one process without logs.
+// Without maxconn, it sizes its tables by the limit of open files.
 func startHAProxyWith(b *testing.B, backends []string) (p *process, address string) {
 	address, config := testutil.FreeAddress(b), filepath.Join(b.TempDir(), "haproxy.cfg")
 	testutil.WriteFile(b, config, fmt.Sprintf(`

@@ -36,7 +36,9 @@ type caller struct {
 }
 
 func newCaller(t testing.TB, proxy string, connections int) caller {
-	transport := &http.Transport{MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections, DisableCompression: true}
+	transport := &http.Transport{
+		MaxConnsPerHost: connections, MaxIdleConnsPerHost: connections, DisableCompression: true,
+	}
 	t.Cleanup(transport.CloseIdleConnections)
 	return caller{&http.Client{Transport: transport, Timeout: timeout}, proxy}
 }

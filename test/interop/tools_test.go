@@ -32,8 +32,8 @@ func requireTool(t testing.TB, tool string) {
 	}
 }
 
-// command returns a command that is killed with all its children when the test ends. The tool does not see itself as root,
-// so it does not try to change its user.
+// command returns a command that is killed with all its children when the test ends. The tool does not see itself as
+// root, so it does not try to change its user.
 func command(t *testing.T, tool string, args ...string) *exec.Cmd {
 	t.Helper()
 	requireTool(t, tool)
@@ -60,15 +60,16 @@ func start(t *testing.T, tool string, args ...string) {
 	})
 }
 
-// process is a running tool that a test can signal and measure. That is not possible with [start], whose child process is unshare.
+// process is a running tool that a test can signal and measure.
+// That is not possible with [start], whose child process is unshare.
 type process struct {
 	t       testing.TB
 	command *exec.Cmd
 	exited  chan struct{}
 }
 
-// startProcess is like [start], with more environment variables. The tool is the first process of a PID namespace, so its
-// children end with it.
+// startProcess is like [start], with more environment variables.
+// The tool is the first process of a PID namespace, so its children end with it.
 func startProcess(t testing.TB, env []string, tool string, args ...string) *process {
 	t.Helper()
 	requireTool(t, tool)

@@ -104,7 +104,8 @@ func TestKilledInstanceFailsOnlySentPOSTs(t *testing.T) {
 		handled += e.instances.handled[call.payment]
 	}
 	e.instances.requireHandledOnce(l)
-	t.Logf("%d instances killed: %s; all failed calls are POSTs to killed instances, which had started to handle %d of them",
+	t.Logf("%d instances killed: %s; all failed calls are POSTs to killed instances, "+
+		"which had started to handle %d of them",
 		e.n, l, handled)
 }
 
@@ -125,8 +126,8 @@ func BenchmarkRecoveryOfHeartbeats(b *testing.B) {
 	}
 }
 
-// callDuringOutages kills the leader of the registry, and later all nodes. No call may fail. It returns how long the heartbeats
-// took to resume, and the most requests that the registry received in one second.
+// callDuringOutages kills the leader of the registry, and later all nodes. No call may fail. It returns how long the
+// heartbeats took to resume, and the most requests that the registry received in one second.
 func (e environment) callDuringOutages(t testing.TB) (time.Duration, int) {
 	stopCounting := countRequests(t, e.cluster.URLs())
 	l := e.startLoad(t)

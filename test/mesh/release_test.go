@@ -41,7 +41,8 @@ func (e environment) split(t *testing.T, share string) {
 // startCanary starts two instances of version 2. The others have no version.
 func (e environment) startCanary(b fakeservice.Behavior) []*fakeservice.Instance {
 	b.Version = "2"
-	e.instances.config.Behavior, e.instances.config.Registration.TTL = b, time.Minute // A killed canary stays in discovery.
+	// A killed canary stays in discovery.
+	e.instances.config.Behavior, e.instances.config.Registration.TTL = b, time.Minute
 	canary := []*fakeservice.Instance{e.instances.start(), e.instances.start()}
 	e.instances.running = append(e.instances.running, canary...)
 	return canary
@@ -211,7 +212,7 @@ func (e environment) rollOut(t *testing.T, b fakeservice.Behavior, python, killL
 	if b == good {
 		status, version = 0, "2"
 	}
-	if got := rollout.ProcessState.ExitCode(); got != status || b.FailedShare == 0 && failed > 0 {
+	if got := rollout.ProcessState.ExitCode(); got != status || (b.FailedShare == 0 && failed > 0) {
 		t.Errorf("got the status %d and %d failed calls, want the status %d", got, failed, status)
 	}
 	if got := e.startLoad(t).versions(200); got[version] != 200 {

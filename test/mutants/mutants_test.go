@@ -23,8 +23,8 @@ const (
 	testTimeout = 3 * time.Minute // A mutant must be found in this time.
 )
 
-// Each change must match the source and compile, and the tests must exist. So a rename or a move that breaks a mutant fails here,
-// and not only in the long run.
+// Each change must match the source and compile, and the tests must exist. So a rename or a move that breaks a mutant
+// fails here, and not only in the long run.
 func TestMutantsMatchSource(t *testing.T) {
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
@@ -36,7 +36,8 @@ func TestMutantsMatchSource(t *testing.T) {
 					args = []string{"test", "-c", "-vet=off", "-o", os.DevNull}
 				}
 				build := exec.CommandContext(t.Context(), "go", args...)
-				build.Dir, build.Env = filepath.Join(root, filepath.Dir(change.File)), append(os.Environ(), overlayVariable(overlay))
+				build.Dir, build.Env = filepath.Join(root, filepath.Dir(change.File)),
+					append(os.Environ(), overlayVariable(overlay))
 				if output, err := build.CombinedOutput(); err != nil {
 					t.Fatalf("the mutant %q does not compile: %v\n%s", m.bug, err, output)
 				}
@@ -72,10 +73,12 @@ func TestMutantsAreFound(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			overlay := patch.WriteOverlay(t, root, m.changes)
 			for _, test := range m.tests {
-				if all && test.search == 0 { // A search that finds nothing takes long; scripts/long.sh simulate does that.
+				// A search that finds nothing takes long; scripts/long.sh simulate does that.
+				if all && test.search == 0 {
 					r := test.run(t.Context(), "", testTimeout)
 					if r.outcome == skipped {
-						testutil.SkipUnavailable(t, "this machine can't run %s in %s:\n%s", test.name, test.dir, r.output)
+						testutil.SkipUnavailable(t, "this machine can't run %s in %s:\n%s", test.name,
+							test.dir, r.output)
 					}
 					if r.outcome != passed {
 						t.Fatalf("%s in %s %s without the mutant:\n%s", test.name, test.dir, r.outcome, r.output)
@@ -105,7 +108,7 @@ func TestStaleReads(t *testing.T) {
 			r := test.run(t.Context(), patch.WriteOverlay(t, root, m.changes), 3*time.Hour)
 			t.Log(r.output)
 			// With VerifyLeader, stale reads are so rare that some hundred trials may find none.
-			if r.outcome == broken || r.outcome == passed && m.name == leaderByState.name {
+			if r.outcome == broken || (r.outcome == passed && m.name == leaderByState.name) {
 				t.Errorf("%s: the test %s, want that it finds stale reads", m.bug, r.outcome)
 			}
 		})
@@ -129,7 +132,8 @@ type result struct {
 
 var testEnd = regexp.MustCompile(`(?m)^--- (PASS|FAIL|SKIP): (\w+) \((.*)\)$`)
 
-// run runs the test in a process of its own. The overlay can be empty. It also applies to binaries that the test builds.
+// run runs the test in a process of its own. The overlay can be empty.
+// It also applies to binaries that the test builds.
 func (p productTest) run(ctx context.Context, overlay string, timeout time.Duration) result {
 	ctx, cancel := context.WithTimeout(ctx, timeout+time.Minute) // for the build
 	defer cancel()

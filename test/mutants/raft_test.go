@@ -48,18 +48,26 @@ var raftMutants = []mutant{
 	},
 	{
 		name: "m18", bug: "a leader whose disk hangs stays the leader",
-		changes: []patch.SourceChange{{File: "cluster/member.go", Old: "ctx, m.failStalled", New: "ctx, func(error) {}"}},
-		tests:   []productTest{simulationFinds("a healthy majority takes no writes")},
+		changes: []patch.SourceChange{
+			{File: "cluster/member.go", Old: "ctx, m.failStalled", New: "ctx, func(error) {}"},
+		},
+		tests: []productTest{simulationFinds("a healthy majority takes no writes")},
 	},
 	{
 		name: "m19", bug: "uncommitted entries stay in the log below a snapshot from the leader",
-		changes: []patch.SourceChange{inWorkaround("installed_snapshot.go", "return m.log.DeleteRange(first, end)", "_ = first; return nil")},
-		tests:   []productTest{workaroundTest("TestSnapshotReplacesUncommittedEntries"), simulationFinds("never committed")},
+		changes: []patch.SourceChange{
+			inWorkaround("installed_snapshot.go", "return m.log.DeleteRange(first, end)", "_ = first; return nil"),
+		},
+		tests: []productTest{
+			workaroundTest("TestSnapshotReplacesUncommittedEntries"), simulationFinds("never committed"),
+		},
 	},
 	{
 		name: "m20", bug: "a follower refuses entries that follow its snapshot",
-		changes: []patch.SourceChange{inWorkaround("transport.go", "skipCommitted(request, t.raft.AppliedIndex())", "")},
-		tests:   []productTest{workaroundTest("TestEntriesAfterASnapshotCanBeSentAgain"), simulationFinds("")},
+		changes: []patch.SourceChange{
+			inWorkaround("transport.go", "skipCommitted(request, t.raft.AppliedIndex())", ""),
+		},
+		tests: []productTest{workaroundTest("TestEntriesAfterASnapshotCanBeSentAgain"), simulationFinds("")},
 	},
 	{
 		name: "m21", bug: "a late snapshot replaces a newer state",
@@ -67,7 +75,8 @@ var raftMutants = []mutant{
 		tests:   []productTest{workaroundTest("TestLateSnapshotDoesNotReplaceANewerState")},
 	},
 	{
-		name: "m22", bug: "the leadership is transferred by hashicorp/raft, which blocks a later leadership after two failures",
+		name: "m22",
+		bug:  "the leadership is transferred by hashicorp/raft, which blocks a later leadership after two failures",
 		changes: []patch.SourceChange{{
 			File: "cluster/consensus/transfer.go",
 			Old:  "n.transport.TransferLeadership(ctx, n.rpcHeader(), s)",
@@ -77,8 +86,10 @@ var raftMutants = []mutant{
 	},
 	{
 		name: "m23", bug: "Raft's main loop reads a snapshot from the network",
-		changes: []patch.SourceChange{inWorkaround("transport.go", "t.running.Go(func() { t.receiveSnapshot(rpc, request) })\n\t\treturn", "")},
-		tests:   []productTest{workaroundTest("TestNodeVotesWhileItReceivesASnapshot")},
+		changes: []patch.SourceChange{
+			inWorkaround("transport.go", "t.running.Go(func() { t.receiveSnapshot(rpc, request) })\n\t\treturn", ""),
+		},
+		tests: []productTest{workaroundTest("TestNodeVotesWhileItReceivesASnapshot")},
 	},
 	{
 		name: "m24", bug: "the pause before the next entries for a node grows to 10 s",
@@ -120,9 +131,13 @@ var raftMutants = []mutant{
 		tests:   []productTest{workaroundTest("TestOwnSnapshotDoesNotReplaceANewerOneFromTheLeader")},
 	},
 	{
-		name: "m31", bug: "a former leader sends heartbeats, and entries that it has read after the next leader has changed its log",
+		name: "m31",
+		bug: "a former leader sends heartbeats, and entries that it has read after the next leader has " +
+			"changed its log",
 		changes: []patch.SourceChange{inWorkaround("retry.go", "if !t.leads(request.Term) {", "if false {")},
-		tests:   []productTest{workaroundTest("TestFormerLeaderSendsNoEntries"), workaroundTest("TestFormerLeaderSendsNoHeartbeats")},
+		tests: []productTest{
+			workaroundTest("TestFormerLeaderSendsNoEntries"), workaroundTest("TestFormerLeaderSendsNoHeartbeats"),
+		},
 	},
 	{
 		name: "m32", bug: "a candidate whose votes arrive late keeps all other nodes from becoming candidates",
@@ -130,15 +145,19 @@ var raftMutants = []mutant{
 		tests:   []productTest{workaroundTest("TestCandidateWhoseVotesArriveLateLetsOthersTry")},
 	},
 	{
-		name: "m34", bug: "at its start, a node replays uncommitted entries that a snapshot from the leader has replaced",
+		name: "m34",
+		bug:  "at its start, a node replays uncommitted entries that a snapshot from the leader has replaced",
 		changes: []patch.SourceChange{{
-			File: "cluster/consensus/replay.go", Old: "DeleteReplacedLog(storage.Log(), ", New: "DeleteReplacedLog(raft.NewInmemStore(), ",
+			File: "cluster/consensus/replay.go", Old: "DeleteReplacedLog(storage.Log(), ",
+			New: "DeleteReplacedLog(raft.NewInmemStore(), ",
 		}},
 		tests: []productTest{{dir: "cluster/consensus", name: "TestStartAppliesOnlyCommittedEntries"}},
 	},
 	{
 		name: "m35", bug: "at its start, a node skips its snapshot although the log has a gap after the checkpoint",
-		changes: []patch.SourceChange{{File: "cluster/consensus/replay.go", Old: "return false, nil", New: "return true, nil"}},
-		tests:   []productTest{{dir: "cluster/consensus", name: "TestStartAppliesOnlyCommittedEntries"}},
+		changes: []patch.SourceChange{
+			{File: "cluster/consensus/replay.go", Old: "return false, nil", New: "return true, nil"},
+		},
+		tests: []productTest{{dir: "cluster/consensus", name: "TestStartAppliesOnlyCommittedEntries"}},
 	},
 }

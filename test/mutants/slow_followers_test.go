@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/test/patch"
 )
 
-// slowFollowers makes followers apply entries 50 to 250 ms after the leader has appended them. That is not a bug: it also
-// happens on a busy machine, but too rarely to find the tests that can't handle it.
+// slowFollowers makes followers apply entries 50 to 250 ms after the leader has appended them. That is not a bug: it
+// also happens on a busy machine, but too rarely to find the tests that can't handle it.
 var slowFollowers = []patch.SourceChange{
 	{File: "cluster/member.go",
 		Old: "m.Node = consensus.New(", New: "c.Raft.Machine = slowMachine{c.Raft.Machine, m}; m.Node = consensus.New(",
@@ -50,7 +50,8 @@ func TestOtherTestsPassWithSlowFollowers(t *testing.T) {
 		t.Skip("NOT RUN: run scripts/long.sh slow-followers")
 	}
 	for _, module := range []string{".", "test"} {
-		command := exec.CommandContext(t.Context(), "sh", "-c", "go test -count=1 -vet=off $(go list ./... | grep -v /mutants)")
+		command := exec.CommandContext(t.Context(), "sh", "-c",
+			"go test -count=1 -vet=off $(go list ./... | grep -v /mutants)")
 		command.Dir = filepath.Join(root, module)
 		command.Env = append(os.Environ(), overlayVariable(overlay))
 		command.Stdout, command.Stderr = t.Output(), t.Output()

@@ -75,7 +75,8 @@ func (c client) send(status int, line, body string, headers ...string) (*http.Re
 		request.Header.Set(pair[0], pair[1])
 	}
 	if err := c.document.checkRequest(op, variables, request, body); (err != nil) != (status == 400) {
-		c.t.Errorf("the request %s %s expects the status %d, and its validation has the error %v", line, body, status, err)
+		c.t.Errorf("the request %s %s expects the status %d, and its validation has the error %v", line, body,
+			status, err)
 	}
 	response, err := c.http.Do(request)
 	if err != nil {

@@ -16,8 +16,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// document validates requests and responses, and records which responses it has seen. It is stricter than OpenAPI: it refuses fields,
-// parameters and headers that are not documented. The document itself allows further fields, so that later versions can add some.
+// document validates requests and responses, and records which responses it has seen. It is stricter than OpenAPI: it
+// refuses fields, parameters and headers that are not documented. The document itself allows further fields, so that
+// later versions can add some.
 type document struct {
 	root     element
 	compiler *jsonschema.Compiler
@@ -41,7 +42,8 @@ func newDocument(t *testing.T, text []byte) *document {
 	return d
 }
 
-// refuseUnknownFields closes every schema of a whole value. The parts of an allOf stay open, because each has only some of the fields.
+// refuseUnknownFields closes every schema of a whole value.
+// The parts of an allOf stay open, because each has only some of the fields.
 func refuseUnknownFields(value any) {
 	if list, ok := value.([]any); ok {
 		for _, item := range list {
@@ -53,7 +55,8 @@ func refuseUnknownFields(value any) {
 		refuseUnknownFields(child)
 	}
 	properties, _ := object["properties"].(map[string]any)
-	for _, child := range slices.AppendSeq([]any{object["schema"], object["items"], object["additionalProperties"]}, maps.Values(properties)) {
+	for _, child := range slices.AppendSeq([]any{object["schema"], object["items"], object["additionalProperties"]},
+		maps.Values(properties)) {
 		if schema, ok := child.(map[string]any); ok {
 			schema["unevaluatedProperties"] = false
 		}
@@ -228,7 +231,8 @@ var standardHeaders = []string{
 func (d *document) checkHeaders(op operation, r *http.Response) (element, error) {
 	status := strconv.Itoa(r.StatusCode)
 	// The default stands for the errors of all operations. A client must learn about the others from the operation.
-	if op.get("responses").get(status).value == nil && r.StatusCode >= 400 && r.StatusCode != 404 && r.StatusCode != 412 {
+	if op.get("responses").get(status).value == nil && r.StatusCode >= 400 && r.StatusCode != 404 &&
+		r.StatusCode != 412 {
 		status = "default"
 	}
 	response := op.get("responses").get(status)

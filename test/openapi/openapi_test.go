@@ -50,7 +50,8 @@ func (c client) tryPolicies() {
 	c.call(200, "PUT "+path, "{}")
 	c.call(412, "DELETE "+path, "", "If-Match", `"1"`)
 	c.call(200, "DELETE "+path+"?drain=10ms", "")
-	c.call(200, "PUT "+path+"?drain=10ms", `{"split": {"2.4": 0.5}, "sticky": {"header": "X-User"}, "pin_header": "Pin", "timeout": "5s",
+	c.call(200, "PUT "+path+"?drain=10ms",
+		`{"split": {"2.4": 0.5}, "sticky": {"header": "X-User"}, "pin_header": "Pin", "timeout": "5s",
 		"retries": 0, "routes": [{"prefix": "/a", "idempotent": true, "try_timeout": "1s"}]}`)
 	c.call(200, "GET "+path, "")
 	c.call(200, "GET /v1/policies", "")
@@ -59,7 +60,8 @@ func (c client) tryPolicies() {
 	c.call(200, "GET "+path+"/tries?policy=7", "")
 }
 
-// connectThroughPrefix puts a proxy with a path prefix in front of a node. The client finds its base URL in the document.
+// connectThroughPrefix puts a proxy with a path prefix in front of a node.
+// The client finds its base URL in the document.
 func connectThroughPrefix(t *testing.T, node string) client {
 	target, _ := url.Parse(node)
 	proxy := httptest.NewServer(http.StripPrefix("/muster", httputil.NewSingleHostReverseProxy(target)))
@@ -138,10 +140,12 @@ func (c client) tryBatches() {
 		{"deregister": {"service": "payments", "id": "p2"}},
 		{"health": {"service": "payments", "id": "p1", "status": "healthy", "registration_id": "own"}}]}`)
 	c.call(404, "POST /v1/batch", `{"operations": [{"deregister": {"service": "payments", "id": "unknown"}}]}`)
-	c.call(409, "POST /v1/batch", `{"operations": [{"deregister": {"service": "payments", "id": "p1", "registration_id": "other"}}]}`)
+	c.call(409, "POST /v1/batch",
+		`{"operations": [{"deregister": {"service": "payments", "id": "p1", "registration_id": "other"}}]}`)
 	c.call(400, "POST /v1/batch", `{"operations": [{}]}`)
 
-	c.call(200, "POST /v1/heartbeats", `{"instances": [{"service": "team/orders", "id": "127.0.0.2:1", "digest": "7a3e"},
+	c.call(200, "POST /v1/heartbeats",
+		`{"instances": [{"service": "team/orders", "id": "127.0.0.2:1", "digest": "7a3e"},
 		{"service": "payments", "id": "unknown"}, {"service": "payments", "id": "p1", "registration_id": "other"}]}`)
 	c.call(200, "POST /v1/heartbeats", `{"calls": [
 		{"from": "web", "to": "payments", "period": "5m", "count": 750, "failed": 15, "latencies": [{"up_to": "50ms", "count": 700}]}]}`)
@@ -149,7 +153,8 @@ func (c client) tryBatches() {
 
 func (c client) tryReads() {
 	response, err := testcluster.Do(c.t.Context(), "PUT", c.base+"/v1/catalog/register",
-		`{"Node": "h1", "Address": "127.0.0.4", "Service": {"Service": "payments"}, "Check": {"Name": "disk", "Status": "critical"}}`)
+		`{"Node": "h1", "Address": "127.0.0.4", "Service": {"Service": "payments"}, "Check": {"Name": "disk", `+
+			`"Status": "critical"}}`)
 	if err != nil || response.Status != 200 {
 		c.t.Fatalf("the registration with Consul's API: %d %s %v", response.Status, response.Body, err)
 	}
@@ -177,7 +182,8 @@ func (c client) tryReads() {
 		c.call(404, "GET "+path, "")
 	}
 	for _, path := range []string{
-		"/v1/calls", "/v1/calls?service=payments", "/v1/calls/series?service=payments&service=web", "/v1/me", "/v1/tokens",
+		"/v1/calls", "/v1/calls?service=payments", "/v1/calls/series?service=payments&service=web", "/v1/me",
+		"/v1/tokens",
 		"/healthz", "/readyz", "/metrics", "/metrics/services", "/v1/openapi.yaml",
 	} {
 		c.call(200, "GET "+path, "")
@@ -238,7 +244,8 @@ func (c client) tryCluster(next, removed string) {
 func (c client) trySecureNode() {
 	pki := testutil.NewPKI(c.t)
 	node, err := server.Start(c.t.Context(), server.Config{
-		ID: "n1", DataDir: c.t.TempDir(), TLSDir: filepath.Join(pki, "n1"), BootstrapExpect: 3, Join: []string{testutil.FreeAddress(c.t)},
+		ID: "n1", DataDir: c.t.TempDir(), TLSDir: filepath.Join(pki, "n1"), BootstrapExpect: 3,
+		Join:     []string{testutil.FreeAddress(c.t)},
 		HTTPAddr: "127.0.0.1:0", PeerAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
 	})
 	if err != nil {
@@ -250,7 +257,9 @@ func (c client) trySecureNode() {
 	if err := errors.Join(err, pairErr); err != nil {
 		c.t.Fatal(err)
 	}
-	anonymous := client{c.t, c.document, node.URL(), &http.Client{Transport: &http.Transport{TLSClientConfig: config.Clone()}}}
+	anonymous := client{
+		c.t, c.document, node.URL(), &http.Client{Transport: &http.Transport{TLSClientConfig: config.Clone()}},
+	}
 	config.Certificates = []tls.Certificate{*pair.Get()}
 	operator := client{c.t, c.document, node.URL(), &http.Client{Transport: &http.Transport{TLSClientConfig: config}}}
 
@@ -271,7 +280,8 @@ func (c client) trySecureNode() {
 	anonymous.call(200, "GET /v1/me", "", bearer...)
 	anonymous.call(201, "PUT "+p1, minimal, bearer...)
 	anonymous.call(200, "GET "+p1+"/history", "", bearer...)
-	anonymous.call(403, "POST /v1/batch", `{"operations": [{"deregister": {"service": "orders", "id": "o1"}}]}`, bearer...)
+	anonymous.call(403, "POST /v1/batch",
+		`{"operations": [{"deregister": {"service": "orders", "id": "o1"}}]}`, bearer...)
 	operator.call(200, "GET /v1/tokens", "")
 	operator.tryIdentity()
 	backup := operator.call(200, "GET /v1/cluster/snapshot", "").body
@@ -288,7 +298,8 @@ func (c client) tryIdentity() {
 	c.call(200, "POST /v1/certificates", fmt.Sprintf(`{"service": "shop", "csr": %q}`, request.CSR))
 	c.call(200, "PUT "+p1, `{"address": "127.0.0.1", "port": 80, "identity": true}`)
 	c.call(200, "PUT /v1/policies/payments", `{"access": {"allow": ["shop"], "enforce": true}}`)
-	c.call(200, "POST /v1/heartbeats", `{"listener": {"service": "payments", "id": "p1", "period": "1h", "callers": [{"name": "shop", "age": "1s"}]},
+	c.call(200, "POST /v1/heartbeats",
+		`{"listener": {"service": "payments", "id": "p1", "period": "1h", "callers": [{"name": "shop", "age": "1s"}]},
 		"calls": [{"from": "shop", "to": "payments", "period": "5s", "count": 1, "identity": "shop", "encrypted": true}]}`)
 	c.call(200, "GET /v1/services/payments/access", "")
 	c.call(200, "GET /v1/calls", "")

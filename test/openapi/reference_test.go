@@ -43,7 +43,8 @@ func TestReferenceIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := gocmp.Diff(string(got), want); diff != "" {
-		t.Errorf("docs/reference/api.md differs from openapi.yaml (-page +document):\n%s\nWrite it again with: %s", diff, referenceCommand)
+		t.Errorf("docs/reference/api.md differs from openapi.yaml (-page +document):\n%s\nWrite it again with: %s",
+			diff, referenceCommand)
 	}
 }
 
@@ -89,14 +90,17 @@ func reference(root yamlNode) string {
 		"This page is generated from [`api/openapi.yaml`](../../api/openapi.yaml). Do not edit it.",
 		"<!-- Write it again with: "+referenceCommand+" -->",
 		index, "## Conventions", root.text("info", "description"), "### Credentials", credentials,
-		"### Shared parameters", "Each route names those that it takes. For an array, repeat the parameter.", parameterTable(parameters),
+		"### Shared parameters", "Each route names those that it takes. For an array, repeat the parameter.",
+		parameterTable(parameters),
 		"### Response headers", table(headers, "header", "description"),
-		"### Error responses", "A route lists only its specific errors. Every error has the body "+body(problem)+"."+ownHeaders(problem),
+		"### Error responses",
+		"A route lists only its specific errors. Every error has the body "+body(problem)+"."+ownHeaders(problem),
 		routes, "## Schemas", "In a response, a required field is always present.", schemas,
 	), "\n")
 }
 
-// route describes an operation. Its description ends with a sentence that begins with "Permission:", unless it needs no credentials.
+// route describes an operation. Its description ends with a sentence that begins with "Permission:", unless it needs no
+// credentials.
 func route(components, item, op yamlNode) string {
 	description, permission, _ := strings.Cut(op.text("description"), "Permission:")
 	if op.has("security") && len(op.list("security")) == 0 {
@@ -129,7 +133,8 @@ func route(components, item, op yamlNode) string {
 			responses += row(status, link("Problem"), meaning)
 		}
 	}
-	return paragraphs("**"+op.text("summary")+".**", description, facts, fieldTable(request.get("content", "application/json", "schema")),
+	return paragraphs("**"+op.text("summary")+".**", description, facts,
+		fieldTable(request.get("content", "application/json", "schema")),
 		parameterTable(parameters), table(responses, "status", "body", "meaning"), inlineFields)
 }
 
@@ -184,7 +189,8 @@ func fields(prefix string, schema yamlNode) (rows string) {
 		if schema.contains("required", key) {
 			required = "yes"
 		}
-		rows += row(code(name), typeOf(field), required, field.text("description")+" "+details(field)) + fields(name, field)
+		rows += row(code(name), typeOf(field), required, field.text("description")+" "+details(field)) +
+			fields(name, field)
 	}
 	return rows + fields(prefix+"[]", schema.get("items")) + fields(prefix+".KEY", schema.get("additionalProperties"))
 }
@@ -268,7 +274,8 @@ func codeList(values []yamlNode) (text string) {
 
 // link returns a link to a heading of the page.
 func link(heading string) string {
-	return "[" + heading + "](#" + strings.NewReplacer(" ", "-", "/", "", "{", "", "}", "", ".", "").Replace(strings.ToLower(heading)) + ")"
+	return "[" + heading + "](#" + strings.NewReplacer(" ", "-", "/", "", "{", "", "}", "", ".", "").
+		Replace(strings.ToLower(heading)) + ")"
 }
 
 func row(cells ...string) (text string) {
@@ -299,8 +306,8 @@ func paragraphs(blocks ...string) string {
 	return page.String()
 }
 
-// yamlNode is a part of the document. Unlike [element], it keeps the order of the file. Its methods take a path of keys, and treat
-// a missing part as empty.
+// yamlNode is a part of the document. Unlike [element], it keeps the order of the file. Its methods take a path of
+// keys, and treat a missing part as empty.
 type yamlNode struct{ *yaml.Node }
 
 func (n yamlNode) get(keys ...string) yamlNode {

@@ -84,7 +84,9 @@ func (r *Receiver) Trace(id string) []Span {
 func Connected(spans []Span) bool {
 	roots := 0
 	for _, s := range spans {
-		if !slices.ContainsFunc(spans, func(parent Span) bool { return parent.TraceID == s.TraceID && parent.ID == s.ParentID }) {
+		if !slices.ContainsFunc(spans, func(parent Span) bool {
+			return parent.TraceID == s.TraceID && parent.ID == s.ParentID
+		}) {
 			roots++
 		}
 	}
@@ -110,7 +112,9 @@ type traceService struct {
 	receiver *Receiver
 }
 
-func (s traceService) Export(_ context.Context, export *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
+func (s traceService) Export(
+	_ context.Context, export *collector.ExportTraceServiceRequest,
+) (*collector.ExportTraceServiceResponse, error) {
 	s.receiver.add(export)
 	return &collector.ExportTraceServiceResponse{}, nil
 }

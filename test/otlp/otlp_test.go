@@ -32,7 +32,8 @@ func TestExportWithBothProtocols(t *testing.T) {
 			if len(spans) != 2 || !otlp.Connected(spans) || otlp.Connected(append(spans, otlp.Span{ID: "other"})) {
 				t.Fatalf("got %+v, want a parent and its child", spans)
 			}
-			if s := spans[1]; s.Name != "child" || s.Service != "shop" || s.Instance != "a" || s.Attributes["n"] != "7" || !s.Failed {
+			if s := spans[1]; s.Name != "child" || s.Service != "shop" || s.Instance != "a" ||
+				s.Attributes["n"] != "7" || !s.Failed {
 				t.Errorf("got %+v, want the failed child of the instance a of shop, with n=7", s)
 			}
 		})

@@ -17,8 +17,8 @@ type SourceChange struct {
 	Old, New string // Old must be in the file exactly once
 }
 
-// WriteOverlay writes a file for the flag -overlay of go build that applies the changes, and returns its path. The file is
-// deleted after the test. It fails the test if a change does not match the source any more.
+// WriteOverlay writes a file for the flag -overlay of go build that applies the changes, and returns its path. The file
+// is deleted after the test. It fails the test if a change does not match the source any more.
 func WriteOverlay(t testing.TB, root string, changes []SourceChange) string {
 	t.Helper()
 	files, err := ApplyChanges(root, changes)
@@ -70,7 +70,8 @@ func ApplyChanges(root string, changes []SourceChange) (map[string]string, error
 			source = string(b)
 		}
 		if n := strings.Count(source, c.Old); n != 1 {
-			return nil, fmt.Errorf("%s contains this text %d times, want once; adapt the change to the source:\n%s", c.File, n, c.Old)
+			return nil, fmt.Errorf("%s contains this text %d times, want once; adapt the change to the source:\n%s",
+				c.File, n, c.Old)
 		}
 		files[c.File] = strings.Replace(source, c.Old, c.New, 1)
 	}

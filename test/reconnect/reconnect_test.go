@@ -41,7 +41,8 @@ func startClients(t *testing.T) *clients {
 	t.Helper()
 	c := &clients{t: t, n: int(testutil.EnvNumber(t, "MUSTER_RECONNECT", 0)), ttl: 15 * time.Second}
 	if c.n == 0 {
-		c.n, c.ttl = 200, 6*time.Second // With the race detector, a heartbeat can be 2 s late while all clients register.
+		// With the race detector, a heartbeat can be 2 s late while all clients register.
+		c.n, c.ttl = 200, 6*time.Second
 	}
 	c.cluster = testcluster.StartProcesses(t, 3)
 	for first := 0; first < c.n; first += clientsPerWorker {
@@ -109,7 +110,8 @@ func TestClientsRegisterAgainAfterDataLoss(t *testing.T) {
 	c.awaitHeartbeats()
 	var operations []string
 	for n := range c.n {
-		operations = append(operations, fmt.Sprintf(`{"deregister": {"service": %q, "id": %q}}`, service, instanceID(n)))
+		operations = append(operations,
+			fmt.Sprintf(`{"deregister": {"service": %q, "id": %q}}`, service, instanceID(n)))
 	}
 	start := time.Now()
 	// One after the other, the last batches would wait behind the registrations of the first clients.
@@ -119,8 +121,8 @@ func TestClientsRegisterAgainAfterDataLoss(t *testing.T) {
 	c.verifyReconnected("all instances deleted", start, 1)
 }
 
-// verifyReconnected waits until all clients have sent a heartbeat. It checks that each was registered again a number of times,
-// that all nodes show all instances as healthy, and that no node has failed.
+// verifyReconnected waits until all clients have sent a heartbeat. It checks that each was registered again a number of
+// times, that all nodes show all instances as healthy, and that no node has failed.
 func (c *clients) verifyReconnected(fault string, start time.Time, reregistered int) {
 	c.t.Helper()
 	ready := time.Now()
@@ -132,7 +134,8 @@ func (c *clients) verifyReconnected(fault string, start time.Time, reregistered 
 		c.t.Errorf("%d clients were rejected, the first with: %s", len(s.Rejected), s.Rejected[0])
 	}
 	if s.Reregistered[reregistered] != c.n {
-		c.t.Errorf("clients by the number of repeated registrations: %v; want %d for all %d", s.Reregistered, reregistered, c.n)
+		c.t.Errorf("clients by the number of repeated registrations: %v; want %d for all %d", s.Reregistered,
+			reregistered, c.n)
 	}
 	var memory []string
 	for _, p := range c.cluster.Nodes {

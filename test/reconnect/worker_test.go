@@ -25,8 +25,9 @@ type job struct {
 // condition is what a worker waits for before it reports its status again.
 type condition struct {
 	HeartbeatAfter time.Time
-	Reregistered   int // at least. A follower with an old state can still accept the heartbeat of an instance that was deleted.
-	Timeout        time.Duration
+	// at least. A follower with an old state can still accept the heartbeat of an instance that was deleted.
+	Reregistered int
+	Timeout      time.Duration
 }
 
 // status describes the clients of one or more workers.
@@ -48,8 +49,8 @@ func (s *status) add(other status) {
 	}
 }
 
-// runWorker runs clients, each with its own registration and connections. It reports their status when all are registered, and
-// then each time a condition is met.
+// runWorker runs clients, each with its own registration and connections. It reports their status when all are
+// registered, and then each time a condition is met.
 func runWorker(in *json.Decoder, out *json.Encoder) error {
 	var j job
 	if err := in.Decode(&j); err != nil {
@@ -101,7 +102,8 @@ func await(registrations []*client.Registration, c condition) status {
 		all := status{Reregistered: map[int]int{}}
 		for _, r := range registrations {
 			s := r.Status()
-			if s.State != client.Registered || !s.LastHeartbeat.After(c.HeartbeatAfter) || s.Reregistered < c.Reregistered {
+			if s.State != client.Registered || !s.LastHeartbeat.After(c.HeartbeatAfter) ||
+				s.Reregistered < c.Reregistered {
 				all.Waiting++
 			}
 			if s.State == client.Refused {

@@ -21,7 +21,9 @@ import (
 // startClients starts four writers, one of which retries its writes, and three readers. They use random nodes.
 func (s *simulation) startClients(round *workload.Round) {
 	read := func(c workload.Client, p *process) { c.Read(p.discover) }
-	for _, call := range []func(workload.Client, *process){s.writeTwice, s.writeOnce, s.writeOnce, s.writeOnce, read, read, read} {
+	for _, call := range []func(workload.Client, *process){
+		s.writeTwice, s.writeOnce, s.writeOnce, s.writeOnce, read, read, read,
+	} {
 		round.Start(s.random.Uint64(), 0, s.mix.clientPause, func(c workload.Client) {
 			if p := s.randomProcess(c.Random); p != nil {
 				call(c, p)
@@ -43,7 +45,9 @@ func toOperation(c consistency.Call) operation.Operation {
 	case consistency.Deregister:
 		return operation.Deregister{Service: c.Service, ID: c.ID}
 	default:
-		return operation.ReportHealth{Service: c.Service, ID: c.ID, Report: registry.Report{Status: c.Status}.Normalize()}
+		return operation.ReportHealth{
+			Service: c.Service, ID: c.ID, Report: registry.Report{Status: c.Status}.Normalize(),
+		}
 	}
 }
 
@@ -63,15 +67,17 @@ func (s *simulation) countWrite(err error) {
 	}
 }
 
-// writeTwice sends a write with an idempotency key until a node responds. Later it sends the write again, which must have no
-// effect.
+// writeTwice sends a write with an idempotency key until a node responds.
+// Later it sends the write again, which must have no effect.
 func (s *simulation) writeTwice(c workload.Client, p *process) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var write fsm.Write
 	var first fsm.Result
 	decided := c.Write(func(call consistency.Call) (err error) {
-		write = fsm.Write{Key: strconv.FormatUint(c.Random.Uint64(), 36), Operations: []operation.Operation{toOperation(call)}}
+		write = fsm.Write{
+			Key: strconv.FormatUint(c.Random.Uint64(), 36), Operations: []operation.Operation{toOperation(call)},
+		}
 		first, err = s.retry(ctx, p, c.Random, write)
 		s.countWrite(err)
 		return err

@@ -47,8 +47,8 @@ func (c content) clone() content {
 // disk is a disk as one process sees it. It implements [consensus.Storage], [raft.LogStore], [raft.StableStore],
 // [raft.SnapshotStore] and [fsm.Checkpoint].
 //
-// A write takes effect when it is synced, which takes time. After the process was killed, the next one gets a disk with the
-// same content. A process that is still exiting can't change it.
+// A write takes effect when it is synced, which takes time. After the process was killed, the next one gets a disk with
+// the same content. A process that is still exiting can't change it.
 type disk struct {
 	process *process
 	stalls  *diskstall.Monitor
@@ -65,7 +65,10 @@ type disk struct {
 }
 
 func newDisk(p *process, c content, stalls *diskstall.Monitor, random *rand.Rand) *disk {
-	return &disk{process: p, stalls: stalls, writing: make(chan struct{}, 1), random: random, syncTime: time.Millisecond, content: c}
+	return &disk{
+		process: p, stalls: stalls, writing: make(chan struct{}, 1), random: random,
+		syncTime: time.Millisecond, content: c,
+	}
 }
 
 // kill returns what the next process finds on the disk. A write that was being synced may be lost.
@@ -111,7 +114,8 @@ func (d *disk) hangsFor() time.Duration {
 	return time.Since(d.hungAt)
 }
 
-// sync takes the time of a sync. If it hangs, it ends together with that fault, so that no node is still stalled afterwards.
+// sync takes the time of a sync. If it hangs, it ends together with that fault, so that no node is still stalled
+// afterwards.
 func (d *disk) sync() {
 	defer d.stalls.Begin("the simulated disk", 0)()
 	d.mu.Lock()
@@ -333,8 +337,9 @@ func (d *disk) Close() error { return nil }
 func (d *disk) Recover(applied uint64) (fromCheckpoint bool, err error) {
 	c, snapshotIndex := d.read(), d.newestSnapshot().Index
 	if applied > max(c.last, snapshotIndex) || c.first > snapshotIndex+1 {
-		return false, fmt.Errorf("entries are missing: the checkpoint is at %d, the log has %d to %d, the snapshot is at %d",
-			applied, c.first, c.last, snapshotIndex)
+		return false,
+			fmt.Errorf("entries are missing: the checkpoint is at %d, the log has %d to %d, the snapshot is at %d",
+				applied, c.first, c.last, snapshotIndex)
 	}
 	return applied >= snapshotIndex, nil
 }
@@ -352,8 +357,10 @@ func (d *disk) StartRaft(config *raft.Config, machine raft.BatchingFSM, transpor
 	if err != nil {
 		return nil, err
 	}
-	r.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool { // Raft calls it when its state changes.
-		// The goroutines of a killed process run a little longer. They can count its own vote, although that never reached the disk.
+	// Raft calls it when its state changes.
+	r.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
+		// The goroutines of a killed process run a little longer.
+		// They can count its own vote, although that never reached the disk.
 		if state, ok := o.Data.(raft.RaftState); ok && state == raft.Leader && d.process.checkKilled(nil) == nil {
 			d.process.on.simulation.invariants.checkLeader(d.process.on, r.CurrentTerm())
 		}

@@ -57,9 +57,17 @@ var faults = []faultKind{
 		return s.startAll
 	}},
 	{"slow disk", oneFollower, (*simulation).slowDisk},
-	{"node isolated with a slow disk", oneNode, func(s *simulation, n *node) func() { return both(s.isolate(n), s.slowDisk(n)) }},
+	{
+		"node isolated with a slow disk", oneNode, func(s *simulation, n *node) func() {
+			return both(s.isolate(n), s.slowDisk(n))
+		},
+	},
 	{"disk hangs", oneNode, (*simulation).hangDisk},
-	{"disk hangs and one link cut", oneNode, func(s *simulation, n *node) func() { return both(s.cutOneLink(n), s.hangDisk(n)) }},
+	{
+		"disk hangs and one link cut", oneNode, func(s *simulation, n *node) func() {
+			return both(s.cutOneLink(n), s.hangDisk(n))
+		},
+	},
 	{"all disks hang", severalNodes, func(s *simulation, _ *node) func() {
 		end := func() {}
 		for _, n := range s.nodes {

@@ -66,13 +66,15 @@ func (v *invariants) termChange(n *node) <-chan struct{} {
 func (v *invariants) checkApplied(p *process, entry *raft.Log) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if other := v.applied[entry.Index]; other != nil && (other.Term != entry.Term || !bytes.Equal(other.Data, entry.Data)) {
+	if other := v.applied[entry.Index]; other != nil &&
+		(other.Term != entry.Term || !bytes.Equal(other.Data, entry.Data)) {
 		v.fail("different entries at index %d: %s applies one of term %d, and another node has applied one of term %d",
 			entry.Index, p.on.config.Self.Name, entry.Term, other.Term)
 	}
 	v.applied[entry.Index] = entry
 
-	// A new leader begins with entries that the state machine does not get. They replace the uncommitted ones, so checkLog needs them.
+	// A new leader begins with entries that the state machine does not get.
+	// They replace the uncommitted ones, so checkLog needs them.
 	for index := entry.Index - 1; v.applied[index] == nil; index-- {
 		var earlier raft.Log
 		if p.disk.GetLog(index, &earlier) != nil {
@@ -82,7 +84,8 @@ func (v *invariants) checkApplied(p *process, entry *raft.Log) {
 	}
 }
 
-// checkLog checks that the log of a node has the committed entries, up to the last one that it has applied. It may send them to others.
+// checkLog checks that the log of a node has the committed entries, up to the last one that it has applied.
+// It may send them to others.
 func (v *invariants) checkLog(p *process) {
 	if p == nil {
 		return
@@ -91,7 +94,8 @@ func (v *invariants) checkLog(p *process) {
 	defer v.mu.Unlock()
 	for index, applied := p.disk.read().first, p.machine.Applied(); index <= applied && index > 0; index++ {
 		var entry raft.Log
-		if committed := v.applied[index]; committed != nil && p.disk.GetLog(index, &entry) == nil && entry.Term != committed.Term {
+		if committed := v.applied[index]; committed != nil && p.disk.GetLog(index, &entry) == nil &&
+			entry.Term != committed.Term {
 			v.fail("the log of %s has an entry that was never committed: term %d instead of %d at index %d",
 				p.on.config.Self.Name, entry.Term, committed.Term, index)
 		}
@@ -129,7 +133,8 @@ func (m checkedMachine) Restore(from io.ReadCloser) error {
 		return err
 	}
 	if after := m.process.machine.Applied(); after < before {
-		n.simulation.failf("a snapshot takes the state of %s back from index %d to %d", n.config.Self.Name, before, after)
+		n.simulation.failf("a snapshot takes the state of %s back from index %d to %d", n.config.Self.Name,
+			before, after)
 	}
 	n.simulation.invariants.checkHash(m.process.machine.State())
 	n.simulation.invariants.checkLog(m.process) // now, because the next snapshot would delete a wrong entry

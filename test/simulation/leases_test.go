@@ -21,8 +21,8 @@ const leaseService = "leased"
 // maxExpiryDelay limits how late a lease may expire while there are no faults.
 const maxExpiryDelay = 10 * time.Second
 
-// leases checks that leases expire neither early nor late. Its clients register an instance, send heartbeats for some time,
-// and stop.
+// leases checks that leases expire neither early nor late.
+// Its clients register an instance, send heartbeats for some time, and stop.
 type leases struct {
 	*simulation
 
@@ -147,7 +147,8 @@ func (l *leases) changed(c operation.Change) {
 		}
 		l.stats.expired.Add(1)
 		if age := time.Since(state.renewed); age < state.ttl {
-			l.failf("the lease of %s with a TTL of %s expired %s after an acknowledged heartbeat", c.New.ID, state.ttl, age)
+			l.failf("the lease of %s with a TTL of %s expired %s after an acknowledged heartbeat", c.New.ID,
+				state.ttl, age)
 		}
 	}
 }

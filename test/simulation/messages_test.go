@@ -40,7 +40,8 @@ type message struct {
 // classify reads the beginning of a request: a byte for its type, and the fields in MessagePack.
 func (m *message) classify(data []byte) {
 	m.kind = [...]kind{entries, vote, snapshotPiece, timeoutNow, preVote}[data[0]]
-	if m.kind == entries && bytes.Contains(data, []byte("Entries\xc0")) && bytes.Contains(data, []byte("PrevLogEntry\x00")) {
+	if m.kind == entries && bytes.Contains(data, []byte("Entries\xc0")) &&
+		bytes.Contains(data, []byte("PrevLogEntry\x00")) {
 		m.kind = heartbeat
 	}
 	m.changesMember = m.kind == entries && bytes.Contains(data, []byte("Suffrage"))
@@ -68,7 +69,7 @@ type rule struct {
 }
 
 func (r *rule) matches(m message) bool {
-	if r.incoming && m.to != r.node || !r.incoming && m.from != r.node {
+	if (r.incoming && m.to != r.node) || (!r.incoming && m.from != r.node) {
 		return false
 	}
 	if m.isResponse {
@@ -81,17 +82,21 @@ func (r *rule) matches(m message) bool {
 func (s *simulation) holdMessages(n *node) (end func()) {
 	timeout := time.Duration(s.mix.multiplier) * 500 * time.Millisecond
 	r := &rule{
-		node: n, incoming: s.random.IntN(4) > 0, share: oneOf(s.random, 1, 1, 1, 1, 0.5, 0.1), ended: make(chan struct{}),
-		delay:            oneOf(s.random, s.duration(0, 3*timeout), s.duration(timeout, 3*timeout), s.duration(8*time.Second, 14*time.Second)),
+		node: n, incoming: s.random.IntN(4) > 0, share: oneOf(s.random, 1, 1, 1, 1, 0.5, 0.1),
+		ended: make(chan struct{}),
+		delay: oneOf(s.random, s.duration(0, 3*timeout), s.duration(timeout, 3*timeout),
+			s.duration(8*time.Second, 14*time.Second)),
 		untilTermChanges: s.random.IntN(4) > 0, breaksConnection: s.random.IntN(3) == 0,
 	}
 	r.kinds = randomKinds(s.random)
-	s.log.Info("messages are held back", "incoming", r.incoming, "requests", r.kinds[0], "responses", r.kinds[1], "share", r.share,
+	s.log.Info("messages are held back", "incoming", r.incoming, "requests", r.kinds[0], "responses", r.kinds[1],
+		"share", r.share,
 		"delay", r.delay, "until_term_changes", r.untilTermChanges, "lost", r.breaksConnection)
 	return s.schedule.add(r)
 }
 
-// loseResponses is a fault that loses half of a node's responses to entries. The leader then sends entries that the node already has.
+// loseResponses is a fault that loses half of a node's responses to entries.
+// The leader then sends entries that the node already has.
 func (s *simulation) loseResponses(n *node) (end func()) {
 	r := &rule{node: n, share: 0.5, breaksConnection: true, ended: make(chan struct{})}
 	r.kinds[1][entries] = true
@@ -111,11 +116,13 @@ func (s *schedule) add(r *rule) (end func()) {
 	}
 }
 
-// randomKinds chooses kinds of requests and of responses: a single one, random ones, or mostly those that make a node write to its disk.
+// randomKinds chooses kinds of requests and of responses: a single one, random ones, or mostly those that make a node
+// write to its disk.
 func randomKinds(random *rand.Rand) (kinds [2][numKinds]bool) {
 	switch random.IntN(5) {
 	case 0, 1:
-		kinds[random.IntN(2)][oneOf(random, heartbeat, entries, entries, entries, preVote, vote, snapshotPiece, timeoutNow)] = true
+		kinds[random.IntN(2)][oneOf(random, heartbeat, entries, entries, entries, preVote, vote, snapshotPiece,
+			timeoutNow)] = true
 	case 2:
 		for k := range numKinds {
 			kinds[0][k], kinds[1][k] = random.IntN(2) == 0, random.IntN(2) == 0
@@ -145,7 +152,8 @@ func (s *schedule) await(timeout time.Duration, awaited func(message) bool) (m m
 	return m, ok
 }
 
-// ruleFor returns the rule for a message that has arrived, or nil. The jitter mixes the order of messages that are released together.
+// ruleFor returns the rule for a message that has arrived, or nil.
+// The jitter mixes the order of messages that are released together.
 func (s *schedule) ruleFor(m message) (_ *rule, jitter time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -199,8 +207,8 @@ func (l scheduledListener) Accept() (net.Conn, error) {
 	return newScheduledConn(conn, l.node, false), nil
 }
 
-// scheduledConn is one end of a connection. It holds a message back before its receiver reads it, as a proxy could. So a request
-// can also arrive after its sender has given up.
+// scheduledConn is one end of a connection. It holds a message back before its receiver reads it, as a proxy could. So
+// a request can also arrive after its sender has given up.
 //
 // It relies on the network in memory, where a read returns the bytes of one write at most.
 type scheduledConn struct {

@@ -30,7 +30,10 @@ var moments = []moment{
 	{name: "transfer", cause: (*simulation).transferOnce, begins: is(timeoutNow)},
 	{name: "transfer and election", cause: (*simulation).transferOnce, begins: is(vote)},
 	snapshotMoment, snapshotMoment,
-	{name: "change of members", scope: severalNodes, cause: (*simulation).changeMembers, begins: func(m message) bool { return m.changesMember }},
+	{
+		name: "change of members", scope: severalNodes, cause: (*simulation).changeMembers,
+		begins: func(m message) bool { return m.changesMember },
+	},
 }
 
 func is(kinds ...kind) func(message) bool {
@@ -86,8 +89,8 @@ func (s *simulation) inBackground(n *node, call func(context.Context, *process))
 	return func() { <-done }
 }
 
-// fallBehind isolates some nodes until the others have deleted entries that they lack. A leader among them keeps entries that are
-// never committed.
+// fallBehind isolates some nodes until the others have deleted entries that they lack. A leader among them keeps
+// entries that are never committed.
 func (s *simulation) fallBehind() (end func()) {
 	first := oneOf(s.random, s.leader(), s.anyNode())
 	away, heal := []*node{first}, s.isolate(first)
@@ -109,7 +112,7 @@ func (s *simulation) fallBehind() (end func()) {
 
 // changeMembers adds nodes or removes one. A node that was removed keeps running until the faults have ended.
 func (s *simulation) changeMembers() (end func()) {
-	if members := s.members(); len(members) == len(s.nodes) || len(members) > 3 && s.random.IntN(2) == 0 {
+	if members := s.members(); len(members) == len(s.nodes) || (len(members) > 3 && s.random.IntN(2) == 0) {
 		leaving := s.anyNode()
 		wait := s.inBackground(s.otherNode(leaving), func(ctx context.Context, p *process) {
 			_, _ = p.member.RemoveNode(ctx, leaving.config.Self.Name, false, "")
@@ -141,7 +144,8 @@ func (s *simulation) finishRemoval(leaving *node) {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
-		if _, err := p.member.RemoveNode(ctx, leaving.config.Self.Name, false, ""); !errors.Is(err, fault.ErrNodeNotFound) {
+		if _, err := p.member.RemoveNode(ctx, leaving.config.Self.Name, false, ""); !errors.Is(err,
+			fault.ErrNodeNotFound) {
 			return err
 		}
 		return nil

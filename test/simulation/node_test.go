@@ -149,7 +149,8 @@ func startProcess(n *node) (*process, error) {
 	return p, nil
 }
 
-// fail stops the process after a fatal error. Only a disk that hangs may cause one, and only if the others can continue.
+// fail stops the process after a fatal error. Only a disk that hangs may cause one, and only if the others can
+// continue.
 func (p *process) fail(err error) {
 	n, s := p.on, p.on.simulation
 	n.config.Log.Info("process exits", "error", err)
@@ -162,7 +163,8 @@ func (p *process) fail(err error) {
 		}
 	}
 	if !errors.Is(err, diskstall.ErrStalled) || working <= voters/2 {
-		s.failf("%s exits, while the disks of %d other nodes work, with %d voters: %v", n.config.Self.Name, working, voters, err)
+		s.failf("%s exits, while the disks of %d other nodes work, with %d voters: %v", n.config.Self.Name, working,
+			voters, err)
 	}
 	n.killProcess(p, false)
 }
@@ -194,7 +196,8 @@ func (p *process) checkKilled(err error) error {
 func (p *process) state() *catalog.State { return p.machine.Catalog().State() }
 
 func (p *process) write(ctx context.Context, w fsm.Write) (fsm.Result, error) {
-	written, err := p.node.Write(ctx, musternode.Caller{}, musternode.WriteRequest{Key: w.Key, Operations: w.Operations})
+	written, err := p.node.Write(ctx, musternode.Caller{},
+		musternode.WriteRequest{Key: w.Key, Operations: w.Operations})
 	if p.checkKilled(nil) != nil {
 		return fsm.Result{}, errKilled
 	}
@@ -208,7 +211,8 @@ func (p *process) read(ctx context.Context) (musternode.View, error) {
 }
 
 func (p *process) heartbeat(ctx context.Context, service, id string) (api.HeartbeatResponse, error) {
-	response, err := p.node.Heartbeat(ctx, musternode.Caller{}, api.HeartbeatRequest{Instances: []api.Heartbeat{{Service: service, ID: id}}})
+	response, err := p.node.Heartbeat(ctx, musternode.Caller{},
+		api.HeartbeatRequest{Instances: []api.Heartbeat{{Service: service, ID: id}}})
 	return response, p.checkKilled(err)
 }
 

@@ -31,11 +31,12 @@ import (
 	"github.com/musterhq/muster/test/workload"
 )
 
-// The test simulates one cluster after the other on each core, and starts new ones for MUSTER_SIMULATE_SECONDS of real time. It stops
-// at the first failure.
+// The test simulates one cluster after the other on each core, and starts new ones for MUSTER_SIMULATE_SECONDS of real
+// time. It stops at the first failure.
 //
-// Raft's invariants must hold all the time. Calls must be linearizable, watchers and nodes must have the same state, and leases must
-// expire in time and never early. A majority must take writes during a fault of the others, and all nodes soon after the last fault.
+// Raft's invariants must hold all the time. Calls must be linearizable, watchers and nodes must have the same state,
+// and leases must expire in time and never early. A majority must take writes during a fault of the others, and all
+// nodes soon after the last fault.
 //
 // MUSTER_SEED is the seed of the first cluster. Each further cluster adds one.
 func TestConsistencyUnderFaultsInVirtualTime(t *testing.T) {
@@ -84,8 +85,8 @@ func simulate(t *testing.T, seed uint64, stats *statistics, run func(*simulation
 	})
 }
 
-// mix is what one cluster chooses for itself. A few faults that come often find more than all faults in equal shares; see
-// "Swarm Testing" by Groce and others, 2012.
+// mix is what one cluster chooses for itself. A few faults that come often find more than all faults in equal shares;
+// see "Swarm Testing" by Groce and others, 2012.
 type mix struct {
 	voters                          int // at the start
 	multiplier                      int // of Raft's timeouts
@@ -102,8 +103,10 @@ func newMix(random *rand.Rand) mix {
 	m := mix{
 		voters: oneOf(random, 3, 3, 5), multiplier: oneOf(random, 1, 1, 1, 1, 2, 4),
 		snapshotThreshold: oneOf[uint64](random, 8, 20, 60, 2000),
-		faults:            someOf(random, faults), moments: someOf(random, moments), losesResponses: random.IntN(2) == 0,
-		clientPause: oneOf(random, time.Second, 5*time.Second, time.Minute, time.Minute), // New writes can hide that a node is stuck.
+		faults:            someOf(random, faults), moments: someOf(random, moments),
+		losesResponses: random.IntN(2) == 0,
+		// New writes can hide that a node is stuck.
+		clientPause: oneOf(random, time.Second, 5*time.Second, time.Minute, time.Minute),
 		roundPause:  oneOf(random, time.Second, time.Second, time.Second, time.Minute),
 	}
 	if slices.ContainsFunc(m.moments, func(m moment) bool { return m.name == snapshotMoment.name }) {
@@ -164,7 +167,9 @@ const (
 
 // newSimulation starts a cluster.
 func newSimulation(t *testing.T, seed uint64, stats *statistics) *simulation {
-	s := &simulation{t: t, random: newRandom(seed), logLines: &logBuffer{t: t}, stats: stats, versions: consistency.NewVersions()}
+	s := &simulation{
+		t: t, random: newRandom(seed), logLines: &logBuffer{t: t}, stats: stats, versions: consistency.NewVersions(),
+	}
 	s.log = slog.New(slog.NewTextHandler(s.logLines, nil))
 	s.mix = newMix(s.random)
 	s.network = simnet.New(newRandom(s.random.Uint64()))
@@ -179,14 +184,18 @@ func newSimulation(t *testing.T, seed uint64, stats *statistics) *simulation {
 	for i := range maxNodes {
 		name := fmt.Sprintf("n%d", i+1)
 		n := &node{
-			simulation: s, host: host(i), random: newRandom(s.random.Uint64()), content: newContent(), starting: make(chan struct{}, 1),
+			simulation: s, host: host(i), random: newRandom(s.random.Uint64()), content: newContent(),
+			starting: make(chan struct{}, 1),
 			config: cluster.Config{
-				DataDir: t.TempDir(), PeerAddr: fmt.Sprint(host(i), ":", simnet.PeerPort), Log: s.log.With("node", name),
+				DataDir: t.TempDir(), PeerAddr: fmt.Sprint(host(i), ":", simnet.PeerPort),
+				Log:    s.log.With("node", name),
 				Self:   peer.Info{Name: name, HTTPAddr: host(i) + ":80"},
 				Gossip: gossip.Config{Listen: join[i], Join: join},
 				Raft: consensus.Config{
-					Multiplier: s.mix.multiplier, SnapshotThreshold: s.mix.snapshotThreshold, TrailingLogs: s.mix.trailingLogs,
-					ReadIndexInterval: 5 * time.Second, TuneRaft: func(c *raft.Config) { // Idle nodes need less CPU time.
+					Multiplier: s.mix.multiplier, SnapshotThreshold: s.mix.snapshotThreshold,
+					TrailingLogs: s.mix.trailingLogs,
+					// Idle nodes need less CPU time.
+					ReadIndexInterval: 5 * time.Second, TuneRaft: func(c *raft.Config) {
 						c.CommitTimeout = 500 * time.Millisecond
 						c.SnapshotInterval = snapshotInterval
 					},
@@ -212,7 +221,9 @@ func (s *simulation) nodeAt(address net.Addr) *node {
 func (s *simulation) members() []*node { return s.membersExcept() }
 
 func (s *simulation) membersExcept(except ...*node) []*node {
-	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return !n.isMember.Load() || slices.Contains(except, n) })
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
+		return !n.isMember.Load() || slices.Contains(except, n)
+	})
 }
 
 // startMembers starts the members that do not run.
@@ -319,7 +330,8 @@ func (s *simulation) injectFaults() {
 		majorityWorks = majorityWorks && f.scope != severalNodes
 	}
 	time.Sleep(s.duration(s.mix.longestFault/5, s.mix.longestFault))
-	if healthy := s.membersExcept(victims...); majorityWorks && len(healthy) > len(s.members())/2 && s.random.IntN(2) == 0 {
+	if healthy := s.membersExcept(victims...); majorityWorks && len(healthy) > len(s.members())/2 &&
+		s.random.IntN(2) == 0 {
 		s.awaitMajority(healthy, mayBlockAsLeader)
 	}
 	end()
@@ -350,7 +362,10 @@ func (s *simulation) eventually(limit time.Duration, check func() error) {
 func (s *simulation) awaitMajority(healthy, mayBlockAsLeader []*node) {
 	s.stats.majorities.Add(1)
 	limit := s.recoveryTime() + 5*time.Second
-	if slices.ContainsFunc(s.members(), func(n *node) bool { p := n.process(); return p != nil && p.disk.hangsFor() > 0 }) {
+	if slices.ContainsFunc(s.members(), func(n *node) bool {
+		p := n.process()
+		return p != nil && p.disk.hangsFor() > 0
+	}) {
 		limit += time.Duration(s.mix.multiplier) * 10 * time.Second
 	}
 	s.eventually(limit, func() error {
@@ -365,8 +380,8 @@ func (s *simulation) awaitMajority(healthy, mayBlockAsLeader []*node) {
 	})
 }
 
-// awaitHealthy starts all members after the last fault has ended. It waits until a write on each of them succeeds, and each has
-// applied these writes.
+// awaitHealthy starts all members after the last fault has ended. It waits until a write on each of them succeeds, and
+// each has applied these writes.
 func (s *simulation) awaitHealthy() {
 	s.startMembers()
 	start := time.Now()
@@ -382,7 +397,8 @@ func (s *simulation) awaitHealthy() {
 	s.eventually(2*s.recoveryTime(), func() error {
 		for _, n := range s.members() {
 			if n.applied() < written {
-				return fmt.Errorf("%s has not caught up after the last fault: it has index %d of %d", n.config.Self.Name, n.applied(), written)
+				return fmt.Errorf("%s has not caught up after the last fault: it has index %d of %d",
+					n.config.Self.Name, n.applied(), written)
 			}
 		}
 		return nil
@@ -478,9 +494,12 @@ func (s *statistics) String() string {
 	for _, name := range slices.Sorted(maps.Keys(s.faults)) {
 		faults = append(faults, fmt.Sprintf("%s %d×", name, s.faults[name]))
 	}
-	return fmt.Sprintf("%d rounds, %d calls, %d with an unknown result; %d writes acknowledged, %d retried with their key; "+
-		"%d heartbeats acknowledged, %d leases expired; %d events in %d watches; "+
-		"%d messages held back; %d checks of a healthy majority; longest time without a write after the last fault %s; faults: %s",
+	return fmt.Sprintf(
+		"%d rounds, %d calls, %d with an unknown result; %d writes acknowledged, %d retried with their key; "+
+			"%d heartbeats acknowledged, %d leases expired; %d events in %d watches; "+
+			"%d messages held back; %d checks of a healthy majority; longest time without a write after "+
+			"the last fault "+
+			"%s; faults: %s",
 		s.rounds.Load(), s.calls.Load(), s.unknown.Load(), s.writes.Load(), s.retried.Load(),
 		s.heartbeats.Load(), s.expired.Load(), s.events.Load(), s.watches.Load(),
 		s.held.Load(), s.majorities.Load(), s.maxRecovery.Round(time.Millisecond), strings.Join(faults, ", "))

@@ -36,8 +36,9 @@ type activity struct {
 	run      func(context.Context) error
 }
 
-// activities returns what the documentation promises. Calls to known services need no registry. The SDK needs a majority of the nodes,
-// and a read needs its node. The other activities send requests to several nodes without retries, so they may fail during any fault.
+// activities returns what the documentation promises. Calls to known services need no registry. The SDK needs a
+// majority of the nodes, and a read needs its node. The other activities send requests to several nodes without
+// retries, so they may fail during any fault.
 func (s *system) activities() []activity {
 	fromAll := func(method, service string) func(context.Context) error {
 		return func(ctx context.Context) error { return s.callFromAll(ctx, method, service, http.StatusOK) }
@@ -51,11 +52,13 @@ func (s *system) activities() []activity {
 		{"POST payments", 200 * time.Millisecond, allNodes, fromAll(http.MethodPost, "payments")},
 		{"gRPC to payments", 200 * time.Millisecond, allNodes, get("http://" + s.shop + "/grpc")},
 		{"TCP to payments", 500 * time.Millisecond, allNodes, get("http://" + s.tunnel)},
-		{"GET search", 300 * time.Millisecond, allNodes, fromAll(http.MethodGet, "search")}, // A POST may fail with a killed instance.
+		// A POST may fail with a killed instance.
+		{"GET search", 300 * time.Millisecond, allNodes, fromAll(http.MethodGet, "search")},
 		{"POST ledger", time.Second, allNodes, fromAll(http.MethodPost, "ledger")},
 		{"POST legacy", time.Second, allNodes, fromAll(http.MethodPost, "legacy")},
 		{"short jobs", 50 * time.Millisecond, oneNode, s.runJob},
-		{"tenants", 3 * time.Second, noFault, s.runTenant}, // The callers' caches of 1,000 services must fill in the first half.
+		// The callers' caches of 1,000 services must fill in the first half.
+		{"tenants", 3 * time.Second, noFault, s.runTenant},
 		{"more tenants", 3 * time.Second, noFault, s.runTenant},
 		{"Consul's API", 500 * time.Millisecond, noFault, s.useConsul},
 		{"reads by DNS and Consul's API", 200 * time.Millisecond, oneNode, s.lookUpPayments},
@@ -90,7 +93,9 @@ func (s *system) repeat(ctx context.Context, a activity) {
 // runJob registers and deregisters a new service. Jobs fill the history, the idempotency keys and the Raft log.
 func (s *system) runJob(ctx context.Context) error {
 	name := s.newName("job")
-	instance := registry.Instance{Service: name, ID: name, Address: "127.0.0.1", Port: 1, Zone: name, Tags: []string{name}}
+	instance := registry.Instance{
+		Service: name, ID: name, Address: "127.0.0.1", Port: 1, Zone: name, Tags: []string{name},
+	}
 	instance.Metadata = map[string]string{"version": name, name: "true"}
 	registration, err := s.sdk.Register(ctx, instance, client.WithDeregisterAfter(time.Minute))
 	if err != nil {
@@ -102,7 +107,8 @@ func (s *system) runJob(ctx context.Context) error {
 // runTenant is the whole life of a service with its own token, identity and policy.
 func (s *system) runTenant(ctx context.Context) error {
 	name, node := s.newName("tenant"), s.anyNode()
-	request, _ := json.Marshal(api.CreateTokenRequest{Name: name, Permissions: permissionsOf(name)}) // The type can always be encoded.
+	// The type can always be encoded.
+	request, _ := json.Marshal(api.CreateTokenRequest{Name: name, Permissions: permissionsOf(name)})
 	response, err := s.request(ctx, node, "POST "+api.PathTokens, string(request), http.StatusCreated)
 	if err != nil {
 		return err
@@ -114,29 +120,37 @@ func (s *system) runTenant(ctx context.Context) error {
 	defer s.cleanUp(ctx, "DELETE "+api.PathTokens+"/"+token.ID, "")
 	policy := api.PathPolicies + "/" + name
 	defer s.cleanUp(ctx, "DELETE "+policy, "")
-	if _, err := s.request(ctx, node, "PUT "+policy, `{"timeout": "10s", "access": {"allow": ["*"]}}`, http.StatusOK); err != nil {
+	if _, err := s.request(ctx, node, "PUT "+policy, `{"timeout": "10s", "access": {"allow": ["*"]}}`,
+		http.StatusOK); err != nil {
 		return err
 	}
-	muster, err := client.New(client.Config{Addrs: s.cluster.URLs(), CAFile: s.caFile, Token: token.Secret, Identity: name})
+	muster, err := client.New(client.Config{
+		Addrs: s.cluster.URLs(), CAFile: s.caFile, Token: token.Secret, Identity: name,
+	})
 	if err != nil {
 		return err
 	}
 	return errors.Join(s.serveAndCall(ctx, muster, name), muster.Close())
 }
 
-// serveAndCall registers a tenant with a health check. All callers call it, and it calls the services that run the whole time.
+// serveAndCall registers a tenant with a health check.
+// All callers call it, and it calls the services that run the whole time.
 func (s *system) serveAndCall(ctx context.Context, muster *client.Client, name string) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), ReadHeaderTimeout: time.Minute}
+	server := &http.Server{
+		Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), ReadHeaderTimeout: time.Minute,
+	}
 	defer server.Close()
 	secure := muster.Listener(listener)
 	go func() { _ = server.Serve(secure) }()
 
 	instance := registry.Instance{Service: name, Address: "127.0.0.1", Port: listener.Addr().(*net.TCPAddr).Port}
-	instance.Checks = []registry.Check{{Type: registry.CheckHTTP, Path: "/health", Interval: registry.Duration(time.Second), Rise: 1}}
+	instance.Checks = []registry.Check{
+		{Type: registry.CheckHTTP, Path: "/health", Interval: registry.Duration(time.Second), Rise: 1},
+	}
 	if _, err := muster.Register(ctx, instance, client.WithDeregisterAfter(time.Minute)); err != nil {
 		return err
 	}
@@ -165,7 +179,10 @@ func (s *system) useConsul(ctx context.Context) error {
 	for _, write := range []struct{ path, body string }{
 		{"agent/service/register", fmt.Sprintf(`{"Name": %q, "Port": 1, "Check": {"TTL": "1m"}}`, name)},
 		{"agent/check/pass/service:" + name, ""},
-		{"catalog/register", fmt.Sprintf(`{"Node": %q, "Address": "127.0.0.2", "Service": {"Service": %q, "Port": 2}}`, host, name)},
+		{
+			"catalog/register",
+			fmt.Sprintf(`{"Node": %q, "Address": "127.0.0.2", "Service": {"Service": %q, "Port": 2}}`, host, name),
+		},
 	} {
 		if _, err := s.request(ctx, s.anyNode(), "PUT /v1/"+write.path, write.body, http.StatusOK); err != nil {
 			return err
@@ -214,10 +231,12 @@ func (s *system) abandonQueries(ctx context.Context) error {
 	}
 	query := "/v1/health/service/" + name
 	currentIndex := func() string { // It is empty after an error. The query then does not wait.
-		response, _ := testcluster.DoWithToken(ctx, s.operatorToken, http.MethodGet, s.cluster.Nodes[node].HTTP+query, "")
+		response, _ := testcluster.DoWithToken(ctx, s.operatorToken, http.MethodGet,
+			s.cluster.Nodes[node].HTTP+query, "")
 		return response.Header.Get("X-Consul-Index")
 	}
-	// The index of an unknown service rises when the node forgets removed services. A query may then return early, as in Consul.
+	// The index of an unknown service rises when the node forgets removed services.
+	// A query may then return early, as in Consul.
 	index := currentIndex()
 	if err := abandon(query + "?index=" + index); err != nil && currentIndex() == index {
 		return err
@@ -238,7 +257,8 @@ func (s *system) monitor(ctx context.Context) error {
 
 func (s *system) anyNode() int { return rand.IntN(len(s.cluster.Nodes)) }
 
-// request sends a request such as "GET /v1/me" to a node, as the operator. It returns the body of a response with the expected status.
+// request sends a request such as "GET /v1/me" to a node, as the operator.
+// It returns the body of a response with the expected status.
 func (s *system) request(ctx context.Context, node int, line, body string, status int) ([]byte, error) {
 	method, path, _ := strings.Cut(line, " ")
 	request, err := http.NewRequestWithContext(ctx, method, s.cluster.Nodes[node].HTTP+path, strings.NewReader(body))
@@ -259,13 +279,15 @@ func (s *system) find(ctx context.Context, node int, path, text string) error {
 	return err
 }
 
-// cleanUp repeats a request that deletes something, also during a fault. Otherwise the test itself would let the registry grow.
+// cleanUp repeats a request that deletes something, also during a fault.
+// Otherwise the test itself would let the registry grow.
 func (s *system) cleanUp(ctx context.Context, line, body string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*faultTime)
 	defer cancel()
 	s.check(testcluster.Poll(ctx, func(ctx context.Context) error {
 		_, err := s.request(ctx, s.anyNode(), line, body, http.StatusOK)
-		if err != nil && (strings.Contains(err.Error(), "404 Not Found") || strings.Contains(err.Error(), "204 No Content")) {
+		if err != nil &&
+			(strings.Contains(err.Error(), "404 Not Found") || strings.Contains(err.Error(), "204 No Content")) {
 			return nil
 		}
 		return err
@@ -275,7 +297,8 @@ func (s *system) cleanUp(ctx context.Context, line, body string) {
 // resolve asks a node for the SRV records of a service. It expects a response code, and at least some records.
 func (s *system) resolve(ctx context.Context, node int, service string, code, records int) error {
 	resolver := dns.Client{Net: []string{"udp", "tcp"}[rand.IntN(2)]}
-	answer, _, err := resolver.ExchangeContext(ctx, new(dns.Msg).SetQuestion(service+".service.consul.", dns.TypeSRV), s.dns[node])
+	answer, _, err := resolver.ExchangeContext(ctx, new(dns.Msg).SetQuestion(service+".service.consul.", dns.TypeSRV),
+		s.dns[node])
 	if err == nil && (answer.Rcode != code || len(answer.Answer) < records) {
 		err = fmt.Errorf("want %s and at least %d records, got:\n%s", dns.RcodeToString[code], records, answer)
 	}

@@ -29,7 +29,9 @@ type caller struct {
 }
 
 func newCaller(name, address string) caller {
-	return caller{name, &http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: address})}}}
+	return caller{
+		name, &http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: address})}},
+	}
 }
 
 // callFromAll lets each caller call a service, and expects a status.
@@ -76,8 +78,8 @@ type shopConfig struct {
 	CAFile, Token, Listen, Profiles string
 }
 
-// runShop is an application with the SDK. It passes each request on to the service that its host names. For the path /grpc, it calls
-// payments with gRPC. It runs until its input ends.
+// runShop is an application with the SDK. It passes each request on to the service that its host names. For the path
+// /grpc, it calls payments with gRPC. It runs until its input ends.
 func runShop(in *json.Decoder, _ *json.Encoder) error {
 	var c shopConfig
 	if err := in.Decode(&c); err != nil {
@@ -92,7 +94,8 @@ func runShop(in *json.Decoder, _ *json.Encoder) error {
 	if err != nil {
 		return err
 	}
-	conn, err := grpc.NewClient("muster:///payments", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
+	conn, err := grpc.NewClient("muster:///payments",
+		append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	if err != nil {
 		return err
 	}
@@ -101,9 +104,11 @@ func runShop(in *json.Decoder, _ *json.Encoder) error {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	}
 	routes := http.NewServeMux()
-	routes.Handle("/", &httputil.ReverseProxy{Transport: mesh.NewTransport(muster), Rewrite: bufferBody, ErrorHandler: fail})
+	routes.Handle("/",
+		&httputil.ReverseProxy{Transport: mesh.NewTransport(muster), Rewrite: bufferBody, ErrorHandler: fail})
 	routes.HandleFunc("/grpc", func(w http.ResponseWriter, r *http.Request) {
-		if _, err := grpc_health_v1.NewHealthClient(conn).Check(r.Context(), new(grpc_health_v1.HealthCheckRequest)); err != nil {
+		if _, err := grpc_health_v1.NewHealthClient(conn).
+			Check(r.Context(), new(grpc_health_v1.HealthCheckRequest)); err != nil {
 			fail(w, r, err)
 		}
 	})

@@ -37,7 +37,8 @@ func (s *system) operate(duration time.Duration) {
 		} else {
 			s.release(slow, func() {})
 		}
-		s.replacePayments(s.startPayments(fakeservice.Behavior{Version: s.version, Latency: latency})) // a rolling restart
+		// a rolling restart
+		s.replacePayments(s.startPayments(fakeservice.Behavior{Version: s.version, Latency: latency}))
 		s.search[0].Kill()
 		s.search = append(s.search[1:], s.startSearch())
 	}
@@ -54,7 +55,8 @@ func (s *system) release(slow bool, during func()) {
 	canary := s.startPayments(b)
 	result := make(chan error, 1)
 	go func() {
-		result <- s.tryMuster("rollout", "payments", b.Version, "--steps=25,50", "--step-time=20s", "--min-calls=50", "--max-wait=5m")
+		result <- s.tryMuster("rollout", "payments", b.Version, "--steps=25,50", "--step-time=20s", "--min-calls=50",
+			"--max-wait=5m")
 	}()
 	during()
 	err := <-result
@@ -77,8 +79,8 @@ func (s *system) replacePayments(next []*fakeservice.Instance) {
 	s.payments = next
 }
 
-// terminate drains and stops instances. Soon after a fault, the nodes may not know whether all callers have confirmed a drain. No call
-// may fail even then.
+// terminate drains and stops instances. Soon after a fault, the nodes may not know whether all callers have confirmed a
+// drain. No call may fail even then.
 func (s *system) terminate(instances []*fakeservice.Instance) {
 	for _, i := range instances {
 		recent := s.faults.since(time.Now().Add(-drain.Retention))
@@ -121,7 +123,10 @@ func (s *system) allFaults() []fault {
 	return []fault{
 		{"the leader is killed", oneNode, n3, n3, n3.Kill, start},
 		{"the leader is paused", oneNode, n1, n1, n1.Pause, n1.Resume},
-		{"all nodes are paused", allNodes, nil, n2, onAll((*testcluster.Process).Pause), onAll((*testcluster.Process).Resume)},
+		{
+			"all nodes are paused", allNodes, nil, n2, onAll((*testcluster.Process).Pause),
+			onAll((*testcluster.Process).Resume),
+		},
 		{"a follower is paused", oneNode, n2, n1, n2.Pause, n2.Resume},
 		{"the leader is restarted", oneNode, n3, n3, func() { s.check(n3.Stop()) }, start},
 	}
@@ -140,7 +145,8 @@ func (s *system) inject(f fault) {
 	s.faults.end()
 }
 
-// makeLeader transfers the leadership. It tries twice, because the leader refuses if a busy node has not caught up in time.
+// makeLeader transfers the leadership. It tries twice, because the leader refuses if a busy node has not caught up in
+// time.
 func (s *system) makeLeader(node *testcluster.Process) {
 	err := s.tryMuster("cluster", "transfer", node.Name)
 	if err != nil && strings.Contains(err.Error(), "has not caught up with the log") {

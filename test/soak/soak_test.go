@@ -115,13 +115,16 @@ func startSystem(t *testing.T) *system {
 		s.muster("allow", service, "shop", "edge", "legacy", "tenant-*")
 		s.muster("enforce", service, "on", "--force")
 	}
-	testutil.Eventually(t, time.Minute, func() error { return s.callFromAll(t.Context(), http.MethodGet, "legacy", http.StatusOK) })
+	testutil.Eventually(t, time.Minute, func() error {
+		return s.callFromAll(t.Context(), http.MethodGet, "legacy", http.StatusOK)
+	})
 	return s
 }
 
 func (s *system) startCluster() {
 	// Services renew their certificates after a third of the lifetime, and so about 50 times.
-	s.cluster = testcluster.PrepareProcesses(s.t, 3, testcluster.Secure, "--bootstrap-expect=3", "--service-cert-ttl=5m",
+	s.cluster = testcluster.PrepareProcesses(s.t, 3, testcluster.Secure, "--bootstrap-expect=3",
+		"--service-cert-ttl=5m",
 		"--public=payments", "--public=consul-*")
 	for _, node := range s.cluster.Nodes {
 		dns, profiles := testutil.FreeAddress(s.t), testutil.FreeAddress(s.t)
@@ -145,7 +148,10 @@ func (s *system) startCluster() {
 
 func (s *system) startShop() {
 	s.shop = testutil.FreeAddress(s.t)
-	c := shopConfig{Nodes: s.cluster.URLs(), CAFile: s.caFile, Token: s.token("shop"), Listen: s.shop, Profiles: testutil.FreeAddress(s.t)}
+	c := shopConfig{
+		Nodes: s.cluster.URLs(), CAFile: s.caFile, Token: s.token("shop"), Listen: s.shop,
+		Profiles: testutil.FreeAddress(s.t),
+	}
 	shop := subprocess.Start(s.t, roleShop)
 	s.must(shop.Send(c))
 	s.callers = append(s.callers, newCaller("shop", s.shop))
@@ -155,8 +161,10 @@ func (s *system) startShop() {
 func (s *system) startEdge() {
 	listen, profiles, dir := testutil.FreeAddress(s.t), testutil.FreeAddress(s.t), s.t.TempDir()
 	s.tunnel = testutil.FreeAddress(s.t)
-	line := s.commandLine(s.token("edge"), "proxy", "--identity=edge", "--listen", listen, "--tcp", s.tunnel+"=payments",
-		"--pprof-addr", profiles, "--cache-file", filepath.Join(dir, "cache"), "--identity-dir", filepath.Join(dir, "identity"))
+	line := s.commandLine(s.token("edge"), "proxy", "--identity=edge", "--listen", listen, "--tcp",
+		s.tunnel+"=payments",
+		"--pprof-addr", profiles, "--cache-file", filepath.Join(dir, "cache"), "--identity-dir",
+		filepath.Join(dir, "identity"))
 	proxy := exec.CommandContext(s.t.Context(), line[0], line[1:]...)
 	proxy.Stderr = os.Stderr
 	s.must(proxy.Start())
@@ -167,7 +175,8 @@ func (s *system) startEdge() {
 
 func (s *system) startLegacy() {
 	listen, profiles := testutil.FreeAddress(s.t), testutil.FreeAddress(s.t)
-	legacy := s.startWithRun("legacy", fakeservice.Behavior{Version: "1"}, "--proxy", "--proxy-listen", listen, "--pprof-addr", profiles)
+	legacy := s.startWithRun("legacy", fakeservice.Behavior{Version: "1"}, "--proxy", "--proxy-listen", listen,
+		"--pprof-addr", profiles)
 	s.callers = append(s.callers, newCaller("legacy", listen))
 	s.usage.add("muster run", legacy.PID(), profiles, "")
 }
@@ -192,21 +201,26 @@ func (s *system) withSDK(service string, b fakeservice.Behavior) fakeservice.Con
 func (s *system) startWithRun(service string, b fakeservice.Behavior, flags ...string) *fakeservice.Instance {
 	listen := testutil.FreeAddress(s.t)
 	_, port, _ := net.SplitHostPort(testutil.FreeAddress(s.t))
-	line := s.commandLine(s.token(service), "run", service, "--address=127.0.0.1", "--port", port, "--identity", "--forward", listen,
+	line := s.commandLine(s.token(service), "run", service, "--address=127.0.0.1", "--port", port, "--identity",
+		"--forward", listen,
 		"--meta=version="+b.Version, "--check-http=/health", "--interval=2s")
-	return fakeservice.Start(s.t, fakeservice.Config{Prefix: slices.Concat(line, flags, []string{"--"}), Listen: listen, Behavior: b})
+	return fakeservice.Start(s.t,
+		fakeservice.Config{Prefix: slices.Concat(line, flags, []string{"--"}), Listen: listen, Behavior: b})
 }
 
 // token returns the secret for a service, and creates it at the first call.
 func (s *system) token(service string) string {
 	if s.tokens[service] == "" {
-		s.tokens[service] = testcluster.CreateToken(s.t, s.cluster.Nodes[0].HTTP, service, permissionsOf(service)).Secret
+		s.tokens[service] = testcluster.CreateToken(s.t, s.cluster.Nodes[0].HTTP, service,
+			permissionsOf(service)).Secret
 	}
 	return s.tokens[service]
 }
 
 func permissionsOf(service string) auth.Permissions {
-	return auth.Permissions{Read: auth.Patterns{"*"}, Write: auth.Patterns{service}, Identity: auth.Patterns{service}, Checks: true}
+	return auth.Permissions{
+		Read: auth.Patterns{"*"}, Write: auth.Patterns{service}, Identity: auth.Patterns{service}, Checks: true,
+	}
 }
 
 // commandLine returns a command of muster for the cluster.

@@ -170,8 +170,8 @@ func numberAfter(label string, text []byte) (int, error) {
 	return strconv.Atoi(string(match[1]))
 }
 
-// compare compares the first third of the second half with its last third, by their medians. It returns a table in Markdown, and a
-// problem for each resource that has grown.
+// compare compares the first third of the second half with its last third, by their medians. It returns a table in
+// Markdown, and a problem for each resource that has grown.
 func (u *usage) compare(duration time.Duration) (table string, problems []string) {
 	var b strings.Builder
 	b.WriteString("\n| process |")
@@ -223,13 +223,16 @@ func TestCompareFindsOnlyGrowthInTheSecondHalf(t *testing.T) {
 	}{
 		"a cache that is full after 40 minutes": {func(m int) int { return 1000 * min(m, 40) }, fullRun, 0, 0},
 		"a log that is compacted":               {func(m int) int { return 10_000 * (1 + m%5) }, fullRun, 0, 0},
-		"a leak":                                {func(m int) int { return 30_000 + 100*m }, fullRun, 0, len(resources)},
-		"a disk that fills despite restarts":    {func(m int) int { return 30_000 + 100*m }, fullRun, 20, 1},
-		"a process that has died":               {func(int) int { return 1000 }, time.Hour, 0, len(resources)},
+		"a leak": {
+			func(m int) int { return 30_000 + 100*m }, fullRun, 0, len(resources),
+		},
+		"a disk that fills despite restarts": {func(m int) int { return 30_000 + 100*m }, fullRun, 20, 1},
+		"a process that has died":            {func(int) int { return 1000 }, time.Hour, 0, len(resources)},
 	} {
 		p := &process{restarts: test.restarts}
 		for at := time.Duration(0); at < test.lasts; at += sampleInterval {
-			p.samples = append(p.samples, sample{at, slices.Repeat([]int{test.value(int(at.Minutes()))}, len(resources))})
+			p.samples = append(p.samples,
+				sample{at, slices.Repeat([]int{test.value(int(at.Minutes()))}, len(resources))})
 		}
 		if _, problems := (&usage{p}).compare(fullRun); len(problems) != test.problems {
 			t.Errorf("%s: got %q, want %d problems", name, problems, test.problems)

@@ -1,4 +1,5 @@
-// Package subprocess starts the test binary again as a child process with a role, such as a service instance that a test kills.
+// Package subprocess starts the test binary again as a child process with a role, such as a service instance that a
+// test kills.
 package subprocess
 
 import (
@@ -23,8 +24,8 @@ const (
 	exitTimeout = time.Minute
 )
 
-// Role is the main function of a child process. It reads JSON values that the test sends and writes JSON values to the test.
-// It should return when in reaches its end.
+// Role is the main function of a child process. It reads JSON values that the test sends and writes JSON values to the
+// test. It should return when in reaches its end.
 type Role func(in *json.Decoder, out *json.Encoder) error
 
 // RunRole runs the role of this process if [Start] has started it, and returns false otherwise. Call it first in
@@ -44,8 +45,8 @@ func RunRole(roles map[string]Role) bool {
 	return true
 }
 
-// Process is a child process: the test binary, started again with a role. Send, Receive and Kill may be called at the same time;
-// otherwise, use a Process in one goroutine.
+// Process is a child process: the test binary, started again with a role. Send, Receive and Kill may be called at the
+// same time; otherwise, use a Process in one goroutine.
 type Process struct {
 	command *exec.Cmd
 	stdin   io.Closer

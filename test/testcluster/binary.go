@@ -24,8 +24,8 @@ type executable struct {
 	err  error
 }
 
-// Binary returns the path of the muster binary. It builds the binary once in each test process, with the race detector if the
-// test uses it. Packages that use it must call [RunTests] in TestMain.
+// Binary returns the path of the muster binary. It builds the binary once in each test process, with the race detector
+// if the test uses it. Packages that use it must call [RunTests] in TestMain.
 func Binary(t testing.TB) string {
 	t.Helper()
 	return buildBinary(t, "")
@@ -62,11 +62,12 @@ func build(overlay string) executable {
 	return executable{path, Build(context.Background(), "./cmd/muster", path, overlay)}
 }
 
-// Build builds a package of the root module into a file. The overlay may be empty. Build uses the compiler flags of the test, so
-// that it finds the dependencies in the build cache.
+// Build builds a package of the root module into a file. The overlay may be empty. Build uses the compiler flags of the
+// test, so that it finds the dependencies in the build cache.
 func Build(ctx context.Context, pkg, file, overlay string) error {
 	// Linking is faster without DWARF, and the version would need git.
-	command := exec.CommandContext(ctx, "go", "build", "-ldflags=-s", "-buildvcs=false", fmt.Sprintf("-race=%t", testutil.RaceDetector),
+	command := exec.CommandContext(ctx, "go", "build", "-ldflags=-s", "-buildvcs=false",
+		fmt.Sprintf("-race=%t", testutil.RaceDetector),
 		"-o", file)
 	if overlay != "" {
 		command.Args = append(command.Args, "-overlay", overlay)
@@ -79,8 +80,8 @@ func Build(ctx context.Context, pkg, file, overlay string) error {
 	return nil
 }
 
-// RunTests runs the tests of a package, and then deletes the binaries that they have built. TestMain must return after it; the
-// exit status is then that of the tests.
+// RunTests runs the tests of a package, and then deletes the binaries that they have built. TestMain must return after
+// it; the exit status is then that of the tests.
 func RunTests(m *testing.M) {
 	m.Run()
 	executables.Lock()

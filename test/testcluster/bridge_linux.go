@@ -16,8 +16,8 @@ type Bridge struct {
 	links         atomic.Int32
 }
 
-// NewBridge adds a bridge until the end of the test. The name has at most 11 characters, and the network is the beginning of the
-// addresses, such as "10.78.0.". The TestMain of the package must call [EnterNamespace].
+// NewBridge adds a bridge until the end of the test. The name has at most 11 characters, and the network is the
+// beginning of the addresses, such as "10.78.0.". The TestMain of the package must call [EnterNamespace].
 func NewBridge(t testing.TB, name, network string) *Bridge {
 	t.Helper()
 	b := &Bridge{Address: fmt.Sprint(network, testAddress), name: name, network: network}

@@ -20,20 +20,22 @@ type Clock struct {
 	Drift  float64 // how much faster the clock runs: 0.05 gains three seconds a minute
 }
 
-// ClockOverlay returns an overlay for [Process.SetOverlay] that allows [Process.SetClock]. It changes the standard library,
-// because Go binaries read the clock without libc, and namespaces have no wall clock. The build takes a minute or two. The
-// monotonic clock is not affected, as when the clock of a machine is set.
+// ClockOverlay returns an overlay for [Process.SetOverlay] that allows [Process.SetClock]. It changes the standard
+// library, because Go binaries read the clock without libc, and namespaces have no wall clock. The build takes a minute
+// or two. The monotonic clock is not affected, as when the clock of a machine is set.
 func ClockOverlay(t testing.TB, root string) string {
 	t.Helper()
 	return patch.WriteOverlay(t, root, []patch.SourceChange{
 		{
-			File: filepath.Join(runtime.GOROOT(), "src/time/time.go"), //nolint:staticcheck // the tests run where they were built
+			//nolint:staticcheck // the tests run where they were built
+			File: filepath.Join(runtime.GOROOT(), "src/time/time.go"),
 			Old:  "\tsec, nsec, mono := runtimeNow()\n",
 			New: "\tsec, nsec, mono := runtimeNow()\n" +
 				"\twall := sec*1e9 + int64(nsec) + TestOffset.Load()\n\tsec, nsec = wall/1e9, int32(wall%1e9)\n",
 		},
 		{
-			File: filepath.Join(runtime.GOROOT(), "src/time/test_offset.go"), //nolint:staticcheck // the tests run where they were built
+			//nolint:staticcheck // the tests run where they were built
+			File: filepath.Join(runtime.GOROOT(), "src/time/test_offset.go"),
 			New: `package time
 
 import "sync/atomic"

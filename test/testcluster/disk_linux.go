@@ -25,7 +25,8 @@ type Disk struct {
 	stalled bool
 }
 
-// NewDisk creates and mounts a disk with a size in MiB. It skips the test if that is not possible, for example without root.
+// NewDisk creates and mounts a disk with a size in MiB.
+// It skips the test if that is not possible, for example without root.
 func NewDisk(t testing.TB, mebibytes int) *Disk {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -58,8 +59,8 @@ func (d *Disk) CutPower() {
 	d.ioctl("cut the power", ext4Shutdown, noLogFlush)
 }
 
-// Stall makes all writes and syncs wait until [Disk.Resume]. Reads from the page cache still work. A waiting process can't be
-// killed. The disk resumes after the test at the latest.
+// Stall makes all writes and syncs wait until [Disk.Resume]. Reads from the page cache still work. A waiting process
+// can't be killed. The disk resumes after the test at the latest.
 func (d *Disk) Stall() {
 	const freeze = 0xc0045877 // FIFREEZE
 	d.ioctl("stall", freeze, 0)

@@ -2,8 +2,8 @@
 //
 //   - [StartNodes] starts nodes inside the test process. Connections between them can be interrupted.
 //   - [StartProcesses] starts real server processes, which a test can kill, pause and restart.
-//   - [StartInNamespaces] gives each process a network namespace of its own, so that a test can cut single directions, and
-//     delay, lose or duplicate packets.
+//   - [StartInNamespaces] gives each process a network namespace of its own, so that a test can cut single directions,
+//     and delay, lose or duplicate packets.
 //   - [Secure] gives the processes TLS, encrypted gossip and tokens.
 //   - [NewDisk] mounts a file system that can lose power or hang.
 //

@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// timeout limits how long the functions of this package wait. It is long, because tests also run with the race detector on
-// busy machines.
+// timeout limits how long the functions of this package wait.
+// It is long, because tests also run with the race detector on busy machines.
 const timeout = 30 * time.Second
 
 // Response is an HTTP response whose body has been read.
@@ -68,7 +68,8 @@ func newRequest(ctx context.Context, method, url, body string) (*http.Request, e
 	return request, err
 }
 
-// Transport opens a connection for each request, so that none finds a connection to an earlier process. See also [Secure].
+// Transport opens a connection for each request, so that none finds a connection to an earlier process.
+// See also [Secure].
 type Transport struct{}
 
 // RoundTrip implements [http.RoundTripper].
@@ -133,7 +134,8 @@ func NodeStatus(ctx context.Context, node string) (api.Self, error) {
 	return s, err
 }
 
-// Instances returns all instances of a service, whatever their status, with a linearizable read at the node with a base URL.
+// Instances returns all instances of a service, whatever their status, with a linearizable read at the node with a base
+// URL.
 func Instances(ctx context.Context, node, service string) ([]*registry.Instance, error) {
 	response, err := Get(ctx, node+"/v1/services/"+service+"?consistency=linearizable&status=any")
 	if err != nil {
@@ -151,7 +153,8 @@ func Instances(ctx context.Context, node, service string) ([]*registry.Instance,
 func Batch(t testing.TB, node string, operations []string) {
 	t.Helper()
 	for batch := range slices.Chunk(operations, api.MaxOperations) {
-		request, err := newRequest(t.Context(), http.MethodPost, node+api.PathBatch, `{"operations": [`+strings.Join(batch, ",")+`]}`)
+		request, err := newRequest(t.Context(), http.MethodPost, node+api.PathBatch,
+			`{"operations": [`+strings.Join(batch, ",")+`]}`)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -163,8 +166,8 @@ func Batch(t testing.TB, node string, operations []string) {
 	}
 }
 
-// AwaitWrites waits until the nodes with these base URLs have applied all writes that were acknowledged before. Without it, a
-// plain read at a follower may miss a write, even one that the same follower has acknowledged.
+// AwaitWrites waits until the nodes with these base URLs have applied all writes that were acknowledged before. Without
+// it, a plain read at a follower may miss a write, even one that the same follower has acknowledged.
 func AwaitWrites(t testing.TB, nodes ...string) {
 	t.Helper()
 	for _, node := range nodes {
@@ -178,8 +181,8 @@ func AwaitWrites(t testing.TB, nodes ...string) {
 	}
 }
 
-// RequireSameState waits until all nodes have applied the same index, and fails the test if their states differ. The test must
-// not write meanwhile.
+// RequireSameState waits until all nodes have applied the same index, and fails the test if their states differ. The
+// test must not write meanwhile.
 func RequireSameState(t testing.TB, c *Processes) {
 	t.Helper()
 	pollOrFail(t, func(ctx context.Context) error {
@@ -193,7 +196,8 @@ func RequireSameState(t testing.TB, c *Processes) {
 			case err != nil:
 				return err
 			case other.AppliedIndex != first.AppliedIndex:
-				return fmt.Errorf("%s has applied %d, %s has applied %d", c.Nodes[0].Name, first.AppliedIndex, p.Name, other.AppliedIndex)
+				return fmt.Errorf("%s has applied %d, %s has applied %d", c.Nodes[0].Name, first.AppliedIndex, p.Name,
+					other.AppliedIndex)
 			case other.StateHash != first.StateHash:
 				t.Fatalf("%s and %s have different states at index %d", c.Nodes[0].Name, p.Name, other.AppliedIndex)
 			}

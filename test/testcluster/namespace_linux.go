@@ -17,9 +17,9 @@ import (
 // inNamespace is an environment variable that is set if the test process has a network namespace of its own.
 const inNamespace = "MUSTER_TEST_NAMESPACE"
 
-// EnterNamespace restarts the test process in a network namespace of its own, in which tests can create further namespaces.
-// Everything in it disappears with the process. Call it first in TestMain. It returns an error if this machine does not allow
-// network namespaces.
+// EnterNamespace restarts the test process in a network namespace of its own, in which tests can create further
+// namespaces. Everything in it disappears with the process. Call it first in TestMain. It returns an error if this
+// machine does not allow network namespaces.
 func EnterNamespace() error {
 	if InNamespace() {
 		return prepareNamespace()
@@ -40,7 +40,8 @@ func EnterNamespace() error {
 		return err
 	}
 	args := slices.Concat(unshare, []string{self}, os.Args[1:])
-	return syscall.Exec(executable, args, append(os.Environ(), inNamespace+"=1")) //nolint:gosec // the test binary itself
+	//nolint:gosec // the test binary itself
+	return syscall.Exec(executable, args, append(os.Environ(), inNamespace+"=1"))
 }
 
 // InNamespace reports whether the test process has a network namespace of its own.
@@ -60,7 +61,8 @@ func prepareNamespace() error {
 	return ip("", "link set lo up")
 }
 
-// detachDisks unmounts the copies of disks that tests in other processes have mounted. They could not remount them otherwise.
+// detachDisks unmounts the copies of disks that tests in other processes have mounted.
+// They could not remount them otherwise.
 func detachDisks() error {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
@@ -102,8 +104,9 @@ const (
 // noInterface is a hardware address that no interface has. Packets that are sent to it are lost.
 const noInterface = "02:00:00:00:ff:ff"
 
-// NamespaceCluster is a cluster of server processes. Each has a network namespace of its own, connected to one bridge. A test can
-// cut single directions, without an error for either side: the sender's table of neighbours then has a wrong hardware address.
+// NamespaceCluster is a cluster of server processes. Each has a network namespace of its own, connected to one bridge.
+// A test can cut single directions, without an error for either side: the sender's table of neighbours then has a wrong
+// hardware address.
 type NamespaceCluster struct {
 	*Processes
 
@@ -128,7 +131,8 @@ func StartInNamespacesWithData(t testing.TB, data []string, flags ...string) *Na
 		t.Fatal("TestMain has not called EnterNamespace")
 	}
 	c := &NamespaceCluster{Processes: &Processes{t: t}, t: t, numbers: map[*Process]int{}, moved: map[*Process]int{}}
-	c.ip("", "link add switch type bridge", fmt.Sprintf("addr add %s%d/24 dev switch", peerNet, testAddress), "link set switch up")
+	c.ip("", "link add switch type bridge", fmt.Sprintf("addr add %s%d/24 dev switch", peerNet, testAddress),
+		"link set switch up")
 	t.Cleanup(func() { c.ip("", "link del switch") })
 	var gossip []string
 	for i := range data {
@@ -147,12 +151,13 @@ func StartInNamespacesWithData(t testing.TB, data []string, flags ...string) *Na
 	return c
 }
 
-// Prepare returns one more server that joins the cluster. It is neither started nor added to Nodes; faults affect it only after
-// the test has added it.
+// Prepare returns one more server that joins the cluster. It is neither started nor added to Nodes; faults affect it
+// only after the test has added it.
 func (c *NamespaceCluster) Prepare(flags ...string) *Process {
 	c.t.Helper()
 	logs, number := filepath.Dir(c.Nodes[0].logPath), len(c.numbers)+1
-	return c.newNode(logs, filepath.Join(logs, fmt.Sprintf("n%d", number)), number, append(joinFlags(c.gossip()), flags...))
+	return c.newNode(logs, filepath.Join(logs, fmt.Sprintf("n%d", number)), number,
+		append(joinFlags(c.gossip()), flags...))
 }
 
 func (c *NamespaceCluster) newNode(logs, data string, number int, flags []string) *Process {
@@ -179,13 +184,15 @@ func addressesAt(address int) addresses {
 // Address returns the last byte of a node's IP addresses.
 func (c *NamespaceCluster) Address(p *Process) int { return cmp.Or(c.moved[p], c.numbers[p]) }
 
-// Move gives stopped nodes other IP addresses, by their last byte from 1 to 100. No two nodes may have the same afterwards. From
-// its next start, each node joins the current addresses of the others in Nodes. Move ends all network faults.
+// Move gives stopped nodes other IP addresses, by their last byte from 1 to 100. No two nodes may have the same
+// afterwards. From its next start, each node joins the current addresses of the others in Nodes. Move ends all network
+// faults.
 func (c *NamespaceCluster) Move(to map[*Process]int) {
 	c.t.Helper()
 	for p, address := range to {
 		c.ip(p.Name, "addr flush dev eth0",
-			fmt.Sprintf("addr add %s%d/24 dev eth0", peerNet, address), fmt.Sprintf("addr add %s%d/24 dev eth0", gossipNet, address))
+			fmt.Sprintf("addr add %s%d/24 dev eth0", peerNet, address),
+			fmt.Sprintf("addr add %s%d/24 dev eth0", gossipNet, address))
 		at := addressesAt(address)
 		c.moved[p], p.Gossip = address, at.gossip
 		p.setHTTP(at.http)
@@ -235,8 +242,8 @@ func (c *NamespaceCluster) CutGossip(from, to *Process) { c.route(from, to, noIn
 // CutPeer drops everything except gossip from one node to another.
 func (c *NamespaceCluster) CutPeer(from, to *Process) { c.route(from, to, noInterface, peerNet) }
 
-// ClosePort drops the packets of a protocol, tcp or udp, that arrive at a port of a node, until [NamespaceCluster.OpenPort].
-// It skips the test if this machine has no nftables.
+// ClosePort drops the packets of a protocol, tcp or udp, that arrive at a port of a node, until
+// [NamespaceCluster.OpenPort]. It skips the test if this machine has no nftables.
 func (c *NamespaceCluster) ClosePort(p *Process, protocol string, port int) {
 	c.t.Helper()
 	table := fmt.Sprintf("table ip %s%d { chain input { type filter hook input priority 0; %[1]s dport %d drop; }; }",
@@ -280,7 +287,8 @@ func (c *NamespaceCluster) route(from, to *Process, hardware string, nets ...str
 	c.t.Helper()
 	var commands []string
 	for _, net := range nets {
-		commands = append(commands, fmt.Sprintf("neigh replace %s%d lladdr %s dev eth0 nud permanent", net, c.Address(to), hardware))
+		commands = append(commands,
+			fmt.Sprintf("neigh replace %s%d lladdr %s dev eth0 nud permanent", net, c.Address(to), hardware))
 	}
 	c.ip(from.Name, commands...)
 }
@@ -292,8 +300,8 @@ func (c *NamespaceCluster) ip(namespace string, commands ...string) {
 	}
 }
 
-// Host is one more namespace on the bridge, in which a test runs processes, for example service instances. It has 60,000
-// addresses.
+// Host is one more namespace on the bridge, in which a test runs processes, for example service instances.
+// It has 60,000 addresses.
 type Host struct {
 	name   string
 	number int

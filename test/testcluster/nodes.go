@@ -107,7 +107,8 @@ func (c *Cluster) URLs() (urls []string) {
 	return urls
 }
 
-// Leader returns the position of the leader in Nodes. An isolated former leader is skipped, because it can't confirm a read.
+// Leader returns the position of the leader in Nodes.
+// An isolated former leader is skipped, because it can't confirm a read.
 func (c *Cluster) Leader() int {
 	c.t.Helper()
 	leader := -1

@@ -13,14 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PacketFaults describes a bad link in one direction. Each packet is delayed by Delay plus a random part of Jitter, so packets can
-// overtake each other. Loss and Duplicates are the shares of packets, from 0 to 1, that are lost or arrive twice.
+// PacketFaults describes a bad link in one direction. Each packet is delayed by Delay plus a random part of Jitter, so
+// packets can overtake each other. Loss and Duplicates are the shares of packets, from 0 to 1, that are lost or arrive
+// twice.
 type PacketFaults struct {
 	Delay, Jitter    time.Duration
 	Loss, Duplicates float64
 }
 
-// EnablePacketFaults allows calls of [NamespaceCluster.SetPacketFaults]. It returns an error if this machine has no /dev/net/tun.
+// EnablePacketFaults allows calls of [NamespaceCluster.SetPacketFaults].
+// It returns an error if this machine has no /dev/net/tun.
 func (c *NamespaceCluster) EnablePacketFaults() error {
 	c.t.Helper()
 	forwarder, err := newPacketForwarder(c.t)
@@ -42,13 +44,13 @@ const (
 	headerLength  = 14
 	maxFrame      = 64 << 10
 
-	// forwarded is the fifth byte of the addresses of packets for the forwarder. No interface has such an address, so the bridge
-	// floods these packets to all ports, and only the forwarder reads them.
+	// forwarded is the fifth byte of the addresses of packets for the forwarder. No interface has such an address, so
+	// the bridge floods these packets to all ports, and only the forwarder reads them.
 	forwarded = 1
 )
 
-// packetForwarder receives packets from the bridge, and sends them again with the faults of their link. The kernel's own
-// emulation, netem, is missing on many machines.
+// packetForwarder receives packets from the bridge, and sends them again with the faults of their link. The kernel's
+// own emulation, netem, is missing on many machines.
 type packetForwarder struct {
 	t   testing.TB
 	tap *os.File

@@ -46,12 +46,12 @@ type Processes struct {
 	t     testing.TB
 }
 
-// StableLeader is a flag for tests that fail after an unplanned election. By default, a leader steps down after 500 ms without
-// a majority, which can happen on a busy machine. With the flag, it waits for 1.5 s.
+// StableLeader is a flag for tests that fail after an unplanned election. By default, a leader steps down after 500 ms
+// without a majority, which can happen on a busy machine. With the flag, it waits for 1.5 s.
 const StableLeader = "--raft-multiplier=3"
 
-// StartProcesses starts a cluster of n servers with more flags for each, and waits until all are ready. They are killed after
-// the test. If the test has failed, it logs where the data directories and logs are.
+// StartProcesses starts a cluster of n servers with more flags for each, and waits until all are ready. They are killed
+// after the test. If the test has failed, it logs where the data directories and logs are.
 func StartProcesses(t testing.TB, n int, flags ...string) *Processes {
 	t.Helper()
 	return StartProcessesWithData(t, dataDirs(tempDir(t), n), flags...)
@@ -68,7 +68,8 @@ func StartProcessesWithData(t testing.TB, data []string, flags ...string) *Proce
 	return c
 }
 
-// PrepareProcesses is like [StartProcesses], but it does not start the servers. The flags must say how they form a cluster.
+// PrepareProcesses is like [StartProcesses], but it does not start the servers.
+// The flags must say how they form a cluster.
 func PrepareProcesses(t testing.TB, n int, flags ...string) *Processes {
 	t.Helper()
 	return prepareProcesses(t, dataDirs(tempDir(t), n), flags)
@@ -84,7 +85,8 @@ func prepareProcesses(t testing.TB, data, flags []string) *Processes {
 	}
 	for i := range data {
 		at := addresses{testutil.FreeAddress(t), testutil.FreeAddress(t), gossip[i]}
-		c.Nodes = append(c.Nodes, newProcess(t, logs, data[i], fmt.Sprintf("n%d", i+1), at, append(joinFlags(gossip), flags...)))
+		c.Nodes = append(c.Nodes,
+			newProcess(t, logs, data[i], fmt.Sprintf("n%d", i+1), at, append(joinFlags(gossip), flags...)))
 	}
 	return c
 }
@@ -153,8 +155,8 @@ func newProcess(t testing.TB, logs, data, name string, at addresses, flags []str
 	return p
 }
 
-// hasDataRace reports whether the race detector has found a data race, other than a harmless one in Raft v1.8.0: after the
-// address of a server has changed, updateLastAppended reads the server's id, which never changes, without a lock.
+// hasDataRace reports whether the race detector has found a data race, other than a harmless one in Raft v1.8.0: after
+// the address of a server has changed, updateLastAppended reads the server's id, which never changes, without a lock.
 func hasDataRace(log string) bool {
 	for report := range strings.SplitSeq(log, "==================") {
 		if strings.Contains(report, "DATA RACE") && !strings.Contains(report, "raft.updateLastAppended()") {
@@ -170,7 +172,8 @@ func (p *Process) Start() {
 	line := slices.Concat(p.prefix, []string{cmp.Or(p.binary, buildBinary(p.t, p.overlay))}, p.args)
 	p.command = exec.CommandContext(context.Background(), line[0], line[1:]...)
 	p.command.Stdout, p.command.Stderr = p.log, p.log
-	p.command.Env = append(os.Environ(), "GORACE=exitcode=0") // A data race does not change the exit status; see hasDataRace.
+	// A data race does not change the exit status; see hasDataRace.
+	p.command.Env = append(os.Environ(), "GORACE=exitcode=0")
 	p.command.Env = append(p.command.Env, p.env...)
 	if p.clock != "" {
 		p.command.Env = append(p.command.Env, clockVariable+"="+p.clock)
@@ -240,8 +243,8 @@ func (p *Process) Pause() {
 	pollOrFail(p.t, func(context.Context) error { return checkStopped(p.PID()) })
 }
 
-// checkStopped returns an error if /proc shows a thread of the process that has not stopped. One thread receives SIGSTOP, and
-// the others keep running while it waits for a CPU or for the disk.
+// checkStopped returns an error if /proc shows a thread of the process that has not stopped. One thread receives
+// SIGSTOP, and the others keep running while it waits for a CPU or for the disk.
 func checkStopped(pid int) error {
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid)) // The pattern is valid.
 	for _, path := range threads {
@@ -307,8 +310,8 @@ func (p *Process) Wipe() {
 // AddFlags adds flags for the next start. If a flag is set twice, the last value counts.
 func (p *Process) AddFlags(flags ...string) { p.args = append(p.args, flags...) }
 
-// SetOverlay sets an overlay from [patch.WriteOverlay] with which the binary is built for the next start. An empty overlay
-// means the unchanged source.
+// SetOverlay sets an overlay from [patch.WriteOverlay] with which the binary is built for the next start. An empty
+// overlay means the unchanged source.
 func (p *Process) SetOverlay(path string) { p.overlay = path }
 
 // AwaitReady waits until the node is ready, or until ctx ends.

@@ -40,8 +40,8 @@ func NewProxy(t testing.TB, target string) *Proxy {
 // Addr returns the address that clients connect to instead of the target's.
 func (p *Proxy) Addr() string { return p.listener.Addr().String() }
 
-// Block holds back all data in both directions, like a network that loses every packet: connections stay open, new ones are
-// accepted, and neither side gets an error.
+// Block holds back all data in both directions, like a network that loses every packet: connections stay open, new ones
+// are accepted, and neither side gets an error.
 func (p *Proxy) Block() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -132,8 +132,8 @@ func (p *Proxy) waitUntilOpen(ctx context.Context) bool {
 	}
 }
 
-// ProxyNetwork connects the peer ports of nodes in the test process. It has a [Proxy] for each pair of nodes and direction.
-// Gossip does not pass through it.
+// ProxyNetwork connects the peer ports of nodes in the test process. It has a [Proxy] for each pair of nodes and
+// direction. Gossip does not pass through it.
 type ProxyNetwork struct {
 	t       testing.TB
 	mu      sync.Mutex

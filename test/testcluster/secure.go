@@ -16,14 +16,16 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-// Secure is a flag for the processes of a secure cluster. Each gets a directory in [Process.PKI] as its --tls-dir. The requests of
-// this package then have the operator's certificate, unless they have a token.
+// Secure is a flag for the processes of a secure cluster. Each gets a directory in [Process.PKI] as its --tls-dir. The
+// requests of this package then have the operator's certificate, unless they have a token.
 const Secure = "--tls-dir=PKI/NODE"
 
-// operators has the operator's TLS directory for the HTTP address of each secure node, so that a URL is enough for [Send].
+// operators has the operator's TLS directory for the HTTP address of each secure node, so that a URL is enough for
+// [Send].
 var operators sync.Map
 
-// issueCertificate creates the TLS directory of the node and returns it. The first node of a cluster also creates the CA.
+// issueCertificate creates the TLS directory of the node and returns it.
+// The first node of a cluster also creates the CA.
 func (p *Process) issueCertificate() string {
 	p.t.Helper()
 	err := auth.Init(p.PKI, "", auth.Subject{Role: auth.RoleOperator, Name: "operator"})
@@ -52,8 +54,8 @@ func (p *Process) setHTTP(address string) {
 	}
 }
 
-// ClientTLS returns a configuration that trusts the current CAs in a directory, and has no certificate. It expects the name
-// localhost at every address, because the certificates do not have the addresses in network namespaces.
+// ClientTLS returns a configuration that trusts the current CAs in a directory, and has no certificate. It expects the
+// name localhost at every address, because the certificates do not have the addresses in network namespaces.
 func ClientTLS(dir string) (*tls.Config, error) {
 	caPool, err := auth.OpenCAPool(filepath.Join(dir, auth.CAFile))
 	return &tls.Config{RootCAs: caPool.Get(), ServerName: "localhost"}, err
@@ -77,7 +79,8 @@ func tlsFor(request *http.Request) (*tls.Config, error) {
 // CreateToken creates a token at the secure node with a base URL.
 func CreateToken(t testing.TB, node, name string, permissions auth.Permissions) (token api.CreatedToken) {
 	t.Helper()
-	body, _ := json.Marshal(api.CreateTokenRequest{Name: name, Permissions: permissions}) // The type can always be encoded.
+	// The type can always be encoded.
+	body, _ := json.Marshal(api.CreateTokenRequest{Name: name, Permissions: permissions})
 	pollOrFail(t, func(ctx context.Context) error {
 		response, err := Do(ctx, http.MethodPost, node+api.PathTokens, string(body))
 		if err == nil && (response.Decode(&token) != nil || token.Secret == "") {

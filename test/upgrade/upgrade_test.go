@@ -30,10 +30,12 @@ var newFeatures = map[int][]string{}
 // buildRevision returns the binary of a Git revision, and its command version.
 func buildRevision(t *testing.T, revision string) (binary string, commandVersion int) {
 	dir := t.TempDir()
-	const script = `git -C ../.. archive "$1" | tar -x -C "$2" && go -C "$2" build -o muster ./cmd/muster && cat "$2/fsm/command.go"`
+	const script = `git -C ../.. archive "$1" | tar -x -C "$2" && go -C "$2" build -o muster ./cmd/muster && cat ` +
+		`"$2/fsm/command.go"`
 	output, err := exec.CommandContext(t.Context(), "sh", "-c", script, "sh", revision, dir).CombinedOutput()
 	if err == nil {
-		_, err = fmt.Sscanf(string(regexp.MustCompile(`CommandVersion = \d+`).Find(output)), "CommandVersion = %d", &commandVersion)
+		_, err = fmt.Sscanf(string(regexp.MustCompile(`CommandVersion = \d+`).Find(output)), "CommandVersion = %d",
+			&commandVersion)
 	}
 	if err != nil {
 		t.Fatalf("build %s: %v\n%s", revision, err, output)
@@ -77,7 +79,8 @@ func (c *clients) startLoad(ctx context.Context, running *sync.WaitGroup) {
 	instance := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	c.Cleanup(instance.Close)
 	_, port, _ := net.SplitHostPort(instance.Listener.Addr().String())
-	c.start("register", "payments", "--address", "127.0.0.1", "--port", port, "--meta", "version="+c.name, "--ttl", "5s", "--keep")
+	c.start("register", "payments", "--address", "127.0.0.1", "--port", port, "--meta", "version="+c.name, "--ttl",
+		"5s", "--keep")
 	proxy := &url.URL{Scheme: "http", Host: testutil.FreeAddress(c)}
 	c.start("proxy", "--listen", proxy.Host, "--caller", c.name)
 	client := &http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(proxy)}, Timeout: 10 * time.Second}
@@ -125,7 +128,8 @@ func TestUpgradeUnderLoad(t *testing.T) {
 		t.Skip("needs the Git history; run scripts/long.sh upgrade")
 	}
 	oldBinary, oldCommands := buildRevision(t, revision)
-	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect=3", "--snapshot-threshold=20", "--trailing-logs=20", "--log-level=debug")
+	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect=3", "--snapshot-threshold=20", "--trailing-logs=20",
+		"--log-level=debug")
 	for _, p := range c.Nodes {
 		p.SetBinary(oldBinary)
 		p.Start()
@@ -162,7 +166,8 @@ func TestUpgradeUnderLoad(t *testing.T) {
 		for version, args := range newFeatures {
 			for _, node := range c.URLs() {
 				output, err := newer.command(append(args, "--addr", node)...).CombinedOutput()
-				if allowed && err != nil || !allowed && version > oldCommands && !strings.Contains(string(output), "upgrade all nodes first") {
+				if (allowed && err != nil) || (!allowed && version > oldCommands &&
+					!strings.Contains(string(output), "upgrade all nodes first")) {
 					t.Errorf("muster %s at %s: %v: %s", args, node, err, output)
 				}
 			}
@@ -191,6 +196,7 @@ func TestUpgradeUnderLoad(t *testing.T) {
 		if history := version.run("why", "payments"); strings.Contains(history, "expired") {
 			t.Errorf("a lease has expired:\n%s", history)
 		}
-		t.Logf("%s clients: %d calls, %d writes\n%s", version.name, version.calls.Load(), version.writes.Load(), version.run("calls", "payments"))
+		t.Logf("%s clients: %d calls, %d writes\n%s", version.name, version.calls.Load(), version.writes.Load(),
+			version.run("calls", "payments"))
 	}
 }

@@ -46,7 +46,8 @@ func (l *commitLog) propose(_ context.Context, op fsm.Command) (fsm.Result, erro
 		index += l.entries[len(l.entries)-1].Index
 	}
 	entry := &raft.Log{
-		Index: index, Term: 1, Type: raft.LogCommand, Data: l.machine.EncodeEntry(fsm.CommandVersion, "leader", [][]byte{op.Encode()}),
+		Index: index, Term: 1, Type: raft.LogCommand,
+		Data: l.machine.EncodeEntry(fsm.CommandVersion, "leader", [][]byte{op.Encode()}),
 	}
 	l.entries = append(l.entries, entry)
 	result := l.machine.Apply(entry).([]any)[0]
@@ -76,7 +77,8 @@ func (l *commitLog) backup(t *rapid.T) []byte {
 
 // restore restores a backup.
 func (l *commitLog) restore(t *rapid.T, backup []byte) {
-	if _, err := fsm.Restore(context.Background(), l.propose, fsm.RestoreOptions{}, bytes.NewReader(backup), sha256.Sum256(backup)); err != nil {
+	if _, err := fsm.Restore(context.Background(), l.propose, fsm.RestoreOptions{}, bytes.NewReader(backup),
+		sha256.Sum256(backup)); err != nil {
 		t.Fatalf("restore: %v", err)
 	}
 }

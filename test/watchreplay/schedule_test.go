@@ -25,7 +25,8 @@ func TestWatcherHasTheStateOfTheLogAtEachID(t *testing.T) {
 	if testing.Short() {
 		defaultChecks = 50
 	}
-	if err := flag.Set("rapid.checks", fmt.Sprint(testutil.EnvNumber(t, "MUSTER_WATCH_REPLAYS", defaultChecks))); err != nil {
+	if err := flag.Set("rapid.checks",
+		fmt.Sprint(testutil.EnvNumber(t, "MUSTER_WATCH_REPLAYS", defaultChecks))); err != nil {
 		t.Fatal(err)
 	}
 	rapid.Check(t, func(t *rapid.T) {
@@ -58,7 +59,8 @@ func newSchedule(t *rapid.T, dir string) *schedule {
 	for range rapid.IntRange(1, 2).Draw(t, "selections") {
 		selection := drawSelection(t)
 		for range rapid.IntRange(1, 3).Draw(t, "watchers") { // Watchers with the same selection share encoded events.
-			s.watchers = append(s.watchers, &watcher{log: s.log, selection: selection, buffered: rapid.Bool().Draw(t, "buffered")})
+			s.watchers = append(s.watchers,
+				&watcher{log: s.log, selection: selection, buffered: rapid.Bool().Draw(t, "buffered")})
 		}
 	}
 	return s
@@ -172,8 +174,8 @@ func (s *schedule) exceedHistory(service string) {
 
 var services = []string{"a", "ab", "b", "c"}
 
-// drawOperations returns the operations of one log entry. They affect few instances, so that they often conflict. Several
-// operations are all valid, because one invalid operation would reject the entry.
+// drawOperations returns the operations of one log entry. They affect few instances, so that they often conflict.
+// Several operations are all valid, because one invalid operation would reject the entry.
 func drawOperations(t *rapid.T, state *catalog.State) (operations []operation.Operation) {
 	type target struct{ service, id string }
 	byTarget := map[target]operation.Operation{}

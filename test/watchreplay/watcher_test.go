@@ -47,8 +47,8 @@ func selected(state *catalog.State, s watch.Selection) replica {
 
 // watcher is a client that applies the events of changing nodes.
 //
-// A buffered watcher applies events only at an ID. Any other watcher applies each event immediately. It must then not continue
-// on a node that is behind an index it has seen, which clients ensure with min_index.
+// A buffered watcher applies events only at an ID. Any other watcher applies each event immediately. It must then not
+// continue on a node that is behind an index it has seen, which clients ensure with min_index.
 type watcher struct {
 	selection watch.Selection
 	buffered  bool

@@ -24,11 +24,13 @@ type Round struct {
 	clients  int
 }
 
-// NewRound returns a round without clients. Each service has a number of instances. The results of reads are added to versions.
+// NewRound returns a round without clients. Each service has a number of instances.
+// The results of reads are added to versions.
 func NewRound(t *testing.T, number, instances int, versions *consistency.Versions) *Round {
 	services := []string{fmt.Sprintf("r%d-a", number), fmt.Sprintf("r%d-b", number)}
 	return &Round{
-		group: newGroup(t), History: consistency.NewHistory(services, instances), number: number, services: services, versions: versions,
+		group: newGroup(t), History: consistency.NewHistory(services, instances), number: number, services: services,
+		versions: versions,
 	}
 }
 
@@ -89,7 +91,8 @@ func (r *Round) ReadAll(read ReadFunc) (all map[string][]*registry.Instance, err
 	return all, nil
 }
 
-// Check returns an error if the calls are not linearizable, or if two clients have different instances at the same index.
+// Check returns an error if the calls are not linearizable, or if two clients have different instances at the same
+// index.
 func (r *Round) Check(timeout time.Duration) error {
 	file := filepath.Join(r.t.ArtifactDir(), fmt.Sprintf("round-%d.html", r.number))
 	return errors.Join(r.History.Check(timeout, file), r.versions.Check())

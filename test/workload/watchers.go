@@ -26,7 +26,8 @@ func NewWatchers(t *testing.T, versions *consistency.Versions) *Watchers {
 	return &Watchers{group: newGroup(t), versions: versions}
 }
 
-// Start starts a watcher that calls watch again whenever it returns. The function passes events to the replica until ctx ends.
+// Start starts a watcher that calls watch again whenever it returns.
+// The function passes events to the replica until ctx ends.
 func (w *Watchers) Start(watch func(ctx context.Context, replica *consistency.Replica)) {
 	replica := consistency.NewReplica(fmt.Sprint("watcher ", len(w.replicas)), w.versions)
 	w.replicas = append(w.replicas, replica)
@@ -38,8 +39,8 @@ func (w *Watchers) Start(watch func(ctx context.Context, replica *consistency.Re
 	})
 }
 
-// StartHTTP starts a watcher that continues on another node when its node fails. If the watch is refused, or no node responds at
-// its start, the watcher calls failed and starts again. A wrong event fails the test.
+// StartHTTP starts a watcher that continues on another node when its node fails. If the watch is refused, or no node
+// responds at its start, the watcher calls failed and starts again. A wrong event fails the test.
 func (w *Watchers) StartHTTP(client *apiclient.Client, request apiclient.WatchRequest, failed func(error)) {
 	w.Start(func(ctx context.Context, replica *consistency.Replica) {
 		interrupted := func(apiclient.Interruption) {
@@ -71,5 +72,6 @@ func (w *Watchers) Compare(service string, instances []*registry.Instance) error
 }
 
 func (w *Watchers) String() string {
-	return fmt.Sprintf("%d watchers received %d events and were interrupted %d times", len(w.replicas), w.events.Load(), w.interruptions.Load())
+	return fmt.Sprintf("%d watchers received %d events and were interrupted %d times", len(w.replicas), w.events.Load(),
+		w.interruptions.Load())
 }

@@ -54,7 +54,8 @@ type Stats struct {
 }
 
 func (s Stats) String() string {
-	return fmt.Sprintf("%d writes acknowledged, %d retried with unknown outcome, at most %s without an acknowledged write",
+	return fmt.Sprintf(
+		"%d writes acknowledged, %d retried with unknown outcome, at most %s without an acknowledged write",
 		s.Acknowledged, s.Retries, s.LongestGap.Round(time.Millisecond))
 }
 
@@ -89,8 +90,8 @@ func (w *Writers) locked(f func()) {
 	f()
 }
 
-// write sends a write to the node with a number. If the write was not applied or its outcome is unknown, it retries the write on
-// the next node with the same idempotency key. It returns an error if the write must not be retried.
+// write sends a write to the node with a number. If the write was not applied or its outcome is unknown, it retries the
+// write on the next node with the same idempotency key. It returns an error if the write must not be retried.
 func (w *Writers) write(client *http.Client, node int, id string, version int) error {
 	w.locked(func() { w.sent[id] = version })
 	start, unknown := time.Now(), false
@@ -151,7 +152,7 @@ func outcomeOf(err error) (retryable, unknown bool) {
 		return true, !testcluster.IsDialError(err)
 	}
 	unknown = p.Outcome == api.OutcomeUnknown
-	return p.Code != "" && (unknown || p.Outcome == api.NotApplied && p.Code.Retryable()), unknown
+	return p.Code != "" && (unknown || (p.Outcome == api.NotApplied && p.Code.Retryable())), unknown
 }
 
 func (w *Writers) recordAck(id string, version int, start time.Time) {
@@ -193,8 +194,8 @@ func (w *Writers) Await(n int) {
 	})
 }
 
-// Verify checks that a node shows each instance as healthy, in a version between the last acknowledged and the last sent one.
-// The writers may continue meanwhile.
+// Verify checks that a node shows each instance as healthy, in a version between the last acknowledged and the last
+// sent one. The writers may continue meanwhile.
 func (w *Writers) Verify(node *testcluster.Process) {
 	w.t.Helper()
 	acknowledged, shown := w.Acknowledged(), map[string]int{}

@@ -11,14 +11,15 @@ const (
 	// progressTimeout is how long a message may make no progress.
 	progressTimeout = 10 * time.Second
 
-	// Bytes that were written may still be in the buffers of the kernel or of a proxy. The sender allows them the time that they
-	// need at minBytesPerSecond, up to maxBufferTime. The receiver of a large snapshot also needs this time to install it.
+	// Bytes that were written may still be in the buffers of the kernel or of a proxy. The sender allows them the time
+	// that they need at minBytesPerSecond, up to maxBufferTime. The receiver of a large snapshot also needs this time
+	// to install it.
 	minBytesPerSecond = 32 << 10
 	maxBufferTime     = 2 * time.Minute
 )
 
-// deadlineLayer gives the connections of Raft deadlines that count from the last progress. Raft itself has one deadline for a whole
-// request at the sender, so a large request never passes a slow link. At the receiver, it has none.
+// deadlineLayer gives the connections of Raft deadlines that count from the last progress. Raft itself has one deadline
+// for a whole request at the sender, so a large request never passes a slow link. At the receiver, it has none.
 type deadlineLayer struct{ raft.StreamLayer }
 
 func (l deadlineLayer) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn, error) {
@@ -57,8 +58,8 @@ func (c *senderConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-// receiverConn reads requests and writes responses. Between two requests, it may be idle forever. It is used on one goroutine at
-// a time.
+// receiverConn reads requests and writes responses. Between two requests, it may be idle forever.
+// It is used on one goroutine at a time.
 type receiverConn struct {
 	net.Conn
 	inRequest bool

@@ -18,7 +18,8 @@ const (
 	// callSync asks a node to write to its disk. It responds when the write is synced.
 	callSync rpc.Method[rpc.None, rpc.None] = "sync"
 
-	// callSyncMajority asks a node to send [callSync] to the voters of a [syncRequest]. It fails unless a majority responds.
+	// callSyncMajority asks a node to send [callSync] to the voters of a [syncRequest].
+	// It fails unless a majority responds.
 	callSyncMajority rpc.Method[syncRequest, rpc.None] = "sync-majority"
 )
 
@@ -31,8 +32,8 @@ type syncRequest struct {
 const (
 	stallCheckInterval = time.Second
 
-	// stallConfirmations is how many checks in a row must find that only this node's disk hangs. After a stall of shared storage,
-	// the disks of the nodes do not recover at the same instant.
+	// stallConfirmations is how many checks in a row must find that only this node's disk hangs. After a stall of
+	// shared storage, the disks of the nodes do not recover at the same instant.
 	stallConfirmations = 3
 )
 
@@ -43,10 +44,11 @@ type Voters interface {
 	Voters() []string // returns their Raft IDs
 }
 
-// StallGuard decides when a node whose disk hangs must end. Raft sends and receives heartbeats while its main loop waits for the
-// disk. So such a leader would stay the leader, and no write would succeed (hashicorp/raft 503).
+// StallGuard decides when a node whose disk hangs must end. Raft sends and receives heartbeats while its main loop
+// waits for the disk. So such a leader would stay the leader, and no write would succeed (hashicorp/raft 503).
 //
-// The node exits only if the others can form a majority without it. Otherwise nothing is gained, and it can still serve reads.
+// The node exits only if the others can form a majority without it.
+// Otherwise nothing is gained, and it can still serve reads.
 type StallGuard struct {
 	self    string
 	cluster Voters
@@ -56,7 +58,8 @@ type StallGuard struct {
 	syncs singleflight.Group // A sync can't be canceled. With this, a disk that hangs blocks only one goroutine.
 }
 
-// NewStallGuard returns the guard of the node with a Raft ID, and sets the handlers for its calls. The function sync writes to the disk.
+// NewStallGuard returns the guard of the node with a Raft ID, and sets the handlers for its calls.
+// The function sync writes to the disk.
 func NewStallGuard(self string, cluster Voters, disk *diskstall.Monitor, sync func() error) *StallGuard {
 	g := &StallGuard{self: self, cluster: cluster, disk: disk, sync: sync}
 	callSync.Handle(cluster, func(ctx context.Context, none rpc.None) (rpc.None, error) { return none, g.Sync(ctx) })
@@ -81,11 +84,12 @@ func (g *StallGuard) Run(ctx context.Context) error {
 	return nil
 }
 
-// othersCanContinue reports whether a majority of the voters, without this node, can write to their disks. They must really write:
-// while the leader waits for its disk, they get no entries, and would not notice that their own disks hang too.
+// othersCanContinue reports whether a majority of the voters, without this node, can write to their disks. They must
+// really write: while the leader waits for its disk, they get no entries, and would not notice that their own disks
+// hang too.
 //
-// Each of the others checks that for this node, which may not reach them all. If it is the leader, its heartbeats to one voter can
-// be enough to prevent an election.
+// Each of the others checks that for this node, which may not reach them all. If it is the leader, its heartbeats to
+// one voter can be enough to prevent an election.
 func (g *StallGuard) othersCanContinue(ctx context.Context) bool {
 	voters := g.cluster.Voters()
 	majority := len(voters)/2 + 1
@@ -101,7 +105,8 @@ func (g *StallGuard) handleSyncMajority(ctx context.Context, request syncRequest
 	return rpc.None{}, nil
 }
 
-// enoughSucceed sends a request to nodes in parallel, and reports whether enough calls succeed within the limit for a write.
+// enoughSucceed sends a request to nodes in parallel, and reports whether enough calls succeed within the limit for a
+// write.
 func enoughSucceed[T any](ctx context.Context, g *StallGuard, ids []string, enough int, call rpc.Method[T, rpc.None], request T) bool {
 	ctx, cancel := context.WithTimeout(ctx, g.disk.Limit())
 	defer cancel()

@@ -52,23 +52,33 @@ func TestStalledNodeEndsOnlyIfTheOthersCanContinue(t *testing.T) {
 		multiplier           int
 		wantEnd              time.Duration // 0 means never
 	}{
-		"only this disk":                  {voters: "abc", own: never, wantEnd: 12 * time.Second},
-		"with a multiplier":               {voters: "abc", own: never, multiplier: 3, wantEnd: 32 * time.Second},
-		"two of five disks":               {voters: "abcde", hanging: "b", own: never, others: never, wantEnd: 12 * time.Second},
-		"a read replica":                  {voters: "bcd", hanging: "b", own: never, others: never, wantEnd: 12 * time.Second},
-		"the others recover":              {voters: "abc", hanging: "bc", own: never, others: time.Minute, wantEnd: 62 * time.Second},
-		"it reaches only one voter":       {voters: "abc", cut: "ac", own: never, wantEnd: 12 * time.Second},
-		"the others are not connected":    {voters: "abc", cut: "bc", own: never},
-		"a slow disk":                     {voters: "abc", own: 9 * time.Second},
-		"two of three disks":              {voters: "abc", hanging: "b", own: never, others: never},
-		"one of two voters":               {voters: "ab", own: never},
-		"the only voter":                  {voters: "a", own: never},
-		"shared storage, this disk later": {voters: "abc", hanging: "bc", own: time.Minute + time.Second, others: time.Minute},
+		"only this disk":    {voters: "abc", own: never, wantEnd: 12 * time.Second},
+		"with a multiplier": {voters: "abc", own: never, multiplier: 3, wantEnd: 32 * time.Second},
+		"two of five disks": {
+			voters: "abcde", hanging: "b", own: never, others: never, wantEnd: 12 * time.Second,
+		},
+		"a read replica": {
+			voters: "bcd", hanging: "b", own: never, others: never, wantEnd: 12 * time.Second,
+		},
+		"the others recover": {
+			voters: "abc", hanging: "bc", own: never, others: time.Minute, wantEnd: 62 * time.Second,
+		},
+		"it reaches only one voter":    {voters: "abc", cut: "ac", own: never, wantEnd: 12 * time.Second},
+		"the others are not connected": {voters: "abc", cut: "bc", own: never},
+		"a slow disk":                  {voters: "abc", own: 9 * time.Second},
+		"two of three disks":           {voters: "abc", hanging: "b", own: never, others: never},
+		"one of two voters":            {voters: "ab", own: never},
+		"the only voter":               {voters: "a", own: never},
+		"shared storage, this disk later": {
+			voters: "abc", hanging: "bc", own: time.Minute + time.Second, others: time.Minute,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				disk := diskstall.NewMonitor(max(test.multiplier, 1), slog.New(slog.DiscardHandler))
-				voters := testVoters{"a", test.voters, test.cut, test.hanging, time.Now().Add(test.others), map[string]peer.Handler{}}
+				voters := testVoters{
+					"a", test.voters, test.cut, test.hanging, time.Now().Add(test.others), map[string]peer.Handler{},
+				}
 				guard := NewStallGuard("a", voters, disk, nil)
 				defer time.AfterFunc(test.own, disk.Begin("raft.db", 0)).Stop()
 				ctx, cancel := context.WithTimeout(t.Context(), never/2)
@@ -77,7 +87,8 @@ func TestStalledNodeEndsOnlyIfTheOthersCanContinue(t *testing.T) {
 				time.Sleep(time.Millisecond) // so that no check falls on the limit
 				err := guard.Run(ctx)
 				took := time.Since(start).Round(time.Second)
-				if ended := errors.Is(err, diskstall.ErrStalled); ended != (test.wantEnd > 0) || ended && took != test.wantEnd {
+				if ended := errors.Is(err, diskstall.ErrStalled); ended != (test.wantEnd > 0) ||
+					(ended && took != test.wantEnd) {
 					t.Errorf("after %s: %v, want the end after %s (0s means never)", took, err, test.wantEnd)
 				}
 			})

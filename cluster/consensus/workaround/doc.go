@@ -1,7 +1,8 @@
 // Package workaround works around the faults of hashicorp/raft v1.8.0, without changing the library.
 //
-// Each fault has one small piece of code, and a test that fails without it. The numbers are related issues and pull requests of
-// hashicorp/raft; for the other faults we have found none. Before you update the library, check which pieces it still needs.
+// Each fault has one small piece of code, and a test that fails without it. The numbers are related issues and pull
+// requests of hashicorp/raft; for the other faults we have found none. Before you update the library, check which
+// pieces it still needs.
 //
 //	file                   report  without it
 //	heartbeats.go          695     a late vote makes two leaders in one term

@@ -90,23 +90,27 @@ type testNode struct {
 
 // start starts a node in the cluster of n1, n2 and n3. Entry 1, of term 1, has their configuration.
 func (w testNetwork) start(address string, change ...func(*raft.Config)) *testNode {
-	return w.startWith(testDisk{raft.NewInmemStore(), raft.NewInmemSnapshotStore(), make(chan struct{}, 1)}, address, change...)
+	return w.startWith(testDisk{raft.NewInmemStore(), raft.NewInmemSnapshotStore(), make(chan struct{}, 1)},
+		address, change...)
 }
 
 func (w testNetwork) startWith(disk testDisk, address string, change ...func(*raft.Config)) *testNode {
 	w.t.Helper()
 	config := raft.DefaultConfig()
 	config.LocalID, config.Logger, config.TrailingLogs = raft.ServerID(address), hclog.NewNullLogger(), 1000
-	config.HeartbeatTimeout, config.ElectionTimeout, config.LeaderLeaseTimeout = HeartbeatTimeout, ElectionTimeout, LeaderLeaseTimeout
+	config.HeartbeatTimeout, config.ElectionTimeout, config.LeaderLeaseTimeout = HeartbeatTimeout, ElectionTimeout,
+		LeaderLeaseTimeout
 	for _, f := range change {
 		f(config)
 	}
 	stream := w.listen(address)
 	n := &testNode{machine: new(testMachine), disk: disk}
 	n.transport = NewTransport(Config{Stream: stream, Logger: config.Logger, Spool: spoolInMemory})
-	_ = raft.BootstrapCluster(config, disk, disk, disk.snapshots, n.transport, voters(n1, n2, n3)) // fails after a restart
+	// fails after a restart
+	_ = raft.BootstrapCluster(config, disk, disk, disk.snapshots, n.transport, voters(n1, n2, n3))
 	var err error
-	n.Raft, err = raft.NewRaft(config, NewMachine(n.machine, disk, disk.snapshots), disk, disk, disk.snapshots, n.transport)
+	n.Raft, err = raft.NewRaft(config, NewMachine(n.machine, disk, disk.snapshots), disk, disk, disk.snapshots,
+		n.transport)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -225,9 +229,10 @@ type testPeer struct {
 
 func (w testNetwork) peer(address string) testPeer {
 	stream := w.listen(address)
-	p := testPeer{t: w.t, address: address, NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: stream, Timeout: time.Hour, Logger: hclog.NewNullLogger(),
-	})}
+	p := testPeer{t: w.t, address: address,
+		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+			Stream: stream, Timeout: time.Hour, Logger: hclog.NewNullLogger(),
+		})}
 	p.stop = sync.OnceFunc(func() {
 		_ = p.Close()
 		stream.process.Disconnect(false)

@@ -10,7 +10,8 @@ import (
 func TestLateVoteMakesNoSecondLeader(t *testing.T) {
 	simulate(t, func(t *testing.T, w testNetwork) {
 		n, voter, leader := w.start(n1, withoutElections), w.peer(n2), w.peer(n3)
-		if err := voter.TimeoutNow(n1, n1, &raft.TimeoutNowRequest{RPCHeader: header(n2)}, new(raft.TimeoutNowResponse)); err != nil {
+		if err := voter.TimeoutNow(n1, n1, &raft.TimeoutNowRequest{RPCHeader: header(n2)},
+			new(raft.TimeoutNowResponse)); err != nil {
 			t.Fatal(err)
 		}
 		request := <-voter.Consumer() // for term 2
@@ -20,7 +21,8 @@ func TestLateVoteMakesNoSecondLeader(t *testing.T) {
 		request.Respond(&raft.RequestVoteResponse{Term: 2, Granted: true}, nil)
 		time.Sleep(100 * time.Millisecond)
 		if _, id := n.LeaderWithID(); n.State() != raft.Follower || n.CurrentTerm() != 3 || id != n3 {
-			t.Errorf("the node is a %s in term %d with the leader %q, want a follower of n3 in term 3", n.State(), n.CurrentTerm(), id)
+			t.Errorf("the node is a %s in term %d with the leader %q, want a follower of n3 in term 3", n.State(),
+				n.CurrentTerm(), id)
 		}
 	})
 }

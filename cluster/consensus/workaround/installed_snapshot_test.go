@@ -66,7 +66,8 @@ func TestOwnSnapshotDoesNotReplaceANewerOneFromTheLeader(t *testing.T) {
 		synctest.Wait()
 		leader.mustSendSnapshot(2, position{2, 8})
 		if err := own.Error(); err == nil || n.LastIndex() != 8 {
-			t.Errorf("the node's own snapshot ends with %v, and the last index is %d, want an error and 8", err, n.LastIndex())
+			t.Errorf("the node's own snapshot ends with %v, and the last index is %d, want an error and 8", err,
+				n.LastIndex())
 		}
 	})
 }

@@ -17,7 +17,8 @@ func TestNodeThatReturnsCatchesUpAtOnce(t *testing.T) {
 				away.stop()
 				leader.mustApply(t, "second")
 				if needsSnapshot {
-					// The node refuses the entries for a moment, so that the leader falls back to the snapshot. Then it is gone again.
+					// The node refuses the entries for a moment, so that the leader falls back to the snapshot.
+					// Then it is gone again.
 					config := leader.ReloadableConfig()
 					config.TrailingLogs = 0
 					if err := errors.Join(leader.ReloadConfig(config), leader.Snapshot().Error()); err != nil {
@@ -57,9 +58,13 @@ func TestRetriesEndWhenRaftNoLongerWantsThem(t *testing.T) {
 			simulate(t, func(t *testing.T, w testNetwork) {
 				leader, second, away := w.startCluster()
 				away.stop()
-				request := &raft.AppendEntriesRequest{RPCHeader: header(n1), Term: leader.CurrentTerm(), PrevLogEntry: 1, PrevLogTerm: 1}
+				request := &raft.AppendEntriesRequest{
+					RPCHeader: header(n1), Term: leader.CurrentTerm(), PrevLogEntry: 1, PrevLogTerm: 1,
+				}
 				ended := make(chan error, 1)
-				go func() { ended <- leader.transport.AppendEntries(n3, n3, request, new(raft.AppendEntriesResponse)) }()
+				go func() {
+					ended <- leader.transport.AppendEntries(n3, n3, request, new(raft.AppendEntriesResponse))
+				}()
 				if time.Sleep(time.Minute); len(ended) > 0 {
 					t.Fatalf("the request has ended too early: %v", <-ended)
 				}
@@ -78,14 +83,18 @@ func TestFormerLeaderSendsNoEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, w testNetwork) {
 		former, follower := w.start(n1, withoutElections), w.start(n2, withoutElections)
 		w.peer(n3).mustAppend(3, position{1, 1}, 1, commands(3, 2, 2)...)
-		mixed := &raft.AppendEntriesRequest{RPCHeader: header(n1), Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, Entries: commands(3, 2, 2)}
-		if err := former.transport.AppendEntries(n2, n2, mixed, new(raft.AppendEntriesResponse)); err == nil || follower.LastIndex() != 1 {
+		mixed := &raft.AppendEntriesRequest{
+			RPCHeader: header(n1), Term: 2, PrevLogEntry: 1, PrevLogTerm: 1, Entries: commands(3, 2, 2),
+		}
+		if err := former.transport.AppendEntries(n2, n2, mixed, new(raft.AppendEntriesResponse)); err == nil ||
+			follower.LastIndex() != 1 {
 			t.Errorf("error %v, and the follower has %d entries, want an error and 1", err, follower.LastIndex())
 		}
 	})
 }
 
-// The follower never responds to the first entries, so Raft's goroutine for it does not notice the end of the leadership.
+// The follower never responds to the first entries, so Raft's goroutine for it does not notice the end of the
+// leadership.
 func TestFormerLeaderSendsNoHeartbeats(t *testing.T) {
 	simulate(t, func(t *testing.T, w testNetwork) {
 		follower, next := w.peer(n2), w.peer(n3)

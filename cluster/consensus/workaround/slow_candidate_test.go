@@ -19,7 +19,9 @@ func TestCandidateWhoseVotesArriveLateLetsOthersTry(t *testing.T) {
 			case *raft.RequestPreVoteRequest:
 				rpc.Respond(&raft.RequestPreVoteResponse{Term: request.Term, Granted: true}, nil)
 			case *raft.RequestVoteRequest:
-				time.AfterFunc(3*ElectionTimeout, func() { rpc.Respond(&raft.RequestVoteResponse{Term: request.Term, Granted: true}, nil) })
+				time.AfterFunc(3*ElectionTimeout, func() {
+					rpc.Respond(&raft.RequestVoteResponse{Term: request.Term, Granted: true}, nil)
+				})
 				if votes++; votes > 1 {
 					longest = max(longest, time.Since(last))
 				}
@@ -27,7 +29,8 @@ func TestCandidateWhoseVotesArriveLateLetsOthersTry(t *testing.T) {
 			}
 		}
 		if longest <= 3*HeartbeatTimeout {
-			t.Errorf("the longest pause between two elections is %s, in which the timeout of a voter may not pass", longest)
+			t.Errorf("the longest pause between two elections is %s, in which the timeout of a voter may not pass",
+				longest)
 		}
 	})
 }

@@ -20,8 +20,8 @@ type Config struct {
 	Spool func(snapshot io.Reader, size int64) (io.ReadCloser, error)
 }
 
-// Transport is a [raft.NetworkTransport] that corrects what Raft sends and receives. The messages on the network are those of
-// hashicorp/raft. Its methods can be called concurrently.
+// Transport is a [raft.NetworkTransport] that corrects what Raft sends and receives. The messages on the network are
+// those of hashicorp/raft. Its methods can be called concurrently.
 type Transport struct {
 	*raft.NetworkTransport
 
@@ -50,8 +50,9 @@ func NewTransport(c Config) *Transport {
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: deadlineLayer{c.Stream}, MaxPool: 3, Logger: c.Logger,
 
-		// Without pipelining. In raft v1.8.0, a pipeline can get stuck if a follower rejects an entry: the follower gets no more
-		// entries from this leader, and a shutdown waits forever. Commands are batched, so pipelining gains little.
+		// Without pipelining. In raft v1.8.0, a pipeline can get stuck if a follower rejects an entry: the follower
+		// gets no more entries from this leader, and a shutdown waits forever. Commands are batched, so pipelining
+		// gains little.
 		MaxRPCsInFlight: 1,
 	})
 	return t
@@ -134,7 +135,8 @@ func (t *Transport) servers() []raft.Server {
 	return t.raft.GetConfiguration().Configuration().Servers // neither blocks nor fails
 }
 
-// leads reports whether this node is the leader in a term. Raft may call the transport before Start, so it waits for that.
+// leads reports whether this node is the leader in a term.
+// Raft may call the transport before Start, so it waits for that.
 func (t *Transport) leads(term uint64) bool {
 	select {
 	case <-t.started:
@@ -149,8 +151,8 @@ func (t *Transport) hasServer(id raft.ServerID, address raft.ServerAddress) bool
 	return slices.ContainsFunc(t.servers(), func(s raft.Server) bool { return s.ID == id && s.Address == address })
 }
 
-// LastTerm returns the term of the entry at [raft.Raft.LastIndex]. After a snapshot from the leader, the log may not have that
-// entry. Raft has no method for it.
+// LastTerm returns the term of the entry at [raft.Raft.LastIndex]. After a snapshot from the leader, the log may not
+// have that entry. Raft has no method for it.
 func LastTerm(r *raft.Raft) uint64 {
 	stats := r.Stats()
 	number := func(name string) uint64 {

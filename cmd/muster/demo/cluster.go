@@ -77,8 +77,8 @@ func (n *Node) isLeader(ctx context.Context) bool {
 	return err == nil && self.Body.State == api.StateLeader
 }
 
-// Cluster runs nodes as child processes of this binary. The processes and their data are removed when this process exits,
-// even after SIGKILL. The methods are not safe for concurrent use.
+// Cluster runs nodes as child processes of this binary. The processes and their data are removed when this process
+// exits, even after SIGKILL. The methods are not safe for concurrent use.
 type Cluster struct {
 	Nodes []*Node
 	Dir   string // has the data directories and the logs
@@ -118,8 +118,8 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 	if err := c.Wait(ctx, func() bool { return c.Ready(ctx) }); err != nil {
 		return fmt.Errorf("start the nodes: %w", err)
 	}
-	// The user opens the dashboard of the first node, and should see there how another node is killed. The demo also works
-	// if the transfer fails.
+	// The user opens the dashboard of the first node, and should see there how another node is killed. The demo also
+	// works if the transfer fails.
 	if first := c.Nodes[0]; first.isLeader(ctx) {
 		_, _ = apiclient.Do(ctx, first.client, apiclient.TransferLeadership(""))
 	}
@@ -149,7 +149,8 @@ func (c *Cluster) StartNode(n *Node) error {
 	}
 	// Settings for the user's own nodes must not apply.
 	command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MUSTER_") })
-	// The demo kills its nodes, so they must not keep their spans for the usual 5 s. If the user sets the variable, that value applies.
+	// The demo kills its nodes, so they must not keep their spans for the usual 5 s.
+	// If the user sets the variable, that value applies.
 	command.Env = append([]string{"OTEL_BSP_SCHEDULE_DELAY=200"}, command.Env...)
 	command.Stdout, command.Stderr = log, log
 	command.ExtraFiles = []*os.File{c.remover.pipe}
@@ -209,7 +210,8 @@ func (c *Cluster) Leader(ctx context.Context) *Node {
 	return nil
 }
 
-// KillLeader kills the leader and returns it. If there is no leader or the cluster could lose its quorum, it returns nil.
+// KillLeader kills the leader and returns it. If there is no leader or the cluster could lose its quorum, it returns
+// nil.
 func (c *Cluster) KillLeader(ctx context.Context) *Node {
 	leader := c.Leader(ctx)
 	if leader == nil || !c.Ready(ctx) {

@@ -17,7 +17,8 @@ const (
 	badShare        = 0.2 // of the calls, which a bad version fails
 )
 
-// StartVersion starts instances of the next version of payments, with a share of 0. A bad version fails a fifth of its calls.
+// StartVersion starts instances of the next version of payments, with a share of 0.
+// A bad version fails a fifth of its calls.
 func (s *Samples) StartVersion(ctx context.Context, bad bool) (version string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -41,7 +42,8 @@ func (s *Samples) StartVersion(ctx context.Context, bad bool) (version string, e
 	return version, s.startService(ctx, service)
 }
 
-// RollOut runs a short rollout of payments; see [rollout.Run]. Unlike the other methods, it may run concurrently with them.
+// RollOut runs a short rollout of payments; see [rollout.Run].
+// Unlike the other methods, it may run concurrently with them.
 func (s *Samples) RollOut(ctx context.Context, version string, progress func(line string)) error {
 	client, err := apiclient.New(s.nodes...)
 	if err != nil {

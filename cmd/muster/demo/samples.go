@@ -76,8 +76,8 @@ var shop = []sample{
 
 func (s sample) id(n int) string { return fmt.Sprintf("%s-%d", s.name, s.firstNumber+n+1) }
 
-// Samples are the services of a shop in this process. storefront starts 50 checkouts a second, which cause all calls. Each
-// instance has its own port and its own SDK client. The methods are not safe for concurrent use.
+// Samples are the services of a shop in this process. storefront starts 50 checkouts a second, which cause all calls.
+// Each instance has its own port and its own SDK client. The methods are not safe for concurrent use.
 type Samples struct {
 	nodes     []string // URLs
 	exporter  *tracing.Exporter
@@ -101,8 +101,8 @@ type call struct {
 	duration time.Duration
 }
 
-// StartSamples registers the instances at the nodes with the given URLs. It returns when all are healthy and the calls have
-// begun. The context limits only the start. Call [Samples.Close] to end them. The exporter may be nil.
+// StartSamples registers the instances at the nodes with the given URLs. It returns when all are healthy and the calls
+// have begun. The context limits only the start. Call [Samples.Close] to end them. The exporter may be nil.
 func StartSamples(ctx context.Context, nodes []string, exporter *tracing.Exporter) (*Samples, error) {
 	callCtx, stopCalls := context.WithCancel(context.WithoutCancel(ctx))
 	s := &Samples{nodes: nodes, exporter: exporter, stopCalls: stopCalls, traces: newRecorder()}
@@ -225,8 +225,8 @@ func (s *Samples) Stats() Stats {
 	return stats
 }
 
-// Trace returns the last trace with a retry, if that began within maxAge, and otherwise the last trace. It returns false if there is
-// none yet.
+// Trace returns the last trace with a retry, if that began within maxAge, and otherwise the last trace. It returns
+// false if there is none yet.
 func (s *Samples) Trace(maxAge time.Duration) (Trace, bool) { return s.traces.choose(maxAge) }
 
 // Pause makes an instance of payments hang: it accepts connections, but responds to no request and sends no heartbeat.
@@ -240,8 +240,8 @@ func (s *Samples) Pause() (id string, ok bool) {
 	return s.paused.id, true
 }
 
-// lastCalled returns the working instance of payments that got the latest call. Callers prefer fast instances, so a fault of
-// another one might have no effect to show.
+// lastCalled returns the working instance of payments that got the latest call. Callers prefer fast instances, so a
+// fault of another one might have no effect to show.
 func (s *Samples) lastCalled() *instance {
 	working := slices.DeleteFunc(s.instancesOf("payments"), func(i *instance) bool { return i == s.paused || i == s.failing })
 	return slices.MaxFunc(working, func(a, b *instance) int { return cmp.Compare(a.lastCall.Load(), b.lastCall.Load()) })
@@ -389,7 +389,7 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/health" {
 		i.lastCall.Store(time.Now().UnixNano())
 		concurrent.Sleep(r.Context(), i.service.work)
-		if i.fails.Load() || i.service.bad && mathrand.Float64() < badShare {
+		if i.fails.Load() || (i.service.bad && mathrand.Float64() < badShare) {
 			http.Error(w, i.id+" fails on purpose", http.StatusInternalServerError)
 			return
 		}

@@ -92,7 +92,8 @@ type Call struct {
 	Failure    string
 }
 
-// calls returns the call with the spans of a client and a server, and then the calls of that server. The server may be nil.
+// calls returns the call with the spans of a client and a server, and then the calls of that server.
+// The server may be nil.
 func (all spans) calls(client, server sdktrace.ReadOnlySpan, depth int) []Call {
 	root := all[0]
 	end := client.EndTime()
@@ -133,7 +134,8 @@ func tryNumber(s sdktrace.ReadOnlySpan) int {
 	return 1 + int(valueOf(s.Attributes(), semconv.HTTPRequestResendCountKey).AsInt64())
 }
 
-// failureOf returns "" if a call has succeeded. A try that has lost against a hedge has neither an error nor a response.
+// failureOf returns "" if a call has succeeded.
+// A try that has lost against a hedge has neither an error nor a response.
 func failureOf(s sdktrace.ReadOnlySpan) string {
 	switch status := valueOf(s.Attributes(), semconv.HTTPResponseStatusCodeKey).AsInt64(); {
 	case status == 0 && s.SpanKind() == trace.SpanKindClient:

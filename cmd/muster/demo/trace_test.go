@@ -18,7 +18,8 @@ func TestWaterfallPrefersARecentRetry(t *testing.T) {
 		r := newRecorder()
 		start := func(ctx context.Context, instance, name string, kind trace.SpanKind) (context.Context, trace.Span) {
 			service, _, _ := strings.Cut(instance, "-")
-			return (*tracing.Exporter)(nil).Provider(service, instance, r).Tracer("test").Start(ctx, name, trace.WithSpanKind(kind))
+			return (*tracing.Exporter)(nil).Provider(service, instance, r).Tracer("test").
+				Start(ctx, name, trace.WithSpanKind(kind))
 		}
 		// The span of the server never ends, as that of a paused instance may not.
 		call := func(ctx context.Context, from, to string, earlier int) (context.Context, trace.Span) {
@@ -58,7 +59,8 @@ storefront     storefront-1  120.0 ms ██████████████
 			t.Errorf("got\n%swant\n%s", got, want)
 		}
 		time.Sleep(time.Minute)
-		if chosen, _ := r.choose(time.Minute); chosen.HasRetry() || chosen.Calls[0].Instance != "storefront-2" || len(r.running) > 0 {
+		if chosen, _ := r.choose(time.Minute); chosen.HasRetry() || chosen.Calls[0].Instance != "storefront-2" ||
+			len(r.running) > 0 {
 			t.Errorf("got %+v, and %d traces are kept as running; want the last call, and none", chosen, len(r.running))
 		}
 	})

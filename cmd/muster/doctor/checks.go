@@ -129,7 +129,7 @@ func (s *survey) checkReachability() (f findings) {
 		case !n.running() && !tlsFails && n.Health == api.NodeStopped:
 			f.add(Failed, n.ID, n.ID+" was stopped",
 				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
-		case tlsFails && (n.err != nil || inside && !isSeed):
+		case tlsFails && (n.err != nil || (inside && !isSeed)):
 			f.add(Failed, n.ID, fmt.Sprintf("%s runs at %s, but TLS fails: %v", n.ID, n.HTTP, n.directErr), tlsAdvice)
 		case !n.running():
 			f.add(Failed, n.ID, unresponsive, "Start the node, or check its network. If it is lost, replace it with a new node.")
@@ -212,7 +212,7 @@ func (s *survey) checkReplication() (f findings) {
 		return skip("the cluster has no leader")
 	}
 	for _, n := range s.nodes {
-		if n.Health == api.NodeCatchingUp || n.Health == api.NodeUnreachable && n.running() {
+		if n.Health == api.NodeCatchingUp || (n.Health == api.NodeUnreachable && n.running()) {
 			applied := cmp.Or(n.AppliedIndex, n.self.AppliedIndex)
 			f.add(Failed, n.ID, fmt.Sprintf("%s lags or is cut off: it has applied index %d of %d", n.ID, applied, s.cluster.CommitIndex),
 				"If the node has just started, wait. Otherwise check its disk, its CPU and its network to the leader.")
@@ -266,8 +266,8 @@ func (s *survey) checkGossipPorts() findings {
 
 // checkPort reports the running nodes whose port others can't reach.
 //
-// A node with a closed UDP port also gets no responses to its own probes. So the node that the fewest others reach is reported
-// first, and its failed probes of these others are ignored.
+// A node with a closed UDP port also gets no responses to its own probes. So the node that the fewest others reach is
+// reported first, and its failed probes of these others are ignored.
 func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string) (f findings) {
 	blocked := map[*node][]*node{} // the nodes that can't reach a node
 	for _, to := range s.nodes {
@@ -382,7 +382,8 @@ func (s *survey) checkWeights() (f findings) {
 	return f.orOK("no service mixes the default weights of Consul and Muster")
 }
 
-// checkCalls only warns. Scripts use the exit status to decide whether a node may be restarted, and that does not depend on a service.
+// checkCalls only warns. Scripts use the exit status to decide whether a node may be restarted, and that does not
+// depend on a service.
 func (s *survey) checkCalls() (f findings) {
 	if s.callsErr != nil || !s.cluster.Writes.Available {
 		return skip("the calls could not be listed")
@@ -405,7 +406,8 @@ func (s *survey) checkCalls() (f findings) {
 	return f.orOK("less than 1%% of the calls to each service fail")
 }
 
-// checkSplits finds releases that were forgotten. It ignores splits with only shares of 0, because every rollout ends with one.
+// checkSplits finds releases that were forgotten.
+// It ignores splits with only shares of 0, because every rollout ends with one.
 func (s *survey) checkSplits() (f findings) {
 	if s.policiesErr != nil || !s.cluster.Writes.Available {
 		return skip("the policies could not be listed")

@@ -16,7 +16,10 @@ import (
 // healthySurvey has three nodes, of which n1 is the leader. The clock of this machine is wrong.
 func healthySurvey() *survey {
 	client, _ := apiclient.NewWith(apiclient.Options{Addresses: []string{"http://127.0.0.1:1"}})
-	s := &survey{client: client, cluster: api.Cluster{ID: "c", Leader: "n1", FailureTolerance: 1, Writes: api.Writes{Available: true}}}
+	s := &survey{
+		client:  client,
+		cluster: api.Cluster{ID: "c", Leader: "n1", FailureTolerance: 1, Writes: api.Writes{Available: true}},
+	}
 	nextYear := time.Now().AddDate(1, 0, 0)
 	for i, state := range []string{"leader", "follower", "follower"} {
 		id := fmt.Sprintf("n%d", i+1)
@@ -57,10 +60,17 @@ func TestChecks(t *testing.T) {
 		"dead node": {func(s *survey) { kill(s, 2) }, "failed reachability n3, warning quorum"},
 		"no quorum": {
 			func(s *survey) { kill(s, 0, 1); loseLeader(s) },
-			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights, skipped splits",
+			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, " +
+				"skipped calls, skipped weights, skipped splits",
 		},
-		"no leader":        {loseLeader, "failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights, skipped splits"},
-		"no writes":        {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum, skipped tokens, skipped calls, skipped weights, skipped splits"},
+		"no leader": {
+			loseLeader,
+			"failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights, skipped splits",
+		},
+		"no writes": {
+			func(s *survey) { s.cluster.Writes.Available = false },
+			"failed quorum, skipped tokens, skipped calls, skipped weights, skipped splits",
+		},
 		"closed HTTP port": {func(s *survey) { s.nodes[1].directErr = refused }, "failed reachability n2"},
 		"tunnel to one node": {func(s *survey) {
 			s.nodes[1].directErr, s.seeds = refused, []seed{{address: "a:1", self: api.Self{RaftID: "n2"}}}
@@ -70,7 +80,9 @@ func TestChecks(t *testing.T) {
 			func(s *survey) { s.seeds = []seed{{address: "a:1", self: api.Self{ID: "x", RaftID: "x"}}} },
 			"failed reachability x",
 		},
-		"lag":          {func(s *survey) { setHealth(s, 1, api.NodeCatchingUp) }, "warning quorum, failed replication n2"},
+		"lag": {
+			func(s *survey) { setHealth(s, 1, api.NodeCatchingUp) }, "warning quorum, failed replication n2",
+		},
 		"two versions": {func(s *survey) { s.nodes[1].self.Version = "v2" }, "failed version"},
 		"closed peer port": {
 			func(s *survey) {
@@ -89,18 +101,27 @@ func TestChecks(t *testing.T) {
 			n, err := s.nodes[1], &apiclient.TLSError{Err: refused}
 			n.TLS.ExpiresAt, n.err, n.directErr, n.State = time.Now().Add(-time.Hour), err, err, api.StateUnknown
 			setHealth(s, 1, api.NodeUnhealthy)
-			s.nodes[0].diagnosis.Links[1].PeerError, s.nodes[0].diagnosis.Links[1].GossipTCPError = "TLS: expired", "TLS: expired"
-		}, "failed reachability n2, warning quorum, failed health n2, failed peer_port n2, failed gossip_port n2, failed certificates n2"},
+			s.nodes[0].diagnosis.Links[1].PeerError, s.nodes[0].diagnosis.Links[1].GossipTCPError = "TLS: expired",
+				"TLS: expired"
+		},
+			"failed reachability n2, warning quorum, failed health n2, failed peer_port n2, failed gossip_port n2, " +
+				"failed certificates n2"},
 		"TLS: refused renewal": {func(s *survey) { s.nodes[1].TLS.ReloadError = "tls.key" }, "failed certificates n2"},
 		"TLS: other gossip key": {func(s *survey) {
 			s.nodes[1].TLS.GossipKeys, s.nodes[0].diagnosis.Links[1].GossipUDPError = []string{"b", "a"}, "no response"
 		}, "failed gossip_port"},
 		"rotation of the gossip key": {func(s *survey) { s.nodes[1].TLS.GossipKeys = []string{"a", "b"} }, ""},
-		"token expires":              {func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}} }, "warning tokens"},
-		"token was rotated":          {func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}, {Name: "a"}} }, ""},
+		"token expires": {
+			func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}} }, "warning tokens",
+		},
+		"token was rotated": {
+			func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}, {Name: "a"}} }, "",
+		},
 
 		"failing calls": {func(s *survey) {
-			s.calls.Services = []api.ServiceCalls{{CallStats: api.CallStats{Failed: 0.009}}, {CallStats: api.CallStats{Failed: 0.01}}}
+			s.calls.Services = []api.ServiceCalls{
+				{CallStats: api.CallStats{Failed: 0.009}}, {CallStats: api.CallStats{Failed: 0.01}},
+			}
 		}, "warning calls"},
 		"failing instance": {func(s *survey) {
 			s.calls.Services = []api.ServiceCalls{{Instances: []api.InstanceFailures{{Failing: true}}}}
@@ -126,14 +147,16 @@ func TestChecks(t *testing.T) {
 				if r.Status != OK {
 					got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", r.Status, r.Check, r.Node)))
 				}
-				if strings.HasPrefix(name, "TLS") && (strings.Contains(r.Advice, "firewall") || strings.Contains(r.Advice, "Allow")) {
+				if strings.HasPrefix(name, "TLS") &&
+					(strings.Contains(r.Advice, "firewall") || strings.Contains(r.Advice, "Allow")) {
 					t.Errorf("wrong advice: %+v, want nothing about firewalls", r)
 				}
 				if (r.Status == Failed || r.Status == Warning) == (r.Advice == "") {
 					t.Errorf("wrong advice: %+v, want advice exactly for failures and warnings", r)
 				}
 			}
-			if strings.Join(got, ", ") != test.want || (report.Status == Failed) != strings.Contains(test.want, "failed") {
+			if strings.Join(got, ", ") != test.want ||
+				(report.Status == Failed) != strings.Contains(test.want, "failed") {
 				t.Errorf("got %s with %q, want %q", report.Status, got, test.want)
 			}
 		})
@@ -159,7 +182,8 @@ func TestOnlyAnOldUnfinishedSplitIsAWarning(t *testing.T) {
 		{Service: "finished", Split: registry.Split{"1": 0}, SplitSince: old},
 		{Service: "plain"},
 	}
-	if f := s.checkSplits(); len(f) != 1 || f[0].Status != Warning || f[0].Message != "forgotten: the split 2=5% has not changed for 25 hours" {
+	if f := s.checkSplits(); len(f) != 1 || f[0].Status != Warning ||
+		f[0].Message != "forgotten: the split 2=5% has not changed for 25 hours" {
 		t.Errorf("got %+v", f)
 	}
 }
@@ -176,7 +200,8 @@ func TestServicesCAs(t *testing.T) {
 		"n3 has none":                    nil,
 	} {
 		s := healthySurvey()
-		s.nodes[0].TLS.Services, s.nodes[1].TLS.Services, s.nodes[2].TLS.Services = ca(99, "a", "a", "b"), ca(99, "a", "a", "b"), third
+		s.nodes[0].TLS.Services, s.nodes[1].TLS.Services, s.nodes[2].TLS.Services = ca(99, "a", "a", "b"),
+			ca(99, "a", "a", "b"), third
 		if got := s.checkCertificates(); len(got) != 1 || !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("got %v, want %q", got, want)
 		}

@@ -1,5 +1,5 @@
-// Package doctor checks a cluster through the HTTP API of its nodes, for muster doctor. It first collects what each node
-// reports (survey.go), and then compares the reports with limits and with each other (checks.go).
+// Package doctor checks a cluster through the HTTP API of its nodes, for muster doctor. It first collects what each
+// node reports (survey.go), and then compares the reports with limits and with each other (checks.go).
 //
 // This package is part of the Muster server. It is not a stable API.
 package doctor

@@ -57,7 +57,8 @@ func (s *survey) checkCertificates() (f findings) {
 	return f.orOK("the first one expires on %s", slices.MinFunc(expiries, time.Time.Compare).Local().Format(time.DateOnly))
 }
 
-// compareServicesCAs reports if the nodes have different CAs for services. During a correct rotation, each still trusts the issuers of all others.
+// compareServicesCAs reports if the nodes have different CAs for services.
+// During a correct rotation, each still trusts the issuers of all others.
 func (s *survey) compareServicesCAs() (f findings) {
 	nodes := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.TLS == nil })
 	var described []string
@@ -88,7 +89,8 @@ func (s *survey) compareServicesCAs() (f findings) {
 	return f
 }
 
-// checkGossipKeys reports if a node encrypts with a key that another one lacks. That is never so during a correct rotation.
+// checkGossipKeys reports if a node encrypts with a key that another one lacks.
+// That is never so during a correct rotation.
 func (s *survey) checkGossipKeys() (f findings) {
 	nodes := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.TLS == nil })
 	var keys []string

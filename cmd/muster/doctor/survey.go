@@ -25,10 +25,10 @@ const (
 	maxTries     = 10 // of a request that is refused immediately
 )
 
-// Run checks the cluster of the nodes at these addresses. One address is enough, also that of a load balancer, and the cluster
-// needs no leader. If a check fails, Run checks everything again and returns the second report, so that an election or a lost
-// packet is not reported. It returns an error if no address responds, the credentials of the client are not those of an operator,
-// or ctx ends. The client must have been configured with the addresses.
+// Run checks the cluster of the nodes at these addresses. One address is enough, also that of a load balancer, and the
+// cluster needs no leader. If a check fails, Run checks everything again and returns the second report, so that an
+// election or a lost packet is not reported. It returns an error if no address responds, the credentials of the client
+// are not those of an operator, or ctx ends. The client must have been configured with the addresses.
 func Run(ctx context.Context, client *apiclient.Client, addresses []string) (Report, error) {
 	s, err := takeSurvey(ctx, client, addresses)
 	if err != nil {
@@ -240,7 +240,8 @@ func (n *node) readClock(ctx context.Context, client *apiclient.Client, relayTo 
 	return nil
 }
 
-// get sends a request, and repeats it if it is refused. If no node responds, the error is that of the first try, without its address.
+// get sends a request, and repeats it if it is refused.
+// If no node responds, the error is that of the first try, without its address.
 func get[T any](ctx context.Context, client *apiclient.Client, call apiclient.Call[T]) (T, error) {
 	response, err := apiclient.Do(ctx, client, call)
 	for try := 1; try < maxTries && isRefused(err); try++ {
@@ -252,10 +253,11 @@ func get[T any](ctx context.Context, client *apiclient.Client, call apiclient.Ca
 	return response.Body, err
 }
 
-// isRefused reports whether the request was sent to a stopped node. A load balancer may choose another node the next time.
+// isRefused reports whether the request was sent to a stopped node.
+// A load balancer may choose another node the next time.
 func isRefused(err error) bool {
 	problem, ok := errors.AsType[*api.Problem](err)
-	return errors.Is(err, syscall.ECONNREFUSED) || ok && problem.Status == http.StatusBadGateway
+	return errors.Is(err, syscall.ECONNREFUSED) || (ok && problem.Status == http.StatusBadGateway)
 }
 
 // responding returns the nodes that have responded to this machine, directly or through a seed.

@@ -14,8 +14,8 @@ const (
 	// maxPendingOutput limits the output in bytes that waits for a slow reader.
 	maxPendingOutput = 1 << 20
 
-	// outputTimeout is how long a write waits for the reader. Without it, a panic could terminate the process before the lines that
-	// explain it are written.
+	// outputTimeout is how long a write waits for the reader. Without it, a panic could terminate the process before
+	// the lines that explain it are written.
 	outputTimeout = 10 * time.Millisecond
 
 	// flushTimeout is how long the process waits for the reader before it exits.

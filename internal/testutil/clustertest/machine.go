@@ -1,4 +1,5 @@
-// Package clustertest has what the tests of the packages under cluster share: a state machine, a network with a firewall, and a log.
+// Package clustertest has what the tests of the packages under cluster share: a state machine, a network with a
+// firewall, and a log.
 package clustertest
 
 import (

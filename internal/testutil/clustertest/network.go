@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )
 
-// Network connects nodes in memory. It can disconnect the peer ports of two nodes, which are given by their names. Their connections
-// are closed, and dials wait as if the packets were lost. Gossip still passes.
+// Network connects nodes in memory. It can disconnect the peer ports of two nodes, which are given by their names.
+// Their connections are closed, and dials wait as if the packets were lost. Gossip still passes.
 type Network struct {
 	*simnet.Network
 	Rejecting bool // dials between disconnected nodes are refused instead
@@ -27,8 +27,8 @@ type Network struct {
 	conns        map[net.Conn][2]string
 }
 
-// Simulate runs a test in virtual time with a network in memory. So nodes can have the timeouts of production, and the load of
-// the machine can't cause an election. A goroutine that never ends fails the test.
+// Simulate runs a test in virtual time with a network in memory. So nodes can have the timeouts of production, and the
+// load of the machine can't cause an election. A goroutine that never ends fails the test.
 func Simulate(t *testing.T, test func(t *testing.T, w *Network)) {
 	t.Helper()
 	random := testutil.NewRand(t)

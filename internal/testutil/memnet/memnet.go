@@ -1,5 +1,5 @@
-// Package memnet is a network in memory. Tests in virtual time need it, because time stands still while a goroutine waits for a
-// socket.
+// Package memnet is a network in memory. Tests in virtual time need it, because time stands still while a goroutine
+// waits for a socket.
 package memnet
 
 import (
@@ -12,8 +12,8 @@ import (
 	"syscall"
 )
 
-// Network connects clients and listeners with [net.Pipe], which has no buffer. The zero value is ready to use. Tests can share
-// a network, because it never uses an address twice. It is safe for concurrent use.
+// Network connects clients and listeners with [net.Pipe], which has no buffer. The zero value is ready to use. Tests
+// can share a network, because it never uses an address twice. It is safe for concurrent use.
 type Network struct {
 	listeners sync.Map // by address
 	last      atomic.Uint32

@@ -1,5 +1,5 @@
-// Package simnet is a network in memory for clusters that run in the virtual time of [testing/synctest]. It delays, loses and cuts
-// traffic. Everything in it can be used concurrently.
+// Package simnet is a network in memory for clusters that run in the virtual time of [testing/synctest]. It delays,
+// loses and cuts traffic. Everything in it can be used concurrently.
 package simnet
 
 import (
@@ -82,7 +82,7 @@ func (n *Network) Cut(from, to string) (heal func()) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		for s := range n.streams {
-			if s.link.from == from && s.link.to == to || s.link.from == to && s.link.to == from {
+			if (s.link.from == from && s.link.to == to) || (s.link.from == to && s.link.to == from) {
 				s.fail(errTimeout)
 			}
 		}

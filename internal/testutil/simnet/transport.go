@@ -38,8 +38,8 @@ func (n *Network) NewTransport(host string) *Transport {
 	return t
 }
 
-// Disconnect ends all connections of a process that was killed. After a crash without notice, like a power failure, the other hosts
-// notice only when their connections time out.
+// Disconnect ends all connections of a process that was killed. After a crash without notice, like a power failure, the
+// other hosts notice only when their connections time out.
 func (t *Transport) Disconnect(silent bool) {
 	n := t.network
 	n.mu.Lock()
@@ -187,7 +187,9 @@ func (t *Transport) WriteTo(b []byte, to string) (time.Time, error) {
 	if lost || t.closed {
 		return now, nil
 	}
-	packet := &memberlist.Packet{Buf: append([]byte(nil), b...), From: address(t.host, GossipPort), Timestamp: now.Add(delay)}
+	packet := &memberlist.Packet{
+		Buf: append([]byte(nil), b...), From: address(t.host, GossipPort), Timestamp: now.Add(delay),
+	}
 	time.AfterFunc(delay, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()

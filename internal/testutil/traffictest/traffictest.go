@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/client/traffic"
 )
 
-// Want takes the next report of a source, and compares it with a text such as "0 of 1 failed, 1 retries, 1 5xx, 1 success, p1: status 503".
+// Want takes the next report of a source, and compares it with a text such as "0 of 1 failed, 1 retries, 1 5xx, 1
+// success, p1: status 503".
 func Want(t testing.TB, source any, want string) {
 	t.Helper()
 	var parts []string

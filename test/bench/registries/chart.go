@@ -50,7 +50,8 @@ func (c *comparison) chart() string {
 				class = "first"
 			}
 			text("system", x, s.name)
-			fmt.Fprintf(&svg, "<rect class=%q x=\"%d\" y=\"%d\" width=\"%d\" height=\"12\"/>\n", class, x+nameWidth, y-10, width)
+			fmt.Fprintf(&svg, "<rect class=%q x=\"%d\" y=\"%d\" width=\"%d\" height=\"12\"/>\n", class, x+nameWidth,
+				y-10, width)
 			text("value", x+nameWidth+width+6, label)
 		}
 	}

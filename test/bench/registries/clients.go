@@ -80,8 +80,11 @@ func measureFleet(ctx context.Context, c *cluster, clients int, minute time.Dura
 	return r, err
 }
 
-// measurePhase calls disturb, and waits until all clients work. The function may correct the counts that the phase begins with.
-func (f *fleet) measurePhase(ctx context.Context, name string, disturb func(context.Context, *phase) error) (p phase, err error) {
+// measurePhase calls disturb, and waits until all clients work.
+// The function may correct the counts that the phase begins with.
+func (f *fleet) measurePhase(
+	ctx context.Context, name string, disturb func(context.Context, *phase) error,
+) (p phase, err error) {
 	before, err := f.counts(ctx)
 	if err != nil {
 		return p, err
@@ -90,7 +93,8 @@ func (f *fleet) measurePhase(ctx context.Context, name string, disturb func(cont
 		return p, err
 	}
 	began, working := time.Now(), 0
-	for ; working < f.clients && time.Since(began) < 2*time.Minute && ctx.Err() == nil; sleep(ctx, 250*time.Millisecond) {
+	for ; working < f.clients && time.Since(began) < 2*time.Minute &&
+		ctx.Err() == nil; sleep(ctx, 250*time.Millisecond) {
 		s, err := f.status(began)
 		if err != nil {
 			return p, err
@@ -246,8 +250,8 @@ func clientHello() []byte {
 	return message[:n]
 }
 
-// measureRest measures while the clients only keep their leases and watches. A service that none of them watches changes each
-// second, because the index of a real registry does not stand still.
+// measureRest measures while the clients only keep their leases and watches. A service that none of them watches
+// changes each second, because the index of a real registry does not stand still.
 func (f *fleet) measureRest(ctx context.Context, r *fleetResult) error {
 	sleep(ctx, f.minute/2) // The clients have all just asked for the addresses of the nodes.
 	hosts, err := f.leaderFirst(ctx)

@@ -30,7 +30,8 @@ const (
 	commonService = "service-common"
 )
 
-// worker is a process with SDK clients. It reads a [workerJob], and then responds to each time that it reads with a [workerStatus].
+// worker is a process with SDK clients. It reads a [workerJob], and then responds to each time that it reads with a
+// [workerStatus].
 type worker struct {
 	process *exec.Cmd
 	in      *json.Encoder
@@ -137,7 +138,8 @@ func (a *application) run(ctx context.Context, job workerJob, number int) error 
 	registering, cancel := context.WithTimeout(ctx, time.Hour)
 	defer cancel()
 	service := instance{number: number / clientsPerService * serviceSize}.service()
-	r, err := c.Register(registering, registry.Instance{Service: service, Address: instance{number: number}.address(), Port: 8080})
+	r, err := c.Register(registering,
+		registry.Instance{Service: service, Address: instance{number: number}.address(), Port: 8080})
 	if err != nil {
 		return err
 	}
@@ -155,17 +157,21 @@ func (a *application) run(ctx context.Context, job workerJob, number int) error 
 // dialerOf gives each client a source address of its own, because the limits of a node depend on the address.
 func dialerOf(number int) *net.Dialer {
 	return &net.Dialer{
-		Timeout: 5 * time.Second, LocalAddr: &net.TCPAddr{IP: net.IPv4(127, byte(1+number>>16), byte(number>>8), byte(number))},
-		Control: func(_, _ string, socket syscall.RawConn) error { // Otherwise the search for a free port takes much CPU time.
-			return socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1) })
+		Timeout:   5 * time.Second,
+		LocalAddr: &net.TCPAddr{IP: net.IPv4(127, byte(1+number>>16), byte(number>>8), byte(number))},
+		// Otherwise the search for a free port takes much CPU time.
+		Control: func(_, _ string, socket syscall.RawConn) error {
+			return socket.Control(func(fd uintptr) {
+				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
+			})
 		},
 	}
 }
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// setDial replaces the private function with which a new client connects. [client.Config.Transport] would also replace the rules by
-// which the SDK limits its dials, and these are a part of what is measured.
+// setDial replaces the private function with which a new client connects. [client.Config.Transport] would also replace
+// the rules by which the SDK limits its dials, and these are a part of what is measured.
 func setDial(c *client.Client, dial dialFunc) {
 	field := reflect.ValueOf(c)
 	for _, name := range []string{"calls", "dialer", "connect"} {

@@ -25,7 +25,8 @@ type cluster struct {
 	hosts     []string
 	processes map[string]*exec.Cmd // by host
 	used      int                  // instances with lower numbers may be registered
-	readable  *instance            // the first instance of the services that discoveries read; nil until they are registered
+	// the first instance of the services that discoveries read; nil until they are registered
+	readable *instance
 }
 
 // withCluster starts a cluster, calls use when it is ready, and removes its processes and data.
@@ -211,7 +212,8 @@ func (c *cluster) awaitIdle(ctx context.Context, d time.Duration) error {
 func (c *cluster) cpuTime() (sum time.Duration) {
 	for _, p := range c.processes {
 		var t unix.Timespec
-		_ = unix.ClockGettime(int32(^p.Process.Pid<<3|2), &t) // the clock of clock_getcpuclockid(3); /proc has steps of 10 ms
+		// the clock of clock_getcpuclockid(3); /proc has steps of 10 ms
+		_ = unix.ClockGettime(int32(^p.Process.Pid<<3|2), &t)
 		sum += time.Duration(t.Nano())
 	}
 	return sum

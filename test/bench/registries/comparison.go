@@ -26,7 +26,9 @@ func compare(ctx context.Context, systems []*system, groups []group, rounds int)
 	c := &comparison{systems: systems, results: map[cell][]result{}, failed: map[cell]failures{}}
 	for _, g := range groups {
 		c.rows = append(c.rows, g.rows...)
-		needed := slices.DeleteFunc(slices.Clone(systems), func(s *system) bool { return !slices.ContainsFunc(g.rows, s.supports) })
+		needed := slices.DeleteFunc(slices.Clone(systems), func(s *system) bool {
+			return !slices.ContainsFunc(g.rows, s.supports)
+		})
 		for round := range rounds {
 			if g.once && round > 0 {
 				break
@@ -47,8 +49,8 @@ func compare(ctx context.Context, systems []*system, groups []group, rounds int)
 	return c, nil
 }
 
-// measure samples the clusters one at a time, in a random order. The speed of a shared machine can double within a minute, so only
-// results that are close in time can be compared.
+// measure samples the clusters one at a time, in a random order. The speed of a shared machine can double within a
+// minute, so only results that are close in time can be compared.
 func (c *comparison) measure(ctx context.Context, r row, clusters []*cluster) error {
 	began := time.Now()
 	for range r.samples {

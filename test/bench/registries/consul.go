@@ -22,7 +22,8 @@ func consulSystem(binary string) *system {
 		name: "Consul", binary: binary,
 		arguments: func(dir, host string, hosts []string) []string {
 			arguments := []string{
-				"agent", "-server", "-bootstrap-expect", "3", "-node", strings.ReplaceAll(host, ".", "-"), "-data-dir", dir,
+				"agent", "-server", "-bootstrap-expect", "3", "-node", strings.ReplaceAll(host, ".", "-"),
+				"-data-dir", dir,
 				"-bind", host, "-client", host, "-hcl", consulSettings,
 			}
 			for _, h := range hosts {
@@ -30,7 +31,9 @@ func consulSystem(binary string) *system {
 			}
 			return append(arguments, "-retry-interval", "200ms")
 		},
-		connect:    func(host string) (connection, error) { return consulConnection{newHTTPConnection(host), host}, nil },
+		connect: func(host string) (connection, error) {
+			return consulConnection{newHTTPConnection(host), host}, nil
+		},
 		tryTimeout: 50 * time.Millisecond,
 		lacks: map[feature]string{
 			sdk:    "its client talks to a single agent",
@@ -52,7 +55,8 @@ func (c consulConnection) isLeader(ctx context.Context) (bool, error) {
 
 // register spreads each service over the same 100 nodes of the catalog.
 func (c consulConnection) register(ctx context.Context, i instance) error {
-	body := fmt.Sprintf(`{"node":"host-%d","address":"127.0.0.1","service":{%s}}`, i.number%serviceSize, i.fields("meta"))
+	body := fmt.Sprintf(`{"node":"host-%d","address":"127.0.0.1","service":{%s}}`, i.number%serviceSize,
+		i.fields("meta"))
 	return c.expect(ctx, http.MethodPut, "/v1/catalog/register", body, "true")
 }
 
@@ -65,13 +69,17 @@ func (c consulConnection) registerBatch(ctx context.Context, first int) error {
 	for n := first; n < first+consulBatchSize; n++ {
 		operations = append(operations,
 			fmt.Sprintf(`{"node":{"verb":"set","node":{"node":"host-%d","address":"127.0.0.1"}}}`, n%serviceSize),
-			fmt.Sprintf(`{"service":{"verb":"set","node":"host-%d","service":{%s}}}`, n%serviceSize, instance{number: n}.fields("meta")))
+			fmt.Sprintf(`{"service":{"verb":"set","node":"host-%d","service":{%s}}}`, n%serviceSize,
+				instance{number: n}.fields("meta")))
 	}
 	return c.expect(ctx, http.MethodPut, "/v1/txn", "["+strings.Join(operations, ",")+"]", `"Errors":null`)
 }
 
 func consulPath(service string, q query) string {
-	parameters := [...]string{local: "stale", filtered: "stale&filter=" + url.QueryEscape(`"canary" in ServiceTags`), linearizable: "consistent"}
+	parameters := [...]string{
+		local: "stale", filtered: "stale&filter=" + url.QueryEscape(`"canary" in ServiceTags`),
+		linearizable: "consistent",
+	}
 	return "/v1/catalog/service/" + service + "?" + parameters[q]
 }
 
@@ -83,7 +91,8 @@ func (c consulConnection) discover(ctx context.Context, service string, q query)
 func (c consulConnection) watch(ctx context.Context, service string) (func() ([]byte, error), error) {
 	_, header, err := c.call(ctx, http.MethodGet, consulPath(service, filtered), "") // a short response, for its index
 	return func() (response []byte, err error) {
-		response, header, err = c.call(ctx, http.MethodGet, consulPath(service, local)+"&index="+header.Get("X-Consul-Index"), "")
+		response, header, err = c.call(ctx, http.MethodGet,
+			consulPath(service, local)+"&index="+header.Get("X-Consul-Index"), "")
 		return response, err
 	}, err
 }

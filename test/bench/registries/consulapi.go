@@ -14,7 +14,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// This file has the comparison of -consul-api. Muster and Consul get the same calls of Consul's HTTP API, and the same DNS queries.
+// This file has the comparison of -consul-api.
+// Muster and Consul get the same calls of Consul's HTTP API, and the same DNS queries.
 
 // consulDNSSettings turns DNS on, at dnsPort. With EDNS, Consul returns all instances by default.
 const consulDNSSettings = `ports { dns = 17303 }`
@@ -33,7 +34,9 @@ var (
 
 func consulAPISystems(muster, consul string) []*system {
 	return []*system{
-		withConsulAPI(musterSystem("Muster", muster), func(host string) []string { return []string{"--dns-addr", host + dnsPort} }),
+		withConsulAPI(musterSystem("Muster", muster), func(host string) []string {
+			return []string{"--dns-addr", host + dnsPort}
+		}),
 		withConsulAPI(consulSystem(consul), func(string) []string { return []string{"-hcl", consulDNSSettings} }),
 	}
 }
@@ -62,16 +65,23 @@ func withConsulAPI(s *system, dnsFlags func(host string) []string) *system {
 func consulAPIGroups(d time.Duration) []group {
 	return []group{{rows: []row{
 		{"health/service, 10 instances", state, cpu, loadSamples, atAllNodes(16, smallService.health(defaultMode), d)},
-		{"health/service, 10 instances, stale", state, cpu, loadSamples, atAllNodes(16, smallService.health(staleMode), d)},
+		{
+			"health/service, 10 instances, stale", state, cpu, loadSamples,
+			atAllNodes(16, smallService.health(staleMode), d),
+		},
 		{"health/service, 100 instances", state, cpu, loadSamples, atAllNodes(16, largeService.health(defaultMode), d)},
-		{"health/service, 100 instances, stale", state, cpu, loadSamples, atAllNodes(16, largeService.health(staleMode), d)},
+		{
+			"health/service, 100 instances, stale", state, cpu, loadSamples,
+			atAllNodes(16, largeService.health(staleMode), d),
+		},
 		{"DNS A, 10 instances", state, cpu, loadSamples, atAllNodes(16, smallService.lookUp, d)},
 		{"one change to 5,000 blocking queries", state, cpu, 1, blockingQueries(5000, defaultMode, 4*d)},
 		{"one change to 5,000 blocking queries, stale", state, cpu, 1, blockingQueries(5000, staleMode, 4*d)},
 	}}}
 }
 
-// atAllNodes sends the operations of each client to the nodes round robin, so that a faster node does not get more of them.
+// atAllNodes sends the operations of each client to the nodes round robin, so that a faster node does not get more of
+// them.
 func atAllNodes(clients int, do operation, d time.Duration) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
 		all, err := newLoad(c, clients*len(c.hosts), c.hosts...)
@@ -89,7 +99,8 @@ func atAllNodes(clients int, do operation, d time.Duration) measurement {
 	}
 }
 
-// blockingQueries changes one of 10 instances. The CPU time of a change includes all responses, and the new queries until they wait.
+// blockingQueries changes one of 10 instances.
+// The CPU time of a change includes all responses, and the new queries until they wait.
 func blockingQueries(queries int, mode string, d time.Duration) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
 		s := agentService{c.newService(), 10}
@@ -108,7 +119,8 @@ func blockingQueries(queries int, mode string, d time.Duration) measurement {
 	}
 }
 
-// agentConnection registers through Consul's agent API. The system's own connection only tells whether the node is the leader.
+// agentConnection registers through Consul's agent API.
+// The system's own connection only tells whether the node is the leader.
 type agentConnection struct {
 	connection
 	api  *httpConnection
@@ -117,7 +129,8 @@ type agentConnection struct {
 }
 
 func (c *agentConnection) register(ctx context.Context, i instance) error {
-	body := fmt.Sprintf(`{"name":%q,%s,"check":{"ttl":%q,"status":"passing"}}`, i.service(), i.ownFields("meta"), leaseTTL)
+	body := fmt.Sprintf(`{"name":%q,%s,"check":{"ttl":%q,"status":"passing"}}`, i.service(),
+		i.ownFields("meta"), leaseTTL)
 	_, _, err := c.api.call(ctx, http.MethodPut, "/v1/agent/service/register", body)
 	return err
 }
@@ -136,8 +149,8 @@ type agentService struct {
 	size  int
 }
 
-// register spreads the instances over c.hosts, in this order, and waits until all nodes show them. An instance belongs to the node
-// that registered it, so a change must go to the same node.
+// register spreads the instances over c.hosts, in this order, and waits until all nodes show them. An instance belongs
+// to the node that registered it, so a change must go to the same node.
 func (s agentService) register(ctx context.Context, c *cluster) error {
 	l, err := newLoad(c, len(c.hosts), c.hosts...)
 	if err != nil {
@@ -166,9 +179,12 @@ func (s agentService) health(mode string) operation {
 	}
 }
 
-// reader returns a function that calls health/service and checks the response. With an index above 0, the call is a blocking query.
-// The function is safe for concurrent use. It decodes equal responses only once, because the clients share the CPUs with the nodes.
-func (s agentService) reader(mode string) func(ctx context.Context, node connection, index uint64) ([]byte, uint64, error) {
+// reader returns a function that calls health/service and checks the response. With an index above 0, the call is a
+// blocking query. The function is safe for concurrent use. It decodes equal responses only once, because the clients
+// share the CPUs with the nodes.
+func (s agentService) reader(
+	mode string,
+) func(ctx context.Context, node connection, index uint64) ([]byte, uint64, error) {
 	var mu sync.Mutex
 	correct := map[string]bool{}
 	return func(ctx context.Context, node connection, index uint64) ([]byte, uint64, error) {
@@ -196,7 +212,8 @@ func (s agentService) reader(mode string) func(ctx context.Context, node connect
 	}
 }
 
-// checkHealth returns an error unless the response has exactly the instances, each with its node, its fields and its passing check.
+// checkHealth returns an error unless the response has exactly the instances, each with its node, its fields and its
+// passing check.
 func (s agentService) checkHealth(response []byte) error {
 	type check struct{ ServiceID, Status string }
 	var entries []struct {
@@ -215,7 +232,8 @@ func (s agentService) checkHealth(response []byte) error {
 	var addresses []string
 	for _, e := range entries {
 		i := e.Service
-		if e.Node.Node == "" || i.Service != s.first.service() || i.Port != 8080 || len(i.Tags) != 2 || len(i.Meta) != 3 ||
+		if e.Node.Node == "" || i.Service != s.first.service() || i.Port != 8080 || len(i.Tags) != 2 ||
+			len(i.Meta) != 3 ||
 			!slices.Contains(e.Checks, check{i.ID, "passing"}) {
 			return fmt.Errorf("an entry differs from its registration: %+v", e)
 		}
@@ -224,7 +242,8 @@ func (s agentService) checkHealth(response []byte) error {
 	return s.checkAddresses(addresses)
 }
 
-// lookUp asks for the A records over UDP, with EDNS. The response must have no other records, so that both systems send the same ones.
+// lookUp asks for the A records over UDP, with EDNS.
+// The response must have no other records, so that both systems send the same ones.
 func (s agentService) lookUp(_ context.Context, node connection, _ int) (err error) {
 	c := node.(*agentConnection)
 	if c.udp == nil {
@@ -244,7 +263,8 @@ func (s agentService) lookUp(_ context.Context, node connection, _ int) (err err
 		}
 	}
 	records := len(response.Answer) + len(response.Ns) + len(response.Extra)
-	if response.Rcode != dns.RcodeSuccess || response.Truncated || response.IsEdns0() == nil || records != len(addresses)+1 {
+	if response.Rcode != dns.RcodeSuccess || response.Truncated || response.IsEdns0() == nil ||
+		records != len(addresses)+1 {
 		return fmt.Errorf("want a complete response with only A records and OPT, got:\n%v", response)
 	}
 	return s.checkAddresses(addresses)

@@ -37,7 +37,9 @@ func etcdSystem(binary string) *system {
 func sharedEtcdSystem(binary string) *system {
 	const reason = "it only shows what one connection changes for writes"
 	s := etcdSystem(binary)
-	s.name, s.sharesConnection, s.lacks = "shared etcd", true, map[feature]string{state: reason, leases: reason, sdk: reason}
+	s.name, s.sharesConnection, s.lacks = "shared etcd", true, map[feature]string{
+		state: reason, leases: reason, sdk: reason,
+	}
 	return s
 }
 

@@ -42,8 +42,8 @@ type growth struct {
 	failures
 }
 
-// measureGrowth fills an empty cluster of Muster. Heartbeats run for d. Discoveries run twice as long, so that their time includes
-// garbage collections of a large heap.
+// measureGrowth fills an empty cluster of Muster. Heartbeats run for d. Discoveries run twice as long, so that their
+// time includes garbage collections of a large heap.
 func measureGrowth(ctx context.Context, c *cluster, instances int, d time.Duration) (g growth, err error) {
 	g.instances = instances
 	firstTerm, err := term(ctx, c)
@@ -69,7 +69,8 @@ func measureGrowth(ctx context.Context, c *cluster, instances int, d time.Durati
 
 	log.Printf("%d instances: heartbeats and discoveries", instances)
 	g.heartbeat = l.runFor(ctx, func(ctx context.Context, node connection, _ int) error {
-		_, _, err := node.(musterConnection).call(ctx, http.MethodPost, musterPath(instance{number: rand.IntN(instances)})+"/heartbeat", "")
+		_, _, err := node.(musterConnection).call(ctx, http.MethodPost,
+			musterPath(instance{number: rand.IntN(instances)})+"/heartbeat", "")
 		return err
 	}, d)
 	const services = 100
@@ -104,8 +105,8 @@ func measureGrowth(ctx context.Context, c *cluster, instances int, d time.Durati
 	return g, err
 }
 
-// fillWithBatches adds instances until the cluster has those of g. It counts and retries a batch that fails, so that an election
-// appears in the results and does not end the run.
+// fillWithBatches adds instances until the cluster has those of g. It counts and retries a batch that fails, so that an
+// election appears in the results and does not end the run.
 func (g *growth) fillWithBatches(ctx context.Context, c *cluster) error {
 	const batchSize = 500
 	var mu sync.Mutex
@@ -138,8 +139,8 @@ func (g *growth) fillWithBatches(ctx context.Context, c *cluster) error {
 	return r.first
 }
 
-// awaitCheckpoint waits until the checkpoint of every node has all writes. Otherwise its cost would count for other operations.
-// A checkpoint that is being written may lack some, so the nodes first become idle.
+// awaitCheckpoint waits until the checkpoint of every node has all writes. Otherwise its cost would count for other
+// operations. A checkpoint that is being written may lack some, so the nodes first become idle.
 func awaitCheckpoint(ctx context.Context, c *cluster) error {
 	if err := c.awaitIdle(ctx, time.Second); err != nil {
 		return err
@@ -147,7 +148,8 @@ func awaitCheckpoint(ctx context.Context, c *cluster) error {
 	before := readFiles(c)
 	node := musterConnection{newHTTPConnection(c.hosts[0])}
 	defer node.close()
-	if err := node.register(ctx, instance{version: 1, lease: true}); err != nil { // Without a change, a node writes no checkpoint.
+	// Without a change, a node writes no checkpoint.
+	if err := node.register(ctx, instance{version: 1, lease: true}); err != nil {
 		return err
 	}
 	return await(ctx, func(ctx context.Context) error {
@@ -159,7 +161,8 @@ func awaitCheckpoint(ctx context.Context, c *cluster) error {
 	})
 }
 
-// measureWrites writes until a node begins a snapshot, and then until each node has completed a snapshot and a checkpoint.
+// measureWrites writes until a node begins a snapshot, and then until each node has completed a snapshot and a
+// checkpoint.
 func (g *growth) measureWrites(ctx context.Context, l *load) {
 	before := readFiles(l.cluster)
 	writeUntil := func(done func([]files) bool) result {
@@ -324,7 +327,9 @@ func growthTable(sizes []growth) string {
 	measured("CPU of a write", cpu.unit, func(g growth) float64 { return g.write.cpu })
 	measured("CPU of a heartbeat", cpu.unit, func(g growth) float64 { return g.heartbeat.cpu })
 	measured("CPU of a discovery", cpu.unit, func(g growth) float64 { return g.discovery.cpu })
-	measured("CPU of the first discovery of a service", cpu.unit, func(g growth) float64 { return g.firstDiscovery.cpu })
+	measured("CPU of the first discovery of a service", cpu.unit, func(g growth) float64 {
+		return g.firstDiscovery.cpu
+	})
 	measured("p99 of a write", p99.unit, func(g growth) float64 { return g.write.p99 })
 	measured("p99 of a write during snapshots", p99.unit, func(g growth) float64 { return g.writeDuringSnapshots.p99 })
 	measured("memory after filling", memory.unit, func(g growth) float64 { return g.memoryFilled })

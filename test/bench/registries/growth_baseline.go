@@ -14,7 +14,8 @@ func growthGroup(instances int, d time.Duration) group {
 	const samples = 20
 	heartbeat := func(ctx context.Context, node connection, _ int) error {
 		i := instance{number: rand.IntN(instances)}
-		body := fmt.Sprintf(`{"instances":[{"service":%q,"id":%q,"digest":"%032d"}]}`, i.service(), i.id(), 0) // costs as much as the right one
+		// costs as much as the right one
+		body := fmt.Sprintf(`{"instances":[{"service":%q,"id":%q,"digest":"%032d"}]}`, i.service(), i.id(), 0)
 		return node.(musterConnection).expect(ctx, http.MethodPost, "/v1/heartbeats", body, `"renewed":1`)
 	}
 	discoverAmong := func(instances int) operation {
@@ -29,7 +30,10 @@ func growthGroup(instances int, d time.Duration) group {
 		{"fill", state, rate, samples, fillPart(instances, samples)},
 		{"heartbeat with a digest", state, cpu, samples, atAllNodes(128, heartbeat, d)},
 		{"discovery of one service", state, cpu, samples, atAllNodes(16, discoverAmong(serviceSize), d)},
-		{"discovery of any service, mostly the first", state, cpu, samples, atAllNodes(16, discoverAmong(instances), d/2)},
+		{
+			"discovery of any service, mostly the first", state, cpu, samples,
+			atAllNodes(16, discoverAmong(instances), d/2),
+		},
 		{"write", state, cpu, samples, atAllNodes(16, write, 2*d)},
 	}}
 }

@@ -18,7 +18,9 @@ type httpConnection struct {
 }
 
 func newHTTPConnection(host string) *httpConnection {
-	return &httpConnection{url: "http://" + host + clientPort, transport: &http.Transport{DisableCompression: true}, header: http.Header{}}
+	return &httpConnection{
+		url: "http://" + host + clientPort, transport: &http.Transport{DisableCompression: true}, header: http.Header{},
+	}
 }
 
 func (c *httpConnection) close() { c.transport.CloseIdleConnections() }

@@ -133,8 +133,8 @@ func (l *load) run(ctx context.Context, do operation, done func(n int) bool) res
 	return r
 }
 
-// runFor measures for d, after a warm-up that opens the connections. Failures of the warm-up count too. A slow system gets
-// more time, so that the start and the end of the load do not decide its figures.
+// runFor measures for d, after a warm-up that opens the connections. Failures of the warm-up count too. A slow system
+// gets more time, so that the start and the end of the load do not decide its figures.
 func (l *load) runFor(ctx context.Context, do operation, d time.Duration) result {
 	warmUp := l.run(ctx, do, l.after(d/6, 1))
 	r := l.run(ctx, do, l.after(d, 10))

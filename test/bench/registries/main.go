@@ -1,9 +1,10 @@
 // Registries compares Muster with etcd, Consul and the floor that Raft and net/http set. With -growth, it measures how
-// Muster's costs grow with the number of instances and of read replicas. With -clients, it starts thousands of SDK clients. With
-// -consul-api, Muster and Consul get the same calls of Consul's API and DNS. It needs Linux, and runs in the root of the repository.
+// Muster's costs grow with the number of instances and of read replicas. With -clients, it starts thousands of SDK
+// clients. With -consul-api, Muster and Consul get the same calls of Consul's API and DNS. It needs Linux, and runs in
+// the root of the repository.
 //
-// make bench-registries, make bench-growth, make bench-clients and scripts/long.sh consul build the binaries and run it. The templates
-// describe the methods.
+// make bench-registries, make bench-growth, make bench-clients and scripts/long.sh consul build the binaries and run
+// it. The templates describe the methods.
 package main
 
 import (
@@ -43,16 +44,19 @@ func main() {
 	flag.StringVar(&o.baseline, "baseline", "", "another muster binary, for one more column")
 	flag.StringVar(&o.rows, "rows", "", "regular expression that selects rows")
 	flag.StringVar(&o.systems, "systems", "",
-		"regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor; and secure, which is not a default")
+		"regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor; and secure, "+
+			"which is not a default")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
 	flag.DurationVar(&o.duration, "duration", 250*time.Millisecond, "time of a load in each sample")
 	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats run for 24 times -duration")
-	flag.BoolVar(&o.consulAPI, "consul-api", false, "compare the CPU time of Consul's API and of DNS with Consul instead")
+	flag.BoolVar(&o.consulAPI, "consul-api", false,
+		"compare the CPU time of Consul's API and of DNS with Consul instead")
 	flag.StringVar(&o.sizes, "sizes", "10000,100000,1000000", "numbers of instances for -growth, in rising order")
 	flag.BoolVar(&o.clients, "clients", false, "measure many SDK clients instead; the outage lasts 240 times -duration")
 	flag.StringVar(&o.fleets, "fleets", "5000,5000+tls", "numbers of clients for -clients")
 	flag.BoolVar(&o.worker, "worker", false, "run clients for another process with -clients")
-	flag.StringVar(&o.docs, "docs", "", "output directory; by default docs/explanation, unless a flag limits or changes the measurements")
+	flag.StringVar(&o.docs, "docs", "",
+		"output directory; by default docs/explanation, unless a flag limits or changes the measurements")
 	flag.Parse()
 	complete := true
 	flag.Visit(func(f *flag.Flag) {
@@ -74,7 +78,8 @@ func main() {
 func run(ctx context.Context, o options) error {
 	var disk unix.Statfs_t
 	if unix.Statfs(os.TempDir(), &disk) == nil && disk.Type == unix.TMPFS_MAGIC {
-		return fmt.Errorf("%s is in memory, where a sync costs nothing: set TMPDIR to a directory on a disk", os.TempDir())
+		return fmt.Errorf("%s is in memory, where a sync costs nothing: set TMPDIR to a directory on a disk",
+			os.TempDir())
 	}
 	switch {
 	case o.growth:
@@ -173,7 +178,8 @@ func runGrowth(ctx context.Context, o options) error {
 		return err
 	})
 	page := map[string]any{
-		"Conditions": conditions(versions, began), "Table": growthTable(sizes), "Replicas": replicaTable(steps), "Duration": d,
+		"Conditions": conditions(versions, began), "Table": growthTable(sizes), "Replicas": replicaTable(steps),
+		"Duration":   d,
 		"SideBySide": sideBySide,
 	}
 	fmt.Print(page["Conditions"], "\n", page["Table"], "\n", sideBySide, page["Replicas"])
@@ -229,14 +235,19 @@ func choose(o options) ([]*system, []group, error) {
 		}
 		systems, all = consulAPISystems(filepath.Join(o.bin, "muster"), consul), consulAPIGroups(o.duration)
 	}
-	systems = slices.DeleteFunc(systems, func(s *system) bool { return s.binary == "" || !systemPattern.MatchString(s.name) })
-	if secure := secureSystem(filepath.Join(o.bin, "muster")); !o.consulAPI && o.systems != "" && systemPattern.MatchString(secure.name) {
+	systems = slices.DeleteFunc(systems, func(s *system) bool {
+		return s.binary == "" || !systemPattern.MatchString(s.name)
+	})
+	if secure := secureSystem(filepath.Join(o.bin, "muster")); !o.consulAPI && o.systems != "" &&
+		systemPattern.MatchString(secure.name) {
 		systems = slices.Insert(systems, 0, secure) // The ratios divide the first system by the others.
 	}
 
 	var selected []group
 	for _, g := range all {
-		if g.rows = slices.DeleteFunc(g.rows, func(r row) bool { return !rowPattern.MatchString(r.name) }); len(g.rows) > 0 {
+		if g.rows = slices.DeleteFunc(g.rows, func(r row) bool {
+			return !rowPattern.MatchString(r.name)
+		}); len(g.rows) > 0 {
 			selected = append(selected, g)
 		}
 	}

@@ -64,7 +64,9 @@ func musterDocument(i instance) string {
 }
 
 func (c musterConnection) discover(ctx context.Context, service string, q query) (int, error) {
-	parameters := [...]string{filtered: "?filter=" + url.QueryEscape(`"canary" in tags`), linearizable: "?consistency=linearizable"}
+	parameters := [...]string{
+		filtered: "?filter=" + url.QueryEscape(`"canary" in tags`), linearizable: "?consistency=linearizable",
+	}
 	return c.count(ctx, "/v1/services/"+service+parameters[q], `"port":8080`)
 }
 

@@ -24,7 +24,8 @@ type replicaCosts struct {
 	join                                   time.Duration // of the last replica
 }
 
-// measureReplicas fills an empty cluster of Muster, and adds read replicas in steps. It measures the leader at each step.
+// measureReplicas fills an empty cluster of Muster, and adds read replicas in steps.
+// It measures the leader at each step.
 func measureReplicas(ctx context.Context, c *cluster, d time.Duration) (steps []replicaCosts, err error) {
 	filling := growth{instances: replicaInstances}
 	if err := cmp.Or(filling.fillWithBatches(ctx, c), awaitCheckpoint(ctx, c)); err != nil {
@@ -117,8 +118,11 @@ func replicaTable(steps []replicaCosts) string {
 		lines = append(lines, line)
 	}
 	add("leader's CPU in an idle second", " ms", func(r replicaCosts) float64 { return r.idle })
-	add("leader's CPU in a second of discoveries", " ms", func(r replicaCosts) float64 { return r.discovery.cpu * r.discovery.rate / 1000 })
-	add("leader's CPU for a linearizable discovery", cpu.unit, func(r replicaCosts) float64 { return r.linearizable.cpu })
+	add("leader's CPU in a second of discoveries", " ms", func(r replicaCosts) float64 {
+		return r.discovery.cpu * r.discovery.rate / 1000
+	})
+	add("leader's CPU for a linearizable discovery", cpu.unit,
+		func(r replicaCosts) float64 { return r.linearizable.cpu })
 	add("leader's CPU for a change with watchers", cpu.unit, func(r replicaCosts) float64 { return r.change.cpu })
 	add("leader's CPU for a write", cpu.unit, func(r replicaCosts) float64 { return r.write.cpu })
 	add("time until a new replica is ready", " s", func(r replicaCosts) float64 { return r.join.Seconds() })

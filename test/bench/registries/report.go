@@ -129,7 +129,12 @@ func (c *comparison) label(r row, s *system) string {
 // details returns a line for each row and system, then the errors, and the reasons for empty cells.
 func (c *comparison) details() string {
 	first := c.systems[0].name
-	lines := [][]string{{"work", "system", "rate", "p50", "p99", "CPU", "CPU: " + first + " ÷ system", "first table: quartiles", "errors"}}
+	lines := [][]string{
+		{
+			"work", "system", "rate", "p50", "p99", "CPU", "CPU: " + first + " ÷ system",
+			"first table: quartiles", "errors",
+		},
+	}
 	var notes []string
 	for _, r := range c.rows {
 		for _, s := range c.systems {
@@ -149,7 +154,8 @@ func (c *comparison) details() string {
 			}
 			cpuRatio, spread := "", ""
 			if s.name != first {
-				cpuRatio, spread = medianRatio(c.ratios(r.name, first, s.name, cpu)), quartiles(c.ratios(r.name, first, s.name, r.figure))
+				cpuRatio, spread = medianRatio(c.ratios(r.name, first, s.name, cpu)),
+					quartiles(c.ratios(r.name, first, s.name, r.figure))
 			}
 			lines = append(lines, append(line, cpuRatio, spread, fmt.Sprint(c.failed[at].count)))
 		}

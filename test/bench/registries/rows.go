@@ -117,7 +117,8 @@ func killLeader(ctx context.Context, c *cluster, throughSDK bool) (float64, erro
 	if err := write(first); err != nil {
 		return 0, err
 	}
-	sleep(ctx, 200*time.Millisecond+rand.N(100*time.Millisecond)) // The kill must not depend on the timers of the nodes.
+	// The kill must not depend on the timers of the nodes.
+	sleep(ctx, 200*time.Millisecond+rand.N(100*time.Millisecond))
 
 	killed := time.Now()
 	c.kill(hosts[leader])
@@ -201,13 +202,15 @@ func discovery(q query, want int, d time.Duration) measurement {
 		}
 		return withLoad(ctx, c, 16, follower, func(l *load) result {
 			return l.runFor(ctx, func(ctx context.Context, node connection, n int) error {
-				return checkDiscovery(ctx, node, instance{number: c.readable.number + n%services*serviceSize}.service(), q, want)
+				return checkDiscovery(ctx, node,
+					instance{number: c.readable.number + n%services*serviceSize}.service(), q, want)
 			}, d)
 		})
 	}
 }
 
-// fanOut measures the time from sending a change until the last watcher has it. It makes changes for d, and at least one.
+// fanOut measures the time from sending a change until the last watcher has it.
+// It makes changes for d, and at least one.
 func fanOut(watchers int, d time.Duration) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
 		changed, err := fill(ctx, c, serviceSize, false)

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-// secureSystem is Muster with --tls-dir. Its clients use HTTPS, and a token that may write the services. Only one of its clusters
-// can exist at a time.
+// secureSystem is Muster with --tls-dir. Its clients use HTTPS, and a token that may write the services. Only one of
+// its clusters can exist at a time.
 func secureSystem(binary string) *system {
 	var pki string
 	var config *tls.Config
@@ -38,7 +38,8 @@ func secureSystem(binary string) *system {
 	}
 	s.afterStart = func(ctx context.Context, c *cluster) error {
 		return await(ctx, func(ctx context.Context) error {
-			output, err := exec.CommandContext(ctx, binary, "token", "create", "bench", "--write", "service-*", "--metrics", "-o", "json",
+			output, err := exec.CommandContext(ctx, binary, "token", "create", "bench", "--write", "service-*",
+				"--metrics", "-o", "json",
 				"--addr", c.hosts[0]+clientPort, "--tls-dir", filepath.Join(pki, "operator")).Output()
 			if err != nil {
 				return fmt.Errorf("muster token create: %w", err)

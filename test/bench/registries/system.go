@@ -35,7 +35,8 @@ type system struct {
 	// connectSDK returns the system's own client for all nodes. It starts with the first, if it can.
 	connectSDK func(hosts []string) (writer, error)
 
-	// tryTimeout limits a try to write after the leader was killed. Some systems don't respond to such a write for seconds.
+	// tryTimeout limits a try to write after the leader was killed.
+	// Some systems don't respond to such a write for seconds.
 	tryTimeout time.Duration
 
 	// sharesConnection makes all clients of a load use one connection, which must be safe for concurrent use.

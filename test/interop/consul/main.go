@@ -62,8 +62,10 @@ func agent(file string) error {
 	}
 	go func() { log.Print(http.Serve(listener, proxy(address(c.Ports.HTTPS)))) }()
 
-	muster := exec.CommandContext(ctx, "muster", "server", "--node-id", c.NodeName, "--data-dir", c.DataDir, "--datacenter", c.Datacenter,
-		"--http-addr", address(c.Ports.HTTPS), "--peer-addr", address(c.Ports.Server), "--gossip-addr", address(c.Ports.Gossip))
+	muster := exec.CommandContext(ctx, "muster", "server", "--node-id", c.NodeName, "--data-dir", c.DataDir,
+		"--datacenter", c.Datacenter,
+		"--http-addr", address(c.Ports.HTTPS), "--peer-addr", address(c.Ports.Server), "--gossip-addr",
+		address(c.Ports.Gossip))
 	for key, value := range c.NodeMeta {
 		muster.Args = append(muster.Args, "--node-meta", key+"="+value)
 	}
@@ -76,7 +78,9 @@ func agent(file string) error {
 
 // proxy handles one request itself: before each test, the suite waits for a CA, which Muster does not have.
 func proxy(muster string) http.HandlerFunc {
-	reverseProxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: muster}) }}
+	reverseProxy := &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: muster}) },
+	}
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/agent/connect/ca/roots" {
 			fmt.Fprint(w, `{"ActiveRootID": "none", "Roots": [{}]}`)

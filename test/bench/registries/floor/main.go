@@ -1,5 +1,5 @@
-// Floor shows the least that a write costs with net/http, hashicorp/raft and raft-boltdb. It parses nothing, keeps no state
-// and forwards nothing. Bodies that arrive together share a log entry.
+// Floor shows the least that a write costs with net/http, hashicorp/raft and raft-boltdb. It parses nothing, keeps no
+// state and forwards nothing. Bodies that arrive together share a log entry.
 //
 //	floor DIR OWN_HOST HOST...
 package main
@@ -35,7 +35,9 @@ func main() {
 	queue := make(chan write, 4096)
 	go applyBatches(node, queue)
 
-	http.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, node.State().String()) })
+	http.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, node.State().String())
+	})
 	http.HandleFunc("PUT /", func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if err == nil {
@@ -71,7 +73,8 @@ func applyBatches(node *raft.Raft, queue chan write) {
 func startRaft(dir, host string, hosts []string) *raft.Raft {
 	c := raft.DefaultConfig()
 	c.LocalID, c.LogLevel, c.NoLegacyTelemetry, c.SnapshotInterval = raft.ServerID(host), "error", true, time.Hour
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = 500*time.Millisecond, 500*time.Millisecond, 250*time.Millisecond
+	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = 500*time.Millisecond, 500*time.Millisecond,
+		250*time.Millisecond
 	store := must(raftboltdb.New(raftboltdb.Options{
 		Path:        filepath.Join(dir, "raft.db"),
 		BoltOptions: &bbolt.Options{FreelistType: bbolt.FreelistMapType, NoFreelistSync: true},
@@ -80,7 +83,8 @@ func startRaft(dir, host string, hosts []string) *raft.Raft {
 		&raft.NetworkTransportConfig{MaxPool: 3, MaxRPCsInFlight: 1, Timeout: 10 * time.Second}))
 	var voters raft.Configuration
 	for _, h := range hosts {
-		voters.Servers = append(voters.Servers, raft.Server{ID: raft.ServerID(h), Address: raft.ServerAddress(h + raftPort)})
+		voters.Servers = append(voters.Servers,
+			raft.Server{ID: raft.ServerID(h), Address: raft.ServerAddress(h + raftPort)})
 	}
 	snapshots := raft.NewDiscardSnapshotStore()
 	if err := raft.BootstrapCluster(c, store, store, snapshots, transport, voters); err != nil {
