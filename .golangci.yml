@@ -30,6 +30,7 @@ linters:
     - godox # notes about missing work
     - gomoddirectives # no replace in go.mod
     - intrange
+    - lll # long lines
     - misspell
     - nolintlint
     - predeclared
@@ -62,6 +63,9 @@ linters:
       disable:
         - fieldalignment # readers need a logical order of fields
         - shadow # err in an inner block
+    lll:
+      line-length: 120
+      tab-width: 4
     nolintlint:
       require-explanation: true
       require-specific: true

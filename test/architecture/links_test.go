@@ -124,7 +124,8 @@ func readText(t *testing.T, repository fs.FS, file string) string {
 
 func TestBrokenLinks(t *testing.T) {
 	repository := fstest.MapFS{
-		"README.md": {Data: []byte("[a](docs/a.md#get-v1nodes) [b](docs/a.md#its-down-1) [c](docs/) [d](https://example.com/x.md)\n" +
+		"README.md": {Data: []byte("[a](docs/a.md#get-v1nodes) [b](docs/a.md#its-down-1) [c](docs/) " +
+			"[d](https://example.com/x.md)\n" +
 			"`f[i](code)`\n```\nf[i](code)\n```\n" +
 			"[`e`](docs/b.md) [f](docs/a.md#comment) <img src=\"a.png\">\n\n[g]: docs/c.md\n")},
 		"docs/a.md": {Data: []byte("# `GET /v1/nodes`\n## It's down\n## It's down\n```sh\n# comment\n```\n" +

@@ -28,7 +28,8 @@ const paintTimer = `
 	async function update(status, heading) {
 		const [start, end] = [performance.now(), painted(heading)];
 		const headers = {'Content-Type': 'application/json'};
-		await fetch('/v1/services/service-7/instances/s1/health', {method: 'PUT', headers, body: JSON.stringify({status})});
+		await fetch('/v1/services/service-7/instances/s1/health',
+			{method: 'PUT', headers, body: JSON.stringify({status})});
 		return await end - start;
 	}`
 

@@ -149,7 +149,8 @@ func (b *browser) inspect(name string) {
 	const problems = `[
 		document.documentElement.scrollWidth > innerWidth && 'the page is wider than the screen',
 		document.querySelectorAll('h1').length !== 1 && 'the page needs exactly one h1',
-		[...document.querySelectorAll('.why, .now')].some(e => e.innerText && e.clientWidth < 140) && 'a column is too narrow',
+		[...document.querySelectorAll('.why, .now')].some(e => e.innerText && e.clientWidth < 140) &&
+			'a column is too narrow',
 		document.body.innerText.match(/.*(undefined|NaN|Invalid Date|\[object).*/)?.[0],
 		...[...document.querySelectorAll('a, button, input')]
 			.filter(e => !e.textContent && !e.ariaLabel && !e.labels?.length).map(e => 'no label: ' + e.outerHTML),

@@ -71,7 +71,8 @@ func TestPageKeepsPointsForHalfAnHour(t *testing.T) {
 	b.open(startNode(t) + "/ui/style.css") // The page itself would send other requests.
 	got := eval[[]string](b, `import('./state.js').then(async ({pointsOf, pollSeries}) => {
 		const start = Date.now(), results = [];
-		const point = (minute, count) => ({time: new Date(start + minute * 60_000), count, rate: count, failed: 0, p99: '0s'});
+		const point = (minute, count) =>
+			({time: new Date(start + minute * 60_000), count, rate: count, failed: 0, p99: '0s'});
 		const responses = [[2, point(0, 5), point(1, 5)], [3, point(0, 2), point(1, 7), point(2, 1)], [10], [31], [40]];
 		for (const [minute, ...points] of responses) {
 			Date.now = () => start + minute * 60_000;

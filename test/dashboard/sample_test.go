@@ -139,8 +139,9 @@ func registerShop(t testing.TB, node string) (fail func()) {
 	var all []registry.Instance
 	for n, name := range strings.Fields(
 		`accounts admin audit barcodes basket catering chat checkout currency delays email
-		events-intake fare-rules fares feature-flags fraud gate-api geo identity invoices jobs journey-planner kiosk-api loyalty
-		media mobile-api notifications partner-api push realtime recommendations reports scheduler search seat-map sessions
+		events-intake fare-rules fares feature-flags fraud gate-api geo identity invoices jobs journey-planner
+		kiosk-api loyalty media mobile-api notifications partner-api push realtime recommendations reports scheduler
+		search seat-map sessions
 		stations tax tickets timetable vouchers web`) {
 		all = append(all, instances(name, []int{6, 3, 3, 9, 6, 2, 12}[n%7])...)
 	}

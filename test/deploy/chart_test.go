@@ -265,7 +265,8 @@ func (r *release) testRollingUpdate(t *testing.T) {
 	defer stop()
 
 	r.run(t, `kubectl -n muster create secret generic gossip --from-file pki/gossip.keys
-		helm upgrade muster deploy/helm/muster -n muster --reuse-values --wait --set 'readReplicas=1,public={w*},tls.gossipSecretName=gossip'`)
+		helm upgrade muster deploy/helm/muster -n muster --reuse-values --wait \
+			--set 'readReplicas=1,public={w*},tls.gossipSecretName=gossip'`)
 	r.awaitEndpoints(t, append(voters, "muster-replica-0")...)
 	r.awaitRoles(t, "muster-replica-0")
 	stop()

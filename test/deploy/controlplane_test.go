@@ -83,7 +83,8 @@ func (k *kubernetes) addMachines(t *testing.T) {
 	for i := range 30 {
 		must(t, k.api.do(t.Context(), http.MethodPost, apiServer+"/api/v1/persistentvolumes", fmt.Sprintf(`{
 			"metadata": {"name": "volume-%d"},
-			"spec": {"capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/unused"}}}`, i), nil))
+			"spec": {"capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce"],
+				"hostPath": {"path": "/unused"}}}`, i), nil))
 	}
 }
 

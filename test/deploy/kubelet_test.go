@@ -187,7 +187,8 @@ func (k *kubelet) startContainer(ctx context.Context, p *pod, link testcluster.L
 	user := p.Spec.SecurityContext
 	p.container = &container{
 		link: link, hostname: p.Spec.Hostname, dir: filepath.Join(k.dir, p.Metadata.UID),
-		resolvConf: fmt.Sprintf("nameserver %s\nsearch %s.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n",
+		resolvConf: fmt.Sprintf(
+			"nameserver %s\nsearch %s.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n",
 			k.bridge.Address, p.Metadata.Namespace),
 		mounts:   []mount{{k.binary, imageEntryPoint, true}},
 		readOnly: p.SecurityContext.ReadOnlyRootFilesystem,

@@ -55,7 +55,8 @@ func TestNginx(t *testing.T) {
 	testutil.WriteFile(t, config, fmt.Sprintf(`daemon off; pid nginx.pid; events {}
 		http {
 			access_log off;
-			client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
+			client_body_temp_path tmp; proxy_temp_path tmp;
+			fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
 			include %q;
 		}`, example(t, "nginx.conf")))
 	start(t, "nginx", "-p", ".", "-e", "stderr", "-c", config)
@@ -193,7 +194,8 @@ func registerInstance(t *testing.T, address string) {
 	testcluster.Batch(t, devAPI,
 		[]string{fmt.Sprintf(`{"register": {"service": "payments", "id": %q, "address": %[1]q, "port": 8080,
 		"metadata": {"version": %[1]q},
-		"tags": ["traefik.enable=true", "metrics"], "checks": [{"type": "http", "interval": "1s", "timeout": "1s", "fall": 2}]}}`, address)})
+		"tags": ["traefik.enable=true", "metrics"],
+		"checks": [{"type": "http", "interval": "1s", "timeout": "1s", "fall": 2}]}}`, address)})
 }
 
 func deregister(t *testing.T, id string) {

@@ -389,9 +389,11 @@ func TestNginxUsesTheFilesOfAnIdentity(t *testing.T) {
 http {
   access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
   server {
-    listen %d ssl; ssl_protocols TLSv1.3; ssl_certificate tls.crt; ssl_certificate_key tls.key; ssl_client_certificate ca.crt; ssl_verify_client on;
+    listen %d ssl; ssl_protocols TLSv1.3; ssl_certificate tls.crt; ssl_certificate_key tls.key;
+    ssl_client_certificate ca.crt; ssl_verify_client on;
     location / {
-      proxy_pass https://%s; proxy_ssl_protocols TLSv1.3; proxy_ssl_certificate tls.crt; proxy_ssl_certificate_key tls.key;
+      proxy_pass https://%s; proxy_ssl_protocols TLSv1.3;
+      proxy_ssl_certificate tls.crt; proxy_ssl_certificate_key tls.key;
       proxy_ssl_trusted_certificate ca.crt; proxy_ssl_verify on; proxy_ssl_name payments;
     }
   }

@@ -85,11 +85,14 @@ const (
 	unknown   = instances + "/unknown"
 	minimal   = `{"address": "127.0.0.2", "port": 1}`
 
-	full = `{"service": "payments", "id": "p1", "address": "127.0.0.2", "port": 1, "zone": "eu-1a", "weight": 5, "tags": ["v2", "blue"],
-		"metadata": {"version": "2.3.1"}, "lease": {"ttl": "1h", "deregister_after": "1h30m"}, "registration_id": "own", "checks": [
-		{"name": "web", "type": "http", "port": 1, "interval": "1h", "timeout": "1.5s", "rise": 2, "fall": 2, "path": "/ready",
+	full = `{"service": "payments", "id": "p1", "address": "127.0.0.2", "port": 1, "zone": "eu-1a", "weight": 5,
+		"tags": ["v2", "blue"], "metadata": {"version": "2.3.1"},
+		"lease": {"ttl": "1h", "deregister_after": "1h30m"}, "registration_id": "own", "checks": [
+		{"name": "web", "type": "http", "port": 1, "interval": "1h", "timeout": "1.5s",
+			"rise": 2, "fall": 2, "path": "/ready",
 			"method": "HEAD", "headers": {"X-A": "b"}, "expect_status": 204, "tls": true, "tls_skip_verify": true},
-		{"type": "grpc", "grpc_service": "pay", "interval": "1h"}, {"type": "ttl", "ttl": "1h", "deregister_after": "1h"}]}`
+		{"type": "grpc", "grpc_service": "pay", "interval": "1h"},
+		{"type": "ttl", "ttl": "1h", "deregister_after": "1h"}]}`
 )
 
 func (c client) tryRegistrations() {
@@ -148,7 +151,8 @@ func (c client) tryBatches() {
 		`{"instances": [{"service": "team/orders", "id": "127.0.0.2:1", "digest": "7a3e"},
 		{"service": "payments", "id": "unknown"}, {"service": "payments", "id": "p1", "registration_id": "other"}]}`)
 	c.call(200, "POST /v1/heartbeats", `{"calls": [
-		{"from": "web", "to": "payments", "period": "5m", "count": 750, "failed": 15, "latencies": [{"up_to": "50ms", "count": 700}]}]}`)
+		{"from": "web", "to": "payments", "period": "5m", "count": 750, "failed": 15,
+			"latencies": [{"up_to": "50ms", "count": 700}]}]}`)
 }
 
 func (c client) tryReads() {
@@ -300,7 +304,8 @@ func (c client) tryIdentity() {
 	c.call(200, "PUT /v1/policies/payments", `{"access": {"allow": ["shop"], "enforce": true}}`)
 	c.call(200, "POST /v1/heartbeats",
 		`{"listener": {"service": "payments", "id": "p1", "period": "1h", "callers": [{"name": "shop", "age": "1s"}]},
-		"calls": [{"from": "shop", "to": "payments", "period": "5s", "count": 1, "identity": "shop", "encrypted": true}]}`)
+		"calls": [{"from": "shop", "to": "payments", "period": "5s", "count": 1,
+			"identity": "shop", "encrypted": true}]}`)
 	c.call(200, "GET /v1/services/payments/access", "")
 	c.call(200, "GET /v1/calls", "")
 }

@@ -7,11 +7,14 @@ import (
 )
 
 // The chart has a background of its own, because the page around it may use another color scheme than the browser.
-const chartStart = `<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" viewBox="0 0 %[1]d %[2]d" role="img">
+const chartStart = `<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d"
+viewBox="0 0 %[1]d %[2]d" role="img">
 <title>The figures of the first table as bars</title>
 <style>
 svg { --back: #ffffff; --text: #1f2328; --weak: #59636e; --first: #0969da; --other: #8c959f; font: 12px sans-serif }
-@media (prefers-color-scheme: dark) { svg { --back: #0d1117; --text: #f0f6fc; --weak: #9198a1; --first: #4493f8; --other: #656c76 } }
+@media (prefers-color-scheme: dark) {
+  svg { --back: #0d1117; --text: #f0f6fc; --weak: #9198a1; --first: #4493f8; --other: #656c76 }
+}
 text { fill: var(--text) } .work { font-weight: bold; font-size: 13px } .figure { fill: var(--weak) }
 rect { fill: var(--other) } .first { fill: var(--first) } .back { fill: var(--back) }
 </style>
