@@ -55,18 +55,6 @@ func (n *Node) TransferToAny(ctx context.Context, reason string) (leader string,
 	return n.transferLeadership(ctx, n.transferCandidates(n.peers.View()), reason)
 }
 
-// StepDown transfers the leadership to another voter, if this node is the leader. Call it before [Node.Stop], so that
-// the cluster needs no election timeout.
-func (n *Node) StepDown(ctx context.Context) {
-	candidates := n.transferCandidates(n.peers.View())
-	if !n.IsLeader() || len(candidates) == 0 {
-		return
-	}
-	if _, err := n.transferLeadership(ctx, candidates, "the node is stopping"); err != nil {
-		n.log.Warn("the leadership could not be transferred", "error", err)
-	}
-}
-
 func (n *Node) transferToVoter(ctx context.Context, raftID, reason string) error {
 	m, err := n.peers.Member(raftID)
 	switch {
