@@ -103,7 +103,7 @@ func TestMemberIsAdmittedAtANewAddress(t *testing.T) {
 	})
 }
 
-// Such a sender may have joined a cluster of copies.
+// A sender that is no member may have joined a cluster of copies.
 func TestSenderThatIsNoMemberIsRefusedWhileThereIsALeader(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {

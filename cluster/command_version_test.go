@@ -34,7 +34,7 @@ func TestCommandVersionRisesWhenAllNodesSupportIt(t *testing.T) {
 		c.waitForCommands(5)
 		restart(c.nodes[2], 6)
 		c.waitForCommands(6)
-		c.nodes[2].stop() // It still counts.
+		c.nodes[2].stop() // The version of a stopped node still counts.
 		c.waitForCommands(6)
 		c.nodes[2].config.Self.CommandVersion = 5
 		c.nodes[2].start()

@@ -27,6 +27,9 @@ const (
 	// syncsPerWrite is how often bbolt syncs in a transaction: after the data, and after the page that commits it.
 	syncsPerWrite = 2
 
+	// probeFile is created in the data directory and removed again, to test whether the node can create files.
+	probeFile = "probe.tmp"
+
 	// udpInterval is how often a node pings the gossip ports of the members.
 	udpInterval = 10 * time.Second
 )
@@ -34,37 +37,66 @@ const (
 // Diagnose measures the disk of this node, and opens new connections to all other members.
 // It takes up to 3 s and needs no leader.
 func (m *Member) Diagnose(ctx context.Context) api.Diagnosis {
-	ctx, cancel := context.WithTimeoutCause(ctx, diagnosisTimeout, fmt.Errorf("no result within %s", diagnosisTimeout))
+	timedOut := fmt.Errorf("no result within %s", diagnosisTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, diagnosisTimeout, timedOut)
 	defer cancel()
-	disk, others := m.Status().Disk, m.otherMembers()
-	d := api.Diagnosis{DiskFree: disk.Free, DiskReserve: disk.Reserve, DiskFull: disk.Low, Links: make([]api.Link, len(others))}
+
+	disk := m.Status().Disk
+	others := m.otherMembers()
+	d := api.Diagnosis{
+		DiskFree:    disk.Free,
+		DiskReserve: disk.Reserve,
+		DiskFull:    disk.Low,
+		Links:       make([]api.Link, len(others)),
+	}
+
 	var probes sync.WaitGroup
 	for i, e := range others {
 		link := &d.Links[i]
-		link.RaftID, link.ID = e.RaftID, e.CurrentName()
+		link.RaftID = e.RaftID
+		link.ID = e.CurrentName()
 		hint, _ := m.Gossip.Node(e.RaftID)
 		address := cmp.Or(e.Status.GossipAddr, hint.GossipAddr)
 		probes.Go(func() { link.PeerError = peer.DescribeError(m.Connect(ctx, e.Member)) })
 		probes.Go(func() { link.GossipTCPError = peer.DescribeError(m.Gossip.Probe("tcp", e.RaftID, address)) })
 		probes.Go(func() { link.GossipUDPError = peer.DescribeError(m.Gossip.Probe("udp", e.RaftID, address)) })
 	}
+
 	median, err := m.medianSyncTime(ctx)
-	if path := filepath.Join(m.config.DataDir, "probe.tmp"); err == nil { // The log is open already, but a snapshot needs a new file.
-		err = cmp.Or(os.WriteFile(path, nil, 0o600), os.RemoveAll(path))
+	if err == nil {
+		err = m.checkNewFile()
 	}
-	d.DiskSync, d.DiskError = registry.Duration(median), peer.DescribeError(err)
+	d.DiskSync = registry.Duration(median)
+	d.DiskError = peer.DescribeError(err)
+
 	probes.Wait()
 	return d
 }
 
+// checkNewFile returns an error if this node can't create a file in its data directory. A write to the log does not
+// show that, because the log is open already. But a snapshot needs a new file.
+func (m *Member) checkNewFile() error {
+	path := filepath.Join(m.config.DataDir, probeFile)
+	writeErr := os.WriteFile(path, nil, 0o600)
+	removeErr := os.RemoveAll(path) // A failed write can leave a file too.
+	if writeErr != nil {
+		return writeErr
+	}
+	return removeErr
+}
+
 func (m *Member) medianSyncTime(ctx context.Context) (time.Duration, error) {
 	var durations []time.Duration
-	for start := time.Now(); len(durations) < syncSamples && (durations == nil || time.Since(start) < maxSyncTime); {
+	start := time.Now()
+	for range syncSamples {
 		took, err := m.MeasureDisk(ctx)
 		if err != nil {
 			return 0, err
 		}
 		durations = append(durations, took/syncsPerWrite)
+		if time.Since(start) >= maxSyncTime {
+			break
+		}
 	}
 	slices.Sort(durations)
 	return durations[(len(durations)-1)/2], nil
@@ -73,22 +105,33 @@ func (m *Member) medianSyncTime(ctx context.Context) (time.Duration, error) {
 // logBlockedUDP logs which members respond at their peer port but not over UDP, whenever that changes.
 // It returns when ctx ends.
 func (m *Member) logBlockedUDP(ctx context.Context) {
-	for logged := ""; concurrent.Sleep(ctx, udpInterval); {
+	logged := ""
+	for concurrent.Sleep(ctx, udpInterval) {
 		var blocked []string
 		for _, e := range sortedByName(m.otherMembers()) {
-			if e.Responds() && m.Gossip.Probe("udp", e.RaftID, e.Status.GossipAddr) != nil && m.Ask(ctx, e.RaftID).Responds() {
+			if m.isUDPBlocked(ctx, e) {
 				blocked = append(blocked, fmt.Sprintf("%s (%s)", e.CurrentName(), e.Status.GossipAddr))
 			}
 		}
+
 		nodes := strings.Join(blocked, ", ")
 		switch {
 		case nodes == logged || ctx.Err() != nil:
 		case nodes == "":
 			m.config.Log.Info("gossip reaches all running nodes over UDP again")
 		default:
-			m.config.Log.Warn("some nodes respond over TCP, but not over UDP: a firewall may block UDP on the gossip port, "+
-				"or their gossip keys differ", "nodes", nodes)
+			m.config.Log.Warn("some nodes respond over TCP, but not over UDP: "+
+				"a firewall may block UDP on the gossip port, or their gossip keys differ", "nodes", nodes)
 		}
 		logged = nodes
 	}
+}
+
+// isUDPBlocked reports whether a member responds at its peer port, but not to a ping of its gossip port over UDP.
+func (m *Member) isUDPBlocked(ctx context.Context, e peer.Entry) bool {
+	if !e.Responds() || m.Gossip.Probe("udp", e.RaftID, e.Status.GossipAddr) == nil {
+		return false
+	}
+	// The ping also fails if the member has stopped since its last status, so ask it again.
+	return m.Ask(ctx, e.RaftID).Responds()
 }

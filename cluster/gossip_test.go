@@ -191,7 +191,7 @@ func TestGossipWithoutALeaderIsLimitedAndKeepsRoomForMembers(t *testing.T) {
 		if got := len(n.Gossip.Nodes()); got != 1+8 {
 			t.Errorf("gossip has %d nodes, want this one and 8 others", got)
 		}
-		s.crowd(n, "OTHER") // It hides the nodes, but must not make room.
+		s.crowd(n, "OTHER") // The id of another cluster hides these nodes, but must not make room for new ones.
 		s.tell(n, "Y", foreignHost, peer.Info{Name: "y", ClusterID: n.ClusterID()})
 		time.Sleep(time.Second)
 		if n.Gossip.Lists("Y") {
@@ -293,7 +293,7 @@ func TestGossipFollowsTheAdvertisedName(t *testing.T) {
 		if id := n.ClusterID(); id != "" {
 			t.Fatalf("the node has formed cluster %s before it could see another", id)
 		}
-		// The first is that of the last container.
+		// At first, the name still resolves to the address of the previous container.
 		for _, address := range []string{"127.0.9.9:7302", n.host + ":7302"} {
 			resolved.Store(new(netip.MustParseAddrPort(address)))
 			testutil.Eventually(t, testTimeout, func() error {

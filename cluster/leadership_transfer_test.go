@@ -24,7 +24,7 @@ func TestStepDown(t *testing.T) {
 			t.Errorf("the term is %d, and was %d, want one more", leader.Term(), term)
 		}
 		for _, n := range c.others(old) {
-			// The first one is from the start.
+			// One heartbeat timeout is expected, from the start of the cluster.
 			if waited := n.logs.Lines("heartbeat timeout reached"); len(waited) > 1 {
 				t.Errorf("%s waited for the heartbeat timeout: %v", n.config.Self.Name, waited)
 			}

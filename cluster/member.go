@@ -5,8 +5,8 @@
 //	consensus   replicates a log of commands with Raft
 //	membership  decides who is a member
 //
-// They know nothing of services and instances. [New] opens the files and the peer port. Then set the handlers for calls
-// of other nodes, and call [Member.Start].
+// These parts know nothing of services and instances. [New] opens the files and the peer port. Then set the handlers
+// for calls of other nodes, and call [Member.Start].
 //
 // This package is part of the Muster server. It is not a stable API.
 package cluster
@@ -37,17 +37,24 @@ type Config struct {
 	// PeerAddr is the address that the node listens on.
 	Self peer.Info
 
-	DataDir  string // the identity, the log, the vote and the snapshots; used by one process at a time
-	PeerAddr string // to listen on, host:port; port 0 takes a free port
-	Network  peer.Network
-	TLS      *auth.NodeDir // the certificates for connections between nodes, and the keys for gossip; nil means no encryption
-	Log      *slog.Logger
+	// DataDir holds the identity, the log, the vote and the snapshots. Only one process can use it at a time.
+	DataDir string
+
+	// PeerAddr is the host:port to listen on. Port 0 takes a free port.
+	PeerAddr string
+
+	// TLS has the certificates for connections between nodes, and the keys for gossip. Nil means no encryption.
+	TLS *auth.NodeDir
+
+	Network peer.Network
+	Log     *slog.Logger
 
 	Gossip     gossip.Config
 	Raft       consensus.Config
 	Membership membership.Config
 
-	// StateHash returns the hash of the newest state and its index, for the status. Nil means that it is unknown.
+	// StateHash returns the hash of the newest state and its index, for the status.
+	// If the function is nil, the status has no hash.
 	StateHash func() (hash string, index uint64)
 
 	// Storage replaces the files of Raft in DataDir, in simulations. The identity is stored in DataDir in any case.
@@ -64,28 +71,40 @@ type Member struct {
 	config   Config
 	started  time.Time
 	stopping atomic.Bool
-	cancel   context.CancelFunc // of the goroutines
+	cancel   context.CancelFunc // ends the goroutines of Start
 	running  sync.WaitGroup
 	failed   chan error
 }
 
 // New opens the files and the peer port of a member. It sends nothing. The context is only for New itself.
 func New(ctx context.Context, c Config) (*Member, error) {
-	m := &Member{config: c, started: time.Now().UTC(), cancel: func() {}, failed: make(chan error, 1)}
+	m := &Member{
+		config:  c,
+		started: time.Now().UTC(),
+		cancel:  func() {},
+		failed:  make(chan error, 1),
+	}
 	identity, err := membership.OpenIdentity(c.DataDir, c.Raft.Stalls, m.fail, c.Log)
 	if err != nil {
 		return nil, err
 	}
 	if c.Storage == nil {
 		m.config.Storage, err = raftlog.Open(raftlog.Config{
-			DataDir: c.DataDir, RaftID: identity.RaftID(), New: identity.IsNew(), OnFailure: m.fail, Stalls: c.Raft.Stalls,
-			Logger: c.Log, RaftLogger: consensus.RaftLogger(c.Log),
+			DataDir:    c.DataDir,
+			RaftID:     identity.RaftID(),
+			New:        identity.IsNew(),
+			OnFailure:  m.fail,
+			Stalls:     c.Raft.Stalls,
+			Logger:     c.Log,
+			RaftLogger: consensus.RaftLogger(c.Log),
 		})
 		if err != nil {
 			return nil, err
 		}
 	}
-	if err = identity.Save(); err == nil {
+
+	err = identity.Save()
+	if err == nil {
 		err = m.assemble(ctx, m.config, identity)
 	}
 	if err != nil {
@@ -96,19 +115,35 @@ func New(ctx context.Context, c Config) (*Member, error) {
 
 // assemble opens the peer port, and creates the parts.
 func (m *Member) assemble(ctx context.Context, c Config, identity *membership.Identity) error {
-	directory, err := peer.OpenDirectory(ctx, peer.Config{
-		Network: c.Network, TLS: c.TLS, Listen: c.PeerAddr, Advertise: c.Self.PeerAddr, CallBytes: c.Raft.MemoryLimit.PeerCalls() / 2,
-		RaftID: identity.RaftID(), ClusterID: identity.ClusterID, RecordCluster: identity.RecordPeerCluster, Log: c.Log,
-	}, c.Self.Member(), func(raftID string) (peer.Info, bool) { return m.Gossip.Node(raftID) })
+	peerConfig := peer.Config{
+		Network:       c.Network,
+		TLS:           c.TLS,
+		Listen:        c.PeerAddr,
+		Advertise:     c.Self.PeerAddr,
+		CallBytes:     c.Raft.MemoryLimit.PeerCalls() / 2, // The batchers of consensus have the other half.
+		RaftID:        identity.RaftID(),
+		ClusterID:     identity.ClusterID,
+		RecordCluster: identity.RecordPeerCluster,
+		Log:           c.Log,
+	}
+	// A method value would not work here, because m.Gossip is set further down.
+	findInGossip := func(raftID string) (peer.Info, bool) { return m.Gossip.Node(raftID) }
+	directory, err := peer.OpenDirectory(ctx, peerConfig, c.Self.Member(), findInGossip)
 	if err != nil {
 		return err
 	}
-	c.Self.RaftID, c.Self.ClusterID = identity.RaftID(), identity.JoinedCluster()
-	c.Self.PeerAddr, c.Self.HTTPS = directory.Self().PeerAddr, c.TLS != nil
+
+	c.Self.RaftID = identity.RaftID()
+	c.Self.ClusterID = identity.JoinedCluster()
+	c.Self.PeerAddr = directory.Self().PeerAddr
+	c.Self.HTTPS = c.TLS != nil
 	if rejoin := c.Membership.Rejoin; rejoin.ClusterID != "" && identity.ClusterID() == "" {
-		c.Self.BootstrapExpect, c.Gossip.Join = 0, slices.Concat(c.Gossip.Join, rejoin.Gossip)
+		c.Self.BootstrapExpect = 0
+		c.Gossip.Join = slices.Concat(c.Gossip.Join, rejoin.Gossip)
 	}
-	if m.Gossip, err = gossip.New(c.Gossip, c.Self, c.TLS, c.Log); err != nil {
+
+	m.Gossip, err = gossip.New(c.Gossip, c.Self, c.TLS, c.Log)
+	if err != nil {
 		directory.Port.Close()
 		return err
 	}
@@ -129,6 +164,7 @@ func (m *Member) Start() error {
 	if err := m.Node.Start(m.Manager); err != nil {
 		return err
 	}
+
 	m.running.Go(func() {
 		if err := m.Port.Serve(); err != nil && !errors.Is(err, net.ErrClosed) {
 			m.fail(fmt.Errorf("serve the peer port: %w", err))
@@ -173,7 +209,7 @@ func (m *Member) failStalled(err error) {
 }
 
 // ClosePorts closes the peer port and the gossip port without waiting for the disk. A thread that waits in the kernel
-// can keep a process from exiting. With its ports closed, the other nodes treat it as stopped.
+// can keep a process from exiting. Once the ports are closed, the other nodes treat this node as stopped.
 func (m *Member) ClosePorts() {
 	m.Port.Close()
 	_ = m.Gossip.Stop() // The process exits anyway.

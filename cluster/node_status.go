@@ -23,10 +23,14 @@ const (
 // status returns what this node reports about itself.
 func (m *Member) status() peer.Status {
 	s := peer.Status{
-		Info: m.Gossip.Self(), RaftStatus: m.Status(), TLS: m.config.TLS.Status(),
-		StartedAt: m.started, Stopping: m.stopping.Load(), AwaitsVote: m.VoteError() != nil,
+		Info:       m.Gossip.Self(),
+		RaftStatus: m.Status(),
+		TLS:        m.config.TLS.Status(),
+		StartedAt:  m.started,
+		Stopping:   m.stopping.Load(),
+		AwaitsVote: m.VoteError() != nil,
 	}
-	if err := cmp.Or(m.Removed(), m.config.TLS.Err(), m.Problem()); err != nil {
+	if err := m.firstProblem(); err != nil {
 		s.Problem = err.Error()
 	}
 	if m.config.StateHash != nil {
@@ -35,13 +39,29 @@ func (m *Member) status() peer.Status {
 	return s
 }
 
-// Describe asks all members for their status, and describes the cluster, without Writes and StateCheck. It takes up to
-// 500 ms. The nodes are sorted by name, and several may have the same one.
+// firstProblem returns the most important fault of this node itself, or nil.
+func (m *Member) firstProblem() error {
+	if err := m.Removed(); err != nil {
+		return err
+	}
+	if err := m.config.TLS.Err(); err != nil {
+		return err
+	}
+	return m.Problem()
+}
+
+// Describe asks all members for their status, and describes the cluster. It leaves the fields Writes and StateCheck
+// empty, and takes up to 500 ms. The nodes are sorted by name. Several nodes may have the same name.
 func (m *Member) Describe(ctx context.Context) api.Cluster {
 	view := m.Refresh(ctx, describeTimeout)
 	c := api.Cluster{
-		ID: m.ClusterID(), Term: m.Term(), CommitIndex: m.config.Raft.Machine.Applied(), Nodes: []api.Node{},
-		FailureTolerance: view.FailureTolerance(), Elections: m.Elections(), LeaderSince: m.LeaderSince().UTC(),
+		ID:               m.ClusterID(),
+		Term:             m.Term(),
+		CommitIndex:      m.config.Raft.Machine.Applied(),
+		Nodes:            []api.Node{},
+		FailureTolerance: view.FailureTolerance(),
+		Elections:        m.Elections(),
+		LeaderSince:      m.LeaderSince().UTC(),
 	}
 	if leader := m.KnownLeader(); leader != "" {
 		c.Leader = m.NameOf(leader)
@@ -49,30 +69,49 @@ func (m *Member) Describe(ctx context.Context) api.Cluster {
 			c.LeaderSince = e.Status.LeaderSince
 		}
 	}
-	health, elections := view.Health(), map[string]int{}
+
+	health := view.Health()
+	elections := map[string]int{}
 	for _, event := range m.Events() {
 		if event.Type == api.EventElected {
 			elections[event.RaftID]++
 		}
 	}
+
 	for _, e := range sortedByName(view) {
-		n, s := m.describe(e), e.Status
-		n.Health, n.Problem, n.Elections, n.TLS = health[e.RaftID].State, health[e.RaftID].Problem, elections[e.RaftID], s.TLS
+		node := m.describe(e)
+		node.Health = health[e.RaftID].State
+		node.Problem = health[e.RaftID].Problem
+		node.Elections = elections[e.RaftID]
+		node.TLS = e.Status.TLS
 		if e.Responds() {
-			n.State, n.StartedAt, n.LastContact = s.State, s.StartedAt, new(registry.Duration(s.LastContact))
-			n.AppliedIndex, n.StateHash, n.StateHashIndex = s.AppliedIndex, s.StateHash, s.StateHashIndex
-			n.DiskFree, n.DiskSize, n.DiskReserve = s.Disk.Free, s.Disk.Total, s.Disk.Reserve
+			copyStatus(&node, e.Status)
 		} else if !e.RespondedAt.IsZero() {
-			n.HealthSince, n.LastContact = e.RespondedAt.UTC(), new(registry.Duration(time.Since(e.RespondedAt)))
+			node.HealthSince = e.RespondedAt.UTC()
+			node.LastContact = new(registry.Duration(time.Since(e.RespondedAt)))
 		}
-		c.Nodes = append(c.Nodes, n)
-		c.CommitIndex = max(c.CommitIndex, n.AppliedIndex) // What any node has applied is committed.
+		c.Nodes = append(c.Nodes, node)
+		c.CommitIndex = max(c.CommitIndex, node.AppliedIndex) // What any node has applied is committed.
 	}
 	return c
 }
 
-// Nodes is like the nodes of [Member.Describe], but asks no node, and has only what rarely changes. Only the leader has
-// a known state, and the health only says whether a node runs, like that of an agent in Consul.
+// copyStatus sets the fields that are only known while a member responds.
+func copyStatus(node *api.Node, s peer.Status) {
+	node.State = s.State
+	node.StartedAt = s.StartedAt
+	node.LastContact = new(registry.Duration(s.LastContact))
+	node.AppliedIndex = s.AppliedIndex
+	node.StateHash = s.StateHash
+	node.StateHashIndex = s.StateHashIndex
+	node.DiskFree = s.Disk.Free
+	node.DiskSize = s.Disk.Total
+	node.DiskReserve = s.Disk.Reserve
+}
+
+// Nodes lists the members like [Member.Describe], but asks no node, and sets only the fields that rarely change. The
+// state is unknown for all nodes but the leader. The health only says whether a node runs, like the status of an agent
+// in Consul.
 func (m *Member) Nodes() (nodes []api.Node) {
 	leader, _ := m.Leader()
 	for _, e := range sortedByName(m.View()) {
@@ -103,9 +142,19 @@ func sortedByName(view peer.View) peer.View {
 func (m *Member) describe(e peer.Entry) api.Node {
 	info := m.infoOf(e.RaftID)
 	node := api.Node{
-		RaftID: e.RaftID, ID: cmp.Or(info.Name, e.Name), Role: "nonvoter", State: api.StateUnknown, GossipState: "dead",
-		HTTP: info.URL(), Peer: m.Locate(e.Member).PeerAddr, Gossip: info.GossipAddr, DNS: info.DNSAddr,
-		Zone: info.Zone, Datacenter: info.Datacenter, Version: info.Version, Meta: info.Meta,
+		RaftID:      e.RaftID,
+		ID:          cmp.Or(info.Name, e.Name),
+		Role:        "nonvoter",
+		State:       api.StateUnknown,
+		GossipState: "dead",
+		HTTP:        info.URL(),
+		Peer:        m.Locate(e.Member).PeerAddr,
+		Gossip:      info.GossipAddr,
+		DNS:         info.DNSAddr,
+		Zone:        info.Zone,
+		Datacenter:  info.Datacenter,
+		Version:     info.Version,
+		Meta:        info.Meta,
 	}
 	if e.Voter {
 		node.Role = "voter"
@@ -144,7 +193,8 @@ func (m *Member) otherMembers() peer.View {
 // instances.
 func (m *Member) ActiveNodes() (ids []string) {
 	for _, e := range m.otherMembers() {
-		if !e.Unreachable() && !e.Status.Stopping && !e.Status.MissesWrites {
+		runs := !e.Unreachable() && !e.Status.Stopping
+		if runs && !e.Status.MissesWrites {
 			ids = append(ids, e.RaftID)
 		}
 	}

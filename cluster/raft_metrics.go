@@ -17,11 +17,10 @@ import (
 // The Prometheus sink of go-metrics is not used: it has times in milliseconds and in summaries, which can't be added up
 // over nodes, and it forgets a counter that does not change.
 func ExportRaftMetrics(to prometheus.Registerer) error {
+	buckets := []float64{.0001, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 5, 15, 60}
 	var errs []error
 	histogram := func(name, help string) func(float64) {
-		h := prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: name, Help: help, Buckets: []float64{.0001, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 5, 15, 60},
-		})
+		h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
 		errs = append(errs, to.Register(h))
 		return h.Observe
 	}
@@ -35,6 +34,7 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 		errs = append(errs, to.Register(g))
 		return g.Set
 	}
+
 	selected := libraryMetrics{
 		{"raft", "commitTime"}: histogram("muster_raft_commit_duration_seconds",
 			"Time until a majority had stored a log entry, while this node was the leader."),
@@ -57,9 +57,12 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 		{"memberlist", "health", "score"}: gauge("muster_gossip_health_score",
 			"0 if this node gets and sends gossip in time. It rises up to 7 if this node is slow or cut off."),
 	}
+
 	// Raft and memberlist report to hashicorp/go-metrics, and raft-boltdb v2.3.0 to its predecessor armon/go-metrics.
-	_, raftErr := metrics.NewGlobal(&metrics.Config{TimerGranularity: time.Second, FilterDefault: true}, &raftSink{selected: selected})
-	_, logErr := armon.NewGlobal(&armon.Config{TimerGranularity: time.Second, FilterDefault: true}, &logSink{selected: selected})
+	raftConfig := &metrics.Config{TimerGranularity: time.Second, FilterDefault: true}
+	_, raftErr := metrics.NewGlobal(raftConfig, &raftSink{selected: selected})
+	logConfig := &armon.Config{TimerGranularity: time.Second, FilterDefault: true}
+	_, logErr := armon.NewGlobal(logConfig, &logSink{selected: selected})
 	if err := errors.Join(append(errs, raftErr, logErr)...); err != nil {
 		return fmt.Errorf("export the metrics of Raft: %w", err)
 	}

@@ -13,18 +13,19 @@ import (
 )
 
 const (
-	// maxQueued limits how many commands wait in a batcher. Any more would wait longer than their callers do.
+	// maxQueued limits how many commands wait in a batcher. The callers of further commands would time out anyway.
 	maxQueued = 16384
 
-	// A command above smallCommand bytes may only fill three quarters of the queue, so that it can't lock out small
-	// ones.
+	// Commands of more than smallCommand bytes may fill only three quarters of the queue, so that they can't lock out
+	// small commands.
 	smallCommand = 16 << 10
 
 	// maxBatchSize limits the bytes of a batch with several commands.
 	maxBatchSize = 512 << 10
 
-	// A batch waits for the previous one, because each costs disk syncs on all nodes. After overlapAfter it starts
-	// anyway, so that a slow disk or network does not delay a write twice. At most maxInFlight batches are in progress.
+	// A batch waits for the previous one, because each batch costs disk syncs on all nodes. After overlapAfter it
+	// starts anyway, so that a slow disk or network does not delay a write twice. At most maxInFlight batches are in
+	// progress.
 	overlapAfter = 20 * time.Millisecond
 	maxInFlight  = 2
 )
@@ -33,12 +34,14 @@ const (
 // idle batcher sends a command immediately. On the leader a batch becomes a log entry, and on a follower a call to the
 // leader.
 type batcher struct {
-	send     func(ctx context.Context, batch []*proposal) // must finish each proposal; the batch is in progress until it returns
-	maxKeys  int                                          // limits the keys of a batch with several commands
-	maxBytes int                                          // limits the bytes in the queue; an empty queue takes any command
-	where    string                                       // ends the errors about the queue, such as "on the leader"
+	// send must finish each proposal of the batch. The batch is in progress until send returns.
+	send func(ctx context.Context, batch []*proposal)
 
-	refusals atomic.Uint64 // because the queue was full
+	maxKeys  int    // limits the keys of a batch with several commands
+	maxBytes int    // limits the bytes in the queue; an empty queue takes any command
+	where    string // ends the errors about the queue, such as "on the leader"
+
+	refusals atomic.Uint64 // counts the commands that found the queue full
 
 	mu       sync.Mutex
 	queue    []*proposal
@@ -62,11 +65,18 @@ type proposalResult struct {
 }
 
 // finish passes the result to the caller. It must be called once.
-func (p *proposal) finish(value any, err error) { p.done <- proposalResult{value, err} }
+func (p *proposal) finish(value any, err error) {
+	p.done <- proposalResult{value: value, err: err}
+}
 
 func newBatcher(send func(context.Context, []*proposal), maxKeys, maxBytes int, where string) *batcher {
 	return &batcher{
-		send: send, maxKeys: maxKeys, maxBytes: maxBytes, where: where, inFlight: map[*proposal]time.Time{}, wake: make(chan struct{}, 1),
+		send:     send,
+		maxKeys:  maxKeys,
+		maxBytes: maxBytes,
+		where:    where,
+		inFlight: map[*proposal]time.Time{},
+		wake:     make(chan struct{}, 1),
 	}
 }
 
@@ -82,19 +92,16 @@ func (b *batcher) enqueue(commands ...EncodedCommand) []*proposal {
 	defer b.mu.Unlock()
 	for i, c := range commands {
 		p := &proposal{EncodedCommand: c, done: make(chan proposalResult, 1)}
-		room := b.maxBytes - b.bytes
-		if len(c.Data) > smallCommand {
-			room -= b.maxBytes / 4
-		}
 		switch {
 		case b.closed:
 			p.finish(nil, fault.ErrNotLeader)
-		case len(b.queue) >= maxQueued || (len(b.queue) > 0 && len(c.Data) > room):
+		case !b.hasRoom(len(c.Data)):
 			b.refusals.Add(1)
 			p.finish(nil, fmt.Errorf("%w: limit queued_writes: %d writes with %d KiB are queued %s",
 				fault.ErrOverloaded, len(b.queue), b.bytes>>10, b.where))
 		default:
-			b.queue, b.bytes = append(b.queue, p), b.bytes+len(c.Data)
+			b.queue = append(b.queue, p)
+			b.bytes += len(c.Data)
 		}
 		proposals[i] = p
 	}
@@ -102,8 +109,20 @@ func (b *batcher) enqueue(commands ...EncodedCommand) []*proposal {
 	return proposals
 }
 
-// await returns the result of a proposal. If ctx ends before the command is in a batch, the command is withdrawn. After
-// that the outcome is unknown.
+// hasRoom reports whether the queue can take a command of size bytes. The caller must hold b.mu.
+func (b *batcher) hasRoom(size int) bool {
+	if len(b.queue) >= maxQueued {
+		return false
+	}
+	room := b.maxBytes - b.bytes
+	if size > smallCommand {
+		room -= b.maxBytes / 4
+	}
+	return len(b.queue) == 0 || size <= room
+}
+
+// await returns the result of a proposal. If ctx ends before the command is in a batch, the command is withdrawn. If
+// ctx ends later, the outcome is unknown.
 func (b *batcher) await(ctx context.Context, p *proposal) (any, error) {
 	select {
 	case r := <-p.done:
@@ -119,11 +138,12 @@ func (b *batcher) await(ctx context.Context, p *proposal) (any, error) {
 	return nil, fmt.Errorf("%w while the write was queued %s", fault.ErrTimeout, b.where)
 }
 
-// run sends batches until ctx ends. It returns when none is in progress.
+// run sends batches until ctx ends. It returns when no batch is in progress any more.
 func (b *batcher) run(ctx context.Context) {
 	var batches sync.WaitGroup
 	defer batches.Wait()
 	defer b.close()
+
 	slots := make(chan struct{}, maxInFlight)
 	for concurrent.Receive(ctx, b.wake) {
 		for {
@@ -137,7 +157,9 @@ func (b *batcher) run(ctx context.Context) {
 				<-slots
 				break
 			}
-			began, done := time.Now(), make(chan struct{})
+
+			began := time.Now()
+			done := make(chan struct{})
 			batches.Go(func() {
 				defer close(done)
 				b.send(ctx, batch)
@@ -146,6 +168,7 @@ func (b *batcher) run(ctx context.Context) {
 				delete(b.inFlight, batch[0])
 				<-slots
 			})
+
 			select {
 			case <-done:
 				// More than overlapAfter can have passed if the process was paused.
@@ -187,8 +210,9 @@ func (b *batcher) queued() (commands int, backlog bool) {
 func (b *batcher) next() []*proposal {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	var batch []*proposal
-	size, keys := 0, 0
+	var size, keys int
 	used := map[string]bool{}
 	isUsed := func(key string) bool { return used[key] }
 	rest := b.queue[:0]
@@ -198,20 +222,31 @@ func (b *batcher) next() []*proposal {
 			continue
 		}
 		tooLarge := size+len(p.Data) > maxBatchSize || keys+len(p.Keys) > b.maxKeys
-		full := len(batch) > 0 && (tooLarge || len(p.Keys) == 0 || len(batch[0].Keys) == 0)
+		full := false
+		if len(batch) > 0 {
+			// A command without keys gets a batch of its own.
+			mustBeAlone := len(p.Keys) == 0 || len(batch[0].Keys) == 0
+			full = tooLarge || mustBeAlone
+		}
 		if full || slices.ContainsFunc(p.Keys, isUsed) {
-			rest, b.bytes = append(rest, p), b.bytes+len(p.Data)
+			rest = append(rest, p)
+			b.bytes += len(p.Data)
 		} else {
 			p.taken = true
 			batch = append(batch, p)
-			size, keys = size+len(p.Data), keys+len(p.Keys)
+			size += len(p.Data)
+			keys += len(p.Keys)
 		}
+
+		// The keys count as used even if p stays in the queue. Otherwise later commands could keep it there forever.
 		for _, key := range p.Keys {
-			used[key] = true // even if p stays in the queue, or later commands could keep it there forever
+			used[key] = true
 		}
 	}
+
 	clear(b.queue[len(rest):])
-	b.queue, b.backlog = rest, len(rest) > 0
+	b.queue = rest
+	b.backlog = len(rest) > 0
 	if len(batch) > 0 {
 		b.inFlight[batch[0]] = time.Now()
 	}

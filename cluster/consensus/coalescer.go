@@ -11,7 +11,7 @@ import (
 // errStopping is the error of requests to a closed coalescer.
 var errStopping = fmt.Errorf("%w: this node is stopping", fault.ErrNoLeader)
 
-// coalescer serves concurrent requests with few rounds of one function.
+// coalescer lets concurrent requests share calls of one function. Such a call is a round, and only one runs at a time.
 // A request gets the result of a round that started after the request.
 type coalescer[T any] struct {
 	do func(context.Context) (T, error)
@@ -58,7 +58,8 @@ func (c *coalescer[T]) join() (*round[T], error) {
 		c.next = &round[T]{done: make(chan struct{})}
 	}
 	if c.cancel == nil {
-		ctx, cancel := context.WithCancel(context.Background()) // No request may cancel the round of the others.
+		// Requests share a round, so the context of one request must not cancel it.
+		ctx, cancel := context.WithCancel(context.Background())
 		c.cancel = cancel
 		c.running.Go(func() { c.run(ctx) })
 	}

@@ -19,9 +19,9 @@ func (c EncodedCommand) checkVersion(supported func() int) error {
 // SupportedCommands returns the highest command version that all nodes support, including nodes that are down. A node
 // that can't read a command has to stop.
 //
-// During a rolling upgrade, it rises some seconds after the last node was upgraded. It falls immediately if a node
-// comes back with an older version. A follower must check its commands too: an older leader would not notice new
-// fields, and would commit them.
+// During a rolling upgrade, the version rises some seconds after the last node was upgraded. It falls immediately if a
+// node comes back with an older version. A follower must check its commands before it forwards them, because an older
+// leader would not notice new fields, and would commit them.
 func (n *Node) SupportedCommands() int {
 	version := n.peers.Self().CommandVersion
 	for _, e := range n.peers.View() {

@@ -40,7 +40,8 @@ func (n *commitNotifier) run(ctx context.Context) {
 	for {
 		select {
 		case entry := <-n.pending:
-			if n.node.ReadyTerm() == entry.Term && n.node.raft.LastIndex() == entry.Index { // Otherwise the next entry tells the followers.
+			// If the log has a later entry, the request with that entry tells the followers.
+			if n.node.ReadyTerm() == entry.Term && n.node.raft.LastIndex() == entry.Index {
 				n.notify(entry)
 			}
 		case <-ctx.Done():
@@ -58,8 +59,10 @@ func (n *commitNotifier) notify(entry raft.Log) {
 		}
 		n.sending.Go(func() {
 			defer n.busy.Delete(id)
-			// Without retries: the next message from Raft has the same news.
-			_ = n.node.transport.NetworkTransport.AppendEntries(id, m.RaftAddress(), request, new(raft.AppendEntriesResponse))
+			// The plain transport does not retry. No retry is needed, because Raft's next message has the commit index
+			// too.
+			plain := n.node.transport.NetworkTransport
+			_ = plain.AppendEntries(id, m.RaftAddress(), request, new(raft.AppendEntriesResponse))
 		})
 	}
 }
@@ -74,7 +77,7 @@ func (n *commitNotifier) request(entry raft.Log) *raft.AppendEntriesRequest {
 	}
 }
 
-// begin reports whether a follower may get a notification now.
+// begin marks a follower as busy. It returns false if the follower has not responded to the last notification yet.
 func (n *commitNotifier) begin(id raft.ServerID) bool {
 	_, busy := n.busy.LoadOrStore(id, true)
 	return !busy

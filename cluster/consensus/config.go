@@ -32,11 +32,11 @@ type Config struct {
 	MemoryLimit memlimit.Node // of this node
 	Tracer      trace.Tracer  // nil means no spans
 
-	// Disk returns the space on the disk of the log. Nil means unknown.
+	// Disk returns the space on the disk of the log. If the function is nil, the space is unknown.
 	Disk func() diskspace.Usage
 
-	// Stalls watches the writes of this node. While one hangs, the node is not ready.
-	// It fails if the other nodes can continue without it.
+	// Stalls watches the disk writes of this node. While a write hangs, the node is not ready. If the other nodes can
+	// continue without this one, [Node.Run] also reports a failure.
 	Stalls *diskstall.Monitor
 
 	// CheckCanLead returns why this node should currently not be the leader, for example because its disk is full. It
@@ -89,7 +89,7 @@ type Storage interface {
 	Log() raft.LogStore
 	Snapshots() raft.SnapshotStore
 
-	// These limit the log in bytes. See [raftlog.Store] for their meaning.
+	// These methods limit the log in bytes. See [raftlog.Store] for their meaning.
 	LogBytes(after, upTo uint64) int64
 	NewestSnapshot() (index uint64, bytes int64)
 	NeedsSnapshot() bool
@@ -105,10 +105,17 @@ type Storage interface {
 	Close() error
 }
 
-// More entries are kept than lie between two snapshots, because a snapshot for a follower costs more than entries.
+// Raft keeps more entries than lie between two snapshots, because it costs more to send a follower a snapshot than to
+// send it the entries.
 const (
 	defaultSnapshotThreshold = 8192
 	defaultTrailingLogs      = 10240
+)
+
+// The memory limit decides how many entries Raft handles at once, within these bounds.
+const (
+	minEntriesPerBatch = 4
+	maxEntriesPerBatch = 16
 )
 
 func (c Config) raftConfig(raftID string, skipSnapshot bool, log *slog.Logger) *raft.Config {
@@ -124,8 +131,12 @@ func (c Config) raftConfig(raftID string, skipSnapshot bool, log *slog.Logger) *
 	}
 	config.NoSnapshotRestoreOnStart = skipSnapshot
 	config.NoLegacyTelemetry = true
-	// Raft has this many entries in memory when it replays the log or sends it to a follower, and each can have 1 MiB.
-	config.MaxAppendEntries = min(max(c.MemoryLimit.LogBatch()>>20, 4), 16)
+
+	// Raft has a batch of entries in memory when it replays the log or sends it to a follower. Each entry can have
+	// 1 MiB.
+	batchMiB := c.MemoryLimit.LogBatch() >> 20
+	config.MaxAppendEntries = min(max(batchMiB, minEntriesPerBatch), maxEntriesPerBatch)
+
 	config.Logger = RaftLogger(log)
 	if c.TuneRaft != nil {
 		c.TuneRaft(config)

@@ -51,7 +51,9 @@ type pollResponse struct {
 // the poll or the election fails, Raft's timeouts apply.
 func (n *Node) watchLeaderProcess(ctx context.Context) {
 	for concurrent.Receive(ctx, n.peers.Port.RaftDisconnected()) {
-		if l := n.currentLeader(); l.Leader != "" && l.Leader != n.id && slices.Contains(n.peers.Voters(), n.id) {
+		l := n.currentLeader()
+		isFollower := l.Leader != "" && l.Leader != n.id
+		if isFollower && slices.Contains(n.peers.Voters(), n.id) {
 			n.replaceIfGone(ctx, l)
 		}
 	}
@@ -59,7 +61,7 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 
 func (n *Node) currentLeader() leaderTerm {
 	_, leader := n.raft.LeaderWithID()
-	return leaderTerm{string(leader), n.raft.CurrentTerm()}
+	return leaderTerm{Leader: string(leader), Term: n.raft.CurrentTerm()}
 }
 
 // replaceIfGone polls the voters until a majority responds, the leader has changed or is connected, or Raft's own
@@ -69,7 +71,8 @@ func (n *Node) replaceIfGone(ctx context.Context, l leaderTerm) {
 	defer cancel()
 	for n.currentLeader() == l && !n.peers.Port.HasRaftConnection(l.Leader) {
 		responses := n.poll(ctx, l)
-		if _, own := responses[n.id]; own && len(responses) > len(n.peers.Voters())/2 {
+		_, selfResponded := responses[n.id]
+		if selfResponded && n.isMajority(len(responses)) {
 			if chooseCandidate(responses, l.Term) == n.id && n.currentLeader() == l {
 				n.becomeCandidate(l)
 			}
@@ -81,24 +84,37 @@ func (n *Node) replaceIfGone(ctx context.Context, l leaderTerm) {
 	}
 }
 
-// poll returns the responses of the voters by Raft id.
-// It waits for all of them, so that they all choose the same candidate.
+// isMajority reports whether this many voters are a majority.
+func (n *Node) isMajority(voters int) bool {
+	half := len(n.peers.Voters()) / 2
+	return voters > half
+}
+
+// poll returns the responses of the voters by Raft id. It waits for all voters and not only for a majority, so that
+// every voter that polls chooses the same candidate.
 func (n *Node) poll(ctx context.Context, l leaderTerm) map[string]pollResponse {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(pollTimeout))
 	defer cancel()
 	followers := slices.DeleteFunc(n.peers.Voters(), func(id string) bool { return id == l.Leader })
-	return concurrent.AskAll(followers, func(id string) (pollResponse, error) { return callLeaderGone.Call(ctx, n.peers, id, l) })
+	return concurrent.AskAll(followers, func(id string) (pollResponse, error) {
+		return callLeaderGone.Call(ctx, n.peers, id, l)
+	})
 }
 
-// chooseCandidate returns the voter with the most recent log, and among those the one with the highest Raft id. It
+// chooseCandidate returns the voter with the most recent log, and of equal logs the voter with the highest Raft id. It
 // returns "" if a voter is in a later term: an election has begun, and a second candidate would split the votes.
 func chooseCandidate(responses map[string]pollResponse, term uint64) (candidate string) {
-	for id, a := range responses {
-		if a.Term > term {
+	for id, response := range responses {
+		if response.Term > term {
 			return ""
 		}
 		best := responses[candidate]
-		if cmp.Or(cmp.Compare(a.LastTerm, best.LastTerm), cmp.Compare(a.LastIndex, best.LastIndex), cmp.Compare(id, candidate)) > 0 {
+		order := cmp.Or(
+			cmp.Compare(response.LastTerm, best.LastTerm),
+			cmp.Compare(response.LastIndex, best.LastIndex),
+			cmp.Compare(id, candidate),
+		)
+		if order > 0 {
 			candidate = id
 		}
 	}
@@ -111,21 +127,30 @@ func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse
 			return pollResponse{}, ctx.Err()
 		}
 	}
-	return pollResponse{n.raft.CurrentTerm(), workaround.LastTerm(n.raft), n.raft.LastIndex()}, nil
+	return pollResponse{
+		Term:      n.raft.CurrentTerm(),
+		LastTerm:  workaround.LastTerm(n.raft),
+		LastIndex: n.raft.LastIndex(),
+	}, nil
 }
 
-// isGone reports whether the process that was the leader has exited. A closed port is not enough: a firewall may reject
-// this node's connections while those of the leader pass. And a leader that has restarted has an open port.
+// isGone reports whether the process that was the leader has exited. The leader's port alone does not show that. It
+// can seem closed because a firewall rejects the connections of this node, while the connections of the leader pass.
+// And it can be open because the process has restarted.
 func (n *Node) isGone(ctx context.Context, leader string) bool {
 	if n.peers.Port.HasRaftConnection(leader) {
 		return false
 	}
 	e := n.peers.Ask(ctx, leader)
-	return errors.Is(e.Err, syscall.ECONNREFUSED) || errors.Is(e.Err, fault.ErrNotLeader) || (e.Responds() && !e.Leads())
+	portClosed := errors.Is(e.Err, syscall.ECONNREFUSED)
+	if portClosed || errors.Is(e.Err, fault.ErrNotLeader) {
+		return true
+	}
+	return e.Responds() && !e.Leads()
 }
 
-// becomeCandidate sends Raft on this node the message with which a leader transfers its leadership.
-// Raft has no method for this.
+// becomeCandidate makes this node start an election. Raft has no method for that, so this node sends itself the
+// TimeoutNow message, with which a leader transfers its leadership.
 func (n *Node) becomeCandidate(l leaderTerm) {
 	n.log.Info("a majority finds that the leader has stopped; this node starts an election",
 		"leader", n.peers.NameOf(l.Leader), "term", l.Term)

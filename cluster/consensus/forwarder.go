@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// callPropose asks the leader to apply commands. Each has an outcome of its own.
+// callPropose asks the leader to apply commands. Each command has an outcome of its own.
 const callPropose rpc.Method[commandBatch, outcomeBatch] = "propose"
 
 // forward sends the commands of a follower to the leader. It returns when the leader has responded, or when the route
@@ -34,7 +34,7 @@ func (n *Node) forward(ctx context.Context, batch []*proposal) {
 	}
 }
 
-// sendBatch finishes the commands with one call.
+// sendBatch sends the commands to the leader in one call, and finishes each proposal with its outcome.
 func (n *Node) sendBatch(ctx context.Context, to route, batch []*proposal) {
 	commands := make(commandBatch, len(batch))
 	for i, p := range batch {
@@ -43,6 +43,7 @@ func (n *Node) sendBatch(ctx context.Context, to route, batch []*proposal) {
 			commands[i].traceparent = span.Traceparent(p.span)
 		}
 	}
+
 	outcomes, err := callPropose.Send(ctx, n.sender(to), commands)
 	if err == nil && len(outcomes) != len(batch) {
 		err = unreadableResponse(fmt.Errorf("it has %d outcomes for %d writes", len(outcomes), len(batch)))
@@ -68,17 +69,21 @@ func (n *Node) handlePropose(ctx context.Context, commands commandBatch) (outcom
 			span.End(s, api.Failure(err))
 		}
 	}
+
 	var valid []EncodedCommand
 	var positions []int // of the valid commands in the request
 	for i, sent := range commands {
 		s := n.startSpan(ctx, sent.traceparent)
-		if c, err := n.checkCommand(sent.data); err != nil {
+		c, err := n.checkCommand(sent.data)
+		if err != nil {
 			finish(i, s, nil, err)
-		} else {
-			c.span = s
-			valid, positions = append(valid, c), append(positions, i)
+			continue
 		}
+		c.span = s
+		valid = append(valid, c)
+		positions = append(positions, i)
 	}
+
 	for i, p := range n.entries.enqueue(valid...) {
 		result, err := n.entries.await(ctx, p)
 		finish(positions[i], p.span, result, err)
@@ -92,7 +97,8 @@ func (n *Node) checkCommand(data []byte) (c EncodedCommand, err error) {
 		return c, fault.ErrNotLeader
 	}
 	c.Data = data
-	if c.Keys, c.Version, err = n.config.Machine.CheckCommand(data); err != nil {
+	c.Keys, c.Version, err = n.config.Machine.CheckCommand(data)
+	if err != nil {
 		return c, err
 	}
 	return c, c.checkVersion(n.SupportedCommands)
@@ -138,7 +144,7 @@ func encodeOutcome(c CommandCodec, result any, err error) outcome {
 	case errors.Is(err, fault.ErrNotLeader):
 		return outcome{notLeader: true}
 	default:
-		encoded, _ := json.Marshal(peer.EncodeError(err)) // Strings and numbers can't fail.
+		encoded, _ := json.Marshal(peer.EncodeError(err)) // Encoding strings and numbers can't fail.
 		return outcome{err: encoded}
 	}
 }

@@ -33,7 +33,7 @@ const (
 // or could not be reached. It stops waiting for a response soon after another node has become the leader, because the
 // previous leader may be paused or cut off. If only other nodes reach the leader, one of them relays the request.
 //
-// The error is that of the handler, or [fault.ErrNoLeader] or [fault.ErrTimeout]. If the leader may have handled the
+// The error comes from the handler, or is [fault.ErrNoLeader] or [fault.ErrTimeout]. If the leader may have handled the
 // request although no response came, [fault.IsUnknown] is true.
 func (n *Node) CallLeader(ctx context.Context, name string, request []byte) ([]byte, error) {
 	return n.callLeader(ctx, name, request, false)
@@ -45,7 +45,9 @@ func (n *Node) CallLeaderIdempotent(ctx context.Context, name string, request []
 	return n.callLeader(ctx, name, request, true)
 }
 
-func (n *Node) callLeader(ctx context.Context, name string, request []byte, idempotent bool) (response []byte, err error) {
+func (n *Node) callLeader(
+	ctx context.Context, name string, request []byte, idempotent bool,
+) (response []byte, err error) {
 	call := n.newCall(func(ctx context.Context, to route) (err error) {
 		response, err = n.sender(to)(ctx, name, request)
 		return err
@@ -60,7 +62,7 @@ func (n *Node) newCall(try func(context.Context, route) error) leaderCall {
 }
 
 // sender returns a function that makes one try of a call to the leader.
-// It returns [fault.ErrNotLeader] if nothing was done.
+// That function returns [fault.ErrNotLeader] if nothing was done.
 func (n *Node) sender(to route) rpc.Sender {
 	return func(ctx context.Context, name string, request []byte) (response []byte, err error) {
 		switch to.leader {
@@ -83,7 +85,7 @@ func (n *Node) sender(to route) rpc.Sender {
 	}
 }
 
-// routeSource is [leadership.route].
+// routeSource is the type of [leadership.route].
 type routeSource = func() (r route, changed <-chan struct{})
 
 // leaderCall is a call to the leader, with as many tries as it needs.
@@ -92,8 +94,8 @@ type leaderCall struct {
 	writeError func() error
 	idempotent bool
 
-	// try calls a node that is said to be the leader. [fault.ErrNotLeader] means that nothing was done,
-	// [fault.IsUnknown] that the call may have taken effect.
+	// try calls a node that is said to be the leader. The error [fault.ErrNotLeader] means that nothing was done. If
+	// [fault.IsUnknown] is true for the error, the call may have taken effect.
 	try func(ctx context.Context, to route) error
 }
 
@@ -107,13 +109,13 @@ func (c leaderCall) run(ctx context.Context) error {
 		if to.leader != "" {
 			err = c.try(ctx, to)
 		}
-		retry := errors.Is(err, fault.ErrNotLeader) || (c.idempotent && fault.IsUnknown(err) && ctx.Err() == nil)
-		if !retry {
+		if !c.mayRetry(ctx, err) {
 			if ctx.Err() != nil && errors.Is(err, fault.ErrTimeout) {
 				err = c.explainTimeout(err)
 			}
 			return afterTries(err, uncertain)
 		}
+
 		uncertain = uncertain || fault.IsUnknown(err)
 		select {
 		case <-changed:
@@ -127,6 +129,15 @@ func (c leaderCall) run(ctx context.Context) error {
 	}
 }
 
+// mayRetry reports whether another try may follow a try that has returned err.
+func (c leaderCall) mayRetry(ctx context.Context, err error) bool {
+	if errors.Is(err, fault.ErrNotLeader) {
+		return true
+	}
+	safeToRepeat := c.idempotent && fault.IsUnknown(err)
+	return safeToRepeat && ctx.Err() == nil
+}
+
 // explainTimeout adds why writes currently fail, if that is known.
 func (c leaderCall) explainTimeout(err error) error {
 	if reason := c.writeError(); reason != nil {
@@ -135,13 +146,17 @@ func (c leaderCall) explainTimeout(err error) error {
 	return err
 }
 
-// afterTries returns the error of the last try. Unless the state machine has decided, that error does not say whether
-// an earlier try took effect.
+// afterTries returns the error of a call, given the error of its last try. If an earlier try may have taken effect
+// (uncertain), it marks the outcome as unknown. Only a rejection by the state machine still counts as a known outcome.
 func afterTries(err error, uncertain bool) error {
-	if err != nil && uncertain && !fault.IsUnknown(err) && fault.IndexOf(err) == 0 {
-		return fault.Unknown(err)
+	if err == nil || !uncertain {
+		return err
 	}
-	return err
+	rejectedByStateMachine := fault.IndexOf(err) != 0
+	if rejectedByStateMachine || fault.IsUnknown(err) {
+		return err
+	}
+	return fault.Unknown(err)
 }
 
 // untilSuccessor runs a call to a leader. It cancels the call some time after another node has become the leader.
@@ -194,12 +209,12 @@ func (n *Node) callVia(ctx context.Context, to route, name string, request []byt
 	if to.via == "" {
 		return n.peers.Call(ctx, to.leader, name, request)
 	}
-	response, err := callRelay.Call(ctx, n.peers, to.via, relayed{name, request})
+	response, err := callRelay.Call(ctx, n.peers, to.via, relayed{name: name, body: request})
 	return response.body, err
 }
 
 // handleRelay tries the leader once, and only directly, so a request is relayed at most once.
-// The caller retries it if necessary.
+// The node that has sent the request retries it if necessary.
 func (n *Node) handleRelay(ctx context.Context, request relayed) (relayed, error) {
 	leader, _ := n.Leader()
 	body, err := n.sender(route{leader: leader})(ctx, request.name, request.body)

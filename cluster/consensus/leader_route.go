@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// route is the way of a request to the leader.
+// route says how a request reaches the leader.
 // A node that the leader can't reach sends its requests through another node.
 type route struct {
 	leader string // Raft id; "" if no leader can be reached
@@ -29,7 +29,7 @@ const (
 	// routeInterval is how often a node asks all others for their status while no leader responds.
 	routeInterval = 250 * time.Millisecond
 
-	// routeTimeout is how long they may take to respond, before the multiplier.
+	// routeTimeout is how long the other nodes may take to respond to that, before the multiplier.
 	routeTimeout = 500 * time.Millisecond
 
 	// faultDelay is how long a fault between this node and one leader must last before it is reported, before the
@@ -37,14 +37,14 @@ const (
 	// another node leads.
 	faultDelay = workaround.HeartbeatTimeout
 
-	// Requests to the leader must fail for routeWarningDelay before the node logs it. The reason may change with every
-	// node that stops, and is logged every routeWarningInterval at most.
+	// Requests to the leader must fail for routeWarningDelay before the node logs a warning. The reason may change with
+	// every node that stops, so at least routeWarningInterval lies between two warnings.
 	routeWarningDelay    = 2 * time.Second
 	routeWarningInterval = 10 * time.Second
 )
 
-// routeWatcher finds out how requests reach the leader. Raft only knows a leader that reaches this node.
-// It is used by one goroutine.
+// routeWatcher finds out how requests reach the leader. Raft is not enough for that, because it only knows a leader
+// that reaches this node. Only one goroutine uses a routeWatcher.
 type routeWatcher struct {
 	*Node
 
@@ -68,7 +68,9 @@ func (w *routeWatcher) run(ctx context.Context) {
 		}
 		var retry <-chan time.Time
 		if !w.failing.IsZero() {
-			tableChanged, retry = nil, time.After(routeInterval) // Each check changes the table then.
+			// While the leader fails, each check changes the table. Waiting for a change would make a busy loop.
+			tableChanged = nil
+			retry = time.After(routeInterval)
 		}
 		select {
 		case <-leaderChanged:
@@ -83,8 +85,11 @@ func (w *routeWatcher) run(ctx context.Context) {
 // nothing: the leader has missed a single request, and its response may be late.
 func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderView, ok bool) {
 	if leader != w.follows {
-		w.follows, w.failing, w.found = leader, time.Time{}, ""
+		w.follows = leader
+		w.failing = time.Time{}
+		w.found = ""
 	}
+
 	direct := leaderView{route: route{leader: leader}}
 	if leader == w.id {
 		return direct, true
@@ -92,78 +97,105 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 	if leader != "" && w.failing.IsZero() {
 		e := w.peers.Get(leader)
 		if e.AskedAt.Before(w.LeaderSince()) {
-			return view, false // The table asks a new leader as soon as this node knows it as a member.
+			// The entry is older than this leadership. The table asks a new leader as soon as this node knows it as a
+			// member.
+			return view, false
 		}
 		if !e.Leads() {
-			w.failing = time.Now() // The leader may have run for a while after the request was sent.
+			// The failure counts from now, because the leader may have run for a while after the request was sent.
+			w.failing = time.Now()
 		}
 		direct.noWrites = e.Status.WriteError.Decode()
 		return direct, e.Leads()
 	}
+
 	w.failing = cmp.Or(w.failing, time.Now())
 	members := w.peers.Refresh(ctx, w.Scaled(routeTimeout))
 	view.route = chooseRoute(members, w.id, w.failing)
 	if view.leader != w.found {
-		w.found, w.foundAt = view.leader, time.Now()
+		w.found = view.leader
+		w.foundAt = time.Now()
 	}
 	if view.leader == "" {
 		view.noWrites = w.describeNoLeader(leader, members)
 		return view, true
 	}
-	view.noWrites = w.peers.Get(cmp.Or(view.via, view.leader)).Status.WriteError.Decode()
+
+	nextHop := cmp.Or(view.via, view.leader)
+	view.noWrites = w.peers.Get(nextHop).Status.WriteError.Decode()
 	if text := w.describeFault(leader, view.route); text == "" {
-		w.failing, w.found = time.Time{}, ""
+		w.failing = time.Time{}
+		w.found = ""
 	} else if time.Since(w.foundAt) >= w.Scaled(faultDelay) {
 		view.fault = text
 	}
 	return view, true
 }
 
-// chooseRoute returns the way to the leader with the highest term. A node can relay requests if it has had contact with
-// the leader after the leader began to fail for this node. Otherwise the leader may have crashed, and the other node
-// has not noticed it yet.
+// chooseRoute returns the route to the leader with the highest term. A node can relay requests if it has had contact
+// with the leader after the leader began to fail for this node. Otherwise the leader may have crashed, and the other
+// node has not noticed it yet.
 func chooseRoute(members peer.View, self string, failing time.Time) (best route) {
-	var term uint64
+	var bestTerm uint64
 	for _, e := range members.Filter(peer.Entry.Responds) {
-		st := e.Status
-		r := route{leader: st.Leader, via: e.RaftID}
+		r := route{leader: e.Status.Leader, via: e.RaftID}
 		if e.Leads() {
 			r = route{leader: e.RaftID}
 		}
-		reachesLeader := r.via == "" || e.RespondedAt.Add(-st.LastContact).After(failing)
-		if r.leader == "" || r.leader == self || r.via == self || !reachesLeader {
+		includesSelf := r.leader == self || r.via == self
+		if r.leader == "" || includesSelf {
 			continue
 		}
-		// The direct way comes first. Of the others it is always the same one, so that the way does not change
-		// needlessly.
-		if best.leader == "" || st.Term > term || (st.Term == term && r.via < best.via) {
-			best, term = r, st.Term
+		lastContact := e.RespondedAt.Add(-e.Status.LastContact)
+		if r.via != "" && !lastContact.After(failing) {
+			continue
+		}
+
+		// Within a term, the direct route wins, because its via is "". Among relays the lowest Raft id wins, so that
+		// the route does not change needlessly.
+		term := e.Status.Term
+		winsTie := term == bestTerm && r.via < best.via
+		better := term > bestTerm || winsTie
+		if best.leader == "" || better {
+			best = r
+			bestTerm = term
 		}
 	}
 	return best
 }
 
-// logView logs that requests to the leader fail or take another way, and the end of that.
+// logView logs a warning if requests to the leader fail or take a detour, and a message when they work again.
 func (w *routeWatcher) logView(view leaderView) {
 	text := view.fault
 	if view.noWrites != nil {
 		text = view.noWrites.Error()
 	}
-	switch {
-	case w.membership.JoinedCluster() == "": // The cluster search logs why.
-		w.failing = time.Now() // The wait for the first leader begins when there is a cluster.
-	case text == "" && w.logged != "":
-		w.logged = ""
-		w.log.Info("requests reach the leader again", "leader", w.peers.NameOf(view.leader))
-	case text == "" || text == w.logged || time.Since(w.loggedAt) < routeWarningInterval:
-	case time.Since(w.failing) < routeWarningDelay: // probably an election
-	case view.noWrites != nil:
-		w.log.Warn("writes through this node fail", "reason", text)
-		w.logged, w.loggedAt = text, time.Now()
-	default:
-		w.log.Warn(text)
-		w.logged, w.loggedAt = text, time.Now()
+	if w.membership.JoinedCluster() == "" {
+		// The cluster search logs why there is no cluster. The wait for the first leader begins when there is one.
+		w.failing = time.Now()
+		return
 	}
+	if text == "" {
+		if w.logged != "" {
+			w.logged = ""
+			w.log.Info("requests reach the leader again", "leader", w.peers.NameOf(view.leader))
+		}
+		return
+	}
+	if text == w.logged || time.Since(w.loggedAt) < routeWarningInterval {
+		return
+	}
+	if time.Since(w.failing) < routeWarningDelay {
+		return // The reason is probably an election.
+	}
+
+	if view.noWrites != nil {
+		w.log.Warn("writes through this node fail", "reason", text)
+	} else {
+		w.log.Warn(text)
+	}
+	w.logged = text
+	w.loggedAt = time.Now()
 }
 
 // describeFault returns what is wrong between this node and the leader, or "".
@@ -172,15 +204,16 @@ func (w *routeWatcher) describeFault(follows string, r route) string {
 	leader := w.peers.LabelOf(r.leader)
 	switch {
 	case r.via == "" && follows == "":
-		return fmt.Sprintf("this node reaches the leader %s, but gets no new writes from it: check that the leader can connect to %s",
-			leader, w.peers.Self().PeerAddr)
+		return fmt.Sprintf("this node reaches the leader %s, but gets no new writes from it: "+
+			"check that the leader can connect to %s", leader, w.peers.Self().PeerAddr)
 	case r.via == "":
 		return ""
 	case follows == "":
-		return fmt.Sprintf("this node can't reach the leader %s and gets no new writes; it sends requests to the leader through %s: "+
-			"check the network between this node and the leader", leader, w.peers.NameOf(r.via))
+		return fmt.Sprintf("this node can't reach the leader %s and gets no new writes; "+
+			"it sends requests to the leader through %s: check the network between this node and the leader",
+			leader, w.peers.NameOf(r.via))
 	default:
-		return fmt.Sprintf("this node can't reach the leader %s, although the leader reaches this node; it sends requests to the "+
-			"leader through %s: check the firewall", leader, w.peers.NameOf(r.via))
+		return fmt.Sprintf("this node can't reach the leader %s, although the leader reaches this node; "+
+			"it sends requests to the leader through %s: check the firewall", leader, w.peers.NameOf(r.via))
 	}
 }

@@ -138,8 +138,8 @@ func TestChangeOfTheLeaderIsNoNetworkFault(t *testing.T) {
 	})
 }
 
-// A node that sends its own requests through another node does not do so with requests of others.
-// They could go in circles.
+// A node that sends its own requests through another node does not pass on the requests that it relays in the same way.
+// Otherwise requests could go in circles.
 func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {

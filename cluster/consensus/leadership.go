@@ -12,22 +12,28 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// leadership follows which node is the leader.
+// observationBuffer is how many observations Raft can queue before it drops one; see [Node.observeLeader].
+const observationBuffer = 64
+
+// leadership tracks which node is the leader.
 type leadership struct {
 	observations chan raft.Observation
 	readyTerm    atomic.Uint64 // the last term in which this node was a ready leader; see [Node.ReadyTerm]
 	elected      chan struct{}
 
 	mu      sync.Mutex
-	leader  string        // that this node follows
+	leader  string        // the Raft id of the leader that this node follows
 	since   time.Time     // when leader changed
-	view    leaderView    // found out since then
+	view    leaderView    // what this node has found out about that leader
 	changed chan struct{} // closed when leader or the route changes
 }
 
 func newLeadership() *leadership {
 	return &leadership{
-		observations: make(chan raft.Observation, 64), elected: make(chan struct{}, 1), changed: make(chan struct{}), since: time.Now(),
+		observations: make(chan raft.Observation, observationBuffer),
+		elected:      make(chan struct{}, 1),
+		changed:      make(chan struct{}),
+		since:        time.Now(),
 	}
 }
 
@@ -54,14 +60,17 @@ func (n *Node) updateLeader() {
 func (l *leadership) follow(leader string) (previous string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if previous = l.leader; previous != leader {
-		l.leader, l.since, l.view = leader, time.Now(), leaderView{route: route{leader: leader}}
+	previous = l.leader
+	if previous != leader {
+		l.leader = leader
+		l.since = time.Now()
+		l.view = leaderView{route: route{leader: leader}}
 		l.signal()
 	}
 	return previous
 }
 
-// signal tells the goroutines that wait for a change. The caller must hold l.mu.
+// signal wakes the goroutines that wait for a change. The caller must hold l.mu.
 func (l *leadership) signal() {
 	close(l.changed)
 	l.changed = make(chan struct{})
@@ -93,13 +102,18 @@ func (n *Node) IsLeader() bool { return n.raft.State() == raft.Leader }
 // ReadyTerm returns the term in which this node is the leader and has applied all entries of earlier terms, or 0.
 // Another node may have been elected already.
 func (n *Node) ReadyTerm() uint64 {
-	if term := n.readyTerm.Load(); term > 0 && n.IsLeader() && n.Term() == term {
-		return term
+	term := n.readyTerm.Load()
+	if term == 0 || !n.IsLeader() {
+		return 0
 	}
-	return 0
+	if n.Term() != term {
+		return 0
+	}
+	return term
 }
 
-// Elected receives a value after [Node.ReadyTerm] has got a new term. It is for a single receiver.
+// Elected returns a channel that gets a value whenever this node becomes a ready leader; see [Node.ReadyTerm]. Only
+// one goroutine may receive from it.
 func (l *leadership) Elected() <-chan struct{} { return l.elected }
 
 // Leader returns the Raft id of the leader that this node follows, or "" if there is none. The channel is closed when
@@ -110,14 +124,15 @@ func (l *leadership) Leader() (raftID string, changed <-chan struct{}) {
 	return l.leader, l.changed
 }
 
-// LeaderSince returns since when this node knows the current leader, or none.
+// LeaderSince returns when this node began to follow the current leader. Without a leader, it returns since when there
+// is none.
 func (l *leadership) LeaderSince() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.since
 }
 
-// route returns the way of requests to the leader. The channel is closed when it changes.
+// route returns how requests reach the leader. The channel is closed when the route changes.
 func (l *leadership) route() (r route, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,8 +145,8 @@ func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 // RaftState returns this node's role in Raft: leader, follower, candidate or shutdown.
 func (n *Node) RaftState() string { return strings.ToLower(n.raft.State().String()) }
 
-// becomeReady sets readyTerm after each election that this node wins, when a barrier has passed its state machine. All
-// entries of earlier terms are applied then. It returns when ctx ends.
+// becomeReady sets readyTerm after each election that this node wins. It first waits for a Raft barrier, which ensures
+// that the state machine has applied all entries of earlier terms. It returns when ctx ends.
 func (n *Node) becomeReady(ctx context.Context) {
 	for concurrent.Receive(ctx, n.raft.LeaderCh()) {
 		for n.IsLeader() && n.ReadyTerm() == 0 {
@@ -147,7 +162,7 @@ func (n *Node) becomeReady(ctx context.Context) {
 }
 
 // KnownLeader returns the Raft id of the leader to which this node sends requests, or "".
-// This node may not get new writes from it.
+// Unlike with [Node.Leader], it is possible that this node gets no new writes from that leader.
 func (l *leadership) KnownLeader() string { return l.currentView().leader }
 
 // watchLeadership follows the changes of the leader until ctx ends.

@@ -30,13 +30,14 @@ type transfers struct {
 }
 
 func (n *Node) initTransfers() {
-	n.transfers.running, n.transfers.lock = semaphore.NewWeighted(1), newTransferLock()
+	n.transfers.running = semaphore.NewWeighted(1)
+	n.transfers.lock = newTransferLock()
 	callTransfer.Handle(n.peers, n.handleTransfer)
 }
 
-// RequestTransfer makes the voter with a Raft id the leader, or any other voter for "", and returns its name. It can be
-// called on any node. The error is [fault.ErrNodeNotFound], [fault.ErrConflict] if the node can't become the leader, or
-// one of [Node.CallLeader].
+// RequestTransfer transfers the leadership to the voter with a Raft id, and returns the name of the new leader. If the
+// id is "", it chooses any other voter. It can be called on any node. The error is [fault.ErrNodeNotFound],
+// [fault.ErrConflict] if the node can't become the leader, or an error of [Node.CallLeader].
 func (n *Node) RequestTransfer(ctx context.Context, to string) (leader string, err error) {
 	return callTransfer.Send(ctx, n.CallLeaderIdempotent, to)
 }
@@ -49,8 +50,8 @@ func (n *Node) handleTransfer(ctx context.Context, to string) (leader string, er
 	return n.peers.NameOf(to), n.transferToVoter(ctx, to, reason)
 }
 
-// TransferToAny transfers the leadership of this node to another voter, and returns its name. The reason is for the
-// events. The error is [fault.ErrNotLeader], [fault.ErrConflict] or [fault.ErrTimeout].
+// TransferToAny transfers the leadership of this node to another voter, and returns the name of that voter. The reason
+// appears in the events of the cluster. The error is [fault.ErrNotLeader], [fault.ErrConflict] or [fault.ErrTimeout].
 func (n *Node) TransferToAny(ctx context.Context, reason string) (leader string, err error) {
 	return n.transferLeadership(ctx, n.transferCandidates(n.peers.View()), reason)
 }
@@ -63,17 +64,25 @@ func (n *Node) transferToVoter(ctx context.Context, raftID, reason string) error
 	case err != nil || raftID == n.id:
 		return err
 	case !m.Voter:
-		return fmt.Errorf("%w: node %q is not a voter and can't be the leader", fault.ErrConflict, n.peers.NameOf(raftID))
+		return fmt.Errorf("%w: node %q is not a voter and can't be the leader",
+			fault.ErrConflict, n.peers.NameOf(raftID))
 	}
 	_, err = n.transferLeadership(ctx, peer.View{{Member: m}}, reason)
 	return err
 }
 
-// transferCandidates returns the other voters that run. The healthy ones come first, and among them those with the
-// longest logs, because they can take over soonest.
+// transferCandidates returns the other voters that run. Healthy voters come first. Within each of the two groups, the
+// longest log comes first, because that voter can take over soonest.
 func (n *Node) transferCandidates(members peer.View) peer.View {
-	others := members.Filter(func(e peer.Entry) bool { return e.Voter && e.RaftID != n.id && !e.Unreachable() && !e.Status.Stopping })
-	slices.SortStableFunc(others, func(a, b peer.Entry) int { return cmp.Compare(b.Status.LastIndex, a.Status.LastIndex) })
+	others := members.Filter(func(e peer.Entry) bool {
+		isOtherVoter := e.Voter && e.RaftID != n.id
+		runs := !e.Unreachable() && !e.Status.Stopping
+		return isOtherVoter && runs
+	})
+	slices.SortStableFunc(others, func(a, b peer.Entry) int {
+		return cmp.Compare(b.Status.LastIndex, a.Status.LastIndex)
+	})
+
 	health := members.Health()
 	isHealthy := func(e peer.Entry) bool { return health[e.RaftID].State == api.NodeHealthy }
 	healthy := others.Filter(isHealthy)
@@ -92,6 +101,7 @@ func (n *Node) transferLeadership(ctx context.Context, candidates peer.View, rea
 	if !n.IsLeader() {
 		return "", fault.ErrNotLeader
 	}
+
 	n.transfers.last.Store(&peer.Transfer{Term: n.Term(), Reason: reason})
 	defer func() {
 		if err != nil {
@@ -99,18 +109,22 @@ func (n *Node) transferLeadership(ctx context.Context, candidates peer.View, rea
 		}
 	}()
 	n.peers.Announce(ctx)
+
 	start := time.Now()
 	drain, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 	n.transfers.lock.lock(drain)
 	defer n.transfers.lock.unlock()
+
 	err = fmt.Errorf("%w: there is no other live voter", fault.ErrConflict)
 	for _, e := range candidates {
 		if !n.IsLeader() {
 			return "", fault.ErrNotLeader
 		}
-		name, s := n.peers.NameOf(e.RaftID), raft.Server{ID: raft.ServerID(e.RaftID), Address: e.RaftAddress()}
-		if err = n.transport.TransferLeadership(ctx, n.rpcHeader(), s); err == nil {
+		name := n.peers.NameOf(e.RaftID)
+		s := raft.Server{ID: raft.ServerID(e.RaftID), Address: e.RaftAddress()}
+		err = n.transport.TransferLeadership(ctx, n.rpcHeader(), s)
+		if err == nil {
 			err = n.awaitLeader(ctx, e.RaftID)
 		}
 		if errors.Is(err, raft.ErrNotLeader) {
@@ -168,7 +182,8 @@ func (l *transferLock) beginAppend() bool {
 	if !l.appending.TryAcquire(1) {
 		return false
 	}
-	if l.locked.Load() { // Before TryAcquire, the check could miss a concurrent call of lock.
+	// This check must follow TryAcquire. Otherwise it could miss a concurrent call of lock.
+	if l.locked.Load() {
 		l.endAppend()
 		return false
 	}

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// The limit of the log is maxLogBytes, or down to minLogBytes on a small disk. A large state raises it.
+	// The log is limited to maxLogBytes. A small disk lowers the limit, but not below minLogBytes. A large state raises
+	// the limit.
 	maxLogBytes = 64 << 20
 	minLogBytes = 8 << 20
 
@@ -28,28 +29,37 @@ const (
 // logLimit returns the limit in bytes, and the index of the newest snapshot.
 func (n *Node) logLimit() (bytes int64, snapshot uint64) {
 	bytes = maxLogBytes
-	if disk := n.config.Disk(); disk.Total > 0 { // The file of the log never shrinks, so it must not grow into the reserve.
-		bytes = max(minLogBytes, min(bytes, (int64(disk.Free)-int64(disk.Reserve))/2))
+	if disk := n.config.Disk(); disk.Total > 0 {
+		// The file of the log never shrinks, so it must not grow into the reserve.
+		usable := int64(disk.Free) - int64(disk.Reserve)
+		bytes = max(minLogBytes, min(bytes, usable/2))
 	}
+
+	// A snapshot is due after half of the limit. The limit is at least twice the size of a snapshot, so that snapshots
+	// write no more bytes than the log does.
 	snapshot, size := n.storage.NewestSnapshot()
-	return max(bytes, 2*size), snapshot // Snapshots must not cost more writes than the log does.
+	return max(bytes, 2*size), snapshot
 }
 
 // limitLog limits the log in bytes, until ctx ends. Raft limits it only in entries.
 //
-// Every node takes a snapshot after half of the limit, and deletes the oldest entries beyond the limit. So a follower
-// that receives the newest snapshot has the other half to install it. If the entries after the newest snapshot alone
-// reach the limit, the leader refuses large writes. A node also takes a snapshot to replace a corrupted one.
+// Every node takes a snapshot when its log has grown by half of the limit, and deletes the oldest entries beyond the
+// limit. So a follower that receives the newest snapshot has time to install it while the log grows by the other half.
+// If the entries after the newest snapshot alone reach the limit, the leader refuses large writes. A node also takes a
+// snapshot to replace a corrupted one.
 func (n *Node) limitLog(ctx context.Context) {
 	for concurrent.Sleep(ctx, logCheckInterval) {
 		limit, snapshot := n.logLimit()
 		if n.storage.TrimLog(limit) != nil {
 			return // The storage has reported the error, and the process exits.
 		}
-		due := n.storage.LogBytes(snapshot, n.config.Machine.Applied()) >= limit/2 || n.storage.NeedsSnapshot()
+
+		grownBy := n.storage.LogBytes(snapshot, n.config.Machine.Applied())
+		due := grownBy >= limit/2 || n.storage.NeedsSnapshot()
 		if due && n.await(ctx, n.raft.Snapshot()) != nil {
 			concurrent.Sleep(ctx, snapshotRetryInterval) // Raft has logged the error.
 		}
+
 		select {
 		case <-n.logGrown:
 		case <-time.After(idleLogCheckInterval):
@@ -76,7 +86,7 @@ func (n *Node) withinLogLimit(send func(context.Context, []*proposal)) func(cont
 	}
 }
 
-// checkLogSpace returns why the log has no room for a command of a size, or nil.
+// checkLogSpace returns why the log has no room for a command of size bytes, or nil.
 func (n *Node) checkLogSpace(size int) error {
 	if size <= smallWriteBytes || !n.IsLeader() {
 		return nil
@@ -87,7 +97,8 @@ func (n *Node) checkLogSpace(size int) error {
 	}
 	n.logRefusals.Add(1)
 	return fmt.Errorf("%w: limit log_bytes: the Raft log of the leader has reached %d MiB; "+
-		"writes of more than %d KiB are refused until its next snapshot is written", fault.ErrOverloaded, limit>>20, smallWriteBytes>>10)
+		"writes of more than %d KiB are refused until its next snapshot is written",
+		fault.ErrOverloaded, limit>>20, smallWriteBytes>>10)
 }
 
 // LogBytes returns about how many bytes the entries in the Raft log have.

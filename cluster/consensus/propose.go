@@ -38,8 +38,9 @@ type CommandCodec interface {
 	// [EncodedCommand.Version].
 	CheckCommand(data []byte) (keys []string, version int, err error)
 
-	// EncodeEntry returns a log entry with the commands, of which version is the highest [EncodedCommand.Version]. The
-	// response of the state machine to the entry is an []any with a result or an error for each command.
+	// EncodeEntry returns a log entry with the commands. The parameter version is their highest
+	// [EncodedCommand.Version]. The state machine responds to the entry with an []any, which has a result or an error
+	// for each command.
 	EncodeEntry(version int, leader string, commands [][]byte) []byte
 
 	// EncodeResult and DecodeResult carry a result to the node that has sent the command.
@@ -51,16 +52,19 @@ type CommandCodec interface {
 // Like [Node.CallLeader] it waits for a leader. If the outcome is unknown, it tries again only if the command is
 // idempotent.
 //
-// The error is that of the state machine, see [fault.IndexOf], or one of package fault.
+// The error comes from the state machine (see [fault.IndexOf]), or is one of the errors of package fault.
 func (n *Node) Propose(ctx context.Context, c EncodedCommand) (result any, err error) {
 	call := n.newCall(func(ctx context.Context, to route) (err error) {
 		if to.leader == n.id {
 			result, err = n.ProposeAsLeader(ctx, c)
-		} else if err = c.checkVersion(n.SupportedCommands); err == nil {
-			ctx, s := span.Child(ctx, "forward")
-			result, err = n.forwards.propose(ctx, c)
-			span.End(s, api.Failure(err))
+			return err
 		}
+		if err := c.checkVersion(n.SupportedCommands); err != nil {
+			return err
+		}
+		ctx, s := span.Child(ctx, "forward")
+		result, err = n.forwards.propose(ctx, c)
+		span.End(s, api.Failure(err))
 		return err
 	})
 	call.idempotent = c.Idempotent
@@ -81,7 +85,9 @@ func (n *Node) ProposeAsLeader(ctx context.Context, c EncodedCommand) (result an
 
 // newEntryBatcher returns the batcher that appends each batch to the log as one entry.
 // The parameter leader is this node's Raft id.
-func newEntryBatcher(codec CommandCodec, leader string, maxBytes int, appendEntry func(context.Context, []byte) (any, error)) *batcher {
+func newEntryBatcher(
+	codec CommandCodec, leader string, maxBytes int, appendEntry func(context.Context, []byte) (any, error),
+) *batcher {
 	commit := func(ctx context.Context, batch []*proposal) {
 		commands := make([][]byte, len(batch))
 		version := 1
@@ -89,16 +95,20 @@ func newEntryBatcher(codec CommandCodec, leader string, maxBytes int, appendEntr
 			commands[i] = p.Data
 			version = max(version, p.Version)
 		}
-		entry, start := codec.EncodeEntry(version, leader, commands), time.Now()
+		entry := codec.EncodeEntry(version, leader, commands)
+
+		start := time.Now()
 		response, err := appendEntry(ctx, entry)
 		applied, timed := response.(timedResponse)
 		if timed {
 			response = applied.response
 		}
 		results, ok := response.([]any)
-		if err == nil && (!ok || len(results) != len(batch)) {
+		complete := ok && len(results) == len(batch)
+		if err == nil && !complete {
 			err = fault.Unknown(errors.New("the state machine of the leader has failed"))
 		}
+
 		for i, p := range batch {
 			if err != nil {
 				p.finish(nil, err)
@@ -116,7 +126,8 @@ const (
 	// enqueueTimeout is how long an entry waits for Raft to accept it if the disk is slow.
 	enqueueTimeout = 2 * time.Second
 
-	// enqueueTryTimeout is the part of that time after which the entry can be withdrawn.
+	// enqueueTryTimeout is how long one try to pass an entry to Raft waits. Between two tries, the entry can be
+	// withdrawn.
 	enqueueTryTimeout = 50 * time.Millisecond
 )
 
@@ -132,6 +143,7 @@ func (n *Node) appendEntry(ctx context.Context, entry []byte) (any, error) {
 		return nil, fault.ErrNotLeader // The leadership is being transferred.
 	}
 	defer n.transfers.lock.endAppend()
+
 	start := time.Now()
 	for {
 		if ctx.Err() != nil {
@@ -153,7 +165,7 @@ func (n *Node) appendEntry(ctx context.Context, entry []byte) (any, error) {
 }
 
 // leaderRefusal returns why this leader takes no writes, or nil.
-// It is [fault.ErrNotLeader] if another node is about to take over.
+// The error is [fault.ErrNotLeader] if another node is about to take over.
 func (n *Node) leaderRefusal() error {
 	err := n.stepDown.refusal()
 	if err == nil || errors.Is(err, fault.ErrNotLeader) {
@@ -172,8 +184,8 @@ func appendError(err error) error {
 	case errors.Is(err, raft.ErrNotLeader):
 		return fault.ErrNotLeader
 	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fmt.Errorf("%w: Raft on the leader has not accepted the write within %s; its disk or its CPU may be too slow",
-			fault.ErrOverloaded, enqueueTimeout)
+		return fmt.Errorf("%w: Raft on the leader has not accepted the write within %s; "+
+			"its disk or its CPU may be too slow", fault.ErrOverloaded, enqueueTimeout)
 	default: // leadership lost, shutdown, a failed disk
 		return fault.Unknown(fmt.Errorf("%w has confirmed the write: %w", fault.ErrNoLeader, err))
 	}

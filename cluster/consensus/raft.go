@@ -56,7 +56,7 @@ type Node struct {
 	stopErr  error
 }
 
-// Membership tells a [Node] why it has no part in a cluster. Its methods are called concurrently.
+// Membership tells a [Node] whether it is a member of a cluster, and if not, why. Its methods are called concurrently.
 type Membership interface {
 	// JoinedCluster returns the id of the cluster, or "" if this node is no member yet.
 	JoinedCluster() string
@@ -71,19 +71,37 @@ type Membership interface {
 // New returns a node, and sets the handlers for its calls. The caller closes the storage after [Node.Stop].
 func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	c = c.withDefaults()
-	n := &Node{id: peers.Self().RaftID, config: c, peers: peers, storage: storage, log: log, stopped: make(chan struct{})}
-	queueBytes := c.MemoryLimit.PeerCalls() / 4 // for each of the two batchers; the peer port has the other half
+	n := &Node{
+		leadership: newLeadership(),
+		id:         peers.Self().RaftID,
+		config:     c,
+		peers:      peers,
+		storage:    storage,
+		log:        log,
+		logGrown:   make(chan struct{}, 1),
+		stopped:    make(chan struct{}),
+	}
+	n.transport = workaround.NewTransport(workaround.Config{
+		Stream: peers.RaftLayer(),
+		Spool:  storage.Spool,
+		Logger: RaftLogger(log),
+	})
 
-	n.transport = workaround.NewTransport(workaround.Config{Stream: peers.RaftLayer(), Spool: storage.Spool, Logger: RaftLogger(log)})
-	n.leadership = newLeadership()
-	n.logGrown = make(chan struct{}, 1)
+	// Each of the two batchers gets a quarter of the memory for calls. The peer port has the other half.
+	queueBytes := c.MemoryLimit.PeerCalls() / 4
 	n.entries = newEntryBatcher(c.Machine, n.id, queueBytes, n.appendEntry)
 	n.entries.send = n.withinLogLimit(n.entries.send)
-	// The response has each instance that was changed.
-	// With this limit, it is no larger than the response to a single write can be.
+	// The leader's response to a batch has each instance that was changed. A batch is limited to api.MaxOperations
+	// keys, so that its response is no larger than the response to a single write can be.
 	n.forwards = newBatcher(n.forward, api.MaxOperations, queueBytes, "for the leader")
+
 	n.notifier = &commitNotifier{node: n, pending: make(chan raft.Log, 1)}
-	n.stepDown = &stepDownMonitor{cluster: n, checkCanLead: c.CheckCanLead, log: log, refused: make(chan struct{}, 1)}
+	n.stepDown = &stepDownMonitor{
+		cluster:      n,
+		checkCanLead: c.CheckCanLead,
+		log:          log,
+		refused:      make(chan struct{}, 1),
+	}
 	n.stallGuard = workaround.NewStallGuard(n.id, peers, c.Stalls, storage.Sync)
 	n.initReads()
 	n.initTransfers()
@@ -94,10 +112,12 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	return n
 }
 
-// Start starts Raft, and makes its configuration known to the table. Call it once, and then [Node.Run].
+// Start starts Raft, and makes its configuration known to the table of peers. Call it once, and then [Node.Run].
 func (n *Node) Start(membership Membership) error {
-	n.membership, n.started = membership, time.Now()
-	machine := notifyingMachine{n.config.Machine, n}
+	n.membership = membership
+	n.started = time.Now()
+
+	machine := notifyingMachine{StateMachine: n.config.Machine, node: n}
 	if n.config.Tracer != nil {
 		machine.StateMachine = timedMachine{machine.StateMachine}
 	}
@@ -105,11 +125,14 @@ func (n *Node) Start(membership Membership) error {
 	if err != nil {
 		return err
 	}
+
 	config := n.config.raftConfig(n.id, skipSnapshot, n.log)
 	wrapped := workaround.NewMachine(machine, n.storage.Log(), n.storage.Snapshots())
-	if n.raft, err = n.storage.StartRaft(config, wrapped, n.transport); err != nil {
+	n.raft, err = n.storage.StartRaft(config, wrapped, n.transport)
+	if err != nil {
 		return err
 	}
+
 	n.transport.Start(n.raft)
 	n.peers.Start(n.raft)
 	n.observeLeader()
@@ -120,8 +143,22 @@ func (n *Node) Start(membership Membership) error {
 // hangs and the other nodes can continue.
 func (n *Node) Run(ctx context.Context, fail func(error)) {
 	defer n.forwarding.Wait()
-	defer concurrent.Start(ctx, n.watchLeadership, n.watchLeaderProcess, (&routeWatcher{Node: n}).run, n.entries.run, n.forwards.run,
-		n.becomeReady, n.notifier.run, n.keepFresh, n.stepDown.run, n.limitLog, n.probeDisk)()
+	routes := &routeWatcher{Node: n}
+	stop := concurrent.Start(ctx,
+		n.watchLeadership,
+		n.watchLeaderProcess,
+		routes.run,
+		n.entries.run,
+		n.forwards.run,
+		n.becomeReady,
+		n.notifier.run,
+		n.keepFresh,
+		n.stepDown.run,
+		n.limitLog,
+		n.probeDisk,
+	)
+	defer stop()
+
 	if err := n.stallGuard.Run(ctx); err != nil {
 		fail(err)
 	}
@@ -133,19 +170,22 @@ func (n *Node) Run(ctx context.Context, fail func(error)) {
 func (n *Node) Bootstrap(voters []peer.Member) error {
 	var configuration raft.Configuration
 	for _, m := range voters {
-		configuration.Servers = append(configuration.Servers, raft.Server{ID: raft.ServerID(m.RaftID), Address: m.RaftAddress()})
+		server := raft.Server{ID: raft.ServerID(m.RaftID), Address: m.RaftAddress()}
+		configuration.Servers = append(configuration.Servers, server)
 	}
-	if err := n.raft.BootstrapCluster(configuration).Error(); err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
+	err := n.raft.BootstrapCluster(configuration).Error()
+	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
 		return err
 	}
 	return n.electOnlyVoter()
 }
 
 // ChangeMember changes the configuration, and waits for the commit. For a member that exists, [raft.AddNonvoter] only
-// changes the address. The errors are those of [Node.ProposeAsLeader].
+// changes the address. It returns the same errors as [Node.ProposeAsLeader].
 func (n *Node) ChangeMember(ctx context.Context, change raft.ConfigurationChangeCommand, m peer.Member) error {
 	var future raft.Future
-	switch id := raft.ServerID(m.RaftID); change {
+	id := raft.ServerID(m.RaftID)
+	switch change {
 	case raft.AddVoter:
 		future = n.raft.AddVoter(id, m.RaftAddress(), 0, enqueueTimeout)
 	case raft.DemoteVoter:
@@ -175,12 +215,15 @@ func (n *Node) rpcHeader() raft.RPCHeader {
 	}
 }
 
-// await returns the result of a Raft future, or the error of ctx. After a shutdown, raft v1.8.0 leaves some futures
-// without a result: those of entries that it has passed to the goroutine of the state machine, which ends before it
-// applies them.
+// refusalWait is how long [Node.await] still waits for a future after its context has ended or the node has stopped.
+const refusalWait = 5 * time.Millisecond
+
+// await returns the result of a Raft future, or the error of ctx. It also returns when the node stops, because raft
+// v1.8.0 leaves some futures without a result after a shutdown. That happens if Raft has passed an entry to the
+// goroutine of the state machine, and that goroutine ends before it applies the entry.
 func (n *Node) await(ctx context.Context, future raft.Future) error {
 	result := make(chan error, 1)
-	go func() { result <- future.Error() }() // may stay until the process exits
+	go func() { result <- future.Error() }() // This goroutine may stay until the process exits.
 	var gaveUp error
 	select {
 	case err := <-result:
@@ -190,17 +233,18 @@ func (n *Node) await(ctx context.Context, future raft.Future) error {
 	case <-n.stopped:
 		gaveUp = raft.ErrRaftShutdown
 	}
+
 	// Raft may have refused the entry already. Give the goroutine time to say so, or the outcome would be unknown.
 	select {
 	case err := <-result:
 		return err
-	case <-time.After(5 * time.Millisecond):
+	case <-time.After(refusalWait):
 		return gaveUp
 	}
 }
 
-// Stop stops Raft and closes the peer port. The context limits how long it waits for running calls. Further calls wait
-// for the first one, and return its result. Stop can be called without a start.
+// Stop stops Raft and closes the peer port. The context limits how long it waits for running calls of other nodes. If
+// Stop is called again, it waits for the first Stop and returns the same result. Stop can be called without Start.
 func (n *Node) Stop(ctx context.Context) error {
 	if n.stopping.Swap(true) {
 		<-n.stopped
@@ -208,13 +252,16 @@ func (n *Node) Stop(ctx context.Context) error {
 	}
 	defer close(n.stopped)
 	defer n.transport.Wait()
+
 	n.stopErr = n.peers.Port.StopServing(ctx)
 	var stopped raft.Future
 	if n.raft != nil {
 		stopped = n.raft.Shutdown()
 	}
 	n.stopErr = errors.Join(n.stopErr, n.transport.Close())
-	n.peers.Port.Close() // before the wait for Raft, which waits for the responses of other nodes
+
+	// Close the port before the wait for Raft. Otherwise Raft would keep waiting for the responses of other nodes.
+	n.peers.Port.Close()
 	if stopped != nil {
 		n.stopErr = errors.Join(n.stopErr, stopped.Error())
 	}
@@ -232,8 +279,9 @@ func (n *Node) electOnlyVoter() error {
 	if !slices.Equal(n.peers.Voters(), []string{n.id}) {
 		return nil
 	}
-	// Raft checks the heartbeats immediately when its timeout becomes shorter.
-	// It must not be shorter than the leader's lease.
+
+	// Raft checks the heartbeats immediately when its heartbeat timeout becomes shorter. The timeout must not be
+	// shorter than the leader's lease, so raise it first, and then restore it.
 	config := n.raft.ReloadableConfig()
 	longer := config
 	longer.HeartbeatTimeout += time.Millisecond

@@ -13,7 +13,8 @@ import (
 
 // RaftLogger returns a logger for hashicorp/raft that writes to slog.
 func RaftLogger(to *slog.Logger) hclog.Logger {
-	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard, Level: hclog.Off}) // Sinks get all levels.
+	// The logger itself writes nothing. Its sink gets the messages of all levels anyway.
+	logger := hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard, Level: hclog.Off})
 	logger.RegisterSink(slogSink{to.With("part", "raft")})
 	return logger
 }

@@ -10,25 +10,36 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// maxLag is how old the state of a node that applies the log gets at most, before the multiplier.
+// maxLag is how far the state of a node may lag behind while the node still counts as current, before the multiplier.
+// [Config.ReadIndexInterval] is added to it.
 const maxLag = 2 * time.Second
 
 // Status returns what this node reports to the others about Raft. It waits neither for the disk nor for other nodes.
 func (n *Node) Status() peer.RaftStatus {
 	age, caughtUp := n.Age()
 	s := peer.RaftStatus{
-		Term: n.Term(), State: n.RaftState(), // in this order, or a leader that steps down could claim the next term
-		Voters: n.peers.Voters(), AppliedIndex: n.config.Machine.Applied(), LastIndex: n.raft.LastIndex(),
+		// Read the term before the state. Otherwise a leader that steps down could claim to lead in the next term.
+		Term:  n.Term(),
+		State: n.RaftState(),
+
+		Voters:       n.peers.Voters(),
+		AppliedIndex: n.config.Machine.Applied(),
+		LastIndex:    n.raft.LastIndex(),
 		Current:      caughtUp && age < n.config.ReadIndexInterval+n.Scaled(maxLag),
 		MissesWrites: errors.Is(n.FollowError(), fault.ErrNotReady),
-		CanLead:      cmp.Or(n.config.Stalls.Err(), n.config.CheckCanLead()) == nil,
-		Transfer:     n.transfers.last.Load(), Disk: n.config.Disk(),
+		CanLead:      n.whyCannotLead() == nil,
+		Transfer:     n.transfers.last.Load(),
+		Disk:         n.config.Disk(),
 	}
 	if err := n.WriteError(); err != nil {
 		s.WriteError = new(peer.EncodeError(err))
 	}
-	if leader, _ := n.Leader(); n.currentView().route == (route{leader: leader}) {
-		s.Leader, s.LeaderSince = leader, n.LeaderSince().UTC()
+
+	leader, _ := n.Leader()
+	direct := route{leader: leader}
+	if n.currentView().route == direct {
+		s.Leader = leader
+		s.LeaderSince = n.LeaderSince().UTC()
 	}
 	if !n.IsLeader() {
 		s.LastContact = time.Since(cmp.Or(n.raft.LastContact(), n.started))
@@ -36,12 +47,22 @@ func (n *Node) Status() peer.RaftStatus {
 	return s
 }
 
+// whyCannotLead returns why this node should not be the leader now, or nil.
+func (n *Node) whyCannotLead() error {
+	if err := n.config.Stalls.Err(); err != nil {
+		return err
+	}
+	return n.config.CheckCanLead()
+}
+
 // Problem returns the fault of this node's disk or state, or nil.
 func (n *Node) Problem() error {
-	err := cmp.Or(n.config.Stalls.Err(), n.config.CheckCanLead())
-	if err == nil && n.slowDisk.Load() {
+	if err := n.whyCannotLead(); err != nil {
+		return err
+	}
+	if n.slowDisk.Load() {
 		return fmt.Errorf("its disk takes more than %s for a write, so its votes would come too late: "+
 			"use a faster disk, or raise --raft-multiplier", n.Scaled(slowSync))
 	}
-	return err
+	return nil
 }

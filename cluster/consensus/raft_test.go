@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )
 
-// This holds when the cluster forms and after a restart.
+// The only voter is elected immediately both when the cluster forms and after a restart.
 func TestOnlyVoterIsElectedImmediately(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {

@@ -29,7 +29,8 @@ const (
 	defaultReadIndexInterval = 500 * time.Millisecond // see [Config.ReadIndexInterval]
 )
 
-// confirmation is the position of the leader at the start of a round in which a majority confirmed its leadership.
+// confirmation is the position of the leader in its log at the start of a round in which a majority confirmed its
+// leadership.
 type confirmation struct {
 	Command   uint64 `json:"command"`   // the last committed command; no node had applied a later one
 	Committed uint64 `json:"committed"` // the last committed entry of any type
@@ -59,9 +60,9 @@ func (s *reads) close() {
 }
 
 // ReadIndex returns an index that includes every write that was acknowledged before the call. A node that has applied
-// it can serve a linearizable read. A majority of the voters has confirmed the leader since the call began, so a leader
-// that was isolated or paused can't return an old index. The index also includes every write that any node had applied:
-// what one read has shown, a later one on another node shows too. Concurrent calls share a round.
+// this index can serve a linearizable read. A majority of the voters has confirmed the leader since the call began, so
+// a leader that was isolated or paused can't return an old index. The index also includes every write that any node had
+// applied: what one read has shown, a later one on another node shows too. Concurrent calls share a round.
 //
 // ReadIndex waits for a leader for 2 s times the Raft multiplier. The error is [fault.ErrNoLeader] then.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
@@ -85,13 +86,16 @@ func (n *Node) confirmation(ctx context.Context) (confirmation, error) {
 	wait, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
 	defer cancel()
 	c, err := n.reads.rounds.ask(wait)
-	if err != nil && ctx.Err() == nil && !errors.Is(err, fault.ErrNoLeader) {
+	if err == nil || ctx.Err() != nil {
+		return c, err
+	}
+	if !errors.Is(err, fault.ErrNoLeader) {
 		err = noLeaderError(n.WriteError(), "has confirmed a read")
 	}
 	return c, err
 }
 
-// confirm asks the leader for a confirmation. It is a round of all reads that wait on this node.
+// confirm asks the leader for a confirmation. One call serves all reads that wait on this node.
 func (n *Node) confirm(ctx context.Context) (confirmation, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
 	defer cancel()
@@ -102,8 +106,8 @@ func (n *Node) confirm(ctx context.Context) (confirmation, error) {
 	return c, nil
 }
 
-// LeaderIndex is like [Node.ReadIndex], but no majority confirms the leader. So it needs one call, and none on the
-// leader. A leader that was paused or isolated can return an old index until it notices that.
+// LeaderIndex is like [Node.ReadIndex], but no majority confirms the leader. So it needs one call on a follower, and no
+// call on the leader. A leader that was paused or isolated can return an old index until it notices that.
 func (n *Node) LeaderIndex(ctx context.Context) (uint64, error) {
 	if n.ReadyTerm() != 0 {
 		return n.config.Machine.Applied(), nil // A leader applies a write before it acknowledges it.
@@ -111,7 +115,7 @@ func (n *Node) LeaderIndex(ctx context.Context) (uint64, error) {
 	return n.reads.leaderRounds.ask(ctx)
 }
 
-// askLeader is a round of [Node.LeaderIndex].
+// askLeader asks the leader for its applied index. One call serves all callers that wait in [Node.LeaderIndex].
 func (n *Node) askLeader(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
 	defer cancel()
@@ -144,8 +148,11 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 	return err
 }
 
-// confirmAsLeader is a round of all nodes that ask this node as the leader. The position must be read first: a write
-// that a later leader acknowledges before the round makes the round fail.
+// confirmAsLeader has a majority confirm that this node is the leader. One call serves all nodes that wait for a read
+// index.
+//
+// It must read its position in the log before it asks the voters. If a later leader has acknowledged a write by then,
+// a majority is in a later term when it is asked, and the confirmation fails.
 func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	term := n.ReadyTerm()
 	if term == 0 {
@@ -156,6 +163,7 @@ func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	if err != nil {
 		return confirmation{}, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(confirmTimeout))
 	defer cancel()
 	if err := n.confirmTerm(ctx, term); err != nil {
@@ -164,12 +172,12 @@ func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	if n.raft.CurrentTerm() != term {
 		return confirmation{}, fmt.Errorf("%w: this node lost its leadership", fault.ErrNoLeader)
 	}
-	return confirmation{command, committed}, nil
+	return confirmation{Command: command, Committed: committed}, nil
 }
 
 // lastCommand returns the index of the last command up to a committed entry. Entries of other types never reach the
-// state machine. The index that the state machine of this leader has applied may be lower, and a follower may have
-// applied more.
+// state machine. The applied index of this leader can't be used instead: it may be lower, and a follower may already
+// have applied more.
 func (n *Node) lastCommand(committed uint64) (uint64, error) {
 	for index := committed; index > n.config.Machine.Applied(); index-- {
 		var entry raft.Log
@@ -200,7 +208,8 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64) error {
 		return err == nil && theirs == term
 	})
 	if confirmed < majority {
-		return fmt.Errorf("%w: %d of %d voters confirm the leadership of this node", fault.ErrNoLeader, confirmed, len(voters))
+		return fmt.Errorf("%w: %d of %d voters confirm the leadership of this node",
+			fault.ErrNoLeader, confirmed, len(voters))
 	}
 	return nil
 }

@@ -13,12 +13,16 @@ const (
 	// Otherwise an idle node would not notice that the disk is slow or hangs.
 	diskProbeInterval = 30 * time.Second
 
-	// slowSync is the limit for the average write, before the multiplier. A vote needs two within the election timeout.
+	// fastDiskProbeInterval replaces diskProbeInterval while the writes take more than half of the limit.
+	fastDiskProbeInterval = time.Second
+
+	// slowSync is the limit for the average time of a write, before the multiplier. A vote needs two writes within the
+	// election timeout.
 	slowSync = workaround.ElectionTimeout / 2
 )
 
-// MeasureDisk returns how long the disk takes to store a write. It returns 0 if the disk is full, because after a
-// failed write the process exits.
+// MeasureDisk returns how long the disk takes to store a write. If the disk is full, it writes nothing and returns 0,
+// because a failed write would make the process exit.
 func (n *Node) MeasureDisk(ctx context.Context) (time.Duration, error) {
 	if n.config.Disk().Low {
 		return 0, nil
@@ -28,17 +32,23 @@ func (n *Node) MeasureDisk(ctx context.Context) (time.Duration, error) {
 	return time.Since(start), err
 }
 
-// probeDisk keeps a moving average of the time of a write, until ctx ends.
-// So neither one slow write nor one fast write decides.
+// probeDisk measures the disk until ctx ends. It judges the disk by a moving average, so that a single slow or fast
+// write does not decide whether the disk counts as slow.
 func (n *Node) probeDisk(ctx context.Context) {
-	limit, average := n.Scaled(slowSync), time.Duration(0)
-	for pause := diskProbeInterval; concurrent.Sleep(ctx, pause); {
-		// The storage must not be closed during the write. After an error, the disk hangs or the process exits.
+	limit := n.Scaled(slowSync)
+	var average time.Duration
+	pause := diskProbeInterval
+	for concurrent.Sleep(ctx, pause) {
+		// Wait for the write even if ctx ends, because the storage must not be closed during a write. An error needs
+		// no handling here: it means that the disk hangs, or that the process is about to exit.
 		took, _ := n.MeasureDisk(context.WithoutCancel(ctx))
 		average += (min(took, 2*limit) - average) / 4
 		n.slowDisk.Store(average > limit)
-		if pause = diskProbeInterval; max(took, average) > limit/2 {
-			pause = time.Second
+
+		pause = diskProbeInterval
+		mayBeSlow := max(took, average) > limit/2
+		if mayBeSlow {
+			pause = fastDiskProbeInterval
 		}
 	}
 }

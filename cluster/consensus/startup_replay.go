@@ -12,16 +12,24 @@ import (
 // includes the newest snapshot. Otherwise Raft must restore that snapshot.
 //
 // The state machine has loaded its checkpoint, which is often a little older than the snapshot. Raft replays only the
-// entries after the snapshot, so it would load the whole state a second time. The entries in between cost much less.
+// entries after the snapshot, so it would have to restore the snapshot, which loads the whole state a second time. It
+// costs much less to apply the entries between the checkpoint and the snapshot.
 func recoverState(storage Storage, machine StateMachine) (skipSnapshot bool, err error) {
-	// This comes first. Afterwards, the entries up to the snapshot are known to be committed.
+	// This step must come first. Only after it are the entries up to the snapshot known to be committed.
 	if err := workaround.DeleteReplacedLog(storage.Log(), storage.Snapshots()); err != nil {
 		return false, err
 	}
+
 	applied := machine.Applied()
-	if skipSnapshot, err = storage.Recover(applied); skipSnapshot || err != nil || applied == 0 { // At 0, nothing was loaded yet.
+	skipSnapshot, err = storage.Recover(applied)
+	if skipSnapshot || err != nil {
 		return skipSnapshot, err
 	}
+	if applied == 0 {
+		// The state machine has loaded nothing yet, so restoring the snapshot repeats no work.
+		return skipSnapshot, nil
+	}
+
 	snapshot, _ := storage.NewestSnapshot()
 	return replay(storage.Log(), machine, applied+1, snapshot)
 }

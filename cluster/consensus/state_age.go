@@ -11,12 +11,15 @@ import (
 // freshness is the age of this node's state. The time since the last contact with the leader would not be enough: the
 // heartbeats of Raft carry no commit index, so a follower may get all of them and miss every write.
 type freshness struct {
-	asked  atomic.Pointer[time.Time] // when the newest read index was requested that is applied here; nil before the first
-	target atomic.Uint64             // the newest read index
+	// asked is when this node requested the newest read index that it has applied. It is nil until there is one.
+	asked atomic.Pointer[time.Time]
+
+	// target is the newest read index, which may not be applied yet.
+	target atomic.Uint64
 }
 
-// Age returns an upper bound of the age of this node's state: every write that was acknowledged before then is applied.
-// It returns false if the node has not caught up since its start.
+// Age returns an upper bound of the age of this node's state: the node has applied every write that was acknowledged
+// longer ago. It returns false if the node has not caught up since its start.
 func (n *Node) Age() (age time.Duration, ok bool) {
 	asked := n.reads.asked.Load()
 	if asked == nil || n.membership.Removed() != nil {

@@ -81,6 +81,7 @@ func (m *stepDownMonitor) check(ctx context.Context) {
 		m.stuck.Store(false)
 		return
 	}
+
 	since := time.Since(m.lastTried)
 	switch {
 	case since < m.pause:
@@ -90,6 +91,7 @@ func (m *stepDownMonitor) check(ctx context.Context) {
 		m.pauses = backoff.New(minStepDownPause, maxStepDownPause).WithJitter(0)
 	}
 	m.pause = m.pauses.Next()
+
 	err := m.stepDown(ctx, reason)
 	m.lastTried = time.Now()
 	if err != nil && !m.stuck.Swap(true) {

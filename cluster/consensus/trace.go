@@ -13,9 +13,9 @@ import (
 )
 
 // A traced command carries its span through the batchers. The call to the leader has the trace context beside each
-// command. The log entry has none, so only the leader knows to which traces an entry belongs.
+// command. The log entry has no trace context, so only the leader knows to which traces an entry belongs.
 
-// traced returns the command with the span of ctx, if that is recorded.
+// traced returns the command with the span of ctx, if that span is recording.
 func (c EncodedCommand) traced(ctx context.Context) EncodedCommand {
 	if s := trace.SpanFromContext(ctx); s.IsRecording() {
 		c.span = s
@@ -52,7 +52,7 @@ func (m timedMachine) ApplyBatch(entries []*raft.Log) []any {
 	responses := m.StateMachine.ApplyBatch(entries)
 	end := time.Now()
 	for i, response := range responses {
-		responses[i] = timedResponse{response, entries[i].Index, start, end}
+		responses[i] = timedResponse{response: response, index: entries[i].Index, start: start, end: end}
 	}
 	return responses
 }
@@ -64,13 +64,15 @@ func recordEntry(batch []*proposal, start time.Time, applied timedResponse, err 
 		if p.span == nil {
 			continue
 		}
-		parent, tracer := trace.ContextWithSpan(context.Background(), p.span), p.span.TracerProvider().Tracer(span.Scope)
+		parent := trace.ContextWithSpan(context.Background(), p.span)
+		tracer := p.span.TracerProvider().Tracer(span.Scope)
 		_, commit := tracer.Start(parent, "commit", trace.WithTimestamp(start),
 			trace.WithAttributes(attribute.Int("muster.entry.writes", len(batch))))
 		if applied.index == 0 {
 			span.End(commit, api.Failure(err))
 			continue
 		}
+
 		index := span.Index.Int64(int64(applied.index))
 		commit.SetAttributes(index)
 		commit.End(trace.WithTimestamp(applied.start))

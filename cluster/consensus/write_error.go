@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,7 +12,8 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// maxEntryWait is how long a log entry takes at most while writes are considered possible, before the multiplier.
+// maxEntryWait is how long a log entry may wait for its commit, before the multiplier. After that, [Node.WriteError]
+// reports that writes fail.
 const maxEntryWait = 5 * time.Second
 
 // WriteError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do. It
@@ -36,7 +36,8 @@ func (n *Node) WriteError() error {
 
 func (n *Node) leaderWriteError() error {
 	err := n.leaderRefusal()
-	switch limit := n.Scaled(maxEntryWait); {
+	limit := n.Scaled(maxEntryWait)
+	switch {
 	case errors.Is(err, fault.ErrNotLeader):
 		return nil // Writes wait for the next leader.
 	case err == nil && n.entries.waiting() > limit:
@@ -46,8 +47,9 @@ func (n *Node) leaderWriteError() error {
 	return err
 }
 
-// noLeaderError returns the error of a request that no leader has handled. The reason is [Node.WriteError]. If that
-// does not explain it, the error says only what no leader has done.
+// noLeaderError returns the error of a request that no leader has handled. The parameter reason is the result of
+// [Node.WriteError], and is returned if it explains why there is no leader. Otherwise the error is "no leader" followed
+// by the text missing, such as "has confirmed a read".
 func noLeaderError(reason error, missing string) error {
 	if errors.Is(reason, fault.ErrNoLeader) {
 		return reason
@@ -65,14 +67,17 @@ func (n *Node) FollowError() error {
 		return fmt.Errorf("%w: %s", fault.ErrNotReady, text)
 	}
 	if err := n.config.Stalls.Err(); err != nil {
-		// Not a [fault.ErrNotReady], which would end the watches.
-		// If the others can take writes without this node, it exits soon.
+		// This error is not a [fault.ErrNotReady], which would end the watches. If the other nodes can take writes
+		// without this node, this node exits soon anyway.
 		return fmt.Errorf("%w: check the disk of this node", err)
 	}
 	if leader != "" {
 		return nil
 	}
-	return cmp.Or(n.WriteError(), n.describeNoLeader("", nil))
+	if err := n.WriteError(); err != nil {
+		return err
+	}
+	return n.describeNoLeader("", nil)
 }
 
 // describeNoLeader returns the error of requests that find no leader. The parameter follows is the leader that this
@@ -87,6 +92,7 @@ func (n *Node) describeNoLeader(follows string, members peer.View) error {
 	case members == nil:
 		return fmt.Errorf("%w can be reached: waiting for a leader (term %d)", fault.ErrNoLeader, n.raft.CurrentTerm())
 	}
+
 	var unresponsive []string
 	advice := "start these nodes or repair the network"
 	for _, e := range members.Filter(func(e peer.Entry) bool { return e.Voter && !e.Responds() }) {
@@ -95,7 +101,9 @@ func (n *Node) describeNoLeader(follows string, members peer.View) error {
 			advice = "TLS fails, so check the certificates and ca.crt of the nodes"
 		}
 	}
-	seen, needed := len(voters)-len(unresponsive), len(voters)/2+1
+
+	seen := len(voters) - len(unresponsive)
+	needed := len(voters)/2 + 1
 	text := fmt.Sprintf("waiting for a leader (term %d, %d of %d voters seen)", n.raft.CurrentTerm(), seen, len(voters))
 	if len(unresponsive) > 0 {
 		slices.Sort(unresponsive)

@@ -3,7 +3,8 @@
 //
 //	const callTerm rpc.Method[rpc.None, uint64] = "term"
 //
-// Package cluster/peer carries the bytes, and so does node/memlog in memory. All functions can be called concurrently.
+// Package cluster/peer carries the bytes over the network, and package node/memlog carries them in memory.
+// All functions can be called concurrently.
 package rpc
 
 import (
@@ -38,7 +39,7 @@ type Caller interface {
 // Sender sends a call to a node of its own choice, such as the leader.
 type Sender = func(ctx context.Context, name string, request []byte) ([]byte, error)
 
-// Handle sets the handler of the method. It runs concurrently, and its context ends when the caller gives up.
+// Handle sets the handler of the method. The handler runs concurrently, and its context ends when the caller gives up.
 func (m Method[Request, Response]) Handle(s Server, handler func(context.Context, Request) (Response, error)) {
 	s.Handle(string(m), func(ctx context.Context, encoded []byte) ([]byte, error) {
 		var request Request
@@ -54,13 +55,20 @@ func (m Method[Request, Response]) Handle(s Server, handler func(context.Context
 }
 
 // Call calls the method on the node with a Raft ID. See [Method.Send] for the errors.
-func (m Method[Request, Response]) Call(ctx context.Context, c Caller, raftID string, request Request) (Response, error) {
-	return m.Send(ctx, func(ctx context.Context, name string, b []byte) ([]byte, error) { return c.Call(ctx, raftID, name, b) }, request)
+func (m Method[Request, Response]) Call(
+	ctx context.Context, c Caller, raftID string, request Request,
+) (Response, error) {
+	send := func(ctx context.Context, name string, encoded []byte) ([]byte, error) {
+		return c.Call(ctx, raftID, name, encoded)
+	}
+	return m.Send(ctx, send, request)
 }
 
-// Send calls the method through a sender. The error is that of the sender or of the handler. If the response can't be
-// read, [fault.IsUnknown] is true.
-func (m Method[Request, Response]) Send(ctx context.Context, send Sender, request Request) (response Response, err error) {
+// Send calls the method through a sender. It returns the error of the sender or of the handler. If the response can't
+// be read, [fault.IsUnknown] is true for the error.
+func (m Method[Request, Response]) Send(
+	ctx context.Context, send Sender, request Request,
+) (response Response, err error) {
 	encoded, err := encode(&request)
 	if err != nil {
 		return response, err

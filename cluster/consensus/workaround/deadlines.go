@@ -19,7 +19,8 @@ const (
 )
 
 // deadlineLayer gives the connections of Raft deadlines that count from the last progress. Raft itself has one deadline
-// for a whole request at the sender, so a large request never passes a slow link. At the receiver, it has none.
+// for a whole request at the sender, so a large request never passes a slow link.
+// At the receiver, Raft has no deadline.
 type deadlineLayer struct{ raft.StreamLayer }
 
 func (l deadlineLayer) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn, error) {
@@ -47,7 +48,8 @@ type senderConn struct {
 func (c *senderConn) Write(b []byte) (int, error) {
 	c.written += len(b)
 	bufferTime := min(time.Second/minBytesPerSecond*time.Duration(c.written), maxBufferTime)
-	if err := c.SetDeadline(time.Now().Add(progressTimeout + bufferTime)); err != nil { // also for the response
+	// The deadline also covers reading the response.
+	if err := c.SetDeadline(time.Now().Add(progressTimeout + bufferTime)); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(b)
@@ -63,7 +65,10 @@ func (c *senderConn) Read(b []byte) (int, error) {
 type receiverConn struct {
 	net.Conn
 	inRequest bool
-	err       error // of a read; the rest of a request must not be taken for the next one
+
+	// err is the first error of a read. All later reads return it, so that the rest of a broken request is not taken
+	// for the next request.
+	err error
 }
 
 func (c *receiverConn) Read(b []byte) (n int, err error) {

@@ -25,7 +25,7 @@ const (
 
 // syncRequest is the request of [callSyncMajority].
 type syncRequest struct {
-	Voters   []string `json:"voters"`   // their IDs, without that of the sender
+	Voters   []string `json:"voters"`   // the Raft IDs of all voters but the sender
 	Majority int      `json:"majority"` // how many of them are needed
 }
 
@@ -48,7 +48,7 @@ type Voters interface {
 // waits for the disk. So such a leader would stay the leader, and no write would succeed (hashicorp/raft 503).
 //
 // The node exits only if the others can form a majority without it.
-// Otherwise nothing is gained, and it can still serve reads.
+// Otherwise an exit gains nothing, and a node that keeps running can still serve reads.
 type StallGuard struct {
 	self    string
 	cluster Voters
@@ -88,13 +88,14 @@ func (g *StallGuard) Run(ctx context.Context) error {
 // really write: while the leader waits for its disk, they get no entries, and would not notice that their own disks
 // hang too.
 //
-// Each of the others checks that for this node, which may not reach them all. If it is the leader, its heartbeats to
-// one voter can be enough to prevent an election.
+// This node asks each of the other voters to do that check, and one success is enough. It can't do the check itself,
+// because it may not reach all voters. Such a node must exit too: if it is the leader, its heartbeats to one voter can
+// be enough to prevent an election.
 func (g *StallGuard) othersCanContinue(ctx context.Context) bool {
 	voters := g.cluster.Voters()
 	majority := len(voters)/2 + 1
 	others := slices.DeleteFunc(voters, func(id string) bool { return id == g.self })
-	return enoughSucceed(ctx, g, others, 1, callSyncMajority, syncRequest{others, majority})
+	return enoughSucceed(ctx, g, others, 1, callSyncMajority, syncRequest{Voters: others, Majority: majority})
 }
 
 func (g *StallGuard) handleSyncMajority(ctx context.Context, request syncRequest) (rpc.None, error) {
@@ -107,7 +108,9 @@ func (g *StallGuard) handleSyncMajority(ctx context.Context, request syncRequest
 
 // enoughSucceed sends a request to nodes in parallel, and reports whether enough calls succeed within the limit for a
 // write.
-func enoughSucceed[T any](ctx context.Context, g *StallGuard, ids []string, enough int, call rpc.Method[T, rpc.None], request T) bool {
+func enoughSucceed[T any](
+	ctx context.Context, g *StallGuard, ids []string, enough int, call rpc.Method[T, rpc.None], request T,
+) bool {
 	ctx, cancel := context.WithTimeout(ctx, g.disk.Limit())
 	defer cancel()
 	succeeded := concurrent.AskEnough(ctx, ids, enough, func(ctx context.Context, id string) bool {

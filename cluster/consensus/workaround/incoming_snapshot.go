@@ -8,12 +8,13 @@ import (
 )
 
 // receiveSnapshot reads a whole snapshot before Raft sees it. Raft would read it in its main loop. With a slow link or
-// a paused leader, this node could not vote for that long.
+// a paused leader, this node then could not vote until the snapshot has arrived.
 func (t *Transport) receiveSnapshot(rpc raft.RPC, request *raft.InstallSnapshotRequest) {
 	content, err := t.config.Spool(rpc.Reader, request.Size)
 	if err != nil {
 		_, _ = io.Copy(io.Discard, rpc.Reader) // The leader reads the response only after it has sent everything.
-		t.config.Logger.Warn("a snapshot from the leader could not be received; the leader will send it again", "error", err)
+		t.config.Logger.Warn("a snapshot from the leader could not be received; the leader will send it again",
+			"error", err)
 		rpc.Respond(new(raft.InstallSnapshotResponse), fmt.Errorf("receive the snapshot: %w", err))
 		return
 	}
@@ -24,7 +25,7 @@ func (t *Transport) receiveSnapshot(rpc raft.RPC, request *raft.InstallSnapshotR
 // installSnapshot passes a snapshot to Raft, unless this node already has its last entry.
 //
 // Raft installs every snapshot. One that arrives late would replace a newer state and a newer configuration. Section 7
-// of the Raft paper keeps what follows such a snapshot.
+// of the Raft paper says that a node keeps the entries that follow such a snapshot.
 func (t *Transport) installSnapshot(rpc raft.RPC) {
 	request := rpc.Command.(*raft.InstallSnapshotRequest)
 	if t.tryCommit(request) {
@@ -38,8 +39,11 @@ func (t *Transport) installSnapshot(rpc raft.RPC) {
 // succeeds if this node has the entry, and the term of the sender is current.
 func (t *Transport) tryCommit(snapshot *raft.InstallSnapshotRequest) bool {
 	commit := &raft.AppendEntriesRequest{
-		RPCHeader: snapshot.RPCHeader, Term: snapshot.Term,
-		PrevLogEntry: snapshot.LastLogIndex, PrevLogTerm: snapshot.LastLogTerm, LeaderCommitIndex: snapshot.LastLogIndex,
+		RPCHeader:         snapshot.RPCHeader,
+		Term:              snapshot.Term,
+		PrevLogEntry:      snapshot.LastLogIndex,
+		PrevLogTerm:       snapshot.LastLogTerm,
+		LeaderCommitIndex: snapshot.LastLogIndex,
 	}
 	skipCommitted(commit, t.raft.AppliedIndex())
 	response, ok := t.call(t.toRaft, commit, nil).Response.(*raft.AppendEntriesResponse)

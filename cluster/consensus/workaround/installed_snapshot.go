@@ -62,15 +62,26 @@ func findReplaced(log raft.LogStore, snapshots raft.SnapshotStore) (first, end u
 		return 0, 0, false, err
 	}
 	snapshot := all[0]
-	if first, err = log.FirstIndex(); err != nil || first == 0 || first > snapshot.Index+1 {
+
+	first, err = log.FirstIndex()
+	if err != nil {
 		return 0, 0, false, err
 	}
+	emptyLog := first == 0
+	gapAfterSnapshot := first > snapshot.Index+1
+	if emptyLog || gapAfterSnapshot {
+		return 0, 0, false, nil
+	}
+
 	var entry raft.Log
-	if first > snapshot.Index { // Terms never fall within one log.
+	if first > snapshot.Index {
+		// The log begins right after the snapshot. Terms never fall within one log, so a lower term is a contradiction.
 		err := log.GetLog(first, &entry)
 		return first, 0, err == nil && entry.Term < snapshot.Term, err
 	}
-	switch err := log.GetLog(snapshot.Index, &entry); {
+
+	err = log.GetLog(snapshot.Index, &entry)
+	switch {
 	case errors.Is(err, raft.ErrLogNotFound):
 		return first, snapshot.Index, false, nil
 	case err == nil && entry.Term != snapshot.Term:
@@ -86,20 +97,21 @@ func (m *Machine) Snapshot() (raft.FSMSnapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ownSnapshot{snapshot, m, m.restores.Load()}, nil
+	return ownSnapshot{FSMSnapshot: snapshot, machine: m, restores: m.restores.Load()}, nil
 }
 
 // errSnapshotOutdated is the error of a node's own snapshot if one from the leader has arrived in the meantime.
 var errSnapshotOutdated = errors.New("a newer snapshot has arrived from the leader")
 
-// ownSnapshot fails if the state was replaced while it was written. Otherwise Raft would take it for the newest
-// snapshot (hashicorp/raft 248). As the leader, this node would then send a snapshot again and again instead of the
-// entries after it. The outdated snapshot stays on the disk, like any older one.
+// ownSnapshot is a snapshot that this node takes itself. It fails if a snapshot from the leader replaces the state
+// while it is being written. Otherwise Raft would take it for the newest snapshot (hashicorp/raft 248). As the leader,
+// this node would then send a snapshot again and again instead of the entries after it. The outdated snapshot stays on
+// the disk, like any older one.
 type ownSnapshot struct {
 	raft.FSMSnapshot
 
 	machine  *Machine
-	restores uint64 // when the snapshot was taken
+	restores uint64 // the value of Machine.restores when the snapshot was taken
 }
 
 // Persist implements [raft.FSMSnapshot].

@@ -18,7 +18,10 @@ import (
 func (t *Transport) acceptNewVoter(candidate *raft.RPCHeader, lastTerm, lastIndex uint64) {
 	servers := t.servers()
 	voter := slices.IndexFunc(servers, func(s raft.Server) bool { return s.Suffrage == raft.Voter })
-	moreRecent := cmp.Or(cmp.Compare(lastTerm, LastTerm(t.raft)), cmp.Compare(lastIndex, t.raft.LastIndex())) > 0
+	moreRecent := cmp.Or(
+		cmp.Compare(lastTerm, LastTerm(t.raft)),
+		cmp.Compare(lastIndex, t.raft.LastIndex()),
+	) > 0
 	if voter >= 0 && moreRecent {
 		candidate.ID = []byte(servers[voter].ID)
 	}

@@ -20,8 +20,8 @@ var errCandidatePauses = errors.New("this node has lost several elections, and l
 // candidacy counts the elections that this node has started in consecutive terms.
 type candidacy struct {
 	mu      sync.Mutex
-	term    uint64    // of the last one
-	started time.Time // of the last one
+	term    uint64    // of the last election
+	started time.Time // when the last election began
 	count   int
 }
 
@@ -39,12 +39,23 @@ func (t *Transport) RequestVote(
 // Each vote that a node grants restarts its own timeout. So a candidate whose votes arrive too late would start one
 // election after the other, and no other node would become a candidate.
 func (t *Transport) RequestPreVote(
-	id raft.ServerID, address raft.ServerAddress, request *raft.RequestPreVoteRequest, response *raft.RequestPreVoteResponse,
+	id raft.ServerID, address raft.ServerAddress,
+	request *raft.RequestPreVoteRequest, response *raft.RequestPreVoteResponse,
 ) error {
-	if started, due := t.candidacy.pauseDue(); due && time.Since(started) < pausedTimeouts*t.raft.ReloadableConfig().ElectionTimeout {
+	if t.pausesCandidacy() {
 		return errCandidatePauses
 	}
 	return t.NetworkTransport.RequestPreVote(id, address, request, response)
+}
+
+// pausesCandidacy reports whether this node has lost several elections, and its pause is not over yet.
+func (t *Transport) pausesCandidacy() bool {
+	started, due := t.candidacy.pauseDue()
+	if !due {
+		return false // t.raft may not be set yet.
+	}
+	pause := pausedTimeouts * t.raft.ReloadableConfig().ElectionTimeout
+	return time.Since(started) < pause
 }
 
 func (c *candidacy) record(term uint64) {
@@ -54,7 +65,9 @@ func (c *candidacy) record(term uint64) {
 		c.count = 0
 	}
 	if term > c.term {
-		c.term, c.started, c.count = term, time.Now(), c.count%lostElections+1
+		c.term = term
+		c.started = time.Now()
+		c.count = c.count%lostElections + 1
 	}
 }
 

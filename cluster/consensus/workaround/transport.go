@@ -20,8 +20,8 @@ type Config struct {
 	Spool func(snapshot io.Reader, size int64) (io.ReadCloser, error)
 }
 
-// Transport is a [raft.NetworkTransport] that corrects what Raft sends and receives. The messages on the network are
-// those of hashicorp/raft. Its methods can be called concurrently.
+// Transport is a [raft.NetworkTransport] that corrects what Raft sends and receives. It does not change the
+// protocol of hashicorp/raft on the network. Its methods can be called concurrently.
 type Transport struct {
 	*raft.NetworkTransport
 
@@ -31,8 +31,8 @@ type Transport struct {
 
 	candidacy candidacy
 
-	heartbeats chan raft.RPC // The leader already has the response.
-	snapshots  chan raft.RPC // The content has arrived completely.
+	heartbeats chan raft.RPC // heartbeats to which this node has already responded
+	snapshots  chan raft.RPC // snapshots whose content has arrived completely
 	toRaft     chan raft.RPC
 
 	ctx     context.Context // ends when the transport is closed
@@ -43,16 +43,21 @@ type Transport struct {
 // NewTransport returns a transport for [raft.NewRaft]. Call [Transport.Start] afterwards.
 func NewTransport(c Config) *Transport {
 	t := &Transport{
-		config: c, started: make(chan struct{}),
-		heartbeats: make(chan raft.RPC, 1), snapshots: make(chan raft.RPC), toRaft: make(chan raft.RPC),
+		config:     c,
+		started:    make(chan struct{}),
+		heartbeats: make(chan raft.RPC, 1),
+		snapshots:  make(chan raft.RPC),
+		toRaft:     make(chan raft.RPC),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: deadlineLayer{c.Stream}, MaxPool: 3, Logger: c.Logger,
+		Stream:  deadlineLayer{c.Stream},
+		MaxPool: 3,
+		Logger:  c.Logger,
 
-		// Without pipelining. In raft v1.8.0, a pipeline can get stuck if a follower rejects an entry: the follower
-		// gets no more entries from this leader, and a shutdown waits forever. Commands are batched, so pipelining
-		// gains little.
+		// This turns pipelining off. In raft v1.8.0, a pipeline can get stuck if a follower rejects an entry: the
+		// follower gets no more entries from this leader, and a shutdown waits forever. Commands are batched, so
+		// pipelining gains little.
 		MaxRPCsInFlight: 1,
 	})
 	return t
@@ -136,7 +141,7 @@ func (t *Transport) servers() []raft.Server {
 }
 
 // leads reports whether this node is the leader in a term.
-// Raft may call the transport before Start, so it waits for that.
+// Raft may call the transport before Start, so leads waits for Start.
 func (t *Transport) leads(term uint64) bool {
 	select {
 	case <-t.started:
