@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// updateInterval limits how often a [Checker] looks for changed instances: each time it looks at all of them.
+// updateInterval limits how often a [Checker] looks for changed instances, because it reads all instances each time.
 const updateInterval = 10 * time.Millisecond
 
 // Checker checks the instances of an in-memory registry and reports their health to the registry.
@@ -33,16 +33,18 @@ type Checker struct {
 // timeout.
 //
 // The first result decides. Later, three failures in a row make an instance unhealthy, and one success makes it
-// healthy. No result ends a manual report that an instance is unhealthy or unknown; see
+// healthy. If a user has reported an instance as unhealthy or unknown, no result overrides that report; see
 // [registry.Registry.ReportHealth].
 //
 // An interval of 0 or less means 10 s, a timeout of 0 or less means 2 s. The timeout is at most the interval.
 func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
 	template := registry.Instance{Checks: []registry.Check{{
-		Type: registry.CheckHTTP, Interval: registry.Duration(max(interval, 0)), Timeout: registry.Duration(max(timeout, 0)),
+		Type:     registry.CheckHTTP,
+		Interval: registry.Duration(max(interval, 0)),
+		Timeout:  registry.Duration(max(timeout, 0)),
 	}}}
 	c := template.Normalize().Checks[0]
-	c.Name = "" // Its results are reports about the instance itself.
+	c.Name = "" // The results of a check without a name are reports about the instance itself.
 	c.Timeout = min(c.Timeout, c.Interval)
 	return &Checker{registry: reg, check: c}
 }
@@ -55,9 +57,11 @@ func (c *Checker) Start(ctx context.Context) error {
 		return errors.New("the checker is already running")
 	}
 	defer c.running.Store(false)
+
 	prober := probe.New(probe.Config{Guard: probe.Guard{Loopback: true, AnyBody: true}})
 	defer prober.Close()
 	scheduler := check.NewScheduler(check.SchedulerConfig{Prober: prober, Report: c.report, Default: &c.check})
+
 	stopUpdates := concurrent.Start(ctx, func(ctx context.Context) {
 		for instances := range c.registry.WatchAll(ctx) {
 			scheduler.SetInstances(slices.Values(instances))
@@ -74,14 +78,19 @@ func (c *Checker) report(_ context.Context, r check.Run) {
 	if err != nil || i.Incarnation != r.Instance.Incarnation {
 		return // The instance has changed since the check began.
 	}
+
+	// Repeated results are reported too, because only the registry knows whether a report changes anything. The
+	// scheduler gets its instances from a watch, which does not deliver a change of the output alone. The errors are
+	// ignored: a report fails if the instance was just deregistered.
 	report := registry.Report{Status: r.Status, Output: r.Result.Output}
-	// Only the registry knows whether the report is a change: the scheduler is a watcher, and does not see a new
-	// output. A report fails if the instance was just deregistered.
 	switch {
 	case r.Check.Name != "":
 		_ = c.registry.ReportHealth(i.Service, i.ID, r.Check.Name, report)
-	case r.Status == registry.Unknown: // An instance without a report counts as healthy.
-	case i.Reported.Status != r.Instance.Reported.Status: // The result may only repeat a manual report that has just ended.
+	case r.Status == registry.Unknown:
+		// Report nothing, because an instance without a report counts as healthy.
+	case i.Reported.Status != r.Instance.Reported.Status:
+		// The scheduler has derived the result from an outdated status, so the result may only repeat a manual report
+		// that has just ended.
 	default:
 		if r.Status == registry.Warning {
 			report.Status = registry.Healthy // Only checks can have warnings.

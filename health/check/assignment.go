@@ -32,6 +32,7 @@ func (a *assignment) setPeers(peers []string) bool {
 	nodes := append([]string{a.self}, peers...)
 	slices.Sort(nodes)
 	nodes = slices.Compact(nodes)
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	changed := !slices.Equal(nodes, a.nodes)
@@ -39,12 +40,13 @@ func (a *assignment) setPeers(peers []string) bool {
 	return changed
 }
 
-// ranked returns all nodes. The instance is assigned to the first one.
-// If that fails, it moves to the second, and so on.
+// ranked returns all nodes, in the order in which they get an instance. The instance is assigned to the first node. If
+// that node fails, the instance moves to the second, and so on.
 func (a *assignment) ranked(service, id string) []string {
 	a.mu.Lock()
 	nodes := slices.Clone(a.nodes)
 	a.mu.Unlock()
+
 	key := rendezvous.Hash(service + "\x00" + id)
 	score := func(node string) uint64 { return rendezvous.Score(key, rendezvous.Hash(node)) }
 	slices.SortStableFunc(nodes, func(a, b string) int { return cmp.Compare(score(b), score(a)) })

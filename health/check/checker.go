@@ -18,7 +18,7 @@ const (
 	CallReport    rpc.Method[[]Result, rpc.None]         = "check-report"    // [Evaluator.HandleReport]; for the leader
 )
 
-// Cluster is what this package needs of [node.Peers], which describes the methods.
+// Cluster has the methods of [node.Peers] that this package needs. They are documented there.
 type Cluster interface {
 	RaftID() string
 	Voters() []string
@@ -28,7 +28,7 @@ type Cluster interface {
 
 // Config configures a [Checker].
 type Config struct {
-	Name    string // of this node, for users
+	Name    string // the name of this node, as users see it
 	Cluster Cluster
 	Peers   func() []string // returns the Raft IDs of the other nodes that can run checks now
 	Prober  Prober
@@ -41,11 +41,12 @@ type Checker struct {
 	config     Config
 	assignment *assignment
 
-	confirmLimit rateLimit // separate from that of the scheduler, whose waiting checks would take all tokens
+	// confirmLimit is separate from the scheduler's rate limit, in which waiting checks would take all tokens.
+	confirmLimit rateLimit
 
 	mu          sync.Mutex
 	pending     map[checkKey]Result  // not yet reported
-	unreachable map[string]time.Time // addresses that only other nodes can reach, and until when this is believed
+	unreachable map[string]time.Time // addresses that only other nodes can reach, and when each entry expires
 	wake        chan struct{}        // has an element if there may be pending results
 
 	outcomes               [probe.Forbidden + 1]atomic.Uint64
@@ -55,11 +56,16 @@ type Checker struct {
 // NewChecker returns a checker. Call [Checker.Run] to start it.
 func NewChecker(c Config) *Checker {
 	checker := &Checker{
-		config: c, assignment: newAssignment(c.Cluster.RaftID()),
-		pending: map[checkKey]Result{}, unreachable: map[string]time.Time{}, wake: make(chan struct{}, 1),
+		config:      c,
+		assignment:  newAssignment(c.Cluster.RaftID()),
+		pending:     map[checkKey]Result{},
+		unreachable: map[string]time.Time{},
+		wake:        make(chan struct{}, 1),
 	}
 	checker.Scheduler = NewScheduler(SchedulerConfig{
-		Prober: c.Prober, Report: checker.evaluate, Assigned: checker.assignment.isOwn,
+		Prober:   c.Prober,
+		Report:   checker.evaluate,
+		Assigned: checker.assignment.isOwn,
 	})
 	return checker
 }
@@ -71,7 +77,7 @@ func (c *Checker) Run(ctx context.Context) {
 	c.Scheduler.Run(ctx)
 }
 
-// Outcomes returns how many runs had an outcome.
+// Outcomes returns how many runs had the given outcome.
 func (c *Checker) Outcomes(o probe.Outcome) uint64 { return c.outcomes[o].Load() }
 
 // Delayed returns how many checks and confirmations the rate limit of their address has delayed.
@@ -80,5 +86,5 @@ func (c *Checker) Delayed() uint64 { return c.limit.delayed.Load() + c.confirmLi
 // Reports returns how many results this node had to report to the leader.
 func (c *Checker) Reports() uint64 { return c.reports.Load() }
 
-// Confirmations returns how often this node asked others to check an instance.
+// Confirmations returns how often this node asked other nodes to check an instance.
 func (c *Checker) Confirmations() uint64 { return c.confirmations.Load() }

@@ -21,8 +21,7 @@ const (
 	// confirmDelay is how much longer a confirmation may take than the check itself.
 	confirmDelay = time.Second
 
-	// isolationThreshold is how many addresses this node can't reach although others can, before it considers itself
-	// isolated.
+	// This node considers itself isolated if it can't reach isolationThreshold addresses that other nodes can reach.
 	isolationThreshold = 3
 )
 
@@ -38,13 +37,17 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	result.TimedOut = r.Result.Outcome == probe.Timeout
 	others := c.assignment.others(r.Instance.Service, r.Instance.ID)
 	if len(others) == 0 {
-		return len(c.config.Cluster.Voters()) < 2 // Otherwise this node is cut off from its cluster.
+		// A single voter decides alone. In a larger cluster, a node without peers is cut off and must not decide.
+		return len(c.config.Cluster.Voters()) <= 1
 	}
+
 	c.confirmations.Add(1)
-	reached, missed := []string(nil), []string{c.config.Name}
+	var reached []string
+	missed := []string{c.config.Name}
 	for _, other := range c.askOthers(ctx, others[:min(confirmers, len(others))], r) {
 		switch {
 		case !other.Result.Outcome.Ran():
+			// This result says nothing about the instance.
 		case other.Result.Outcome.Good():
 			reached = append(reached, other.Node)
 		default:
@@ -57,8 +60,11 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 		result.SeenBy = missed
 		return len(missed) > 1
 	}
-	c.setUnreachable(r.Instance.Address, 2*time.Duration(r.Check.Interval+r.Check.Timeout)+confirmDelay)
-	result.Status, result.TimedOut = registry.Warning, false
+
+	twoRuns := 2 * time.Duration(r.Check.Interval+r.Check.Timeout)
+	c.setUnreachable(r.Instance.Address, twoRuns+confirmDelay)
+	result.Status = registry.Warning
+	result.TimedOut = false
 	result.Output = fmt.Sprintf(registry.PartlyReachable+"%s can reach the instance, %s can't (%s)",
 		strings.Join(reached, ", "), strings.Join(missed, ", "), r.Result.Output)
 	result.SeenBy = slices.Concat(reached, missed)
@@ -69,33 +75,45 @@ func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) []Confi
 	target := r.Instance.target(&r.Check)
 	target.Port = cmp.Or(target.Port, r.Check.Port)
 	target.Check.Name = string(r.Check.Type) // The other node would refuse the long names of Consul's API.
+
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(r.Check.Timeout)+confirmDelay)
 	defer cancel()
 	results := concurrent.AskAll(nodes, func(id string) (Confirmation, error) {
 		return CallConfirm.Call(ctx, c.config.Cluster, id, target)
 	})
-	byNode := func(a, b Confirmation) int { return strings.Compare(a.Node, b.Node) } // for a stable output
+
+	// Sorting keeps the output of the check the same from run to run.
+	byNode := func(a, b Confirmation) int { return strings.Compare(a.Node, b.Node) }
 	return slices.SortedFunc(maps.Values(results), byNode)
 }
 
 // HandleConfirm handles [CallConfirm].
 func (c *Checker) HandleConfirm(ctx context.Context, target probe.Target) (Confirmation, error) {
-	// Another node must not make this one send a request that no client could register.
+	// Another node must not make this node send a request that no client could register. So the target is validated as
+	// part of an instance, whose other fields are placeholders.
 	registered := registry.Instance{
-		Service: cmp.Or(target.Identity, "s"), Identity: target.Identity != "",
-		ID: "i", Port: target.Port, Weight: 1, Checks: []registry.Check{target.Check},
-		Address: strings.ReplaceAll(target.Address, "_", "x"), // Consul's API allows underscores.
+		Service:  cmp.Or(target.Identity, "s"),
+		Identity: target.Identity != "",
+		ID:       "i",
+		Address:  strings.ReplaceAll(target.Address, "_", "x"), // Consul's API allows underscores.
+		Port:     target.Port,
+		Weight:   1,
+		Checks:   []registry.Check{target.Check},
 	}
 	if err := registered.Validate(); err != nil {
 		return Confirmation{}, fmt.Errorf("invalid request to confirm a check: %w", err)
 	}
-	target.Close = true // The next confirmation must not use this connection: the instance may accept no new ones by then.
-	// A confirmation above the limit does not wait. The other node asks again after its next run.
+
+	// The next confirmation must not reuse this connection: the instance may accept no new connections by then.
+	target.Close = true
+
+	// A confirmation above the rate limit does not wait. The other node asks again after its next run.
 	result, _ := c.confirmLimit.probe(ctx, c.config.Prober, target, nil)
 	return Confirmation{Node: c.config.Name, Result: result}, nil
 }
 
-// setUnreachable records for how long to believe that only other nodes can reach an address.
+// setUnreachable records that only other nodes can reach an address. The entry expires after d.
+// If d is 0, the entry is removed.
 func (c *Checker) setUnreachable(address string, d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,16 +124,21 @@ func (c *Checker) setUnreachable(address string, d time.Duration) {
 	}
 }
 
-// Isolated reports whether this node seems to have lost its network: other nodes can reach several instances that it
-// can't.
+// Isolated reports whether this node seems to have lost its network: other nodes can reach several instances that this
+// node can't reach.
 func (c *Checker) Isolated() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now, count := time.Now(), 0
+
+	now := time.Now()
+	count := 0
 	for address, until := range c.unreachable {
 		if now.After(until) {
 			delete(c.unreachable, address)
-		} else if count++; count == isolationThreshold {
+			continue
+		}
+		count++
+		if count == isolationThreshold {
 			return true
 		}
 	}

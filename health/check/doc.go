@@ -10,13 +10,13 @@
 // A broken network must not look like broken instances. Therefore:
 //
 //   - An instance that refuses connections or does not respond becomes unhealthy only if a second node can't reach it
-//     either. A node that lost its network takes out nothing.
+//     either. So a node that has lost its network takes no instance out of discovery.
 //   - Timeouts take out at most a fifth of the instances of a service in a zone per minute, unless a third of the
 //     service's instances have responded since the timeouts began.
 //   - An instance that failed several times within a few minutes must pass its checks for a while before it returns.
 //
 // A node reports a result again at every run until the registry shows the new status. Reports may therefore get lost,
-// and a new leader needs no state of the old one.
+// and a new leader needs no state from the previous leader.
 //
 // This package is part of the Muster server. It is not a stable API.
 package check

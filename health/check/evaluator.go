@@ -35,7 +35,7 @@ type EvaluatorConfig struct {
 type Evaluator struct {
 	config EvaluatorConfig
 
-	evaluating *semaphore.Weighted // held for a whole batch, so that the next one sees its effects
+	evaluating *semaphore.Weighted // held for a whole batch, so that the next batch sees its effects
 	term       uint64
 	removals   *removals // in this term
 
@@ -49,20 +49,24 @@ func NewEvaluator(c EvaluatorConfig) *Evaluator {
 
 // HandleReport handles [CallReport]. It returns after the changes were committed.
 func (e *Evaluator) HandleReport(ctx context.Context, results []Result) (none rpc.None, err error) {
-	if len(results) > maxBatch { // Each result can need a log entry of its own, and all other reports wait meanwhile.
+	// The size is limited because each result can need a log entry of its own, and all other reports wait meanwhile.
+	if len(results) > maxBatch {
 		return none, fmt.Errorf("a report has %d check results instead of at most %d", len(results), maxBatch)
 	}
 	if err := e.evaluating.Acquire(ctx, 1); err != nil {
 		return none, err
 	}
 	defer e.evaluating.Release(1)
+
 	term, err := e.config.Term()
 	if err != nil {
 		return none, err
 	}
 	if term != e.term {
-		e.term, e.removals = term, newRemovals(e.config.History)
+		e.term = term
+		e.removals = newRemovals(e.config.History)
 	}
+
 	for len(results) > 0 {
 		var ops []operation.Operation
 		ops, results = e.evaluate(e.config.State(), time.Now(), results)
@@ -97,7 +101,7 @@ func (e *Evaluator) propose(ctx context.Context, term uint64, ops []operation.Op
 func (e *Evaluator) evaluate(
 	state *catalog.State, now time.Time, results []Result,
 ) (ops []operation.Operation, rest []Result) {
-	instances := map[instanceKey]bool{}
+	hasOperation := map[instanceKey]bool{}
 	for _, r := range results {
 		i, err := state.Instance(r.Service, r.ID)
 		if err != nil || i.Incarnation != r.Incarnation {
@@ -107,56 +111,81 @@ func (e *Evaluator) evaluate(
 		if c == nil {
 			continue
 		}
-		if instances[instanceKey{r.Service, r.ID}] {
+		key := instanceKey{service: r.Service, id: r.ID}
+		if hasOperation[key] {
 			rest = append(rest, r)
 			continue
 		}
-		if stillPreserved := c.Preserved && r.TimedOut; r.Refresh && r.Status != c.Status && !stillPreserved {
+
+		stillPreserved := c.Preserved && r.TimedOut
+		changesStatus := r.Status != c.Status && !stillPreserved
+		if r.Refresh && changesStatus {
 			continue // The status has changed since the check ran, and no other node may have confirmed this result.
 		}
+
 		update := e.update(state, now, i, c, &r)
 		if update.Validate() != nil {
 			continue // One invalid operation would make the whole proposal fail.
 		}
-		if c.Preserved && update.Preserved && !r.Refresh {
+		staysPreserved := c.Preserved && update.Preserved
+		if staysPreserved && !r.Refresh {
 			continue // At most the output has changed, which is not worth a log entry for each run.
 		}
-		if (registry.Report{Status: c.Status, Output: c.Output}) != update.Report || c.Preserved != update.Preserved {
-			instances[instanceKey{r.Service, r.ID}] = true
+		current := registry.Report{Status: c.Status, Output: c.Output}
+		if update.Report != current || update.Preserved != c.Preserved {
+			hasOperation[key] = true
 			ops = append(ops, update)
 		}
 	}
 	return ops, rest
 }
 
-// update returns the operation for a result: as reported, or restricted by the limits.
+// update returns the operation for a result. It has the reported status, unless the instance is preserved or damped.
 func (e *Evaluator) update(
 	state *catalog.State, now time.Time, i *registry.Instance, c *registry.Check, r *Result,
 ) operation.UpdateCheck {
 	report := registry.Report{Status: r.Status, Output: r.Output}.Normalize()
 	update := operation.UpdateCheck{
-		Service: r.Service, ID: r.ID, Incarnation: r.Incarnation, Check: r.Check,
-		Report: report, TimedOut: r.TimedOut,
-		Cause: operation.Cause{Evidence: report.Output, SeenBy: r.SeenBy},
+		Service:     r.Service,
+		ID:          r.ID,
+		Incarnation: r.Incarnation,
+		Check:       r.Check,
+		Report:      report,
+		TimedOut:    r.TimedOut,
+		Cause:       operation.Cause{Evidence: report.Output, SeenBy: r.SeenBy},
 	}
+
+	passes := r.Status == registry.Healthy || r.Status == registry.Warning
 	switch {
 	case r.TimedOut && history.ConditionOf(i) == history.ConditionHealthy:
 		if limit := e.removals.add(state, i, now, r.OthersRespond); limit > 0 {
-			update.Report = registry.Report{Status: registry.Warning, Output: fmt.Sprintf(
-				"%s; the instance stays in discovery, because timeouts may take out only %d instances of its service and zone within %s",
-				r.Output, limit, registry.Duration(removalWindow))}
-			update.TimedOut, update.Preserved = false, true
+			update.Report = preservedReport(r.Output, limit)
+			update.TimedOut = false
+			update.Preserved = true
 		}
-	case c.Status == registry.Unhealthy && (r.Status == registry.Healthy || r.Status == registry.Warning):
-		if hold := holdTime(e.config.History(i.Service, i.ID, state.Index())); r.PassingFor < hold {
+	case c.Status == registry.Unhealthy && passes:
+		hold := holdTime(e.config.History(i.Service, i.ID, state.Index()))
+		if r.PassingFor < hold {
 			e.damped.Add(1)
-			update.Report = registry.Report{Status: registry.Unhealthy, Output: fmt.Sprintf(
-				"damped: the instance failed %d times or more within %s, and returns after it has passed its checks for %s",
-				flapThreshold, registry.Duration(flapWindow), registry.Duration(hold))}
+			update.Report = dampedReport(hold)
 		}
 	}
 	update.Report = update.Report.Normalize()
 	return update
+}
+
+func preservedReport(checkOutput string, limit int) registry.Report {
+	output := fmt.Sprintf("%s; the instance stays in discovery, "+
+		"because timeouts may take out only %d instances of its service and zone within %s",
+		checkOutput, limit, registry.Duration(removalWindow))
+	return registry.Report{Status: registry.Warning, Output: output}
+}
+
+func dampedReport(hold time.Duration) registry.Report {
+	output := fmt.Sprintf("damped: the instance failed %d times or more within %s, "+
+		"and returns after it has passed its checks for %s",
+		flapThreshold, registry.Duration(flapWindow), registry.Duration(hold))
+	return registry.Report{Status: registry.Unhealthy, Output: output}
 }
 
 // Changes returns how many checks changed while this node was the leader.

@@ -13,16 +13,21 @@ const (
 	flapWindow    = 5 * time.Minute
 	minHold       = 30 * time.Second
 	maxHold       = 5 * time.Minute
+
+	// maxDoublings keeps the hold time from overflowing before it is limited to maxHold.
+	maxDoublings = 10
 )
 
 // holdTime returns how long an instance must pass its checks before it returns, given its latest status changes.
 func holdTime(transitions []*history.Transition) time.Duration {
 	failures := 0
-	var last int64
+	var lastFailure int64
 	for _, t := range transitions {
-		if t.To == history.ConditionAbsent || (t.Cause.Rule == history.RuleRegistered && t.From != t.To) {
-			break // Another process has registered since.
+		changedByRegistration := t.Cause.Rule == history.RuleRegistered && t.From != t.To
+		if t.To == history.ConditionAbsent || changedByRegistration {
+			break // The earlier failures belong to a previous process.
 		}
+
 		byCheck := t.Cause.Rule == history.RuleCheckFailed || t.Cause.Rule == history.RuleCheckTimeout
 		switch {
 		case t.To != history.ConditionUnhealthy:
@@ -32,15 +37,19 @@ func holdTime(transitions []*history.Transition) time.Duration {
 		case !byCheck:
 			continue
 		case failures == 0:
-			last = t.Time // Damping ends only when the instance recovers, even if that takes longer than the window.
+			// The window ends at the latest failure, not now. So damping lasts until the instance recovers, even if
+			// that takes longer than the window.
+			lastFailure = t.Time
 		}
-		if last-t.Time > int64(flapWindow) {
+		if lastFailure-t.Time > int64(flapWindow) {
 			break
 		}
 		failures++
 	}
+
 	if failures < flapThreshold {
 		return 0
 	}
-	return min(minHold<<min(failures-flapThreshold, 10), maxHold)
+	doublings := min(failures-flapThreshold, maxDoublings)
+	return min(minHold<<doublings, maxHold)
 }

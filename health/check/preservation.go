@@ -9,8 +9,12 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// removalWindow is the time in which timeouts may take out at most a fifth of a group.
-const removalWindow = time.Minute
+// Within removalWindow, timeouts may take out at most one in removalDivisor of the instances that a service has in a
+// zone.
+const (
+	removalWindow  = time.Minute
+	removalDivisor = 5
+)
 
 // removals limits how many instances timeouts take out of a service and zone.
 type removals struct {
@@ -24,32 +28,38 @@ type removalGroup struct{ service, zone string }
 
 type groupRemovals struct {
 	removed map[string]time.Time // by instance ID
-	size    int                  // instances in discovery, and those in removed
-	index   uint64               // of the state in which they were counted
+	size    int                  // how many instances are in discovery or in removed
+	index   uint64               // the index of the state in which size was counted
 }
 
 func newRemovals(history func(service, id string, upTo uint64) []*history.Transition) *removals {
 	return &removals{history: history, loaded: map[string]bool{}, groups: map[removalGroup]*groupRemovals{}}
 }
 
-// add records that an instance is taken out. If that would exceed the limit, add returns the limit instead of 0, unless
-// force is set.
+// add records that a timeout takes an instance out of discovery, and returns 0. If that would exceed the limit, add
+// records nothing and returns the limit. With force, the limit does not apply.
 func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time, force bool) (limit int) {
 	r.clean(state, now)
 	r.load(state, i.Service, now)
+
 	g := r.group(i)
 	before := len(g.removed)
 	maps.DeleteFunc(g.removed, func(_ string, at time.Time) bool { return now.Sub(at) >= removalWindow })
 	removed := len(g.removed)
 	if g.index != state.Index() || removed != before {
-		g.size, g.index = 0, state.Index()
+		g.size = 0
+		g.index = state.Index()
 		for other := range state.Service(i.Service).Instances() {
-			if _, wasRemoved := g.removed[other.ID]; other.Zone == i.Zone && (wasRemoved || other.Discoverable()) {
+			if other.Zone != i.Zone {
+				continue
+			}
+			if _, wasRemoved := g.removed[other.ID]; wasRemoved || other.Discoverable() {
 				g.size++
 			}
 		}
 	}
-	limit = max(g.size/5, 1)
+
+	limit = max(g.size/removalDivisor, 1)
 	if _, again := g.removed[i.ID]; !again {
 		removed++
 	}
@@ -77,7 +87,7 @@ func (r *removals) clean(state *catalog.State, now time.Time) {
 	})
 }
 
-// load reads what earlier leaders have taken out of a service.
+// load reads from the history which instances of a service were taken out by timeouts under earlier leaders.
 func (r *removals) load(state *catalog.State, service string, now time.Time) {
 	if r.loaded[service] {
 		return
@@ -98,7 +108,7 @@ func (r *removals) load(state *catalog.State, service string, now time.Time) {
 }
 
 func (r *removals) group(i *registry.Instance) *groupRemovals {
-	k := removalGroup{i.Service, i.Zone}
+	k := removalGroup{service: i.Service, zone: i.Zone}
 	if r.groups[k] == nil {
 		r.groups[k] = &groupRemovals{removed: map[string]time.Time{}}
 	}

@@ -8,7 +8,11 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// ResponseQuery asks a node how many of its instances of a service have responded recently.
+// responderDivisor exempts a service from the limit for timeouts if at least one in this many of its checked instances
+// has responded; see [Result.OthersRespond].
+const responderDivisor = 3
+
+// ResponseQuery asks a node how many of the instances that it checks for a service have responded recently.
 type ResponseQuery struct {
 	Service string        `json:"service"`
 	Within  time.Duration `json:"within"` // not a point in time, because the clocks of the nodes may differ
@@ -18,14 +22,15 @@ type ResponseQuery struct {
 func (s *Scheduler) recordResponse(r *Run, responded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch t := r.task; {
+	t := r.task
+	switch {
 	case !responded:
 		t.firstTimeout = r.firstTimeout
 	case t.firstTimeout.IsZero():
-		t.of.responded = r.ended
+		t.owner.responded = r.ended
 	default:
 		// The first response after a timeout does not count. When a network returns, the first instances that respond
-		// would otherwise take out those whose last timeout is still being confirmed.
+		// would otherwise lift the limit for the instances whose last timeout is still being confirmed.
 		t.firstTimeout = time.Time{}
 	}
 }
@@ -33,21 +38,26 @@ func (s *Scheduler) recordResponse(r *Run, responded bool) {
 // countResponses returns a count for each query, and how many instances of each queried service the whole cluster
 // checks.
 func (s *Scheduler) countResponses(queries []ResponseQuery) (counts []int, checked map[string]int) {
-	checked, ages := map[string]int{}, map[string][]time.Duration{}
+	checked = map[string]int{}
 	for _, q := range queries {
 		checked[q.Service] = 0
 	}
+
+	ages := map[string][]time.Duration{} // the time since each instance has responded, by service
 	s.mu.Lock()
 	for k, i := range s.instances {
-		if _, queried := checked[k.service]; !queried || i.instance.Expired || i.instance.Maintenance {
+		_, queried := checked[k.service]
+		excluded := i.instance.Expired || i.instance.Maintenance
+		if !queried || excluded {
 			continue
 		}
 		checked[k.service]++
-		if len(i.tasks) > 0 && !slices.ContainsFunc(i.tasks, func(t *task) bool { return !t.firstTimeout.IsZero() }) {
+		if len(i.tasks) > 0 && !slices.ContainsFunc(i.tasks, (*task).isTimingOut) {
 			ages[k.service] = append(ages[k.service], time.Since(i.responded))
 		}
 	}
 	s.mu.Unlock()
+
 	for service := range ages {
 		slices.Sort(ages[service])
 	}
@@ -57,6 +67,8 @@ func (s *Scheduler) countResponses(queries []ResponseQuery) (counts []int, check
 	}
 	return counts, checked
 }
+
+func (t *task) isTimingOut() bool { return !t.firstTimeout.IsZero() }
 
 // HandleResponses handles [CallResponses]. It returns a count for each query, and never an error.
 func (c *Checker) HandleResponses(_ context.Context, queries []ResponseQuery) ([]int, error) {
@@ -72,22 +84,25 @@ func (c *Checker) setOthersRespond(ctx context.Context, batch []Result) {
 	for n, r := range batch {
 		if r.TimedOut {
 			timeouts = append(timeouts, &batch[n])
-			queries = append(queries, ResponseQuery{r.Service, time.Since(r.firstTimeout)})
+			queries = append(queries, ResponseQuery{Service: r.Service, Within: time.Since(r.firstTimeout)})
 		}
 	}
 	if len(timeouts) == 0 {
 		return
 	}
+
 	responded, checked := c.countResponses(queries)
 	ctx, cancel := context.WithTimeout(ctx, confirmDelay)
 	defer cancel()
 	ask := func(id string) ([]int, error) { return CallResponses.Call(ctx, c.config.Cluster, id, queries) }
-	for _, counts := range concurrent.AskAll(c.assignment.others(timeouts[0].Service, timeouts[0].ID), ask) {
+	others := c.assignment.others(timeouts[0].Service, timeouts[0].ID)
+	for _, counts := range concurrent.AskAll(others, ask) {
 		for n := range min(len(counts), len(responded)) {
 			responded[n] += counts[n]
 		}
 	}
+
 	for n, r := range timeouts {
-		r.OthersRespond = 3*responded[n] >= max(checked[r.Service], 1)
+		r.OthersRespond = responderDivisor*responded[n] >= max(checked[r.Service], 1)
 	}
 }

@@ -33,25 +33,36 @@ type rateLimit struct {
 // with many checks does not starve the others.
 type targetQueue struct {
 	tokens  *rate.Limiter
-	order   []string              // the keys of waiting; a timer is set while there are any
+	order   []string              // the services in waiting; a timer is set while this is not empty
 	waiting map[string]*list.List // of func(), by service
 }
 
 // probe runs a check, unless that would exceed the limit of an address. Then it returns this address and the outcome
-// [probe.Error]. Granted lists the addresses for which the check has already waited.
-func (l *rateLimit) probe(ctx context.Context, p Prober, t probe.Target, granted []netip.AddrPort) (probe.Result, *netip.AddrPort) {
+// [probe.Error]. The parameter granted lists the addresses for which the check has already waited.
+func (l *rateLimit) probe(
+	ctx context.Context, p Prober, t probe.Target, granted []netip.AddrPort,
+) (probe.Result, *netip.AddrPort) {
 	var busy atomic.Pointer[netip.AddrPort]
 	var asked sync.Map // by address
 	t.Admit = func(to netip.AddrPort) bool {
-		if _, again := asked.LoadOrStore(to, true); again && busy.Load() == nil {
-			l.tokens(to).Reserve() // A redirect can't wait, because its timeout is running. The next checks wait longer instead.
-		} else if busy.Load() == nil && !slices.Contains(granted, to) && !l.tokens(to).Allow() {
+		_, askedBefore := asked.LoadOrStore(to, true)
+		switch {
+		case busy.Load() != nil:
+		// The check is delayed already, so it takes no more tokens.
+		case askedBefore:
+			// A redirect can't wait, because the timeout of its check is running. The next checks wait longer instead.
+			l.tokens(to).Reserve()
+		case slices.Contains(granted, to):
+		// The check got its token while it waited.
+		case !l.tokens(to).Allow():
 			busy.Store(new(to))
 		}
 		return busy.Load() == nil
 	}
+
 	result := p.Probe(ctx, t)
-	// If a name has several addresses, the result may be the failure of another one. That must not count either.
+	// If a name has several addresses, the prober may have skipped the busy address and failed at another address. That
+	// failure must not count, because the busy address might have passed.
 	if to := busy.Load(); to != nil && !result.Outcome.Good() {
 		l.delayed.Add(1)
 		return probe.Result{Outcome: probe.Error, Output: "delayed by the limit check_rate"}, to
@@ -59,7 +70,8 @@ func (l *rateLimit) probe(ctx context.Context, p Prober, t probe.Target, granted
 	return result, nil
 }
 
-// tokens returns the tokens of an address. While checks wait, [rateLimit.schedule] has taken the next token.
+// tokens returns the token bucket of an address. While checks wait, [rateLimit.schedule] has already reserved the next
+// token, so a new check can't overtake them.
 func (l *rateLimit) tokens(to netip.AddrPort) *rate.Limiter {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -77,13 +89,16 @@ func (l *rateLimit) queue(to netip.AddrPort) *targetQueue {
 		l.targets = map[netip.AddrPort]*targetQueue{}
 	}
 	if l.targets[to] == nil {
-		l.targets[to] = &targetQueue{tokens: rate.NewLimiter(targetRate, targetRate), waiting: map[string]*list.List{}}
+		l.targets[to] = &targetQueue{
+			tokens:  rate.NewLimiter(targetRate, targetRate),
+			waiting: map[string]*list.List{},
+		}
 	}
 	return l.targets[to]
 }
 
 // wait calls grant in another goroutine when the check may run.
-// Cancel removes the check from the queue, if it is still there.
+// The returned function removes the check from the queue, if it is still there.
 func (l *rateLimit) wait(to netip.AddrPort, service string, grant func()) (cancel func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,7 +107,8 @@ func (l *rateLimit) wait(to netip.AddrPort, service string, grant func()) (cance
 	if checks == nil {
 		checks = list.New()
 		q.waiting[service] = checks
-		if q.order = append(q.order, service); len(q.order) == 1 {
+		q.order = append(q.order, service)
+		if len(q.order) == 1 {
 			l.schedule(q)
 		}
 	}
@@ -104,7 +120,7 @@ func (l *rateLimit) wait(to netip.AddrPort, service string, grant func()) (cance
 	}
 }
 
-// schedule takes the next token, and passes it to a waiting check when it is due.
+// schedule reserves the next token. When the token becomes available, a waiting check gets it.
 func (l *rateLimit) schedule(q *targetQueue) {
 	time.AfterFunc(q.tokens.Reserve().Delay(), func() {
 		l.mu.Lock()

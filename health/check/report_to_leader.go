@@ -10,8 +10,10 @@ import (
 )
 
 const (
-	// batchDelay collects the results of instances that fail together. reportTimeout limits the time to report a batch.
-	batchDelay    = 10 * time.Millisecond
+	// batchDelay is how long a result waits, so that instances that fail together are reported in one batch.
+	batchDelay = 10 * time.Millisecond
+
+	// reportTimeout limits the time to report a batch.
 	reportTimeout = 10 * time.Second
 
 	// maxBatch keeps a batch below the size limits of messages and log entries.
@@ -29,10 +31,10 @@ type Result struct {
 
 	Status     registry.Status `json:"status"`
 	Output     string          `json:"output"`
-	TimedOut   bool            `json:"timed_out,omitempty"`   // the status is unhealthy, but no node got any response
+	TimedOut   bool            `json:"timed_out,omitempty"`   // unhealthy because no node got any response
 	PassingFor time.Duration   `json:"passing_for,omitempty"` // see [Run.PassingFor]
 	SeenBy     []string        `json:"seen_by"`               // the names of the nodes that agree
-	Refresh    bool            `json:"refresh,omitempty"`     // the node reports the result for its new output
+	Refresh    bool            `json:"refresh,omitempty"`     // only the output is new, not the status
 
 	// OthersRespond means that at least a third of the service's checked instances have responded since the first
 	// timeout. So the network works, and the limit for timeouts does not apply.
@@ -44,32 +46,31 @@ type Result struct {
 func (c *Checker) evaluate(ctx context.Context, r Run) {
 	c.outcomes[r.Result.Outcome].Add(1)
 	result := Result{
-		Service: r.Instance.Service, ID: r.Instance.ID, Incarnation: r.Instance.Incarnation, Check: r.Check.Name,
-		Status: r.Status, Output: r.Result.Output, PassingFor: r.PassingFor, SeenBy: []string{c.config.Name},
+		Service:      r.Instance.Service,
+		ID:           r.Instance.ID,
+		Incarnation:  r.Instance.Incarnation,
+		Check:        r.Check.Name,
+		Status:       r.Status,
+		Output:       r.Result.Output,
+		PassingFor:   r.PassingFor,
+		SeenBy:       []string{c.config.Name},
 		firstTimeout: r.firstTimeout,
 	}
 	responded := r.Result.Outcome != probe.Timeout
 	if r.Result.Outcome.Ran() {
 		defer func() { c.recordResponse(&r, responded) }()
 	}
+
 	switch r.Result.Outcome {
 	case probe.Error, probe.Forbidden:
-		// The output explains the unknown status. An instance may have failed the check before its address was
-		// forbidden, for example because a new node of the registry has the address. A check that may no longer read
-		// the body must not stay healthy.
-		outdated := r.Check.Status == registry.Unhealthy || (r.Check.Status != registry.Unknown && r.Check.ExpectBody != "")
-		if (r.Check.Status == registry.Unknown && r.Check.Output == "") || (outdated && r.Result.Outcome == probe.Forbidden) {
-			result.Status = registry.Unknown
-			c.report(result)
-		} else if r.Check.Status == registry.Unknown {
-			c.refresh(&r, result)
-		}
+		c.reportNotRun(&r, result)
 		return
 	case probe.Refused, probe.Timeout:
 		if r.Status != registry.Unhealthy {
 			return
 		}
-		// If this node is isolated, only other nodes can notice that an unhealthy instance has recovered.
+		// An instance that is unhealthy already needs no confirmation, unless this node is isolated. Then only other
+		// nodes can notice that the instance has recovered.
 		if r.Check.Status == registry.Unhealthy && !c.Isolated() {
 			c.refresh(&r, result)
 			return
@@ -85,14 +86,37 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 	default:
 		c.setUnreachable(r.Instance.Address, 0)
 	}
-	switch outcome := r.Result.Outcome; {
+
+	switch {
 	case result.Status != r.Check.Status || r.Check.Preserved:
-		result.Refresh = r.RefreshDue && r.Check.Preserved && result.TimedOut
+		stillPreserved := r.Check.Preserved && result.TimedOut
+		result.Refresh = r.RefreshDue && stillPreserved
 		c.report(result)
-	case outcome == probe.Passed && r.Status != registry.Healthy, outcome == probe.Warning && r.Status != registry.Warning:
+	case r.Result.Outcome == probe.Passed && r.Status != registry.Healthy,
+		r.Result.Outcome == probe.Warning && r.Status != registry.Warning:
 		// The threshold is not reached yet, so this output would contradict the status.
 	default:
 		c.refresh(&r, result)
+	}
+}
+
+// reportNotRun handles a check that could not run. If the status is unknown, the output tells users why. Any other
+// status stays, unless the address is forbidden and the status would mislead.
+func (c *Checker) reportNotRun(r *Run, result Result) {
+	unknown := r.Check.Status == registry.Unknown
+	unexplained := unknown && r.Check.Output == ""
+
+	// An instance may have failed the check before its address became forbidden, for example because a new node of the
+	// registry has the address. And a check that may no longer read the body must not stay healthy.
+	comparedBody := !unknown && r.Check.ExpectBody != ""
+	misleading := r.Check.Status == registry.Unhealthy || comparedBody
+
+	switch {
+	case unexplained, r.Result.Outcome == probe.Forbidden && misleading:
+		result.Status = registry.Unknown
+		c.report(result)
+	case unknown:
+		c.refresh(r, result)
 	}
 }
 
@@ -108,7 +132,7 @@ func (c *Checker) refresh(r *Run, result Result) {
 func (c *Checker) report(r Result) {
 	c.reports.Add(1)
 	c.mu.Lock()
-	c.pending[checkKey{r.Service, r.ID, r.Check}] = r
+	c.pending[checkKey{service: r.Service, id: r.ID, check: r.Check}] = r
 	c.mu.Unlock()
 	concurrent.Notify(c.wake)
 }

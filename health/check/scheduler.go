@@ -23,8 +23,8 @@ const (
 	// timerGranularity groups the checks that start at the same time. Fewer wake-ups use less CPU.
 	timerGranularity = 100 * time.Millisecond
 
-	// newCheckInterval is the time between the first runs of new checks.
-	// A check whose regular time comes earlier does not wait for it.
+	// newCheckInterval spaces out the first runs of new checks. If the regular time of a new check comes earlier than
+	// its turn, the check runs at its regular time.
 	newCheckInterval = 10 * time.Millisecond
 
 	// maxRunning limits the checks that run at the same time. Checks that took longer than slowCheck the last time have
@@ -32,11 +32,14 @@ const (
 	maxRunning = 1024
 	slowCheck  = 500 * time.Millisecond
 
-	// runsPerConnection is after how many runs an HTTP check opens a new connection.
+	// An HTTP check opens a new connection after runsPerConnection runs; see [probe.Target.Close].
 	runsPerConnection = 15
 
 	// refreshInterval limits how often a check writes a new output to the log while its status stays the same.
 	refreshInterval = 20 * time.Second
+
+	// workerIdleTime is how long a goroutine waits for another check before it ends; see [Scheduler.work].
+	workerIdleTime = time.Second
 )
 
 // Prober checks an instance once. [probe.Prober] implements it.
@@ -55,12 +58,13 @@ type SchedulerConfig struct {
 	// when its results change. Nil means that this node checks all instances.
 	Assigned func(service, id string) bool
 
-	// Default is the check of instances that define none. Nil means that they are not checked. It must have no name.
+	// Default is the check of instances that define none. It must have no name.
+	// Nil means that such instances are not checked.
 	Default *registry.Check
 }
 
-// Instance is what checks need of a [registry.Instance].
-// The whole instance would take several times the memory that it has in the state.
+// Instance has the fields of a [registry.Instance] that checks need. A whole decoded instance would take several times
+// as much memory as its encoded form in the state.
 type Instance struct {
 	Service, ID string
 	Address     string
@@ -76,11 +80,14 @@ type Instance struct {
 // target returns what the prober needs to run a check.
 func (i *Instance) target(c *registry.Check) probe.Target {
 	t := probe.Target{Address: i.Address, Port: i.Port, Check: *c}
-	if i.Identity && cmp.Or(c.Port, i.Port) == i.Port { // Another port has no listener.
+	// The instance serves mutual TLS only at its own port, so a check of another port runs without the identity.
+	if i.Identity && cmp.Or(c.Port, i.Port) == i.Port {
 		t.Identity = i.Service
 	}
 	if c.Consul != nil {
-		t.Address, t.ServerName, t.DisableRedirects = cmp.Or(c.Consul.Address, i.Address), c.Consul.ServerName, c.Consul.DisableRedirects
+		t.Address = cmp.Or(c.Consul.Address, i.Address)
+		t.ServerName = c.Consul.ServerName
+		t.DisableRedirects = c.Consul.DisableRedirects
 	}
 	return t
 }
@@ -94,7 +101,7 @@ type Run struct {
 	// Status is the status that the check should have, after the thresholds of the check were applied.
 	Status registry.Status
 
-	// PassingFor is the time since the last failure. It is 0 if this run failed or is the first one that passed.
+	// PassingFor is the time since the last failure. It is 0 if this run failed or is the first run that passed.
 	PassingFor time.Duration
 
 	// RefreshDue is true for one run in 20 s at most. Such a run may replace the output without a change of the status.
@@ -102,7 +109,7 @@ type Run struct {
 
 	task         *task
 	ended        time.Time
-	firstTimeout time.Time // of the task, if this run turns out to be a timeout
+	firstTimeout time.Time // becomes the task's firstTimeout if no node gets a response in this run
 }
 
 // Scheduler runs the checks of all instances that are assigned to this node.
@@ -112,12 +119,12 @@ type Run struct {
 type Scheduler struct {
 	config     SchedulerConfig
 	fast, slow chan struct{} // one element for each running check
-	due        chan *task    // for goroutines that have finished another run
-	waiting    atomic.Int64  // checks that are due and wait until fewer others are running
+	due        chan *task    // passes a task to an idle goroutine; see [Scheduler.work]
+	waiting    atomic.Int64  // how many checks are due, and wait until fewer checks are running
 	limit      rateLimit
 
 	mu        sync.Mutex
-	instances map[instanceKey]*scheduledInstance // those that have checks
+	instances map[instanceKey]*scheduledInstance // only instances that have checks
 	execute   func(*task)                        // nil unless Run is running
 	running   sync.WaitGroup
 	nextNew   time.Time // when the next new check may run
@@ -133,7 +140,7 @@ type scheduledInstance struct {
 
 // task is one check of one instance. Its fields are guarded by Scheduler.mu.
 type task struct {
-	of      *scheduledInstance
+	owner   *scheduledInstance
 	target  probe.Target
 	offset  time.Duration // when the check runs within its interval
 	timer   *time.Timer   // nil until a run has to wait
@@ -142,11 +149,11 @@ type task struct {
 	slow    bool // the last run was slow
 	runs    uint64
 
-	refreshed    time.Time // of the last run with [Run.RefreshDue]
-	firstTimeout time.Time // the end of the first of the timeouts in a row; zero after a response
+	refreshed    time.Time // the time of the last run with [Run.RefreshDue]
+	firstTimeout time.Time // when the first run of the current series of timeouts ended; zero after a response
 
-	granted    []netip.AddrPort // for which the next run has waited in the rate limit
-	cancelWait func()           // nil unless the check has ever waited there
+	granted    []netip.AddrPort // the addresses for which the next run has already waited in the rate limit
+	cancelWait func()           // nil unless the check has ever waited in the rate limit
 }
 
 // NewScheduler returns a scheduler without checks.
@@ -189,7 +196,7 @@ func (s *Scheduler) Applied(changes iter.Seq[operation.Change]) {
 		if c.New != nil {
 			s.update(c.New)
 		} else {
-			s.remove(instanceKey{c.Old.Service, c.Old.ID})
+			s.remove(instanceKey{service: c.Old.Service, id: c.Old.ID})
 		}
 	}
 }
@@ -216,7 +223,7 @@ func (s *Scheduler) SetInstances(all iter.Seq[*registry.Instance]) {
 	defer s.mu.Unlock()
 	removed := maps.Clone(s.instances)
 	for i := range all {
-		delete(removed, instanceKey{i.Service, i.ID})
+		delete(removed, instanceKey{service: i.Service, id: i.ID})
 		s.update(i)
 	}
 	for k := range removed {
@@ -252,30 +259,45 @@ func (s *Scheduler) Stats() Stats {
 }
 
 func (s *Scheduler) update(i *registry.Instance) {
-	k := instanceKey{i.Service, i.ID}
+	k := instanceKey{service: i.Service, id: i.ID}
 	if s.config.Default == nil && !slices.ContainsFunc(i.Checks, registry.Check.IsProbe) {
 		s.remove(k)
 		return
 	}
-	of := s.instances[k]
-	registered := of == nil || of.instance.Incarnation != i.Incarnation
-	if of == nil {
-		of = &scheduledInstance{}
-		s.instances[k] = of
+
+	owner := s.instances[k]
+	newIncarnation := owner == nil || owner.instance.Incarnation != i.Incarnation
+	if owner == nil {
+		owner = &scheduledInstance{}
+		s.instances[k] = owner
 	}
-	if registered && of.instance.Expired {
-		of.stop() // The registry has dropped the results, because this is another process. So its checks begin again.
+	if newIncarnation && owner.instance.Expired {
+		// Another process has registered after the lease expired.
+		// The registry has dropped the old results, so the checks begin again.
+		owner.stop()
 	}
-	of.instance = Instance{i.Service, i.ID, i.Address, i.Port, i.Identity, i.Incarnation, i.Expired, i.Maintenance.Enabled, i.Reported, i.Checks}
-	if registered {
-		s.updateTasks(of)
+
+	owner.instance = Instance{
+		Service:     i.Service,
+		ID:          i.ID,
+		Address:     i.Address,
+		Port:        i.Port,
+		Identity:    i.Identity,
+		Incarnation: i.Incarnation,
+		Expired:     i.Expired,
+		Maintenance: i.Maintenance.Enabled,
+		Reported:    i.Reported,
+		Checks:      i.Checks,
+	}
+	if newIncarnation {
+		s.updateTasks(owner)
 	}
 }
 
 func (s *Scheduler) remove(k instanceKey) {
-	if of := s.instances[k]; of != nil {
+	if owner := s.instances[k]; owner != nil {
 		delete(s.instances, k)
-		of.stop()
+		owner.stop()
 	}
 }
 
@@ -287,50 +309,56 @@ func (i *scheduledInstance) stop() {
 }
 
 // updateTasks starts and stops tasks as the instance requires. Tasks whose check has not changed continue.
-func (s *Scheduler) updateTasks(of *scheduledInstance) {
-	i := &of.instance
+func (s *Scheduler) updateTasks(owner *scheduledInstance) {
+	i := &owner.instance
 	var checks []registry.Check
 	switch {
 	case s.config.Assigned != nil && !s.config.Assigned(i.Service, i.ID):
+		// Another node runs the checks.
 	case len(i.Checks) > 0:
 		checks = i.Checks
 	case s.config.Default != nil:
 		checks = []registry.Check{*s.config.Default}
 	}
-	before := of.tasks
-	of.tasks = nil
+
+	before := owner.tasks
+	owner.tasks = nil
 	for _, c := range checks {
 		if !c.IsProbe() {
 			continue
 		}
 		to := i.target(&c)
 		n := slices.IndexFunc(before, func(t *task) bool {
-			return t.target.Address == to.Address && t.target.Port == to.Port && t.target.Identity == to.Identity &&
-				t.target.Check.SameDefinition(c)
+			sameEndpoint := t.target.Address == to.Address && t.target.Port == to.Port
+			sameIdentity := t.target.Identity == to.Identity
+			return sameEndpoint && sameIdentity && t.target.Check.SameDefinition(c)
 		})
 		if n >= 0 {
-			of.tasks = append(of.tasks, before[n])
+			owner.tasks = append(owner.tasks, before[n])
 			before = slices.Delete(before, n, n+1)
 			continue
 		}
-		t := newTask(of, c)
-		of.tasks = append(of.tasks, t)
-		s.start(t, slices.ContainsFunc(before, func(t *task) bool { return t.target.Check.Name == c.Name }))
+
+		t := newTask(owner, c)
+		owner.tasks = append(owner.tasks, t)
+		changed := slices.ContainsFunc(before, func(t *task) bool { return t.target.Check.Name == c.Name })
+		s.start(t, changed)
 	}
+
 	for _, t := range before {
 		t.stop()
 	}
 }
 
-func newTask(of *scheduledInstance, c registry.Check) *task {
-	i := &of.instance
+func newTask(owner *scheduledInstance, c registry.Check) *task {
+	i := &owner.instance
 	hash := xxhash.Sum64String(i.Service + "\x00" + i.ID + "\x00" + c.Name)
 	steps := max(uint64(time.Duration(c.Interval)/timerGranularity), 1)
 	return &task{
-		of:     of,
+		owner:  owner,
 		target: i.target(&c),
 		offset: time.Duration(hash%steps) * timerGranularity,
-		runs:   hash >> 32 % runsPerConnection, // Instances that registered together do not reconnect together.
+		runs:   (hash >> 32) % runsPerConnection, // Instances that registered together do not reconnect together.
 	}
 }
 
@@ -355,8 +383,10 @@ func (s *Scheduler) start(t *task, changed bool) {
 
 // runAt schedules the next run of a task. The caller holds the lock.
 func (s *Scheduler) runAt(t *task, when time.Time) {
-	switch wait := time.Until(when); {
-	case wait <= 0: // In Go 1.26, timers that are already due can crash the race detector in tests with virtual time.
+	wait := time.Until(when)
+	switch {
+	case wait <= 0:
+		// In Go 1.26, timers that are already due can crash the race detector in tests with virtual time.
 		go s.dispatch(t)
 	case t.timer == nil:
 		t.timer = time.AfterFunc(wait, func() { s.dispatch(t) })
@@ -379,8 +409,8 @@ func (s *Scheduler) dispatch(t *task) {
 	execute(t)
 }
 
-// work runs a check, or passes it to a goroutine that has just finished another one. The stack of such a goroutine has
-// already grown, which saves a tenth of the CPU time of an HTTP check.
+// work runs a check, or passes it to a goroutine that has just finished another check. The stack of such a goroutine
+// has already grown, which saves a tenth of the CPU time of an HTTP check.
 func (s *Scheduler) work(ctx context.Context, t *task) {
 	select {
 	case s.due <- t:
@@ -391,7 +421,7 @@ func (s *Scheduler) work(ctx context.Context, t *task) {
 		s.run(ctx, t)
 		select {
 		case t = <-s.due:
-		case <-time.After(time.Second):
+		case <-time.After(workerIdleTime):
 			return
 		case <-ctx.Done():
 			return
@@ -403,10 +433,14 @@ func (s *Scheduler) work(ctx context.Context, t *task) {
 func (s *Scheduler) run(ctx context.Context, t *task) {
 	s.mu.Lock()
 	t.runs++
-	target, granted, slots := t.target, t.granted, s.fast
-	t.granted = nil
+	target := t.target
 	target.Close = t.runs%runsPerConnection == 0
-	if t.slow || granted != nil { // Thousands of delayed checks of one address may all turn out to be slow.
+	granted := t.granted
+	t.granted = nil
+	slots := s.fast
+	// A check that the rate limit has delayed counts as slow, because thousands of delayed checks of one address may
+	// all turn out to be slow.
+	if t.slow || granted != nil {
 		slots = s.slow
 	}
 	s.mu.Unlock()
@@ -431,11 +465,13 @@ func (s *Scheduler) run(ctx context.Context, t *task) {
 	if r, ok := s.record(t, start, result); ok {
 		s.config.Report(ctx, r)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !t.removed && s.execute != nil {
-		// A run that was late by less than half an interval does not delay the next one.
-		s.runAt(t, t.next(start.Add(time.Duration(t.target.Check.Interval)/2)))
+		// A run that was late by less than half an interval does not delay the next run.
+		halfInterval := time.Duration(t.target.Check.Interval) / 2
+		s.runAt(t, t.next(start.Add(halfInterval)))
 	}
 }
 
@@ -447,7 +483,7 @@ func (s *Scheduler) delay(t *task, busy netip.AddrPort, granted []netip.AddrPort
 		return
 	}
 	t.granted = append(slices.Clip(granted), busy)
-	t.cancelWait = s.limit.wait(busy, t.of.instance.Service, func() { s.dispatch(t) })
+	t.cancelWait = s.limit.wait(busy, t.owner.instance.Service, func() { s.dispatch(t) })
 }
 
 // record counts a result. It returns false if the task was removed in the meantime.
@@ -457,14 +493,26 @@ func (s *Scheduler) record(t *task, start time.Time, result probe.Result) (Run, 
 	if t.removed {
 		return Run{}, false
 	}
+
 	now := time.Now()
 	t.slow = now.Sub(start) > slowCheck
 	t.results.add(result.Outcome, now)
-	r := Run{Instance: t.of.instance, Check: t.shown(), Result: result, task: t, ended: now, firstTimeout: cmp.Or(t.firstTimeout, now)}
+	r := Run{
+		Instance:     t.owner.instance,
+		Check:        t.shown(),
+		Result:       result,
+		task:         t,
+		ended:        now,
+		firstTimeout: cmp.Or(t.firstTimeout, now),
+	}
 	r.Status = t.results.status(&r.Check)
-	steady := now.Sub(t.results.goodSince) >= refreshInterval // A flapping check keeps the output that explains its damping.
-	if steady && result.Output != r.Check.Output && now.Sub(t.refreshed) >= refreshInterval {
-		r.RefreshDue, t.refreshed = true, now
+
+	// A flapping check is not steady, so it keeps the output that explains its damping.
+	steady := now.Sub(t.results.goodSince) >= refreshInterval
+	mayRefresh := steady && now.Sub(t.refreshed) >= refreshInterval
+	if mayRefresh && result.Output != r.Check.Output {
+		r.RefreshDue = true
+		t.refreshed = now
 	}
 	if t.results.good > 0 {
 		r.PassingFor = now.Sub(t.results.goodSince)
@@ -495,10 +543,13 @@ func (t *task) next(from time.Time) time.Time {
 // shown returns the check as the registry shows it.
 // The default check has the status that was reported for the instance.
 func (t *task) shown() registry.Check {
-	i, c := &t.of.instance, t.target.Check
+	i := &t.owner.instance
+	c := t.target.Check
+	sameName := func(other registry.Check) bool { return other.Name == c.Name }
 	if c.Name == "" {
-		c.Status, c.Output = i.Reported.Status, i.Reported.Output
-	} else if n := slices.IndexFunc(i.Checks, func(other registry.Check) bool { return other.Name == c.Name }); n >= 0 {
+		c.Status = i.Reported.Status
+		c.Output = i.Reported.Output
+	} else if n := slices.IndexFunc(i.Checks, sameName); n >= 0 {
 		c = i.Checks[n]
 	}
 	c.Status = cmp.Or(c.Status, registry.Unknown)

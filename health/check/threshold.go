@@ -25,9 +25,11 @@ func (c *thresholdCounter) add(o probe.Outcome, now time.Time) {
 	next := thresholdCounter{goodSince: c.goodSince}
 	switch o {
 	case probe.Passed:
-		next.good, next.passed = c.good+1, c.passed+1
+		next.good = c.good + 1
+		next.passed = c.passed + 1
 	case probe.Warning:
-		next.good, next.warnings = c.good+1, c.warnings+1
+		next.good = c.good + 1
+		next.warnings = c.warnings + 1
 	default:
 		next.failures = c.failures + 1
 	}
@@ -44,6 +46,7 @@ func (c *thresholdCounter) status(check *registry.Check) registry.Status {
 	case c.warnings > 0:
 		next = registry.Warning
 	}
+
 	var enough bool
 	switch check.Status {
 	case registry.Healthy:

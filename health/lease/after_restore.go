@@ -9,6 +9,7 @@ func (l *Lessor) followRestore(now time.Duration) {
 		for _, lease := range l.leases {
 			switch {
 			case lease.instance.expired:
+				// An expired lease gets no new TTL.
 			case lease.term == l.term:
 				lease.start = now // Keep the forwarding node, for rule 4.
 			default:

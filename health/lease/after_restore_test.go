@@ -20,5 +20,5 @@ func TestLeaderChangeAtTheEndOfARestore(t *testing.T) {
 	transfer(f.newLessor(), 2)
 	f.sleep(2 * time.Second) // The minute does not count as the age of the lease.
 	transfer(first, 3)
-	f.wantDue(time.Second) // Nor does it get a full TTL twice.
+	f.wantDue(time.Second) // The lease does not get a full TTL twice.
 }

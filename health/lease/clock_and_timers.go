@@ -52,7 +52,8 @@ func newWheel() *wheel {
 	w := &wheel{}
 	for n := range w.slots {
 		head := &w.slots[n]
-		head.prev, head.next = head, head
+		head.prev = head
+		head.next = head
 	}
 	return w
 }
@@ -65,17 +66,24 @@ func (w *wheel) schedule(lease *record, deadline time.Duration) {
 	if deadline == never {
 		return
 	}
+
 	tick := int64((deadline + Tick - 1) / Tick)
 	tick = min(max(tick, w.tick), w.tick+wheelSize-1)
+
 	head := &w.slots[tick%wheelSize]
-	t.lease, t.prev, t.next = lease, head.prev, head
-	t.prev.next, t.next.prev = t, t
+	t.lease = lease
+	t.prev = head.prev
+	t.next = head
+	t.prev.next = t
+	t.next.prev = t
 }
 
 func (t *timer) stop() {
 	if t.next != nil {
-		t.prev.next, t.next.prev = t.next, t.prev
-		t.prev, t.next = nil, nil
+		t.prev.next = t.next
+		t.next.prev = t.prev
+		t.prev = nil
+		t.next = nil
 	}
 }
 

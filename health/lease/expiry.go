@@ -26,13 +26,17 @@ func (l *Lessor) due(limit int) (term uint64, ops []operation.Operation) {
 	if !l.leading {
 		return 0, nil
 	}
-	term, now := l.term, l.now()
-	if l.followRestore(now); l.suspended {
+
+	term = l.term
+	now := l.now()
+	l.followRestore(now)
+	if l.suspended {
 		return term, nil
 	}
 	if l.reconnecting() {
 		l.firstTTLStart = now
 	}
+
 	for checks := 1; len(ops) < limit; checks++ {
 		lease := l.wheel.fire(now)
 		if lease == nil {
@@ -99,10 +103,11 @@ func (l *Lessor) evidence(lease *record) string {
 	}
 }
 
-// proposalDone reports the result of operations that [Lessor.due] or [Heartbeat.revival] returned in a term. Rejected
-// means that they were not applied and never will be, so their leases can be renewed again. Otherwise they were applied
-// or their outcome is unknown. If it is unknown, the leases stay pending and become due again, until an operation on
-// them is applied (rule 1).
+// proposalDone reports the result of operations that [Lessor.due] or [Heartbeat.revival] returned in a term.
+//
+// If rejected is true, the operations were not applied and never will be, so their leases can be renewed again.
+// Otherwise the operations were applied, or their outcome is unknown. After an unknown outcome, a lease stays pending
+// and becomes due again, until an operation on it is applied (rule 1).
 func (l *Lessor) proposalDone(term uint64, ops []operation.Operation, rejected bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,13 +117,21 @@ func (l *Lessor) proposalDone(term uint64, ops []operation.Operation, rejected b
 	for _, op := range ops {
 		name := op.(interface{ Lease() operation.LeaseName }).Lease()
 		lease := l.leases[keyOf(name.Service, name.ID, name.Check)]
-		_, expiry := op.(operation.ExpireLease)
-		if lease == nil || !lease.proposed || lease.name() != name || expiry == lease.instance.expired {
+		if lease == nil || lease.name() != name {
 			continue // The operation was applied, or the instance has registered again.
 		}
+		// An expiry applies only to a running lease. A revival and a deregistration apply only to an expired lease.
+		_, expiry := op.(operation.ExpireLease)
+		obsolete := expiry == lease.instance.expired
+		if obsolete || !lease.proposed {
+			continue
+		}
+
 		lease.proposed = false
-		_, revival := op.(operation.ReviveLease)
-		lease.uncertain = lease.uncertain || (!rejected && !revival) // A revival does no harm if it is committed later.
+		// A revival does no harm if it is committed later, so it does not keep the lease pending.
+		if _, revival := op.(operation.ReviveLease); !rejected && !revival {
+			lease.uncertain = true
+		}
 		l.wheel.schedule(lease, l.deadline(lease))
 	}
 }

@@ -10,17 +10,20 @@ import (
 
 const (
 	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not respond for
-	// pingTimeout is unreachable. Together they are shorter than the shortest TTL. The table of peers takes too long to
-	// notice.
+	// pingTimeout is unreachable. Together they are shorter than the shortest TTL. The leader does not rely on the
+	// table of peers, because that table takes too long to notice a failed node.
 	pingInterval = 250 * time.Millisecond
 	pingTimeout  = 500 * time.Millisecond
 
 	// pingRetryInterval is the pause before a failed ping is retried within pingTimeout.
 	pingRetryInterval = 50 * time.Millisecond
+
+	// pausedPing is a duration that a ping reaches only if this process was paused.
+	pausedPing = 2 * pingTimeout
 )
 
-// nodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat it forwarded get a
-// full TTL from now before they expire (rule 4), even if the node responds again.
+// nodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat that node forwarded
+// get a full TTL from now before they expire (rule 4), even if the node responds again.
 func (l *Lessor) nodeUnreachable(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -30,12 +33,16 @@ func (l *Lessor) nodeUnreachable(node string) {
 }
 
 // useGracePeriod restarts a lease at the time when the node that forwarded its last heartbeat became unreachable. It
-// returns false if that has not happened since the heartbeat. Each heartbeat earns one grace period at most, so a node
-// with an unstable connection does not keep a dead instance alive.
+// returns false if the node has not become unreachable since the heartbeat. Each heartbeat earns one grace period at
+// most, so a node with an unstable connection does not keep a dead instance alive.
 func (l *Lessor) useGracePeriod(lease *record) bool {
-	if lease.term != l.term || lease.instance.expired || lease.uncertain { // An uncertain expiry may be committed already.
+	if lease.term != l.term || lease.instance.expired {
 		return false
 	}
+	if lease.uncertain {
+		return false // An expiry with an unknown outcome may be committed already.
+	}
+
 	since, unreachable := l.unreachable[lease.via]
 	if !unreachable || since <= lease.start {
 		return false
@@ -67,7 +74,7 @@ func (m *Manager) newForwarders() (nodes []string) {
 }
 
 // watchForwarder pings a node until it is unreachable or ctx ends. The clients of an unreachable node need time to find
-// another one, so the lessor must know.
+// another node, so the lessor is told to give their leases a grace period.
 func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	responded := false
 	for m.ping(ctx, node) {
@@ -79,11 +86,15 @@ func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	m.mu.Lock()
 	delete(m.forwarders, node)
 	m.mu.Unlock()
 	m.lessor.nodeUnreachable(node)
-	if responded { // A node that never responds may still send heartbeats through another node. Do not log each time.
+
+	// A node that never responds may still send heartbeats through another node, and is then watched again after each
+	// batch. Do not log each time.
+	if responded {
 		m.logger.Info("a node that forwards heartbeats is unreachable; its leases get a grace period", "raft_id", node)
 	}
 }
@@ -94,16 +105,19 @@ func (m *Manager) ping(ctx context.Context, node string) bool {
 		start := time.Now()
 		tryCtx, cancel := context.WithTimeout(ctx, pingTimeout)
 		_, err := callPing.Call(tryCtx, m.cluster, node, rpc.None{})
-		for err != nil && concurrent.Sleep(tryCtx, pingRetryInterval) { // A lost connection does not mean that the node is unreachable.
+		// Try again after an error, because a lost connection does not mean that the node is unreachable.
+		for err != nil && concurrent.Sleep(tryCtx, pingRetryInterval) {
 			_, err = callPing.Call(tryCtx, m.cluster, node, rpc.None{})
 		}
 		cancel()
 		if err == nil {
 			return true
 		}
-		if ctx.Err() != nil || time.Since(start) < 2*pingTimeout {
+
+		// If the ping took much longer than its timeout, this process was paused. Then the failure does not count.
+		paused := time.Since(start) >= pausedPing
+		if ctx.Err() != nil || !paused {
 			return false
 		}
-		// This process was paused, so the timeout does not count.
 	}
 }

@@ -19,27 +19,28 @@ import (
 )
 
 const (
-	// batchDelay is how long a heartbeat waits for others.
-	// So the leader gets at most 40 requests per second from a node.
+	// batchDelay is how long a heartbeat waits for more heartbeats to join its batch. So the leader gets at most 40
+	// requests per second from a node, unless the batches are full.
 	batchDelay = 25 * time.Millisecond
 
 	// batchSize is the number of heartbeats that are sent without waiting for more. A batch can have almost twice as
 	// many, which is 3.5 MiB with the longest names. A request between nodes may have 4 MiB.
 	batchSize = 4096
 
-	// A heartbeat counts once more for each checkBytesPerHeartbeat in the name of its check.
-	// JSON can make a name six times as long.
+	// Towards batchSize, a heartbeat counts once more for each checkBytesPerHeartbeat bytes in the name of its check.
+	// The escapes of JSON can make a name six times as long.
 	checkBytesPerHeartbeat = 64
 
-	// maxRequests limits the requests to the leader at the same time.
-	// While it does not respond, heartbeats wait on this node.
+	// maxRequests limits the concurrent requests to the leader.
+	// While the leader does not respond, further heartbeats wait on this node.
 	maxRequests = 8
 
 	// forwardTimeout limits how long a heartbeat may take. It is shorter than the timeout of clients: they close the
 	// connection when they give up, and thousands of new connections in a burst can cost the nodes their leader again.
 	forwardTimeout = 2 * time.Second
 
-	// requestTimeout is a bit shorter, because the error of the request explains to the client why there is no leader.
+	// requestTimeout limits a request to the leader. It is a bit shorter than forwardTimeout, so that the client gets
+	// the error of the request, which explains why there is no leader.
 	requestTimeout = forwardTimeout - 4*batchDelay
 
 	// An undecided heartbeat is sent again after minRetryDelay. The delay doubles each time, up to maxRetryDelay.
@@ -52,14 +53,17 @@ var (
 	errTimeout  = fmt.Errorf("%w that acknowledged all heartbeats within %s", fault.ErrNoLeader, forwardTimeout)
 )
 
-// Cluster is what this package needs of [node.Log] and [node.Peers], which describe the methods.
+// Cluster has the methods of [node.Log] and [node.Peers] that this package needs. They are documented there.
 type Cluster interface {
 	RaftID() string
 	Voters() []string
 	ReadyTerm() uint64
 	Elected() <-chan struct{}
 	Term() uint64
-	ReadIndex(ctx context.Context) (uint64, error) // A quorum must confirm the leader in a round that starts after the call.
+
+	// ReadIndex must let a quorum confirm the leader, in a round that starts after the call.
+	ReadIndex(ctx context.Context) (uint64, error)
+
 	CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error)
 	rpc.Caller
 }
@@ -85,7 +89,12 @@ type submission struct {
 
 // NewForwarder returns the forwarder of a node. The node's name appears in the causes of revived leases.
 func NewForwarder(cluster Cluster, node string) *Forwarder {
-	return &Forwarder{cluster: cluster, node: node, submitted: make(chan *submission), stopped: make(chan struct{})}
+	return &Forwarder{
+		cluster:   cluster,
+		node:      node,
+		submitted: make(chan *submission),
+		stopped:   make(chan struct{}),
+	}
 }
 
 // Received returns the number of heartbeats that clients have sent to this node.
@@ -106,7 +115,7 @@ func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.H
 	if err := f.send(ctx, all); err != nil {
 		return api.HeartbeatResponse{}, err
 	}
-	return renewal(heartbeats, all), nil
+	return heartbeatResponse(heartbeats, all), nil
 }
 
 // SendReport is like [Forwarder.Send] for a report about a TTL check. It returns true if the check already has this
@@ -119,7 +128,8 @@ func (f *Forwarder) SendReport(ctx context.Context, r operation.ReportHealth) (u
 	return err == nil && all[0].result == renewed, err
 }
 
-// send sets the results of heartbeats. Do not read them after an error.
+// send sends heartbeats until the leader has decided each, and sets their results.
+// Do not read the results after an error.
 func (f *Forwarder) send(ctx context.Context, all []sentHeartbeat) error {
 	f.received.Add(uint64(len(all)))
 	ctx, cancel := context.WithTimeoutCause(ctx, forwardTimeout, errTimeout)
@@ -169,10 +179,11 @@ func (f *Forwarder) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer close(f.stopped)
-	free := make(chan struct{}, maxRequests)
+
+	slots := make(chan struct{}, maxRequests) // one element for each running request
 	for {
 		select {
-		case free <- struct{}{}:
+		case slots <- struct{}{}:
 		case <-ctx.Done():
 			return
 		}
@@ -186,7 +197,7 @@ func (f *Forwarder) Run(ctx context.Context) {
 				s.err = err
 				close(s.done)
 			}
-			<-free
+			<-slots
 		})
 	}
 }
@@ -222,6 +233,7 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 			r.Heartbeats = append(r.Heartbeats, *h)
 		}
 	}
+
 	callCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	results, err := callRenew.Send(callCtx, f.cluster.CallLeaderIdempotent, r)
@@ -239,8 +251,9 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 	return nil
 }
 
-// renewal returns the results with the names as the client has spelled them, so that it recognizes its instances.
-func renewal(heartbeats []api.Heartbeat, sent []sentHeartbeat) api.HeartbeatResponse {
+// heartbeatResponse returns the results for the client.
+// It spells the names as the client did, so that the client recognizes its instances.
+func heartbeatResponse(heartbeats []api.Heartbeat, sent []sentHeartbeat) api.HeartbeatResponse {
 	r := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
 	for n, h := range heartbeats {
 		name := api.InstanceName{Service: h.Service, ID: h.ID}

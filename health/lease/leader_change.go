@@ -10,13 +10,14 @@ import (
 )
 
 const (
-	// transferTimeout limits how long the previous leader may take.
-	// The leases whose ages are missing then run for a full TTL.
+	// transferTimeout limits how long the previous leader may take to transfer the ages of its leases. Leases whose
+	// ages have not arrived by then run for a full TTL.
 	transferTimeout = 5 * time.Second
 
 	// agesPerLock is the number of ages that are passed to the lessor in one batch. Heartbeats wait meanwhile.
 	agesPerLock = 1024
 
+	// agesPerCall is the largest number of ages in one response to [callTransfer].
 	agesPerCall = 16 * agesPerLock
 )
 
@@ -28,14 +29,22 @@ const (
 func (l *Lessor) promote(term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if term < l.term || (term == l.term && (l.leading || l.transferred)) {
+	if term < l.term {
 		return
 	}
+	resumable := !l.leading && !l.transferred
+	if term == l.term && !resumable {
+		return
+	}
+
 	if term > l.term {
 		clear(l.unreachable)
-		l.suspended = false // Another leader may have seen the end long ago.
+		// Another leader may have seen the restore settle long ago. The leases must not get a full TTL for that again.
+		l.suspended = false
 	}
-	l.leading, l.transferred, l.term = true, false, term
+	l.leading = true
+	l.transferred = false
+	l.term = term
 	l.firstTTLStart = l.clock.advance()
 	l.promotedAt = l.clock.last
 }
@@ -65,7 +74,8 @@ func (l *Lessor) periodStart(lease *record) time.Duration {
 		// The wait for deregistration can take days, so it continues when the leader changes. But at least one TTL must
 		// be left: there may have been no leader to receive a heartbeat.
 		waited := l.promotedAt - lease.expiredAt
-		return l.firstTTLStart - min(waited, max(0, lease.period()-time.Duration(lease.instance.ttl)))
+		maxCredit := max(0, lease.period()-time.Duration(lease.instance.ttl))
+		return l.firstTTLStart - min(waited, maxCredit)
 	}
 }
 
@@ -87,11 +97,13 @@ func (l *Lessor) transfer(term uint64) []leaseAge {
 	if l.term == 0 || term != l.term+1 { // rule 5
 		return nil
 	}
+
 	l.demoteLocked()
 	l.transferred = true
 	if l.suspended {
 		return nil // The leases have not begun to age, and the next leader may find the restore settled already.
 	}
+
 	ages := make([]leaseAge, 0, len(l.leases))
 	for _, lease := range l.leases {
 		if lease.instance.expired {
@@ -110,8 +122,8 @@ func (l *Lessor) transfer(term uint64) []leaseAge {
 // instance does not get another full TTL. It skips leases that this leader has already renewed, and ignores terms other
 // than its own.
 //
-// The ages count from this call, so make it soon. They can't count from the promotion, because the previous leader may
-// have measured them later than that.
+// The ages are taken to be current at this call, so call it soon after they arrive. They can't be taken as the ages at
+// the promotion, because the previous leader may have measured them later. The leases would then expire early.
 func (l *Lessor) takeOver(term uint64, ages []leaseAge) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -121,7 +133,10 @@ func (l *Lessor) takeOver(term uint64, ages []leaseAge) {
 	now := l.now()
 	for _, age := range ages {
 		lease := l.leases[keyOf(age.Lease.Service, age.Lease.ID, age.Lease.Check)]
-		if lease == nil || lease.term == l.term || lease.instance.expired || lease.name() != age.Lease {
+		if lease == nil || lease.name() != age.Lease {
+			continue
+		}
+		if lease.term == l.term || lease.instance.expired {
 			continue
 		}
 		lease.restart(l.term, min(now-age.Age, l.firstTTLStart), age.Via)
@@ -139,7 +154,8 @@ func (m *Manager) takeOver(ctx context.Context, term uint64) {
 			return
 		}
 		count, err := m.takeOverFrom(ctx, voter, term)
-		if count > 0 || (err != nil && ctx.Err() == nil) {
+		failed := err != nil && ctx.Err() == nil
+		if count > 0 || failed {
 			m.logger.Debug("asked a voter for the ages of its leases", "raft_id", voter, "leases", count, "error", err)
 		}
 	})
@@ -159,7 +175,8 @@ func (m *Manager) takeOverFrom(ctx context.Context, voter string, term uint64) (
 		for some := range slices.Chunk(ages, agesPerLock) {
 			m.lessor.takeOver(term, some)
 		}
-		if count += len(ages); len(ages) < agesPerCall {
+		count += len(ages)
+		if len(ages) < agesPerCall {
 			return count, nil
 		}
 	}
@@ -176,16 +193,21 @@ type transferredAges struct {
 	ages []leaseAge
 }
 
-// handleTransfer responds with the ages of this node's leases, if it led in the term before the requested one. It
-// measures them at the first request. An age that is too low only lets a lease run longer.
+// handleTransfer responds with the ages of this node's leases, if it led in the term before the requested term. It
+// measures the ages at the first request, so they are a little too low in later responses. That only lets a lease run
+// longer.
 func (m *Manager) handleTransfer(_ context.Context, r transferRequest) ([]leaseAge, error) {
 	if r.Offset == 0 {
-		measured := &transferredAges{r.Term, m.lessor.transfer(r.Term)}
+		measured := &transferredAges{term: r.Term, ages: m.lessor.transfer(r.Term)}
 		m.transfer.Store(measured)
 		time.AfterFunc(transferTimeout, func() { m.transfer.CompareAndSwap(measured, nil) })
 	}
+
 	t := m.transfer.Load()
-	if t == nil || t.term != r.Term || r.Offset > uint(len(t.ages)) {
+	if t == nil || t.term != r.Term {
+		return nil, nil
+	}
+	if r.Offset > uint(len(t.ages)) {
 		return nil, nil
 	}
 	rest := t.ages[r.Offset:]

@@ -29,9 +29,12 @@ const (
 	// without a pause, and not notice the end of its term.
 	maxDueBatches = 16
 
-	// maxProposals limits the proposals at the same time. They fill the entries of the Raft log, but leave the leader
-	// enough time for its other work if all leases expire at the same time.
+	// maxProposals limits the concurrent proposals. This many are enough to fill the entries of the Raft log, but leave
+	// the leader time for its other work if all leases expire at once.
 	maxProposals = 4
+
+	// maxWaitingRevivals limits the batches of revivals that wait for the goroutine of [Manager.Run].
+	maxWaitingRevivals = 64
 
 	// proposalTimeout limits how long a proposal waits for its commit. Then its leases become due again.
 	proposalTimeout = 5 * time.Second
@@ -50,13 +53,13 @@ type Manager struct {
 	state   func() *catalog.State
 	logger  *slog.Logger
 
-	proposals chan struct{} // a slot for each that is running
+	proposals chan struct{} // one element for each running proposal
 	revivals  chan revivals // to be proposed by the goroutine of Run
 
 	mu         sync.Mutex
-	forwarders map[string]bool // nodes that have forwarded heartbeats, by Raft ID; true if they are pinged
+	forwarders map[string]bool // nodes that have forwarded heartbeats, by Raft ID; true once a node is being pinged
 
-	transfer atomic.Pointer[transferredAges] // nil unless the next leader is reading them
+	transfer atomic.Pointer[transferredAges] // nil unless the next leader is reading the ages
 
 	expired, revived, deregistered atomic.Uint64
 }
@@ -71,8 +74,14 @@ func NewManager(
 	cluster Cluster, lessor *Lessor, propose Propose, state func() *catalog.State, logger *slog.Logger,
 ) *Manager {
 	return &Manager{
-		cluster: cluster, lessor: lessor, propose: propose, state: state, logger: logger,
-		proposals: make(chan struct{}, maxProposals), revivals: make(chan revivals, 64), forwarders: map[string]bool{},
+		cluster:    cluster,
+		lessor:     lessor,
+		propose:    propose,
+		state:      state,
+		logger:     logger,
+		proposals:  make(chan struct{}, maxProposals),
+		revivals:   make(chan revivals, maxWaitingRevivals),
+		forwarders: map[string]bool{},
 	}
 }
 
@@ -120,6 +129,7 @@ func (m *Manager) lead(ctx context.Context, term uint64) {
 	m.mu.Unlock()
 	m.lessor.promote(term)
 	running.Go(func() { m.takeOver(ctx, term) })
+
 	ticker := time.NewTicker(Tick)
 	defer ticker.Stop()
 	for m.cluster.ReadyTerm() == term {
@@ -147,8 +157,10 @@ func (m *Manager) lead(ctx context.Context, term uint64) {
 
 // commit proposes operations of the lessor and reports the result to it.
 func (m *Manager) commit(ctx context.Context, term uint64, ops []operation.Operation) {
-	results, err := m.commitWithin(ctx, term, ops)
-	m.lessor.proposalDone(term, ops, err != nil && !fault.IsUnknown(err))
+	results, err := m.proposeWithinLimits(ctx, term, ops)
+	rejected := err != nil && !fault.IsUnknown(err)
+	m.lessor.proposalDone(term, ops, rejected)
+
 	for n, result := range results {
 		if !result.Changed {
 			continue
@@ -164,7 +176,10 @@ func (m *Manager) commit(ctx context.Context, term uint64, ops []operation.Opera
 	}
 }
 
-func (m *Manager) commitWithin(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error) {
+// proposeWithinLimits proposes operations within the limits [maxProposals] and [proposalTimeout].
+func (m *Manager) proposeWithinLimits(
+	ctx context.Context, term uint64, ops []operation.Operation,
+) ([]operation.Result, error) {
 	select {
 	case m.proposals <- struct{}{}:
 		defer func() { <-m.proposals }()

@@ -40,7 +40,7 @@ type Heartbeat struct {
 	Service, ID    string
 	RegistrationID string // of the sending process; may be empty
 	Digest         string // of the document that the process has registered; may be empty
-	Check          string // the name of a TTL check, or empty; with a check, Digest is that of its result
+	Check          string // the name of a TTL check, or empty; with a check, Digest covers its status and output
 
 	Outcome heartbeatOutcome
 	Lease   operation.LeaseName // set if the lease has expired
@@ -90,7 +90,7 @@ func (l *Lessor) renew(via string, heartbeats []Heartbeat) (term uint64) {
 // renewRequest is the request of [callRenew]. The response has a [result] for each heartbeat.
 type renewRequest struct {
 	Via        string          `json:"via"`  // Raft ID of the node that forwards the heartbeats
-	Node       string          `json:"node"` // its name
+	Node       string          `json:"node"` // the name of that node
 	Heartbeats []sentHeartbeat `json:"heartbeats"`
 }
 
@@ -116,24 +116,37 @@ const (
 // handleRenew renews leases with heartbeats that a node forwarded. The error is [fault.ErrNotLeader]
 // unless this node was the leader all the time.
 func (m *Manager) handleRenew(ctx context.Context, r renewRequest) ([]result, error) {
-	if max(len(r.Via), len(r.Node)) > registry.MaxNameBytes { // The leader keeps the ID for its term, and the history keeps the name.
+	// The lengths are limited because the leader keeps the ID for its whole term, and the history keeps the name.
+	if max(len(r.Via), len(r.Node)) > registry.MaxNameBytes {
 		return nil, fmt.Errorf("%w: the name or the Raft ID of the forwarding node is too long", registry.ErrInvalid)
 	}
+
 	heartbeats := make([]Heartbeat, len(r.Heartbeats))
 	for n, h := range r.Heartbeats {
-		heartbeats[n] = Heartbeat{Service: h.Service, ID: h.ID, RegistrationID: h.RegistrationID, Digest: h.Digest, Check: h.Check}
+		heartbeats[n] = Heartbeat{
+			Service:        h.Service,
+			ID:             h.ID,
+			RegistrationID: h.RegistrationID,
+			Digest:         h.Digest,
+			Check:          h.Check,
+		}
 	}
 	term := m.lessor.renew(r.Via, heartbeats)
 	if term == 0 {
 		return nil, fault.ErrNotLeader
 	}
-	m.addForwarder(r.Via) // After the renewal: the node may have been removed as unreachable just before.
+	// Add the node after the renewal. If it were added before, it could be removed as unreachable in between, and
+	// nobody would ping it for the renewed leases.
+	m.addForwarder(r.Via)
 	m.revive(term, r.Node, heartbeats)
 
 	state := m.state() // The state must be newer than the renewal and older than the confirmation.
-	if _, err := m.cluster.ReadIndex(ctx); err != nil || m.cluster.Term() != term || m.cluster.ReadyTerm() != term {
+	_, err := m.cluster.ReadIndex(ctx)
+	confirmed := err == nil && m.cluster.Term() == term
+	if !confirmed || m.cluster.ReadyTerm() != term {
 		return nil, fault.ErrNotLeader // Another leader may have expired the leases before they were renewed here.
 	}
+
 	results := make([]result, len(heartbeats))
 	for n, h := range heartbeats {
 		results[n] = resultOf(state, h)
@@ -151,8 +164,8 @@ func (m *Manager) revive(term uint64, node string, heartbeats []Heartbeat) {
 	}
 	for some := range slices.Chunk(ops, maxOperations) {
 		select {
-		case m.revivals <- revivals{term, some}:
-		default: // Too many wait already. The next heartbeats try again.
+		case m.revivals <- revivals{term: term, ops: some}:
+		default: // Too many revivals wait already. The next heartbeats try again.
 			m.lessor.proposalDone(term, some, true)
 		}
 	}
@@ -166,6 +179,7 @@ func resultOf(state *catalog.State, h Heartbeat) result {
 	if outcome == outcomeRenewed && h.Digest == "" {
 		return renewed
 	}
+
 	i, err := state.Instance(h.Service, h.ID)
 	switch {
 	case err != nil && outcome == outcomeRenewed:

@@ -1,6 +1,7 @@
 package probe
 
 import (
+	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
@@ -14,10 +15,11 @@ import (
 //  2. networks in Deny;
 //  3. unless Allow contains them: link-local addresses, the metadata services of clouds, and loopback.
 //
-// All others are allowed, including private networks. If an IPv6 address embeds an IPv4 address, as those of NAT64 and
-// tunnels do, both must be allowed.
+// All other addresses are allowed, including private networks. If an IPv6 address embeds an IPv4 address, as those of
+// NAT64 and tunnels do, both must be allowed.
 //
-// A check with expect_body may only use the networks in Allow. Many such checks can read a body byte by byte.
+// A check with expect_body may only use the networks in Allow.
+// Otherwise a client could register many such checks to guess a body byte by byte.
 type Guard struct {
 	// Loopback allows loopback addresses. Set it if the node itself can be reached only from its own machine.
 	Loopback bool
@@ -92,12 +94,19 @@ func (g *Guard) isOwn(a netip.Addr, port uint16) bool {
 		return false
 	}
 	return slices.ContainsFunc(g.Own(), func(own netip.AddrPort) bool {
+		if own.Port() != port {
+			return false
+		}
 		address := own.Addr().WithZone("").Unmap()
-		return own.Port() == port && (address == a || (address.IsUnspecified() && isLocal(a)))
+		if address == a {
+			return true
+		}
+		return address.IsUnspecified() && isLocal(a)
 	})
 }
 
-// isLocal reports whether an address belongs to this machine. If its addresses can't be listed, any may be.
+// isLocal reports whether an address belongs to this machine. If the machine's addresses can't be listed, it returns
+// true, which is the safe answer.
 func isLocal(a netip.Addr) bool {
 	if a.IsLoopback() || a.IsUnspecified() {
 		return true
@@ -116,7 +125,7 @@ var (
 	thisNetwork = netip.MustParsePrefix("0.0.0.0/8")
 	broadcast   = netip.MustParseAddr("255.255.255.255")
 
-	// metadataServices lists those that are not link-local.
+	// metadataServices lists the metadata services of clouds whose addresses are not link-local.
 	metadataServices = map[netip.Addr]bool{
 		netip.MustParseAddr("fd00:ec2::254"):   true, // AWS
 		netip.MustParseAddr("fd20:ce::254"):    true, // Google Cloud
@@ -131,22 +140,34 @@ var (
 		bytes    [4]int
 		inverted bool
 	}{
-		{network: netip.MustParsePrefix("::/96"), bytes: [4]int{12, 13, 14, 15}},                     // IPv4-compatible
-		{network: netip.MustParsePrefix("::ffff:0:0:0/96"), bytes: [4]int{12, 13, 14, 15}},           // IPv4-translated
-		{network: netip.MustParsePrefix("64:ff9b::/96"), bytes: [4]int{12, 13, 14, 15}},              // NAT64
-		{network: netip.MustParsePrefix("64:ff9b:1::/48"), bytes: [4]int{12, 13, 14, 15}},            // local NAT64 with a /96
-		{network: netip.MustParsePrefix("64:ff9b:1::/48"), bytes: [4]int{6, 7, 9, 10}},               // local NAT64 with a /48
-		{network: netip.MustParsePrefix("2002::/16"), bytes: [4]int{2, 3, 4, 5}},                     // 6to4
-		{network: netip.MustParsePrefix("2001::/32"), bytes: [4]int{4, 5, 6, 7}},                     // Teredo server
-		{network: netip.MustParsePrefix("2001::/32"), bytes: [4]int{12, 13, 14, 15}, inverted: true}, // Teredo client
+		// IPv4-compatible
+		{network: netip.MustParsePrefix("::/96"), bytes: [4]int{12, 13, 14, 15}},
+		// IPv4-translated
+		{network: netip.MustParsePrefix("::ffff:0:0:0/96"), bytes: [4]int{12, 13, 14, 15}},
+		// NAT64
+		{network: netip.MustParsePrefix("64:ff9b::/96"), bytes: [4]int{12, 13, 14, 15}},
+		// local NAT64 with a /96
+		{network: netip.MustParsePrefix("64:ff9b:1::/48"), bytes: [4]int{12, 13, 14, 15}},
+		// local NAT64 with a /48
+		{network: netip.MustParsePrefix("64:ff9b:1::/48"), bytes: [4]int{6, 7, 9, 10}},
+		// 6to4
+		{network: netip.MustParsePrefix("2002::/16"), bytes: [4]int{2, 3, 4, 5}},
+		// Teredo server
+		{network: netip.MustParsePrefix("2001::/32"), bytes: [4]int{4, 5, 6, 7}},
+		// Teredo client
+		{network: netip.MustParsePrefix("2001::/32"), bytes: [4]int{12, 13, 14, 15}, inverted: true},
 	}
 )
 
 // embeddedIPv4 returns the IPv4 addresses that a kernel, router or translator may extract from an IPv6 address.
 func embeddedIPv4(a netip.Addr) (embedded []netip.Addr) {
-	if !a.Is6() || a.IsUnspecified() || a.IsLoopback() {
+	if !a.Is6() {
 		return nil
 	}
+	if a.IsUnspecified() || a.IsLoopback() {
+		return nil // :: and ::1 lie in ::/96, but embed no IPv4 address.
+	}
+
 	from := a.As16()
 	for _, e := range embeddings {
 		if !e.network.Contains(a) {
@@ -161,17 +182,28 @@ func embeddedIPv4(a netip.Addr) (embedded []netip.Addr) {
 		}
 		embedded = append(embedded, netip.AddrFrom4(address))
 	}
-	if isatap := from[8]&^0x02 == 0 && from[9] == 0 && from[10] == 0x5e && from[11] == 0xfe; isatap { // in any network
+	if isISATAP(from) {
 		embedded = append(embedded, netip.AddrFrom4([4]byte(from[12:])))
 	}
 	return embedded
 }
 
-// contains reports whether one of the networks contains an address, which must not be IPv4-mapped.
+// isISATAP reports whether an IPv6 address ends with an ISATAP interface identifier, whose last four bytes are an IPv4
+// address (RFC 5214, section 6.1). Such an address may be in any network.
+func isISATAP(address [16]byte) bool {
+	const private, global = 0x00005efe, 0x02005efe // the markers for the two kinds of IPv4 addresses
+	marker := binary.BigEndian.Uint32(address[8:12])
+	return marker == private || marker == global
+}
+
+// mappedPrefixBits is the length of ::ffff:0:0/96, the prefix of IPv4-mapped addresses.
+const mappedPrefixBits = 96
+
+// contains reports whether one of the networks contains an address. The address must not be IPv4-mapped.
 func contains(networks []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(networks, func(p netip.Prefix) bool {
-		if p.Addr().Is4In6() && p.Bits() >= 96 {
-			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+		if p.Addr().Is4In6() && p.Bits() >= mappedPrefixBits {
+			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-mappedPrefixBits)
 		}
 		return p.Contains(a)
 	})

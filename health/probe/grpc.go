@@ -22,16 +22,23 @@ const (
 
 // probeGRPC calls the gRPC health service. A unary call is a single HTTP/2 request, so that gRPC checks share the
 // connection handling and the errors of HTTP checks.
-// Each uses a new connection: HTTP/2 would keep one that no longer responds.
+//
+// Each check uses a new connection, because HTTP/2 would keep a connection that no longer responds.
 func (p *Prober) probeGRPC(ctx context.Context, t *Target) (Result, error) {
 	message, err := proto.Marshal(&healthpb.HealthCheckRequest{Service: t.Check.GRPCService})
 	if err != nil {
 		return Result{}, err
 	}
 	body := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message)))
-	header := http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}, "User-Agent": {p.config.UserAgent}}
+	body = append(body, message...)
+	header := http.Header{
+		"Content-Type": {"application/grpc"},
+		"Te":           {"trailers"},
+		"User-Agent":   {p.config.UserAgent},
+	}
+
 	to, _ := t.url(grpcMethod) // The path is valid.
-	response, err := p.roundTrip(ctx, t, http.MethodPost, to, header, bytes.NewReader(append(body, message...)))
+	response, err := p.roundTrip(ctx, t, http.MethodPost, to, header, bytes.NewReader(body))
 	if err != nil {
 		return Result{}, err
 	}
@@ -40,10 +47,12 @@ func (p *Prober) probeGRPC(ctx context.Context, t *Target) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
 	// A response without a message has the status in its header.
-	code, err := strconv.Atoi(cmp.Or(response.Trailer.Get("Grpc-Status"), response.Header.Get("Grpc-Status")))
+	status := cmp.Or(response.Trailer.Get("Grpc-Status"), response.Header.Get("Grpc-Status"))
+	code, err := strconv.Atoi(status)
 	if err != nil {
-		return Result{Failed, "not a gRPC server"}, nil
+		return Result{Outcome: Failed, Output: "not a gRPC server"}, nil
 	}
 	return evaluateGRPC(codes.Code(code), received, t), nil
 }
@@ -52,18 +61,19 @@ func evaluateGRPC(code codes.Code, received []byte, t *Target) Result {
 	switch code {
 	case codes.OK:
 	case codes.Unimplemented:
-		return Result{Failed, "the server does not implement grpc.health.v1.Health"}
+		return Result{Outcome: Failed, Output: "the server does not implement grpc.health.v1.Health"}
 	case codes.NotFound:
-		return Result{Failed, fmt.Sprintf("unknown service %q", t.Check.GRPCService)}
+		return Result{Outcome: Failed, Output: fmt.Sprintf("unknown service %q", t.Check.GRPCService)}
 	default:
-		return Result{Failed, fmt.Sprintf("gRPC error %s", code)}
+		return Result{Outcome: Failed, Output: fmt.Sprintf("gRPC error %s", code)}
 	}
+
 	var response healthpb.HealthCheckResponse
 	if len(received) < grpcMessageStart || proto.Unmarshal(received[grpcMessageStart:], &response) != nil {
-		return Result{Failed, "invalid response"}
+		return Result{Outcome: Failed, Output: "invalid response"}
 	}
 	if response.Status != healthpb.HealthCheckResponse_SERVING {
-		return Result{Failed, response.Status.String()}
+		return Result{Outcome: Failed, Output: response.Status.String()}
 	}
-	return Result{Passed, "SERVING"}
+	return Result{Outcome: Passed, Output: "SERVING"}
 }

@@ -28,11 +28,11 @@ const (
 	maxReuseInterval = 30 * time.Second
 
 	// maxIdleConns limits the idle connections, because each takes an open file of this node.
-	// Checks that find none open a new one.
+	// A check that finds no idle connection opens a new one.
 	maxIdleConns = 4096
 
-	// maxTransportAge is how long a transport is used. In Go 1.26, it never frees its entry for an address whose last
-	// request left no idle connection. That is true of most instances that have stopped.
+	// maxTransportAge is how long a transport is used. In Go 1.26, a transport never frees its entry for an address
+	// whose last request left no idle connection. Most instances that have stopped leave such an entry.
 	maxTransportAge = 10 * time.Minute
 )
 
@@ -50,7 +50,7 @@ func (p *Prober) newTransports() *transports {
 	for _, kind := range []transportKind{{}, {skipVerify: true}, {grpc: true}, {grpc: true, skipVerify: true}} {
 		byKind[kind] = p.newTransport(kind)
 	}
-	return &transports{byKind, time.Now()}
+	return &transports{byKind: byKind, created: time.Now()}
 }
 
 // replaceOldTransports replaces the transports after [maxTransportAge]. Running requests finish with the old ones.
@@ -60,14 +60,19 @@ func (p *Prober) replaceOldTransports() {
 		return
 	}
 	for kind, t := range old.byKind {
-		if !kind.grpc { // A connection for gRPC is idle only just before its single request.
+		// A connection for gRPC is idle only just before its single request, so closing it would fail that check.
+		if !kind.grpc {
 			t.CloseIdleConnections()
 		}
 	}
 }
 
 func (p *Prober) newTransport(kind transportKind) *http.Transport {
-	secure := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: p.config.Roots, InsecureSkipVerify: kind.skipVerify}
+	secure := &tls.Config{
+		MinVersion:         tls.VersionTLS12,
+		RootCAs:            p.config.Roots,
+		InsecureSkipVerify: kind.skipVerify,
+	}
 	protocols := new(http.Protocols)
 	if kind.grpc {
 		protocols.SetHTTP2(true)
@@ -76,6 +81,7 @@ func (p *Prober) newTransport(kind transportKind) *http.Transport {
 	} else {
 		protocols.SetHTTP1(true)
 	}
+
 	return &http.Transport{
 		DialContext:            func(ctx context.Context, _, _ string) (net.Conn, error) { return p.dial(ctx, nil) },
 		DialTLSContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return p.dial(ctx, secure) },
@@ -84,13 +90,13 @@ func (p *Prober) newTransport(kind transportKind) *http.Transport {
 		MaxIdleConns:           maxIdleConns,
 		IdleConnTimeout:        2 * maxReuseInterval,
 		MaxResponseHeaderBytes: maxHeaders,
-		ReadBufferSize:         1 << 10, // Nearly every check has an idle connection.
+		ReadBufferSize:         1 << 10, // The buffers are small, because nearly every check has an idle connection.
 		WriteBufferSize:        1 << 10,
 	}
 }
 
-// roundTrip sends one request. The connection always goes to the target, and the host of the URL is only the header
-// Host.
+// roundTrip sends one request. The connection always goes to the target, and the host of the URL is used only for the
+// Host header.
 func (p *Prober) roundTrip(
 	ctx context.Context, t *Target, method string, to *url.URL, header http.Header, body io.Reader,
 ) (*http.Response, error) {
@@ -104,9 +110,11 @@ func (p *Prober) roundTrip(
 			conn = secure.NetConn()
 		}
 		conn.(*orderlyConn).lastUse.Store(&ctx)
-		// A reused connection is not dialed, and another check may have opened it.
-		// Closing it keeps the request from being sent.
-		if denied = nil; c.Reused {
+
+		// The guard checks an address when it is dialed. But a reused connection is not dialed, and another check may
+		// have opened it. So it is checked here. Closing it keeps the request from being sent.
+		denied = nil
+		if c.Reused {
 			denied = p.admit(t, conn.RemoteAddr().(*net.TCPAddr).AddrPort())
 		}
 		if denied != nil {
@@ -117,19 +125,31 @@ func (p *Prober) roundTrip(
 	if err != nil {
 		return nil, err
 	}
+
 	header.Set(api.HeaderCheck, "1") // This replaces a header of the check with the same name.
-	request.URL, request.Host, request.Header = new(*to), to.Host, header
-	// The transport reuses connections by this value.
-	// A certificate that was verified for one name says nothing about another.
-	request.URL.Host = net.JoinHostPort(t.Identity+"@"+t.serverName()+"@"+t.Address, t.port())
-	request.Close = t.Close || t.Check.Type == registry.CheckGRPC || time.Duration(t.Check.Interval) > maxReuseInterval
 	if header["Idempotency-Key"] == nil {
-		header["Idempotency-Key"] = nil // This is not sent. It allows a retry if the server has closed the idle connection.
+		// A header with a nil value is not sent. It lets net/http retry if the server has closed the idle connection.
+		header["Idempotency-Key"] = nil
 	}
-	kind := transportKind{t.Check.Type == registry.CheckGRPC, t.Check.TLSSkipVerify}
+	request.Header = header
+	request.Host = to.Host
+
+	// The transport reuses connections by the host of the URL. That host includes the identity and the server name,
+	// because a certificate that was verified for one name says nothing about another name.
+	request.URL = new(*to)
+	request.URL.Host = net.JoinHostPort(t.Identity+"@"+t.serverName()+"@"+t.Address, t.port())
+
+	isGRPC := t.Check.Type == registry.CheckGRPC
+	reusable := !isGRPC && time.Duration(t.Check.Interval) <= maxReuseInterval
+	request.Close = t.Close || !reusable
+
+	kind := transportKind{grpc: isGRPC, skipVerify: t.Check.TLSSkipVerify}
 	response, err := p.transports.Load().byKind[kind].RoundTrip(request)
 	if err != nil {
-		return nil, cmp.Or(denied, err)
+		if denied != nil {
+			return nil, denied
+		}
+		return nil, err
 	}
 	return response, nil
 }
@@ -139,7 +159,8 @@ func (t *Target) url(path string) (*url.URL, error) {
 	if err != nil {
 		return nil, err
 	}
-	to.Scheme, to.Host = t.scheme(), t.host()
+	to.Scheme = t.scheme()
+	to.Host = t.host()
 	return to, nil
 }
 
@@ -158,7 +179,8 @@ func (t *Target) host() string {
 			return value
 		}
 	}
-	return strings.TrimSuffix(net.JoinHostPort(cmp.Or(t.ServerName, t.Address), t.port()), ":"+defaultPorts[t.scheme()])
+	host := net.JoinHostPort(cmp.Or(t.ServerName, t.Address), t.port())
+	return strings.TrimSuffix(host, ":"+defaultPorts[t.scheme()])
 }
 
 func (t *Target) serverName() string {
@@ -167,7 +189,8 @@ func (t *Target) serverName() string {
 
 // discardBody lets the instance finish its response, and closes the body. The connection can then be reused.
 func discardBody(response *http.Response) {
-	if response.StatusCode != http.StatusSwitchingProtocols { // That body ignores the timeout.
+	// After a switch of protocols, the body is the raw connection, and reading it would ignore the timeout.
+	if response.StatusCode != http.StatusSwitchingProtocols {
 		_, _ = io.CopyN(io.Discard, response.Body, maxDiscard)
 	}
 	_ = response.Body.Close()
@@ -183,33 +206,45 @@ func (p *Prober) probeHTTP(ctx context.Context, t *Target) (Result, error) {
 		return Result{}, err
 	}
 	defer discardBody(response)
+
 	r := evaluateStatus(response.StatusCode, t.Check.ExpectStatus)
 	if !r.Outcome.Good() || response.StatusCode == http.StatusSwitchingProtocols {
 		return r, nil
 	}
+
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxBody))
 	if err != nil {
 		return Result{}, err
 	}
 	if !bytes.Contains(body, []byte(t.Check.ExpectBody)) {
-		return Result{Failed, fmt.Sprintf("%s, but the first %d bytes of the body lack the expected string", r.Output, maxBody)}, nil
+		output := fmt.Sprintf("%s, but the first %d bytes of the body lack the expected string", r.Output, maxBody)
+		return Result{Outcome: Failed, Output: output}, nil
 	}
 	return r, nil
 }
 
-// evaluateStatus compares a status code with the expected one. If that is 0, any code from 200 to 299 passes.
+// evaluateStatus compares a status code with the expected one. If expected is 0, any code from 200 to 299 passes.
 func evaluateStatus(code, expected int) Result {
 	output := strings.TrimSpace(fmt.Sprintf("%d %s", code, http.StatusText(code)))
 	switch {
-	case code == expected, expected == 0 && code >= 200 && code <= 299:
-		return Result{Passed, output}
+	case code == expected, expected == 0 && isSuccess(code):
+		return Result{Outcome: Passed, Output: output}
 	case code == http.StatusTooManyRequests:
-		return Result{Warning, output}
-	case code/100 == 3 && expected/100 != 3:
-		return Result{Failed, fmt.Sprintf("%s; a check follows at most %d redirects, and only to the same address and port", output, maxRedirects)}
+		return Result{Outcome: Warning, Output: output}
+	case isRedirect(code) && !isRedirect(expected):
+		rule := fmt.Sprintf("a check follows at most %d redirects, and only to the same address and port", maxRedirects)
+		return Result{Outcome: Failed, Output: output + "; " + rule}
 	case expected != 0:
-		return Result{Failed, fmt.Sprintf("%s instead of %d", output, expected)}
+		return Result{Outcome: Failed, Output: fmt.Sprintf("%s instead of %d", output, expected)}
 	default:
-		return Result{Failed, output}
+		return Result{Outcome: Failed, Output: output}
 	}
+}
+
+func isSuccess(code int) bool {
+	return code >= http.StatusOK && code < http.StatusMultipleChoices
+}
+
+func isRedirect(code int) bool {
+	return code >= http.StatusMultipleChoices && code < http.StatusBadRequest
 }

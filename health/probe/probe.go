@@ -28,11 +28,14 @@ type Target struct {
 	Check   registry.Check // as returned by [registry.Instance.Normalize]
 
 	// Identity is the service whose certificate the instance must have.
-	// Unless it is "", the check runs inside of mutual TLS.
+	// If it is not empty, the check runs over mutual TLS.
 	Identity string `json:",omitempty"`
 
-	ServerName       string // for TLS and gRPC; the default is the name in the check's header Host, or else Address
-	DisableRedirects bool   // a redirect fails the check
+	// ServerName is the name for TLS and gRPC. The default is the name in the check's Host header, or else Address.
+	ServerName string
+
+	// DisableRedirects makes a redirect fail the check.
+	DisableRedirects bool
 
 	// Close closes the connection after an HTTP check. Set it now and then: a process may still serve its old
 	// connections although it accepts no new ones.
@@ -52,11 +55,12 @@ func (t *Target) timeout() time.Duration {
 // Config configures a [Prober].
 type Config struct {
 	Guard     Guard
-	UserAgent string         // of HTTP checks that set none; "muster" if empty
-	Roots     *x509.CertPool // for the certificates of instances; nil means those of the system
+	UserAgent string         // for HTTP checks that set no User-Agent header; "muster" if empty
+	Roots     *x509.CertPool // the CAs that verify instances; nil means the system's CAs
 	Resolver  *net.Resolver  // nil means [net.DefaultResolver]
 
-	// Certificate returns that of the node, for targets with an identity. If it is nil, they can't be checked.
+	// Certificate returns the certificate with which this node checks targets that have an identity.
+	// If it is nil, such targets can't be checked.
 	Certificate func() (*auth.ServiceCertificate, error)
 }
 
@@ -76,6 +80,7 @@ func New(c Config) *Prober {
 	if c.Certificate == nil {
 		c.Certificate = func() (*auth.ServiceCertificate, error) { return nil, auth.ErrNoServicesCA }
 	}
+
 	p := &Prober{config: c, closing: semaphore.NewWeighted(maxClosing)}
 	p.open, p.cancel = context.WithCancel(context.Background())
 	p.dialer = net.Dialer{Resolver: c.Resolver, KeepAlive: -1, ControlContext: p.control}
@@ -94,9 +99,12 @@ func (p *Prober) Close() {
 // Probe checks the target once. It returns after the timeout of the check at the latest.
 func (p *Prober) Probe(ctx context.Context, t Target) Result {
 	p.replaceOldTransports()
+
 	deadline := time.Now().Add(t.timeout())
-	probeCtx, cancel := context.WithDeadline(context.WithValue(ctx, probeKey{}, runningProbe{&t, deadline}), deadline)
+	running := runningProbe{target: &t, deadline: deadline}
+	probeCtx, cancel := context.WithDeadline(context.WithValue(ctx, probeKey{}, running), deadline)
 	defer cancel()
+
 	var r Result
 	var err error
 	switch t.Check.Type {
@@ -107,13 +115,14 @@ func (p *Prober) Probe(ctx context.Context, t Target) Result {
 	case registry.CheckTCP:
 		r, err = p.probeTCP(probeCtx)
 	default:
-		r = Result{Error, fmt.Sprintf("unknown check type %q", t.Check.Type)}
+		r = Result{Outcome: Error, Output: fmt.Sprintf("unknown check type %q", t.Check.Type)}
 	}
+
 	switch {
 	case err == nil:
 		return r
 	case ctx.Err() != nil:
-		return Result{Error, "the check was canceled"}
+		return Result{Outcome: Error, Output: "the check was canceled"}
 	default:
 		return explain(err, &t)
 	}
@@ -125,11 +134,12 @@ func (p *Prober) probeTCP(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	_ = conn.Close()
-	return Result{Passed, "connected"}, nil
+	return Result{Outcome: Passed, Output: "connected"}, nil
 }
 
 // probeKey is the context key of a [runningProbe].
-// Package net/http dials with the values of the request's context, but without its deadline.
+// The deadline is passed as a value, because package net/http dials with the values of the request's context, but
+// without its deadline.
 type probeKey struct{}
 
 type runningProbe struct {
@@ -155,8 +165,11 @@ func (p *Prober) admit(t *Target, to netip.AddrPort) error {
 	}
 	for _, a := range destinations(to.Addr()) {
 		if t.Check.ExpectBody != "" && !p.config.Guard.allowsBody(a) {
-			return &ForbiddenError{Address: to, Reason: "expect_body works only in networks that --check-allow lists; " +
-				"remove expect_body, or ask the operator to add the network"}
+			return &ForbiddenError{
+				Address: to,
+				Reason: "expect_body works only in networks that --check-allow lists; " +
+					"remove expect_body, or ask the operator to add the network",
+			}
 		}
 		if t.Admit != nil && !t.Admit(netip.AddrPortFrom(a, to.Port())) {
 			return errNotAdmitted
@@ -170,16 +183,20 @@ func (p *Prober) dial(ctx context.Context, secure *tls.Config) (net.Conn, error)
 	running := ctx.Value(probeKey{}).(runningProbe)
 	ctx, cancel := context.WithDeadline(ctx, running.deadline)
 	defer cancel()
-	tcp, err := p.dialer.DialContext(ctx, "tcp", net.JoinHostPort(running.target.Address, running.target.port()))
+
+	address := net.JoinHostPort(running.target.Address, running.target.port())
+	tcp, err := p.dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
 	orderly := &orderlyConn{TCPConn: tcp.(*net.TCPConn), prober: p}
 	orderly.lastUse.Store(&ctx)
+
 	conn, err := p.startMutualTLS(ctx, orderly, running.target)
 	if err != nil || secure == nil {
 		return conn, err
 	}
+
 	secure = secure.Clone()
 	secure.ServerName = running.target.serverName()
 	client := tls.Client(conn, secure)
@@ -190,10 +207,11 @@ func (p *Prober) dial(ctx context.Context, secure *tls.Config) (net.Conn, error)
 	return client, nil
 }
 
-// startMutualTLS returns conn itself if the target has no identity. After an error, conn is closed.
+// startMutualTLS secures a connection with mutual TLS. It returns conn itself if the target has no identity. After an
+// error, conn is closed.
 //
-// Every listener admits the nodes. So a check must reach only the service that has registered it, and never another one
-// at that address.
+// The listener of every service accepts the certificate of a node. So the handshake verifies the identity: a check must
+// reach only the service that has registered it, and never another service at that address.
 func (p *Prober) startMutualTLS(ctx context.Context, conn net.Conn, t *Target) (net.Conn, error) {
 	if t.Identity == "" {
 		return conn, nil
@@ -201,8 +219,10 @@ func (p *Prober) startMutualTLS(ctx context.Context, conn net.Conn, t *Target) (
 	certificate, err := p.config.Certificate()
 	if err != nil {
 		_ = conn.Close()
-		return nil, &net.OpError{Op: "dial", Err: err} // This says nothing about the instance.
+		// A dial error gets the outcome Error, because a missing certificate says nothing about the instance.
+		return nil, &net.OpError{Op: "dial", Err: err}
 	}
+
 	inner := mtls.HTTP1
 	if t.Check.Type == registry.CheckGRPC {
 		inner = mtls.HTTP2

@@ -36,7 +36,7 @@ const (
 	// Timeout means that there was no response in time, or no route to the instance. The network may be the cause.
 	Timeout
 
-	// Forbidden means that the [Guard] does not allow the address. It says nothing about the instance either.
+	// Forbidden means that the [Guard] does not allow the address. Like Error, it says nothing about the instance.
 	Forbidden
 )
 
@@ -63,51 +63,65 @@ type Result struct {
 	Output  string // a short explanation such as "200 OK"; never contains text from the instance
 }
 
+// explain returns the outcome and the output for an error of a probe.
 func explain(err error, t *Target) Result {
 	if forbidden, ok := errors.AsType[*ForbiddenError](err); ok {
-		return Result{Forbidden, forbidden.Error()}
+		return Result{Outcome: Forbidden, Output: forbidden.Error()}
 	}
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		if dns.IsNotFound {
-			return Result{Timeout, fmt.Sprintf("the name %s does not resolve", t.Address)}
+			return Result{Outcome: Timeout, Output: fmt.Sprintf("the name %s does not resolve", t.Address)}
 		}
-		return Result{Timeout, fmt.Sprintf("no name server answered for %s", t.Address)}
+		return Result{Outcome: Timeout, Output: fmt.Sprintf("no name server answered for %s", t.Address)}
 	}
-	if network, ok := errors.AsType[net.Error](err); (ok && network.Timeout()) || errors.Is(err, os.ErrDeadlineExceeded) {
-		return Result{Timeout, fmt.Sprintf("no response within %v", t.timeout())}
+	if isTimeout(err) {
+		return Result{Outcome: Timeout, Output: fmt.Sprintf("no response within %v", t.timeout())}
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		switch errno {
 		case syscall.ECONNREFUSED, windowsRefused:
-			return Result{Refused, "connection refused"}
+			return Result{Outcome: Refused, Output: "connection refused"}
 		case syscall.ECONNRESET, syscall.EPIPE, syscall.ECONNABORTED, windowsReset, windowsAborted:
-			return Result{Failed, "connection reset before a response"}
+			return Result{Outcome: Failed, Output: "connection reset before a response"}
 		case syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.EHOSTDOWN,
 			windowsHostUnreachable, windowsNetUnreachable, windowsHostDown:
-			return Result{Timeout, "no route to host"}
+			return Result{Outcome: Timeout, Output: "no route to host"}
 		default:
-			return Result{Error, "this node cannot run the check: " + errno.Error()}
+			return Result{Outcome: Error, Output: "this node cannot run the check: " + errno.Error()}
 		}
 	}
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) {
-		return Result{Failed, "connection closed before the end of the response"}
+	if isClosed(err) {
+		return Result{Outcome: Failed, Output: "connection closed before the end of the response"}
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		return Result{Error, err.Error()}
+		return Result{Outcome: Error, Output: err.Error()}
 	}
 	if _, ok := errors.AsType[x509.SystemRootsError](err); ok {
-		return Result{Error, "this node has no root certificates"}
+		return Result{Outcome: Error, Output: "this node has no root certificates"}
 	}
 	if certificate, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		if errors.Is(err, mtls.ErrOtherIdentity) {
-			return Result{Failed, "TLS: " + mtls.ErrOtherIdentity.Error()}
+			return Result{Outcome: Failed, Output: "TLS: " + mtls.ErrOtherIdentity.Error()}
 		}
-		return Result{Failed, "TLS: " + explainCertificate(certificate)}
+		return Result{Outcome: Failed, Output: "TLS: " + explainCertificate(certificate)}
 	}
 	if t.Check.TLS || t.Identity != "" {
-		return Result{Failed, "the TLS handshake failed or the response is invalid"}
+		return Result{Outcome: Failed, Output: "the TLS handshake failed or the response is invalid"}
 	}
-	return Result{Failed, "invalid response"}
+	return Result{Outcome: Failed, Output: "invalid response"}
+}
+
+func isTimeout(err error) bool {
+	if network, ok := errors.AsType[net.Error](err); ok && network.Timeout() {
+		return true
+	}
+	return errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// isClosed reports whether an error means that the connection was closed without a reset.
+func isClosed(err error) bool {
+	endOfData := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return endOfData || errors.Is(err, net.ErrClosed)
 }
 
 func explainCertificate(err error) string {
@@ -123,7 +137,8 @@ func explainCertificate(err error) string {
 	return "invalid certificate"
 }
 
-// Sockets on Windows fail with these numbers instead of those in package syscall. No other system uses them.
+// Sockets on Windows fail with these numbers instead of the constants of package syscall.
+// No other system uses these numbers.
 const (
 	windowsNetUnreachable  syscall.Errno = 10051
 	windowsAborted         syscall.Errno = 10053
