@@ -12,7 +12,10 @@ type probe struct {
 }
 
 func (b *Breaker) canAdmit(g *generation) bool {
-	return g.state == Closed || (g.state == HalfOpen && len(g.probes) < b.config.Probes)
+	if g.state == HalfOpen {
+		return len(g.probes) < b.config.Probes
+	}
+	return g.state == Closed
 }
 
 // recordProbe counts the result of a probe. It returns false if the probe has expired or the state has
@@ -20,7 +23,8 @@ func (b *Breaker) canAdmit(g *generation) bool {
 func (b *Breaker) recordProbe(p *Permit, o Outcome, cause error) bool {
 	now := b.now()
 	g := b.advance(now)
-	if _, running := g.probes[p.probe]; !running { // Probes of different generations have different IDs.
+	// IDs are never reused, so a probe of an earlier generation is not found either.
+	if _, running := g.probes[p.probe]; !running {
 		return false
 	}
 	delete(g.probes, p.probe)
@@ -63,7 +67,8 @@ func (b *Breaker) advance(now time.Duration) *generation {
 // evaluateProbes ends the half-open generation g if a probe has failed, or enough have succeeded. The caller
 // must hold b.mu.
 func (b *Breaker) evaluateProbes(g *generation, now time.Duration, ifFailed Reason, cause error) {
-	switch counts := g.counts(now); {
+	counts := g.counts(now)
+	switch {
 	case g.failed > 0:
 		b.setState(Open, now, ifFailed, counts, cause)
 	case g.succeeded >= b.config.ProbesToClose:

@@ -12,7 +12,8 @@ func (c *Config) hasRate() bool { return c.FailureRate != 0 || c.SlowRate != 0 }
 // reasonToOpen returns the limit that the counts of a closed breaker have reached, or "".
 func (c *Config) reasonToOpen(n Counts) Reason {
 	reached := func(limit float64, calls int) bool {
-		return limit > 0 && n.Calls >= c.MinCalls && float64(calls)/float64(n.Calls) >= limit
+		applies := limit > 0 && n.Calls >= c.MinCalls
+		return applies && float64(calls)/float64(n.Calls) >= limit
 	}
 	switch {
 	case c.ConsecutiveFailures > 0 && n.ConsecutiveFailures >= c.ConsecutiveFailures:
@@ -46,7 +47,8 @@ func (b *Breaker) isSlow(d time.Duration) bool {
 // recordCall counts a call of a closed breaker, and opens the breaker if it has reached a limit.
 // The caller must hold b.mu.
 func (b *Breaker) recordCall(p *Permit, failed bool, cause error) {
-	g, now := b.current, b.now()
+	g := b.current
+	now := b.now()
 	slow := b.isSlow(now - p.start)
 	if b.config.hasRate() {
 		g.calls.Add(now, 1)
@@ -62,6 +64,7 @@ func (b *Breaker) recordCall(p *Permit, failed bool, cause error) {
 	} else {
 		g.consecutiveFailures = 0
 	}
+
 	if !failed && !slow {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// The kinds of names. The first four are also the label that marks a name.
+// The kinds of names. The value of each of the first four is also the DNS label that marks a name of this kind.
 const (
 	kindService = "service" // [tag.]name.service, or _name._tag.service
 	kindHost    = "node"    // name.node
@@ -24,7 +24,7 @@ type name struct {
 	kind    string
 	zone    string // such as "muster."
 	subject string // the name of the service or host, or the address
-	tag     string // of a service; "" means any
+	tag     string // the tag that the instances of a service must have; "" means all instances
 }
 
 // parseName parses a name in the longest of the zones that contains it.
@@ -39,37 +39,64 @@ func parseName(text, datacenter string, zones []string) name {
 	if zone == "" {
 		return name{kind: kindForeign}
 	}
+
 	labels := dns.SplitDomainName(strings.ToLower(text))
 	labels = labels[:len(labels)-dns.CountLabel(zone)]
 	if last, rest := cutLast(labels); strings.EqualFold(last, datacenter) {
 		labels = rest
 	}
+
 	n := name{kind: kindUnknown, zone: zone}
 	kind, before := cutLast(labels)
-	if strings.HasPrefix(kind, "_") { // The form of RFC 2782 may omit the label.
-		kind, before = kindService, labels
+	if hasUnderscore(kind) {
+		// A name in the form of RFC 2782 may omit the label "service".
+		kind = kindService
+		before = labels
 	}
-	isKind := kind == kindService || kind == kindHost || kind == kindAddress
+	needsSubject := kind == kindService || kind == kindHost || kind == kindAddress
 	switch {
-	case len(labels) == 0, isKind && len(before) == 0:
+	case len(labels) == 0, needsSubject && len(before) == 0:
 		n.kind = kindParent
 	case kind == kindServers && len(before) == 0:
 		n.kind = kindServers
-	case kind != kindService && isKind:
-		n.kind, n.subject = kind, strings.Join(before, ".")
-	case kind != kindService:
-	case len(before) == 1 && before[0][0] == '_':
-		n.kind = kindParent
-	case len(before) == 2 && before[0][0] == '_' && before[1][0] == '_':
-		if n.kind, n.subject = kind, before[0][1:]; before[1] != "_tcp" {
-			n.tag = before[1][1:]
-		}
-	default:
-		service, tag := cutLast(before)
-		n.kind, n.subject, n.tag = kind, service, strings.Join(tag, ".")
+	case kind == kindHost, kind == kindAddress:
+		n.kind = kind
+		n.subject = strings.Join(before, ".")
+	case kind == kindService:
+		n = parseServiceName(before, zone)
 	}
 	return n
 }
+
+// parseServiceName parses the labels before "service", of which there is at least one.
+func parseServiceName(labels []string, zone string) name {
+	if len(labels) == 1 && hasUnderscore(labels[0]) {
+		return name{kind: kindParent, zone: zone} // _tag is the parent of _name._tag.
+	}
+
+	n := name{kind: kindService, zone: zone}
+	if isRFC2782(labels) {
+		n.subject = labels[0][1:]
+		if labels[1] != "_tcp" {
+			n.tag = labels[1][1:]
+		}
+		return n
+	}
+	service, tag := cutLast(labels)
+	n.subject = service
+	n.tag = strings.Join(tag, ".")
+	return n
+}
+
+// isRFC2782 reports whether labels have the form _name._tag.
+func isRFC2782(labels []string) bool {
+	if len(labels) != 2 {
+		return false
+	}
+	return hasUnderscore(labels[0]) && hasUnderscore(labels[1])
+}
+
+func hasUnderscore(label string) bool { return strings.HasPrefix(label, "_") }
 
 func cutLast(labels []string) (last string, rest []string) {
 	if len(labels) == 0 {
@@ -78,7 +105,8 @@ func cutLast(labels []string) (last string, rest []string) {
 	return labels[len(labels)-1], labels[:len(labels)-1]
 }
 
-// addressName returns a name that contains an IP address. It has no data center, whose name need not be a valid label.
+// addressName returns a name that contains an IP address. The name omits the data center, because the name of a data
+// center need not be a valid DNS label.
 func addressName(ip netip.Addr, zone string) string {
 	return hex.EncodeToString(ip.AsSlice()) + "." + kindAddress + "." + zone
 }

@@ -17,29 +17,33 @@ import (
 // minRecordBytes is the size of the smallest record in a message: an A record with a compressed name.
 const minRecordBytes = 16
 
-// maxNames limits the names that one query looks up: its own, and the targets of aliases and SRV records.
-// Each may be a large service.
+// maxNames limits the names that one query looks up: the name in the question, and the targets of aliases and SRV
+// records. Each lookup may have to read a large service.
 const maxNames = 16
 
 // lookup is the state of one query.
 type lookup struct {
-	dns.Question // has the name that is being looked up, which may be a target
+	dns.Question // has the name that is being looked up, which may be the target of an alias or SRV record
 	name         name
 	server       *Server
 	reply        *dns.Msg
 	limit        int      // one more record than the answer has room for
-	names        int      // how many were looked up
-	targets      []string // of the SRV records of instances with a host name
+	names        int      // how many names were looked up
+	targets      []string // the SRV targets of instances whose address is a host name
 }
 
-// answer fills the reply to a query. It may add more records than fit into a size.
+// answer fills the reply to a query. It may add more records than fit into size bytes, so the caller must truncate the
+// reply.
 func (s *Server) answer(ctx context.Context, caller node.Caller, reply *dns.Msg, size int) {
 	q := reply.Question[0]
 	l := lookup{Question: q, server: s, reply: reply, limit: size/minRecordBytes + 1}
-	if !l.setName(q.Name) || q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
+	isZoneTransfer := q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR
+	supported := q.Qclass == dns.ClassINET && !isZoneTransfer
+	if !l.setName(q.Name) || !supported {
 		reply.Rcode = dns.RcodeRefused
 		return
 	}
+
 	view, err := s.node.Read(ctx, caller, node.Consistency{})
 	if err != nil {
 		reply.Rcode = dns.RcodeServerFailure
@@ -52,7 +56,8 @@ func (s *Server) answer(ctx context.Context, caller node.Caller, reply *dns.Msg,
 
 // setName sets the name to look up, and reports whether it is in a zone of this server.
 func (l *lookup) setName(text string) bool {
-	l.Name, l.name = text, parseName(text, l.server.node.Datacenter(), l.server.zones)
+	l.Name = text
+	l.name = parseName(text, l.server.node.Datacenter(), l.server.zones)
 	return l.name.kind != kindForeign
 }
 
@@ -63,16 +68,21 @@ func (l *lookup) resolve(view node.View) int {
 	for l.names < maxNames && !slices.ContainsFunc(l.reply.Answer, isAnswered) {
 		l.names++
 		aliases := len(l.reply.Answer)
-		switch code := l.find(view); {
+		code := l.find(view)
+		switch {
 		case code == dns.RcodeRefused && aliases > 0:
 			return dns.RcodeSuccess // The alias is public, but its target is not.
 		case code == dns.RcodeRefused:
 			return code
 		case len(l.reply.Answer) == aliases:
-			l.reply.Ns = []dns.RR{l.soa()} // It tells resolvers how long a negative answer is valid; see RFC 2308.
+			// The SOA record tells resolvers how long a negative answer is valid; see RFC 2308.
+			l.reply.Ns = []dns.RR{l.soa()}
 			return code
 		}
-		if alias, ok := l.reply.Answer[aliases].(*dns.CNAME); !ok || l.Qtype == dns.TypeCNAME || !l.setName(alias.Target) {
+
+		alias, isAlias := l.reply.Answer[aliases].(*dns.CNAME)
+		follow := isAlias && l.Qtype != dns.TypeCNAME
+		if !follow || !l.setName(alias.Target) {
 			return dns.RcodeSuccess
 		}
 	}
@@ -82,10 +92,16 @@ func (l *lookup) resolve(view node.View) int {
 
 // addTargets adds the addresses of the SRV targets that are services or hosts of this server, as additional records.
 func (l *lookup) addTargets(view node.View) {
-	target := lookup{Question: dns.Question{Qtype: dns.TypeANY}, server: l.server, limit: l.limit, names: l.names}
+	target := lookup{
+		Question: dns.Question{Qtype: dns.TypeANY},
+		server:   l.server,
+		limit:    l.limit,
+		names:    l.names,
+	}
 	var records []dns.RR
 	for _, name := range l.targets {
-		if target.reply = new(dns.Msg); target.setName(name) && target.resolve(view) == dns.RcodeSuccess {
+		target.reply = new(dns.Msg)
+		if target.setName(name) && target.resolve(view) == dns.RcodeSuccess {
 			records = append(records, target.reply.Answer...)
 		}
 	}
@@ -95,7 +111,8 @@ func (l *lookup) addTargets(view node.View) {
 // find adds the records of the name, and returns the response code.
 func (l *lookup) find(view node.View) int {
 	exists := true
-	switch hosts := view.Hosts(); l.name.kind {
+	hosts := view.Hosts()
+	switch l.name.kind {
 	case kindUnknown:
 		exists = false
 	case kindParent:
@@ -106,12 +123,14 @@ func (l *lookup) find(view node.View) int {
 		l.addAddresses(l.server.node.NameServers()...)
 	case kindAddress:
 		var ip netip.Addr
-		if ip, exists = parseAddress(l.name.subject); exists {
+		ip, exists = parseAddress(l.name.subject)
+		if exists {
 			l.addAddresses(ip.String())
 		}
 	case kindHost:
 		var host node.Host
-		if host, exists = hosts.Visible(hosts.Named(l.name.subject)); exists {
+		host, exists = hosts.Visible(hosts.Named(l.name.subject))
+		if exists {
 			l.addAddresses(host.Address)
 		}
 	case kindService:
@@ -126,14 +145,19 @@ func (l *lookup) find(view node.View) int {
 	return dns.RcodeSuccess
 }
 
+// wants reports whether the question asks for records of a type.
+func (l *lookup) wants(recordType uint16) bool {
+	return l.Qtype == recordType || l.Qtype == dns.TypeANY
+}
+
 // addZone adds the records of the zone itself.
 // A name server is named after its address, so that every caller can resolve it.
 func (l *lookup) addZone() {
-	if l.Qtype == dns.TypeSOA || l.Qtype == dns.TypeANY {
+	if l.wants(dns.TypeSOA) {
 		l.reply.Answer = append(l.reply.Answer, l.soa())
 	}
 	for _, address := range l.server.node.NameServers() {
-		if ip, err := netip.ParseAddr(address); err == nil && (l.Qtype == dns.TypeNS || l.Qtype == dns.TypeANY) {
+		if ip, err := netip.ParseAddr(address); err == nil && l.wants(dns.TypeNS) {
 			target := addressName(ip, l.name.zone)
 			l.reply.Answer = append(l.reply.Answer, &dns.NS{Hdr: l.header(l.Name, dns.TypeNS), Ns: target})
 			l.reply.Extra = append(l.reply.Extra, l.addressRecord(target, ip))
@@ -146,11 +170,15 @@ func (l *lookup) addZone() {
 func (l *lookup) addService(hosts node.Hosts, all iter.Seq[*registry.Instance]) bool {
 	instances := make([]*registry.Instance, 0, 16)
 	for i := range all {
-		if i.Discoverable() && (l.name.tag == "" || node.HasTags(i, l.name.tag)) {
+		if !i.Discoverable() {
+			continue
+		}
+		if l.name.tag == "" || node.HasTags(i, l.name.tag) {
 			instances = append(instances, i)
 		}
 	}
 	rand.Shuffle(len(instances), func(a, b int) { instances[a], instances[b] = instances[b], instances[a] })
+
 	if l.Qtype == dns.TypeSRV {
 		l.addSRV(hosts, instances)
 		return len(instances) > 0
@@ -163,26 +191,38 @@ func (l *lookup) addService(hosts node.Hosts, all iter.Seq[*registry.Instance]) 
 	return len(instances) > 0
 }
 
-// addAddresses adds each IP address of the type of the question once. A name can't have both addresses and an alias,
-// and only one alias. So a host name is added only if there is no IP address of any type.
+// addAddresses adds one record for each distinct IP address of the type that the question asks for. An address may also
+// be a host name, which needs an alias (CNAME). DNS allows only one alias for a name, and no addresses beside it. So a
+// host name is added only if there is no IP address of any type.
 func (l *lookup) addAddresses(addresses ...string) {
-	seen, alias := map[netip.Addr]bool{}, ""
+	seen := map[netip.Addr]bool{}
+	alias := ""
 	for _, address := range addresses {
 		ip, err := netip.ParseAddr(address)
 		if err != nil {
 			alias = address
 			continue
 		}
-		wanted := (l.Qtype == dns.TypeA && ip.Is4()) || (l.Qtype == dns.TypeAAAA && !ip.Is4()) || l.Qtype == dns.TypeANY
-		if wanted && !seen[ip] {
+		recordType := dns.TypeAAAA
+		if ip.Is4() {
+			recordType = dns.TypeA
+		}
+		if l.wants(recordType) && !seen[ip] {
 			l.reply.Answer = append(l.reply.Answer, l.addressRecord(l.Name, ip))
 		}
-		if seen[ip] = true; len(l.reply.Answer) == l.limit {
+		seen[ip] = true
+		if len(l.reply.Answer) == l.limit {
 			return
 		}
 	}
-	if len(seen) == 0 && alias != "" && slices.Contains([]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME, dns.TypeANY}, l.Qtype) {
-		l.reply.Answer = append(l.reply.Answer, &dns.CNAME{Hdr: l.header(l.Name, dns.TypeCNAME), Target: dns.Fqdn(alias)})
+
+	if len(seen) > 0 || alias == "" {
+		return
+	}
+	switch l.Qtype {
+	case dns.TypeA, dns.TypeAAAA, dns.TypeCNAME, dns.TypeANY:
+		record := &dns.CNAME{Hdr: l.header(l.Name, dns.TypeCNAME), Target: dns.Fqdn(alias)}
+		l.reply.Answer = append(l.reply.Answer, record)
 	}
 }
 
@@ -193,17 +233,25 @@ func (l *lookup) addSRV(hosts node.Hosts, instances []*registry.Instance) {
 		if slices.Contains(ports[i.Address], i.Port) {
 			continue
 		}
+
+		isNewAddress := ports[i.Address] == nil
 		target := dns.Fqdn(i.Address)
 		if ip, err := netip.ParseAddr(i.Address); err == nil {
-			if target = addressName(ip, l.name.zone); ports[i.Address] == nil {
+			target = addressName(ip, l.name.zone)
+			if isNewAddress {
 				l.reply.Extra = append(l.reply.Extra, l.addressRecord(target, ip))
 			}
-		} else if ports[i.Address] == nil {
+		} else if isNewAddress {
 			l.targets = append(l.targets, target)
 		}
+
 		ports[i.Address] = append(ports[i.Address], i.Port)
 		l.reply.Answer = append(l.reply.Answer, &dns.SRV{
-			Hdr: l.header(l.Name, dns.TypeSRV), Priority: 1, Weight: uint16(hosts.WeightOf(i)), Port: uint16(i.Port), Target: target,
+			Hdr:      l.header(l.Name, dns.TypeSRV),
+			Priority: 1,
+			Weight:   uint16(hosts.WeightOf(i)),
+			Port:     uint16(i.Port),
+			Target:   target,
 		})
 		if len(l.reply.Answer) == l.limit {
 			return
@@ -218,12 +266,18 @@ func (l *lookup) addressRecord(owner string, ip netip.Addr) dns.RR {
 	return &dns.AAAA{Hdr: l.header(owner, dns.TypeAAAA), AAAA: ip.AsSlice()}
 }
 
-// soa returns the start of the zone. A stub zone of BIND asks for the name servers again after Refresh seconds.
+// soa returns the SOA record of the zone. A stub zone of BIND asks for the name servers again after Refresh seconds.
 func (l *lookup) soa() dns.RR {
 	zone := l.name.zone
 	return &dns.SOA{
-		Hdr: l.header(zone, dns.TypeSOA), Ns: "ns." + zone, Mbox: "hostmaster." + zone,
-		Serial: 1, Refresh: 3600, Retry: 600, Expire: 86400, Minttl: l.server.ttl,
+		Hdr:     l.header(zone, dns.TypeSOA),
+		Ns:      "ns." + zone,
+		Mbox:    "hostmaster." + zone,
+		Serial:  1,
+		Refresh: 3600,
+		Retry:   600,
+		Expire:  86400,
+		Minttl:  l.server.ttl,
 	}
 }
 

@@ -35,8 +35,11 @@ const (
 	// RFC 7766 recommends some seconds.
 	tcpTimeout = 10 * time.Second
 
-	// errorPause follows an error of a socket, such as too many open files.
+	// errorPause is how long the server waits after an error of a socket, such as too many open files.
 	errorPause = 50 * time.Millisecond
+
+	// maxPortTries limits how many free TCP ports [Listen] tries, because each may be taken for UDP.
+	maxPortTries = 10
 )
 
 // Ports are the sockets of a server. Both have the same address.
@@ -56,12 +59,15 @@ func Listen(ctx context.Context, address string) (*Ports, error) {
 		udp, err := config.ListenPacket(ctx, "udp", tcp.Addr().String())
 		if err == nil {
 			// An answer must come from the address that was asked, even if the socket has several.
-			// One of the calls may not apply.
+			// The errors are ignored, because the socket may have only one of the two IP versions.
 			_ = ipv4.NewPacketConn(udp).SetControlMessage(ipv4.FlagDst, true)
 			_ = ipv6.NewPacketConn(udp).SetControlMessage(ipv6.FlagDst, true)
-			return &Ports{udp.(*net.UDPConn), tcp}, nil
+			return &Ports{UDP: udp.(*net.UDPConn), TCP: tcp}, nil
 		}
-		if _ = tcp.Close(); !strings.HasSuffix(address, ":0") || try == 10 {
+
+		_ = tcp.Close()
+		anyPort := strings.HasSuffix(address, ":0")
+		if !anyPort || try == maxPortTries {
 			return nil, err
 		}
 	}
@@ -71,7 +77,10 @@ func Listen(ctx context.Context, address string) (*Ports, error) {
 func (p *Ports) Addr() string { return p.TCP.Addr().String() }
 
 // Close closes the ports. It may be called more than once.
-func (p *Ports) Close() { _, _ = p.UDP.Close(), p.TCP.Close() }
+func (p *Ports) Close() {
+	_ = p.UDP.Close()
+	_ = p.TCP.Close()
+}
 
 // Server answers the DNS queries of one node.
 //
@@ -91,14 +100,23 @@ func New(n *node.Node, domains []string, ttl time.Duration, log *slog.Logger) *S
 	for _, domain := range domains {
 		zones = append(zones, dns.CanonicalName(domain))
 	}
+
 	queries := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "muster_dns_questions_total",
 		Help: "DNS queries by response code.",
 	}, []string{"code"})
 	for _, code := range []int{dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeRefused, dns.RcodeServerFailure} {
-		queries.WithLabelValues(dns.RcodeToString[code]) // Prometheus sees the first query only if it has seen the 0.
+		// Export each counter as 0, because Prometheus sees the first query only as an increase from 0.
+		queries.WithLabelValues(dns.RcodeToString[code])
 	}
-	return &Server{node: n, zones: zones, ttl: uint32(ttl / time.Second), log: ratelog.New(log), queries: queries}
+
+	return &Server{
+		node:    n,
+		zones:   zones,
+		ttl:     uint32(ttl / time.Second),
+		log:     ratelog.New(log),
+		queries: queries,
+	}
 }
 
 // Metrics returns the metrics of the server.
@@ -109,9 +127,13 @@ func (s *Server) Serve(ctx context.Context, ports *Ports) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	context.AfterFunc(ctx, ports.Close)
-	for range runtime.GOMAXPROCS(0) { // An answer never waits. During a flood, the kernel drops the packets that are too many.
+
+	// One goroutine for each CPU is enough, because an answer never waits. During a flood, the kernel drops the packets
+	// that these goroutines can't read in time.
+	for range runtime.GOMAXPROCS(0) {
 		running.Go(func() { s.serveUDP(ctx, ports.UDP) })
 	}
+
 	listener := s.node.LimitConnections(ports.TCP)
 	for ctx.Err() == nil {
 		if conn, err := listener.Accept(); err == nil {
@@ -128,10 +150,15 @@ func (s *Server) serveUDP(ctx context.Context, conn *net.UDPConn) {
 		n, session, err := dns.ReadFromSessionUDP(conn, packet)
 		if errors.Is(err, net.ErrClosed) {
 			return
-		} else if err != nil {
+		}
+		if err != nil {
 			concurrent.Sleep(ctx, errorPause)
-		} else if answer := s.respond(ctx, callerAt(session.RemoteAddr()), packet[:n], false); answer != nil {
-			_, _ = dns.WriteToSessionUDP(conn, answer, session) // The client retries.
+			continue
+		}
+
+		answer := s.respond(ctx, callerAt(session.RemoteAddr()), packet[:n], false)
+		if answer != nil {
+			_, _ = dns.WriteToSessionUDP(conn, answer, session) // If the answer is lost, the client asks again.
 		}
 	}
 }
@@ -169,9 +196,11 @@ func (s *Server) answerTCP(conn *quota.Conn, packet []byte) error {
 	if err != nil {
 		return err
 	}
+
 	var answer []byte
 	err = s.node.Compute(conn.Context(), caller, func(ctx context.Context) error {
-		if answer = s.respond(ctx, caller, packet, true); answer == nil {
+		answer = s.respond(ctx, caller, packet, true)
+		if answer == nil {
 			return errors.New("the message is not a query")
 		}
 		answer = append(binary.BigEndian.AppendUint16(nil, uint16(len(answer))), answer...)
@@ -191,11 +220,14 @@ func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte,
 			s.log.Error("panic in a DNS query", "from", caller.Address, "panic", cause, "stack", string(debug.Stack()))
 		}
 	}()
+
 	var request dns.Msg
 	if request.Unpack(packet) != nil || request.Response {
 		return nil
 	}
-	reply, size := new(dns.Msg).SetReply(&request), dns.MinMsgSize
+
+	reply := new(dns.Msg).SetReply(&request)
+	size := dns.MinMsgSize
 	edns := request.IsEdns0()
 	if edns != nil {
 		size = min(max(int(edns.UDPSize()), size), maxDatagram)
@@ -203,6 +235,7 @@ func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte,
 	if overTCP {
 		size = dns.MaxMsgSize
 	}
+
 	switch {
 	case request.Opcode != dns.OpcodeQuery:
 		reply.Rcode = dns.RcodeNotImplemented
@@ -216,9 +249,12 @@ func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte,
 	if edns != nil {
 		reply.SetEdns0(maxQuery, edns.Do())
 	}
+
 	records := len(reply.Answer)
 	reply.Truncate(size)
-	reply.Truncated = len(reply.Answer) < records // Missing additional records do not count; see RFC 2181, section 9.
+	// A reply is not marked as truncated if only additional records are missing; see RFC 2181, section 9.
+	reply.Truncated = len(reply.Answer) < records
+
 	answer, err := reply.Pack()
 	if err != nil { // A name that the server has built is too long.
 		reply = new(dns.Msg).SetRcode(&request, dns.RcodeServerFailure)
