@@ -14,6 +14,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/memberlist"
+
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -141,6 +143,36 @@ func (g *Gossip) contact(endpoint string) (clusterID string, err error) {
 		return "", err
 	}
 	return g.clusterAt(endpoint)
+}
+
+// Join contacts the node at a gossip address.
+func (g *Gossip) Join(address string) error {
+	list := g.list.Load()
+	if list == nil {
+		return errGossipStopped
+	}
+	return joinAt(list, address)
+}
+
+// joinAt exchanges the states of a memberlist and of the node at a gossip address.
+func joinAt(list *memberlist.Memberlist, address string) error {
+	_, err := list.Join([]string{address})
+	if all, ok := errors.AsType[interface {
+		error
+		WrappedErrors() []error
+	}](err); ok && len(all.WrappedErrors()) > 0 {
+		err = all.WrappedErrors()[0] // The error message of the list has several lines.
+	}
+	mentions := func(text string) bool { return err != nil && strings.Contains(err.Error(), text) }
+	switch {
+	case mentions("certificate"):
+		return fmt.Errorf("%w: do both nodes have certificates for the same cluster, and each other's CA in ca.crt?", err)
+	case mentions("decrypt"):
+		return fmt.Errorf("%w: do both nodes have the same gossip.keys?", err)
+	case slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp", "tls:"}, mentions):
+		return fmt.Errorf("%w: is this the gossip address of a node, and do both nodes run with --tls-dir or both without?", err)
+	}
+	return err
 }
 
 // Resolve returns all IP addresses of a host:port. An empty host stands for all interfaces.

@@ -2,9 +2,15 @@ package peer
 
 import (
 	"container/list"
+	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/api/fault"
 )
 
 // A Limit bounds what other hosts use of a resource, such as connections or bytes. If it is reached, the oldest use of
@@ -99,4 +105,49 @@ func (l *Limit) Count(conn net.Conn) (counted net.Conn, uncount func()) {
 	u := l.take(conn.RemoteAddr().String(), 1, func() { _ = conn.Close() })
 	uncount = sync.OnceFunc(func() { l.release(u) })
 	return countedConn{conn, uncount}, uncount
+}
+
+// limitCall counts a call in [Port.CallMemory] until finish is called. The function receive reads the request.
+//
+// If memory runs short, the call of a member is refused while its request is incomplete. The call of any other process
+// can be ended until its response is sent, by closing the connection. A refusal would not free its memory if the caller
+// does not read.
+func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) (receive func() ([]byte, error), finish func()) {
+	conn, control := r.Context().Value(connKey{}).(*replayConn), http.NewResponseController(w)
+	size, keepUpTo := maxRequest, p.CallMemory.capacity
+	if r.ContentLength >= 0 {
+		size = int(min(r.ContentLength, maxRequest))
+	}
+	if size > smallRequest {
+		keepUpTo /= 2
+	}
+	deadline := time.Now().Add(requestTimeout)
+	if size > 0 {
+		_ = control.SetReadDeadline(deadline) // HTTP/2 supports deadlines.
+	}
+	end := func() { _ = conn.Close() }
+	if isMember {
+		conn.uncount()
+		end = func() { _ = control.SetReadDeadline(time.Unix(1, 0)) }
+	}
+	memory := p.CallMemory.take(r.RemoteAddr, size+callOverhead, end)
+	receive = func() ([]byte, error) {
+		request, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
+		switch {
+		case err != nil && !time.Now().Before(deadline):
+			p.SlowCalls.Add(1)
+			return nil, fmt.Errorf("%w: limit peer_call_time: the request of a call between nodes was not complete after %s",
+				fault.ErrOverloaded, requestTimeout)
+		case isMember && !p.CallMemory.keep(memory, keepUpTo):
+			return nil, fmt.Errorf("%w: limit peer_call_memory: other calls between nodes use all %d MiB of node %s",
+				fault.ErrOverloaded, p.CallMemory.capacity>>20, p.self.Addr)
+		}
+		return request, err
+	}
+	return receive, func() {
+		defer p.CallMemory.release(memory)
+		if !isMember {
+			_ = control.Flush() // It blocks if the caller does not read, and must count until then.
+		}
+	}
 }

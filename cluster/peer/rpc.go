@@ -11,10 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 var (
@@ -217,69 +215,6 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// limitCall counts a call in [Port.CallMemory] until finish is called. The function receive reads the request.
-//
-// If memory runs short, the call of a member is refused while its request is incomplete. The call of any other process
-// can be ended until its response is sent, by closing the connection. A refusal would not free its memory if the caller
-// does not read.
-func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) (receive func() ([]byte, error), finish func()) {
-	conn, control := r.Context().Value(connKey{}).(*replayConn), http.NewResponseController(w)
-	size, keepUpTo := maxRequest, p.CallMemory.capacity
-	if r.ContentLength >= 0 {
-		size = int(min(r.ContentLength, maxRequest))
-	}
-	if size > smallRequest {
-		keepUpTo /= 2
-	}
-	deadline := time.Now().Add(requestTimeout)
-	if size > 0 {
-		_ = control.SetReadDeadline(deadline) // HTTP/2 supports deadlines.
-	}
-	end := func() { _ = conn.Close() }
-	if isMember {
-		conn.uncount()
-		end = func() { _ = control.SetReadDeadline(time.Unix(1, 0)) }
-	}
-	memory := p.CallMemory.take(r.RemoteAddr, size+callOverhead, end)
-	receive = func() ([]byte, error) {
-		request, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
-		switch {
-		case err != nil && !time.Now().Before(deadline):
-			p.SlowCalls.Add(1)
-			return nil, fmt.Errorf("%w: limit peer_call_time: the request of a call between nodes was not complete after %s",
-				fault.ErrOverloaded, requestTimeout)
-		case isMember && !p.CallMemory.keep(memory, keepUpTo):
-			return nil, fmt.Errorf("%w: limit peer_call_memory: other calls between nodes use all %d MiB of node %s",
-				fault.ErrOverloaded, p.CallMemory.capacity>>20, p.self.Addr)
-		}
-		return request, err
-	}
-	return receive, func() {
-		defer p.CallMemory.release(memory)
-		if !isMember {
-			_ = control.Flush() // It blocks if the caller does not read, and must count until then.
-		}
-	}
-}
-
-// EncodedError is an error in flight to another node, as JSON.
-type EncodedError struct {
-	Text     string   `json:"text"`
-	Code     api.Code `json:"code"`
-	Position *int     `json:"position,omitempty"` // of an [operation.Error]
-	Index    uint64   `json:"index,omitempty"`    // see [fault.IndexOf]
-	Unknown  bool     `json:"unknown,omitempty"`  // see [fault.IsUnknown]
-}
-
-// EncodeError returns an error, which must not be nil, in the form that another node can decode.
-func EncodeError(err error) EncodedError {
-	e := EncodedError{Text: err.Error(), Code: api.ErrorCode(err), Index: fault.IndexOf(err), Unknown: fault.IsUnknown(err)}
-	if op, ok := errors.AsType[*operation.Error](err); ok {
-		e.Position = &op.Position
-	}
-	return e
-}
-
 func writeError(w http.ResponseWriter, status int, err error) {
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(EncodeError(err)) // fails if the caller is gone
@@ -291,42 +226,3 @@ func writeWrongNode(w http.ResponseWriter, status int, err error) {
 	w.Header().Set("Connection", "close")
 	writeError(w, status, err)
 }
-
-func decodeError(b []byte) error {
-	e := new(EncodedError)
-	if err := json.Unmarshal(b, e); err != nil {
-		return fmt.Errorf("%w that can be read: %w", ErrNoResponse, err)
-	}
-	return e.Decode()
-}
-
-// Decode returns the equivalent error on this node, or nil if e is nil.
-func (e *EncodedError) Decode() error {
-	if e == nil {
-		return nil
-	}
-	remote := &remoteError{text: e.Text}
-	if e.Code != api.CodeInternal {
-		remote.kind = e.Code.Err()
-	}
-	if e.Position != nil {
-		remote.kind = &operation.Error{Position: *e.Position, Err: remote.kind}
-	}
-	if e.Index > 0 {
-		remote.kind = fault.AtIndex(remote.kind, e.Index)
-	}
-	if e.Unknown {
-		remote.kind = fault.Unknown(remote.kind)
-	}
-	return remote
-}
-
-// remoteError is an error of another node: its message, and an error of the same kind.
-type remoteError struct {
-	text string
-	kind error
-}
-
-func (e *remoteError) Error() string { return e.text }
-
-func (e *remoteError) Unwrap() error { return e.kind }
