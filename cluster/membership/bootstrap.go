@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	bootstrapPrefix = "bootstrap/" // of calls whose sender may name a cluster that does not exist yet
+	// bootstrapPrefix starts the names of the calls whose sender may name a cluster that does not exist yet.
+	bootstrapPrefix = "bootstrap/"
 
 	callCanVote rpc.Method[bootstrapVote, rpc.None]       = bootstrapPrefix + "can-vote" // fails if the node can't vote
 	callVote    rpc.Method[bootstrapVote, rpc.None]       = bootstrapPrefix + "vote"
@@ -28,19 +29,19 @@ const (
 // MaxInitialVoters is the largest number of voters that form a cluster.
 const MaxInitialVoters = 9
 
-// tryBootstrap forms a new cluster when as many voters have met as all of them expect. The one with the lowest Raft id
-// forms it; the others wait. The nodes must be sorted by their Raft ids.
+// tryBootstrap forms a new cluster when enough voters have met that all expect the same number of voters. The voter
+// with the lowest Raft id forms the cluster, and the other voters wait. The nodes must be sorted by their Raft ids.
 //
 // Gossip is not enough for this decision, because each side of a network partition could form a cluster. So each voter
 // must first store its vote for exactly this cluster, and a data directory votes only once. Two clusters therefore
 // never have a common voter.
 //
-// The voters may also be nodes that have lost their disks, while others still have the data of their cluster. So each
-// voter first listens for a while, and refuses its vote after it has seen a cluster.
+// The voters may also be nodes that have lost their disks, while other nodes still have the data of their cluster. So
+// each voter first listens for a while, and refuses its vote after it has seen a cluster.
 func (m *Manager) tryBootstrap(ctx context.Context, nodes []peer.Info) error {
 	expect := m.gossip.Self().BootstrapExpect
 	voters := slices.DeleteFunc(slices.Clone(nodes), func(n peer.Info) bool {
-		return n.BootstrapExpect != expect || n.ClusterID != "" || n.NonVoter
+		return !canFormCluster(n) || n.BootstrapExpect != expect
 	})
 	if len(voters) < expect {
 		return waitingError{missingVoters(expect, voters, nodes)}
@@ -48,17 +49,24 @@ func (m *Manager) tryBootstrap(ctx context.Context, nodes []peer.Info) error {
 	if m.listeningLeft() > 0 {
 		return waitingError{errors.New("this node first listens for members of an existing cluster")}
 	}
+
 	voters = voters[:expect]
-	if voters[0].RaftID != m.RaftID() {
-		return waitingError{fmt.Errorf("node %q at %s will form the cluster: if this persists, ask that node for the reason",
-			voters[0].Name, voters[0].PeerAddr)}
+	if first := voters[0]; first.RaftID != m.RaftID() {
+		return waitingError{fmt.Errorf(
+			"node %q at %s will form the cluster: if this persists, ask that node for the reason",
+			first.Name, first.PeerAddr)}
 	}
 	_, err := m.formCluster(ctx, voters, false)
 	return err
 }
 
+// canFormCluster reports whether a node has no cluster yet and is no read replica.
+func canFormCluster(n peer.Info) bool {
+	return n.ClusterID == "" && !n.NonVoter
+}
+
 // listeningLeft returns how much longer this node must listen for a cluster; see [Config.BootstrapDelay].
-// Gossip must run for that.
+// The time only starts to pass when gossip has started.
 func (m *Manager) listeningLeft() time.Duration {
 	if listened, ok := m.gossip.RunningFor(); ok {
 		return m.config.BootstrapDelay - listened
@@ -73,11 +81,15 @@ func missingVoters(expected int, voters, nodes []peer.Info) error {
 		names[i] = v.Name
 	}
 	slices.Sort(names)
-	reasons := []string{fmt.Sprintf("%d of the %d expected voters have met (%s): start the others with --bootstrap-expect %d, "+
-		"and with --join and the gossip address of one of these", len(voters), expected, strings.Join(names, ", "), expected)}
+
+	reasons := []string{fmt.Sprintf(
+		"%d of the %d expected voters have met (%s): start the others with --bootstrap-expect %d, "+
+			"and with --join and the gossip address of one of these",
+		len(voters), expected, strings.Join(names, ", "), expected)}
 	for _, n := range nodes {
-		if n.ClusterID == "" && !n.NonVoter && n.BootstrapExpect != expected {
-			reasons = append(reasons, fmt.Sprintf("node %q has --bootstrap-expect %d: set %d on all nodes that form the cluster",
+		if canFormCluster(n) && n.BootstrapExpect != expected {
+			reasons = append(reasons, fmt.Sprintf(
+				"node %q has --bootstrap-expect %d: set %d on all nodes that form the cluster",
 				n.Name, n.BootstrapExpect, expected))
 		}
 	}
@@ -95,6 +107,7 @@ func (m *Manager) formCluster(ctx context.Context, voters []peer.Info, forced bo
 				v.Name, members[same].PeerAddr, v.PeerAddr)
 		}
 	}
+
 	vote = bootstrapVote{ClusterID: ulid.Make().String(), Voters: members, Forced: forced}
 	// A vote is final, so make sure first that all nodes can vote.
 	if err := m.checkVote(ctx, vote); err != nil {
@@ -103,8 +116,10 @@ func (m *Manager) formCluster(ctx context.Context, voters []peer.Info, forced bo
 	if err := m.callVoters(ctx, callCanVote, vote); err != nil {
 		return vote, err
 	}
+
 	if err := m.bootstrap(ctx, vote); err != nil {
-		return vote, fault.Unknown(fault.Conflictf("not all voters have voted, and this node keeps asking them: %w", err))
+		incomplete := fault.Conflictf("not all voters have voted, and this node keeps asking them: %w", err)
+		return vote, fault.Unknown(incomplete)
 	}
 	return vote, nil
 }
@@ -120,6 +135,7 @@ func (m *Manager) bootstrap(ctx context.Context, vote bootstrapVote) error {
 	if err := m.raft.Bootstrap(vote.Voters); err != nil {
 		return err
 	}
+
 	m.log.Info("a new cluster has formed", "cluster", vote.ClusterID, "voters", len(vote.Voters))
 	if n := len(vote.Voters); n%2 == 0 {
 		m.log.Warn("an even number of voters survives no more failures than one voter less: add a node, or remove one",
@@ -130,23 +146,28 @@ func (m *Manager) bootstrap(ctx context.Context, vote bootstrapVote) error {
 
 // callVoters calls all voters except this node. It returns the first error.
 func (m *Manager) callVoters(ctx context.Context, call rpc.Method[bootstrapVote, rpc.None], vote bootstrapVote) error {
-	for _, s := range vote.Voters {
-		if s.RaftID == m.RaftID() {
+	for _, voter := range vote.Voters {
+		if voter.RaftID == m.RaftID() {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout+m.config.BootstrapDelay)
-		_, err := call.Call(ctx, m.peers, s.RaftID, vote)
+		_, err := call.Call(ctx, m.peers, voter.RaftID, vote)
 		cancel()
-		if errors.Is(err, fault.ErrNotLeader) { // the response to calls that are meant for another node
-			return fault.Conflictf("node %q can't be part of a new cluster: it is stopping, or another node responds at its peer address %s; "+
-				"if this persists, correct --peer-addr or --advertise-peer of that node", s.Name, s.PeerAddr)
+
+		// A node responds with ErrNotLeader while it stops, and to calls that are meant for another node.
+		if errors.Is(err, fault.ErrNotLeader) {
+			return fault.Conflictf("node %q can't be part of a new cluster: "+
+				"it is stopping, or another node responds at its peer address %s; "+
+				"if this persists, correct --peer-addr or --advertise-peer of that node",
+				voter.Name, voter.PeerAddr)
 		}
 		if errors.Is(err, peer.ErrUnreachable) {
-			return fault.Conflictf("node %q can't be part of a new cluster: %w; if that node runs, check the firewall, and its --peer-addr "+
-				"or --advertise-peer", s.Name, err)
+			return fault.Conflictf("node %q can't be part of a new cluster: %w; "+
+				"if that node runs, check the firewall, and its --peer-addr or --advertise-peer",
+				voter.Name, err)
 		}
 		if err != nil {
-			return fault.Conflictf("node %q can't be part of a new cluster: %w", s.Name, err)
+			return fault.Conflictf("node %q can't be part of a new cluster: %w", voter.Name, err)
 		}
 	}
 	return nil
@@ -174,8 +195,8 @@ func (m *Manager) handleVote(_ context.Context, vote bootstrapVote) (rpc.None, e
 // InitCluster forms a new cluster of the nodes that wait for one, whatever number of voters they expect. Only nodes
 // that gossip has found take part, and no read replicas. InitCluster can be called on any of them.
 //
-// The error is a [fault.ErrConflict] if this node or one of the others is a member of a cluster, or has seen one. The
-// parameter force forms a new cluster beside those that the nodes have seen.
+// The error is a [fault.ErrConflict] if this node or another waiting node is a member of a cluster, or has seen one.
+// With force, the nodes form a new cluster even if they have seen other clusters.
 func (m *Manager) InitCluster(ctx context.Context, force bool) (formed api.InitClusterResponse, err error) {
 	if id := m.JoinedCluster(); id != "" {
 		return formed, fault.Conflictf("this node is a member of cluster %s already", id)
@@ -184,7 +205,8 @@ func (m *Manager) InitCluster(ctx context.Context, force bool) (formed api.InitC
 	if len(waiting) == 0 {
 		return formed, fault.Conflictf("only read replicas wait for a cluster, and they can't form one")
 	}
-	// One node forms the cluster, even if two operators ask different nodes.
+
+	// The same node forms the cluster, even if two operators ask different nodes.
 	first := waiting[0]
 	formed, err = callInit.Call(ctx, m.peers, first.RaftID, force)
 	if err != nil && first.RaftID != m.RaftID() {
@@ -195,7 +217,7 @@ func (m *Manager) InitCluster(ctx context.Context, force bool) (formed api.InitC
 
 // waitingVoters returns the nodes that can form a cluster, sorted by their Raft ids.
 func (m *Manager) waitingVoters() []peer.Info {
-	nodes := slices.DeleteFunc(m.gossip.Nodes(), func(n peer.Info) bool { return n.ClusterID != "" || n.NonVoter })
+	nodes := slices.DeleteFunc(m.gossip.Nodes(), func(n peer.Info) bool { return !canFormCluster(n) })
 	return nodes[:min(len(nodes), MaxInitialVoters)]
 }
 
@@ -204,25 +226,29 @@ func (m *Manager) handleInit(ctx context.Context, force bool) (formed api.InitCl
 		return formed, ctx.Err()
 	}
 	defer m.deciding.Release(1)
+
 	waiting := m.waitingVoters()
 	self := slices.IndexFunc(waiting, func(n peer.Info) bool { return n.RaftID == m.RaftID() })
 	if self < 0 {
 		return formed, fault.Conflictf("node %q does not wait for a cluster any more", m.peers.Self().Name)
 	}
-	waiting[0], waiting[self] = waiting[self], waiting[0] // After a restart, the first voter continues.
+
+	// This node must be the first voter, because the first voter continues to form the cluster after a restart.
+	waiting[0], waiting[self] = waiting[self], waiting[0]
 	vote, err := m.formCluster(ctx, waiting, force)
 	if err != nil {
 		return formed, err
 	}
+
 	formed.ID = vote.ClusterID
-	for _, s := range vote.Voters {
-		formed.Voters = append(formed.Voters, s.Name)
+	for _, voter := range vote.Voters {
+		formed.Voters = append(formed.Voters, voter.Name)
 	}
 	return formed, nil
 }
 
-// setCluster announces the membership by gossip and then stores it, so that the others know a joining node before it is
-// ready.
+// setCluster announces the membership by gossip and then stores it, so that the other nodes know a joining node before
+// it is ready.
 func (m *Manager) setCluster(clusterID string) error {
 	m.gossip.SetCluster(clusterID)
 	if err := m.storeCluster(clusterID); err != nil {

@@ -33,9 +33,9 @@ func (m *Manager) findCluster(ctx context.Context) {
 		m.deciding.Release(1)
 		if err != nil {
 			m.notFound.Store(&err)
-		}
-		if err != nil && ctx.Err() == nil && reasons.shouldLog(err, time.Now()) {
-			m.log.Warn("this node has no cluster yet and keeps trying", "reason", err)
+			if ctx.Err() == nil && reasons.shouldLog(err, time.Now()) {
+				m.log.Warn("this node has no cluster yet and keeps trying", "reason", err)
+			}
 		}
 		if !concurrent.Sleep(ctx, joinInterval) {
 			return
@@ -49,18 +49,24 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 	if identity.ClusterID != "" {
 		return nil // An operator has formed a cluster.
 	}
+
 	nodes := m.gossip.Nodes()
-	if vote != nil && (len(m.peers.Members()) > 0 || len(membersOf(nodes, vote.ClusterID)) > 0) { // The cluster has formed.
-		return m.setCluster(vote.ClusterID)
+	if vote != nil {
+		hasFormed := len(m.peers.Members()) > 0 || len(membersOf(nodes, vote.ClusterID)) > 0
+		if hasFormed {
+			return m.setCluster(vote.ClusterID)
+		}
 	}
+
 	members := membersOf(nodes, m.joinableClusters(nodes)...)
 	switch {
 	case vote != nil && vote.Voters[0].RaftID == m.RaftID():
-		return m.bootstrap(ctx, *vote) // It was interrupted.
+		return m.bootstrap(ctx, *vote) // An earlier try to form the cluster was interrupted.
 	case vote != nil:
 		first := vote.Voters[0]
-		return waitingError{fmt.Errorf("this node has voted to form cluster %s, and waits for node %q at %s to form it: "+
-			"start that node again, or, if it is lost, empty the data directories of all nodes that have voted",
+		return waitingError{fmt.Errorf(
+			"this node has voted to form cluster %s, and waits for node %q at %s to form it: "+
+				"start that node again, or, if it is lost, empty the data directories of all nodes that have voted",
 			vote.ClusterID, first.Name, first.PeerAddr)}
 	case len(members) > 0:
 		return m.joinVia(ctx, members)
@@ -70,25 +76,34 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 		m.waitedWith = nodes
 		return m.tryBootstrap(ctx, nodes)
 	case m.config.Rejoin.ClusterID != "":
-		return waitingError{fmt.Errorf("no node of cluster %s has been found, and this node was its member and joins no other: "+
-			"start the other nodes, or, if that cluster is lost, empty the data directory of this node", m.config.Rejoin.ClusterID)}
+		return waitingError{fmt.Errorf(
+			"no node of cluster %s has been found, and this node was its member and joins no other: "+
+				"start the other nodes, or, if that cluster is lost, empty the data directory of this node",
+			m.config.Rejoin.ClusterID)}
 	default:
-		return waitingError{errors.New("no node of a cluster has been found, and this node has no --bootstrap-expect: start the nodes " +
-			"that --join names, or form a new cluster of all waiting nodes with 'muster cluster init'")}
+		return waitingError{errors.New(
+			"no node of a cluster has been found, and this node has no --bootstrap-expect: " +
+				"start the nodes that --join names, " +
+				"or form a new cluster of all waiting nodes with 'muster cluster init'")}
 	}
 }
 
-// joinableClusters returns the clusters of those nodes that this node may join. It is not enough that gossip has found
-// a node: this node may have an address that a member of any cluster had before. An operator must have connected the
-// two.
+// joinableClusters returns the clusters of the given nodes that this node may join. It is not enough that gossip has
+// found a member of a cluster: this node may have got the address of a former member of an unrelated cluster, whose
+// nodes still send gossip there. An operator must have connected this node with the cluster, for example by --join.
 func (m *Manager) joinableClusters(nodes []peer.Info) (clusters []string) {
 	if m.config.Rejoin.ClusterID != "" {
 		return []string{m.config.Rejoin.ClusterID}
 	}
 	for _, n := range nodes {
-		// If more voters wait than are expected, some form the cluster and the others join it.
-		waited := slices.ContainsFunc(m.waitedWith, func(w peer.Info) bool { return w.RaftID == n.RaftID && w.ClusterID == "" })
-		if n.ClusterID != "" && (waited || m.gossip.JoinNames(n.ClusterID)) {
+		if n.ClusterID == "" {
+			continue
+		}
+		// If more voters wait than are expected, some of them form the cluster and the rest join it.
+		waitedTogether := slices.ContainsFunc(m.waitedWith, func(w peer.Info) bool {
+			return w.RaftID == n.RaftID && w.ClusterID == ""
+		})
+		if waitedTogether || m.gossip.JoinNames(n.ClusterID) {
 			clusters = append(clusters, n.ClusterID)
 		}
 	}
@@ -96,15 +111,20 @@ func (m *Manager) joinableClusters(nodes []peer.Info) (clusters []string) {
 }
 
 func membersOf(nodes []peer.Info, clusters ...string) []peer.Info {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n peer.Info) bool { return !slices.Contains(clusters, n.ClusterID) })
+	return slices.DeleteFunc(slices.Clone(nodes), func(n peer.Info) bool {
+		return !slices.Contains(clusters, n.ClusterID)
+	})
 }
 
 // WaitsFor returns why this node knows no members yet, and what can be done about it.
 func (m *Manager) WaitsFor() string {
 	if id := m.JoinedCluster(); id != "" {
-		return fmt.Sprintf("this node has joined cluster %s, and waits for its leader: if this persists, the leader can't "+
-			"connect to %s; check the firewall, and --peer-addr or --advertise-peer", id, m.peers.Self().PeerAddr)
+		return fmt.Sprintf("this node has joined cluster %s, and waits for its leader: "+
+			"if this persists, the leader can't connect to %s; "+
+			"check the firewall, and --peer-addr or --advertise-peer",
+			id, m.peers.Self().PeerAddr)
 	}
+
 	reason := "this node has no cluster yet: "
 	if err := m.notFound.Load(); err != nil {
 		reason += (*err).Error()
@@ -123,19 +143,26 @@ type waitingError struct{ error }
 
 // reasonFilter selects the reasons for having no cluster that are worth a warning.
 type reasonFilter struct {
-	start, changed  time.Time
-	current, logged string
+	start   time.Time // when the search began
+	current string    // the latest reason
+	changed time.Time // when the latest reason first appeared
+	logged  string    // the last reason that was logged
 }
 
-// shouldLog returns true once for a reason. A [waitingError] must last, because a node has several while a cluster
-// forms.
+// shouldLog returns true once for each reason. A [waitingError] must first last for a while, because a node goes
+// through several of them while a cluster forms normally.
 func (f *reasonFilter) shouldLog(reason error, now time.Time) bool {
 	if reason.Error() != f.current {
-		f.current, f.changed = reason.Error(), now
+		f.current = reason.Error()
+		f.changed = now
 	}
+	if f.current == f.logged {
+		return false
+	}
+
 	_, waiting := errors.AsType[waitingError](reason)
 	lasts := now.Sub(f.start) >= joinWarningDelay && now.Sub(f.changed) >= reasonWarningDelay
-	if f.current == f.logged || (waiting && !lasts) {
+	if waiting && !lasts {
 		return false
 	}
 	f.logged = f.current
@@ -145,11 +172,15 @@ func (f *reasonFilter) shouldLog(reason error, now time.Time) bool {
 // warnLoopback warns if a member of a cluster on several machines was started again without its addresses.
 func (m *Manager) warnLoopback() {
 	own, _ := netip.ParseAddrPort(m.peers.Self().PeerAddr)
-	for _, s := range m.peers.Members() {
-		other, err := netip.ParseAddrPort(s.PeerAddr)
-		if err == nil && own.Addr().IsLoopback() && !other.Addr().IsLoopback() && s.RaftID != m.RaftID() {
+	if !own.Addr().IsLoopback() {
+		return
+	}
+	for _, member := range m.peers.Members() {
+		other, err := netip.ParseAddrPort(member.PeerAddr)
+		onOtherMachine := err == nil && !other.Addr().IsLoopback()
+		if onOtherMachine && member.RaftID != m.RaftID() {
 			m.log.Warn("this node has a loopback address, which the nodes on other machines can't reach: "+
-				"set --peer-addr, --gossip-addr and --join", "peer", own, "other_node", m.peers.LabelOf(s.RaftID))
+				"set --peer-addr, --gossip-addr and --join", "peer", own, "other_node", m.peers.LabelOf(member.RaftID))
 			return
 		}
 	}

@@ -19,15 +19,17 @@ import (
 // callJoin asks the leader to add this node to the cluster. The response is the id of the cluster.
 const callJoin rpc.Method[peer.Member, string] = "join"
 
-// joinVia asks the members of a cluster to add this node. Only the leader does.
+// joinVia asks the members of a cluster to add this node. Only the leader can add it.
 func (m *Manager) joinVia(ctx context.Context, members []peer.Info) error {
 	for _, n := range members[1:] {
 		if n.ClusterID != members[0].ClusterID {
-			return fmt.Errorf("--join names nodes of two clusters, %s (%q) and %s (%q): it must name nodes of one cluster only; "+
+			return fmt.Errorf("--join names nodes of two clusters, %s (%q) and %s (%q): "+
+				"it must name nodes of one cluster only; "+
 				"after 'muster recover', stop the nodes that have the data of the old cluster",
 				members[0].ClusterID, members[0].Name, n.ClusterID, n.Name)
 		}
 	}
+
 	var errs []error
 	for _, n := range members {
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
@@ -36,13 +38,16 @@ func (m *Manager) joinVia(ctx context.Context, members []peer.Info) error {
 		if err == nil {
 			return m.setCluster(clusterID)
 		}
-		if !errors.Is(err, fault.ErrNotLeader) && (len(errs) == 0 || errs[0].Error() != err.Error()) {
+		repeatsFirst := len(errs) > 0 && errs[0].Error() == err.Error()
+		if !errors.Is(err, fault.ErrNotLeader) && !repeatsFirst {
 			errs = append(errs, err)
 		}
 	}
 	if len(errs) == 0 {
-		return waitingError{fmt.Errorf("cluster %s has no leader that could add this node: start more of its voters, or, if most of "+
-			"them have lost their data, run 'muster recover' on one that has it, such as %q", members[0].ClusterID, members[0].Name)}
+		return waitingError{fmt.Errorf(
+			"cluster %s has no leader that could add this node: start more of its voters, "+
+				"or, if most of them have lost their data, run 'muster recover' on one that has it, such as %q",
+			members[0].ClusterID, members[0].Name)}
 	}
 	return errors.Join(errs...)
 }
@@ -53,11 +58,13 @@ func (m *Manager) handleJoin(ctx context.Context, node peer.Member) (clusterID s
 		return "", err
 	}
 	defer m.unlockMembers()
-	// Followers handle this call too, because the gossip of the new node has no room for all members and may lack the
-	// leader.
+
+	// Followers check the limit too. If the cluster is full, the gossip of the new node has no room for all members, so
+	// that node may not know the leader.
 	if _, err := m.peers.Member(node.RaftID); err != nil && len(m.peers.Members()) >= peer.MaxMembers {
 		m.RefusedJoins.Add(1)
-		return "", fault.Conflictf("the cluster has reached the limit of %d members: remove one with 'muster cluster remove'",
+		return "", fault.Conflictf(
+			"the cluster has reached the limit of %d members: remove one with 'muster cluster remove'",
 			peer.MaxMembers)
 	}
 	if !m.raft.IsLeader() || m.JoinedCluster() == "" {
@@ -66,25 +73,37 @@ func (m *Manager) handleJoin(ctx context.Context, node peer.Member) (clusterID s
 	if err := m.checkJoin(node); err != nil {
 		return "", fmt.Errorf("the cluster refuses this node: %w", err)
 	}
+
 	err = m.raft.ChangeMember(ctx, raft.AddNonvoter, node)
-	audit.Log(m.log, slog.LevelInfo, err, "a node has joined", "node", node.Name, "raft_id", node.RaftID, "peer", node.PeerAddr, "by", "itself")
+	audit.Log(m.log, slog.LevelInfo, err, "a node has joined",
+		"node", node.Name, "raft_id", node.RaftID, "peer", node.PeerAddr, "by", "itself")
 	return m.JoinedCluster(), err
 }
 
 // checkJoin returns why a node can't join, or nil.
 func (m *Manager) checkJoin(node peer.Member) error {
-	tooLong := len(node.Name)+len(node.RaftID) > registry.MaxNameBytes || len(node.PeerAddr) > memberlist.MetaMaxSize
-	if node.Name == "" || tooLong || peer.ParseMember(node.RaftAddress()) != node {
+	tooLong := len(node.Name)+len(node.RaftID) > registry.MaxNameBytes ||
+		len(node.PeerAddr) > memberlist.MetaMaxSize
+	malformed := node.Name == "" || peer.ParseMember(node.RaftAddress()) != node
+	if tooLong || malformed {
 		return errors.New("its name, Raft id or address is missing, is too long, or contains / or @")
 	}
+
 	for _, other := range m.leaderView() {
-		if other.RaftID != node.RaftID && (other.Name == node.Name || other.CurrentName() == node.Name) && other.FailingFor < replaceAfter {
+		if other.RaftID == node.RaftID {
+			continue
+		}
+		sameName := other.Name == node.Name || other.CurrentName() == node.Name
+		if sameName && other.FailingFor < replaceAfter {
 			return fmt.Errorf("a live node (%s) has the name %q: start this node with another --node-id; "+
-				"if it replaces that node, it can join when that node has been unreachable for %s", other.RaftID, node.Name, replaceAfter)
+				"if it replaces that node, it can join when that node has been unreachable for %s",
+				other.RaftID, node.Name, replaceAfter)
 		}
 	}
+
 	if used := m.raft.SupportedCommands(); node.CommandVersion < used {
-		return fmt.Errorf("it supports commands up to version %d, and the cluster uses version %d: start a newer muster",
+		return fmt.Errorf(
+			"it supports commands up to version %d, and the cluster uses version %d: start a newer muster",
 			node.CommandVersion, used)
 	}
 	return nil

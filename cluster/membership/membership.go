@@ -24,19 +24,19 @@ import (
 // Config is the configuration of a [Manager].
 type Config struct {
 	// BootstrapDelay is how long a node listens for members of an existing cluster after its start, before it takes
-	// part in forming a new one. It may be such a member that has lost its disk. The multiplier of Raft multiplies it.
-	// Zero is only for a process that knows all nodes.
+	// part in forming a new one. The node may itself be a member of that cluster that has lost its disk. The delay is
+	// multiplied by [consensus.Config.Multiplier]. Zero is only for a process that knows all nodes.
 	BootstrapDelay time.Duration
 
 	// Rejoin is for a node that has lost its files.
-	// Until it is a member, it may join only this cluster and never forms one.
+	// Until the node is a member again, it may join only this cluster and never forms one.
 	Rejoin Rejoin
 
-	// DeadAfter is how long a voter must not respond to the leader before it loses its vote, as long as three voters
-	// remain. It gets the vote back when it returns. Default: 1 hour.
+	// DeadAfter is how long a voter may fail to respond to the leader before it loses its vote, as long as three voters
+	// remain. The node gets the vote back when it returns. Default: 1 hour.
 	DeadAfter time.Duration
 
-	// AddressSettling is how long a member must have a new address before it is written into the configuration.
+	// AddressSettling is how long a member must have a new address before the leader stores it in the configuration.
 	// Default: 5 s.
 	AddressSettling time.Duration
 }
@@ -52,31 +52,40 @@ type Rejoin struct {
 type Manager struct {
 	*Identity
 
-	RefusedJoins atomic.Uint64 // because of [peer.MaxMembers]
+	RefusedJoins atomic.Uint64 // counts the joins that were refused because of [peer.MaxMembers]
 
 	config Config
 	raft   *consensus.Node
 	gossip *gossip.Gossip
 	peers  *peer.Table
 
-	deciding   *semaphore.Weighted   // held while this node joins a cluster or forms one
-	waitedWith []peer.Info           // the nodes with which this one was about to form a cluster; protected by deciding
+	// deciding is held while this node joins a cluster or forms one. It protects waitedWith.
+	deciding   *semaphore.Weighted
+	waitedWith []peer.Info           // the nodes with which this one was about to form a cluster
 	notFound   atomic.Pointer[error] // why this node has found no cluster; nil before the first try
 
 	changing      *semaphore.Weighted          // see lockMembers
-	voteConfirmed atomic.Bool                  // by the leader, since this node last lacked a vote
-	removed       atomic.Pointer[removedError] // nil while this node takes part
+	voteConfirmed atomic.Bool                  // the leader has confirmed the vote since this node last lacked one
+	removed       atomic.Pointer[removedError] // nil while this node takes part in its cluster
 }
 
 // New returns a manager, and sets the handlers for its calls.
 func New(c Config, identity *Identity, raft *consensus.Node, gossip *gossip.Gossip, peers *peer.Table) *Manager {
 	c.BootstrapDelay = raft.Scaled(c.BootstrapDelay)
-	c.DeadAfter, c.AddressSettling = cmp.Or(c.DeadAfter, time.Hour), cmp.Or(c.AddressSettling, 5*time.Second)
+	c.DeadAfter = cmp.Or(c.DeadAfter, time.Hour)
+	c.AddressSettling = cmp.Or(c.AddressSettling, 5*time.Second)
+
 	m := &Manager{
-		Identity: identity, config: c, raft: raft, gossip: gossip, peers: peers,
-		deciding: semaphore.NewWeighted(1), changing: semaphore.NewWeighted(1),
+		Identity: identity,
+		config:   c,
+		raft:     raft,
+		gossip:   gossip,
+		peers:    peers,
+		deciding: semaphore.NewWeighted(1),
+		changing: semaphore.NewWeighted(1),
 	}
 	identity.storeSeen(c.Rejoin.ClusterID)
+
 	callCanVote.Handle(peers.ForeignCalls(), m.handleCanVote)
 	callVote.Handle(peers.ForeignCalls(), m.handleVote)
 	callInit.Handle(peers.ForeignCalls(), m.handleInit)
@@ -107,8 +116,8 @@ func (m *Manager) lockMembers(ctx context.Context) error {
 
 func (m *Manager) unlockMembers() { m.changing.Release(1) }
 
-// awaitStatuses waits until the table has a new result, and a moment longer for the other members.
-// It returns false if ctx ends.
+// awaitStatuses waits until a request for the status of some member has a result, and then a moment longer for the
+// results of the other members. It returns false if ctx ends.
 func (m *Manager) awaitStatuses(ctx context.Context) bool {
 	return concurrent.Receive(ctx, m.peers.Changed()) && concurrent.Sleep(ctx, peer.StatusInterval/10)
 }

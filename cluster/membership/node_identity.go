@@ -23,7 +23,7 @@ import (
 )
 
 // Identity is the node's identity in the file node.json. The Raft id belongs to the data directory, because the log and
-// the votes do. The node's name may change. Its methods can be called concurrently.
+// the votes are stored there. The node's name may change. The methods can be called concurrently.
 type Identity struct {
 	path   string
 	isNew  bool // the file does not exist yet
@@ -43,28 +43,35 @@ type Identity struct {
 type identityRecord struct {
 	RaftID    string         `json:"raft_id"`
 	ClusterID string         `json:"cluster_id,omitempty"` // set when the node is a member
-	Vote      *bootstrapVote `json:"vote,omitempty"`       // until the cluster has formed
+	Vote      *bootstrapVote `json:"vote,omitempty"`       // set until the cluster has formed
 
-	// SeenClusters has the clusters that the node has seen while it was a member of none. It does not form another
-	// beside them, even if their nodes are down: it may have lost its disk, and they may have its data.
+	// SeenClusters has the clusters that the node has seen while it was a member of none. The node then forms no new
+	// cluster, even if the nodes of these clusters are down: it may have lost its disk, and they may have its data.
 	SeenClusters []string `json:"seen_clusters,omitempty"`
 }
 
 // maxSeenClusters limits identityRecord.SeenClusters, because everyone who reaches the ports can name clusters.
-// One is enough.
+// Dropping further clusters is safe, because one entry already keeps the node from forming a cluster.
 const maxSeenClusters = 8
 
 // isNews reports whether the node must store that a cluster exists.
 func (r identityRecord) isNews(clusterID string) bool {
-	return clusterID != "" && r.ClusterID == "" && (r.Vote == nil || r.Vote.ClusterID != clusterID) &&
-		len(r.SeenClusters) < maxSeenClusters && !slices.Contains(r.SeenClusters, clusterID)
+	if clusterID == "" || r.ClusterID != "" {
+		return false
+	}
+	if r.Vote != nil && r.Vote.ClusterID == clusterID {
+		return false
+	}
+	return len(r.SeenClusters) < maxSeenClusters && !slices.Contains(r.SeenClusters, clusterID)
 }
 
 // bootstrapVote is a node's vote to form a new cluster of these voters. A data directory votes once.
 type bootstrapVote struct {
 	ClusterID string        `json:"cluster_id"`
 	Voters    []peer.Member `json:"voters"`
-	Forced    bool          `json:"forced,omitempty"` // an operator forms the cluster beside those that the voters have seen
+
+	// Forced means that an operator forms the cluster even if the voters have seen other clusters.
+	Forced bool `json:"forced,omitempty"`
 }
 
 func (v bootstrapVote) equal(other bootstrapVote) bool {
@@ -80,6 +87,7 @@ func OpenIdentity(dir string, stalls *diskstall.Monitor, failed func(error), log
 	if err := os.Remove(id.path + ".new"); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
+
 	b, err := os.ReadFile(id.path)
 	if errors.Is(err, os.ErrNotExist) {
 		id.isNew = true
@@ -131,6 +139,7 @@ func (id *Identity) ClusterID() string {
 // canVote returns an error if the node must not vote to form a cluster: it has another cluster or vote, or it has seen
 // another cluster.
 func (r identityRecord) canVote(v bootstrapVote) error {
+	blockedBySeenCluster := len(r.SeenClusters) > 0 && !v.Forced
 	switch {
 	case r.ClusterID == v.ClusterID:
 		return nil
@@ -138,7 +147,7 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 		return fault.Conflictf("the node is a member of cluster %s", r.ClusterID)
 	case r.Vote != nil && !r.Vote.equal(v):
 		return fault.Conflictf("the node has voted to form cluster %s", r.Vote.ClusterID)
-	case r.Vote == nil && len(r.SeenClusters) > 0 && !v.Forced:
+	case r.Vote == nil && blockedBySeenCluster:
 		return fault.Conflictf("the node has seen cluster %s and forms no other beside it. %s",
 			strings.Join(r.SeenClusters, " and "), seenClusterAdvice)
 	}
@@ -150,13 +159,14 @@ func (id *Identity) storeSeen(clusterID string) bool {
 	if !id.record().isNews(clusterID) {
 		return false
 	}
-	return id.change(func(rec *identityRecord) error {
+	err := id.change(func(rec *identityRecord) error {
 		if !rec.isNews(clusterID) {
 			return errors.New("the cluster is known")
 		}
 		rec.SeenClusters = append(slices.Clone(rec.SeenClusters), clusterID)
 		return nil
-	}) == nil
+	})
+	return err == nil
 }
 
 // storeVote stores a vote to form a cluster, unless canVote returns an error.
@@ -171,7 +181,7 @@ func (id *Identity) storeVote(v bootstrapVote) error {
 }
 
 // FormedCluster reports whether this process has voted to form its cluster.
-// Then no earlier process of this node had clients.
+// If so, the cluster is newer than this process, so no earlier process of this node can have had clients.
 func (id *Identity) FormedCluster() bool {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -185,22 +195,27 @@ func (id *Identity) storeCluster(clusterID string) error {
 		case clusterID == "":
 			return errors.New("the cluster has no id")
 		case rec.ClusterID != "" && rec.ClusterID != clusterID:
-			return fmt.Errorf("this node is a member of cluster %s, whose data it has, and can't join %s", rec.ClusterID, clusterID)
+			return fmt.Errorf("this node is a member of cluster %s, whose data it has, and can't join %s",
+				rec.ClusterID, clusterID)
 		case rec.Vote != nil && rec.Vote.ClusterID != clusterID:
 			return fmt.Errorf("this node has voted to form cluster %s and can't join %s", rec.Vote.ClusterID, clusterID)
 		}
-		rec.ClusterID, rec.Vote, rec.SeenClusters = clusterID, nil, nil
+		rec.ClusterID = clusterID
+		rec.Vote = nil
+		rec.SeenClusters = nil
 		return nil
 	})
 }
 
-func (id *Identity) change(f func(*identityRecord) error) error {
+// change edits a copy of the record and writes it to the file. Readers see the new record only after the write.
+func (id *Identity) change(edit func(*identityRecord) error) error {
 	id.writing.Lock()
 	defer id.writing.Unlock()
 	rec := id.record()
-	if err := f(&rec); err != nil {
+	if err := edit(&rec); err != nil {
 		return err
 	}
+
 	b, err := encodeIdentity(rec)
 	if err == nil {
 		err = id.stalls.Watch(id.path, func() error { return datadir.WriteFile(id.path, b) })
@@ -210,9 +225,12 @@ func (id *Identity) change(f func(*identityRecord) error) error {
 		id.failed(err)
 		return err
 	}
+
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	id.formed = id.formed || (id.rec.Vote == nil && rec.Vote != nil)
+	if id.rec.Vote == nil && rec.Vote != nil {
+		id.formed = true
+	}
 	id.rec = rec
 	return nil
 }

@@ -29,7 +29,7 @@ type Recovery struct {
 }
 
 // OpenRecovery opens the data directory of a stopped node.
-// Like a start, it cleans up after a crash; otherwise it changes nothing.
+// Like the start of a node, it cleans up after a crash; otherwise it changes nothing.
 func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	id, err := OpenIdentity(dir, nil, func(error) {}, log)
 	if err != nil {
@@ -40,9 +40,14 @@ func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	if id.isNew || rec.ClusterID == "" {
 		return nil, fmt.Errorf("there is no node of a cluster in %s", dir)
 	}
+
 	r := &Recovery{dir: dir, identity: id, rec: rec, log: log}
 	r.store, err = raftlog.Open(raftlog.Config{
-		DataDir: dir, RaftID: r.rec.RaftID, OnFailure: func(error) {}, Logger: log, RaftLogger: consensus.RaftLogger(log),
+		DataDir:    dir,
+		RaftID:     r.rec.RaftID,
+		OnFailure:  func(error) {},
+		Logger:     log,
+		RaftLogger: consensus.RaftLogger(log),
 	})
 	if err != nil {
 		return nil, err
@@ -63,8 +68,12 @@ func (r *Recovery) read() error {
 		return err
 	}
 	if len(snapshots) > 0 {
-		r.members, r.last, r.lastTerm = peer.MembersOf(snapshots[0].Configuration), snapshots[0].Index, snapshots[0].Term
+		newest := snapshots[0]
+		r.members = peer.MembersOf(newest.Configuration)
+		r.last = newest.Index
+		r.lastTerm = newest.Term
 	}
+
 	log := r.store.Log()
 	first, err := log.FirstIndex()
 	if err != nil {
@@ -82,8 +91,10 @@ func (r *Recovery) read() error {
 		if entry.Type == raft.LogConfiguration {
 			r.members = peer.MembersOf(raft.DecodeConfiguration(entry.Data))
 		}
-		r.last, r.lastTerm = entry.Index, entry.Term
+		r.last = entry.Index
+		r.lastTerm = entry.Term
 	}
+
 	if r.last == 0 {
 		return fmt.Errorf("the node in %s has neither a log nor a snapshot: there is nothing to recover", r.dir)
 	}
@@ -126,14 +137,17 @@ func (r *Recovery) Recover(applied uint64, machine func(clusterID string) raft.F
 	if err != nil {
 		return "", err
 	}
+
 	node := r.Node()
 	if node.Name == "" { // The leader will write the real name and address.
-		node.Name, node.PeerAddr = node.RaftID, "127.0.0.1:0"
+		node.Name = node.RaftID
+		node.PeerAddr = "127.0.0.1:0"
 	}
+
 	config := raft.DefaultConfig()
 	config.LocalID = raft.ServerID(node.RaftID)
 	config.Logger = consensus.RaftLogger(r.log)
-	_, transport := raft.NewInmemTransport("") // only encodes addresses
+	_, transport := raft.NewInmemTransport("") // Raft uses it only to encode addresses.
 	configuration := raft.Configuration{Servers: []raft.Server{{ID: config.LocalID, Address: node.RaftAddress()}}}
 	err = raft.RecoverCluster(
 		config, machine(clusterID), r.store.Log(), r.store.Stable(), r.store.Snapshots(), transport, configuration,

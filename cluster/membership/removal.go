@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -35,7 +34,8 @@ type removeRequest struct {
 // The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if the other voters would have no quorum. The parameter
 // force skips the check of the quorum.
 func (m *Manager) Remove(ctx context.Context, raftID string, force bool, reason string) error {
-	_, err := callRemove.Send(ctx, m.raft.CallLeader, removeRequest{raftID, force, reason})
+	request := removeRequest{RaftID: raftID, Force: force, Reason: reason}
+	_, err := callRemove.Send(ctx, m.raft.CallLeader, request)
 	return err
 }
 
@@ -47,6 +47,7 @@ func (m *Manager) handleRemove(ctx context.Context, request removeRequest) (none
 	if !m.raft.IsLeader() {
 		return none, fault.ErrNotLeader
 	}
+
 	member, err := m.peers.Member(request.RaftID)
 	if err == nil && member.Voter {
 		err = m.checkQuorumWithout(ctx, member.RaftID, request.Force)
@@ -54,10 +55,14 @@ func (m *Manager) handleRemove(ctx context.Context, request removeRequest) (none
 	if err != nil {
 		return none, err
 	}
+
 	if member.RaftID == m.RaftID() {
-		_, err := m.raft.TransferToAny(ctx, "the node is being removed")
-		return none, cmp.Or(err, fault.ErrNotLeader) // The caller then asks the new leader.
+		if _, err := m.raft.TransferToAny(ctx, "the node is being removed"); err != nil {
+			return none, err
+		}
+		return none, fault.ErrNotLeader // The caller then asks the new leader.
 	}
+
 	name := m.peers.NameOf(member.RaftID)
 	err = m.raft.ChangeMember(ctx, raft.RemoveServer, member)
 	audit.Log(m.log, slog.LevelInfo, err, "a node was removed by request",
@@ -74,11 +79,15 @@ func (m *Manager) checkQuorumWithout(ctx context.Context, raftID string, force b
 	if force {
 		return nil
 	}
-	others := m.peers.Refresh(ctx, quorumCheckTimeout).Filter(func(e peer.Entry) bool { return e.Voter && e.RaftID != raftID })
+
+	others := m.peers.Refresh(ctx, quorumCheckTimeout).Filter(func(e peer.Entry) bool {
+		return e.Voter && e.RaftID != raftID
+	})
 	responded := len(others.Filter(peer.Entry.Responds))
 	if needed := len(others)/2 + 1; responded < needed {
-		return fmt.Errorf("%w: without node %q, %d of %d voters must respond, and %d do: the cluster would lose its quorum; "+
-			"start other nodes again, or remove the dead ones first", fault.ErrConflict, name, needed, len(others), responded)
+		return fmt.Errorf("%w: without node %q, %d of %d voters must respond, and %d do: "+
+			"the cluster would lose its quorum; start other nodes again, or remove the dead ones first",
+			fault.ErrConflict, name, needed, len(others), responded)
 	}
 	return nil
 }
@@ -100,30 +109,38 @@ func (m *Manager) Removed() error {
 }
 
 // watchRemoval stops Raft if this node was removed from its cluster, or refused as a copy. The process keeps running
-// and says why, because a process manager would start it again and again. Leaders do not tell the members that they
-// remove, so a node without a leader asks the other nodes.
+// and reports the reason, because a process manager would restart it again and again if it exited. Leaders do not tell
+// the members that they remove, so a node without a leader asks the other nodes.
 func (m *Manager) watchRemoval(ctx context.Context) {
 	for m.Removed() == nil && concurrent.Sleep(ctx, peer.StatusInterval) {
 		leader, _ := m.raft.Leader()
-		leaderless := leader == "" && m.JoinedCluster() != "" && time.Since(m.raft.LeaderSince()) > peer.StatusInterval
+		lacksLeader := leader == "" && m.JoinedCluster() != ""
+		shouldAsk := lacksLeader && time.Since(m.raft.LeaderSince()) > peer.StatusInterval
+
 		if refusal := m.peers.RefusedAsCopy(); refusal != nil {
-			m.setRemoved(ctx, fmt.Sprintf("%s. Stop this copy. To make a separate cluster of it, run 'muster recover' on it. "+
-				"If it is the original, stop the other process and start this one again", refusal))
-		} else if leaderless && m.askRemoved(ctx) {
-			m.setRemoved(ctx, fmt.Sprintf("this node was removed from cluster %s, and its data is no longer updated. "+
-				"Stop it, or empty its data directory and start it again to let it join as a new node", m.JoinedCluster()))
+			m.setRemoved(ctx, fmt.Sprintf(
+				"%s. Stop this copy. To make a separate cluster of it, run 'muster recover' on it. "+
+					"If it is the original, stop the other process and start this one again",
+				refusal))
+		} else if shouldAsk && m.askRemoved(ctx) {
+			m.setRemoved(ctx, fmt.Sprintf(
+				"this node was removed from cluster %s, and its data is no longer updated. "+
+					"Stop it, or empty its data directory and start it again to let it join as a new node",
+				m.JoinedCluster()))
 		}
 	}
 }
 
-// setRemoved also closes the peer port, so that no node takes a copy for the member while the original restarts.
+// setRemoved records the reason and stops Raft. That also closes the peer port, so that no node mistakes a copy for the
+// member while the original restarts.
 func (m *Manager) setRemoved(ctx context.Context, reason string) {
 	m.removed.Store(new(removedError(reason)))
 	m.log.Warn(reason)
-	_ = m.raft.Stop(ctx) // The stop of the process returns the error.
+	_ = m.raft.Stop(ctx) // The error is returned again when the process stops.
 }
 
-// askRemoved asks all nodes until the leader responds.
+// askRemoved reports whether the leader says that this node is no member. It asks all known nodes in turn, until the
+// leader responds.
 func (m *Manager) askRemoved(ctx context.Context) bool {
 	ids := m.MemberIDs()
 	for _, n := range m.gossip.Nodes() {
@@ -131,6 +148,7 @@ func (m *Manager) askRemoved(ctx context.Context) bool {
 			ids = append(ids, n.RaftID)
 		}
 	}
+
 	for _, id := range ids {
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 		role, err := callRole.Call(ctx, m.peers, id, m.RaftID())

@@ -7,33 +7,34 @@ import (
 	"time"
 )
 
-// clusterContact is a member of a cluster that has contacted this node while it had none.
+// clusterContact is a member of a cluster that has contacted this node while this node had no cluster.
 type clusterContact struct {
 	host string
 	at   time.Time
 }
 
-// recentContact is how long after its last contact a node is taken for running.
+// recentContact is how long after its last contact a node is assumed to be still running.
 const recentContact = 10 * time.Second
 
-// RecordCluster stores that a node at an address has named its cluster, if this node has none. From then on it forms
-// none, because it may be a member that has lost its disk.
+// RecordCluster stores that the node at an address has named its cluster, if this node has no cluster. From then on
+// this node forms no new cluster, because it may be a member of the named one that has lost its disk.
 func (id *Identity) RecordCluster(clusterID, from string) {
 	if clusterID == "" || id.JoinedCluster() != "" {
 		return
 	}
 	host, _, _ := net.SplitHostPort(from)
 	if last := id.lastSeen.Load(); last != nil && time.Since(last.at) < recentContact {
-		host = last.host // so that the reason in the log does not alternate between two nodes
+		// Keep the earlier host, so that the reason in the log does not alternate between two nodes.
+		host = last.host
 	}
-	id.lastSeen.Store(&clusterContact{host, time.Now()})
+	id.lastSeen.Store(&clusterContact{host: host, at: time.Now()})
 	if id.storeSeen(clusterID) {
 		id.log.Info("this node has seen a cluster: it forms no other beside it", "cluster", clusterID, "from", from)
 	}
 }
 
 // RecordPeerCluster is RecordCluster for the peer port.
-// The sender of a bootstrap call may name a cluster that does not exist yet.
+// It ignores bootstrap calls, because their sender may name a cluster that does not exist yet.
 func (id *Identity) RecordPeerCluster(clusterID, from, call string) {
 	if !strings.HasPrefix(call, bootstrapPrefix) {
 		id.RecordCluster(clusterID, from)
@@ -41,14 +42,15 @@ func (id *Identity) RecordPeerCluster(clusterID, from, call string) {
 }
 
 // seenClusterAdvice says what an operator can do about a node that has seen a cluster.
-const seenClusterAdvice = "To join that cluster, name a running node of it in --join. To form a new one, run 'muster cluster init --force'"
+const seenClusterAdvice = "To join that cluster, name a running node of it in --join. " +
+	"To form a new one, run 'muster cluster init --force'"
 
 // describeSeen says why this node waits after it has seen clusters.
 func (id *Identity) describeSeen(ids []string) error {
 	found := "No node of it responds at the addresses in --join"
 	if last := id.lastSeen.Load(); last != nil && time.Since(last.at) < recentContact {
-		found = fmt.Sprintf("A node of it runs on %s, but none responds at the addresses in --join. This node may have got the address "+
-			"of a former member", last.host)
+		found = fmt.Sprintf("A node of it runs on %s, but none responds at the addresses in --join. "+
+			"This node may have got the address of a former member", last.host)
 	}
 	return fmt.Errorf("this node has seen cluster %s and forms no other beside it. %s. %s",
 		strings.Join(ids, " and "), found, seenClusterAdvice)

@@ -27,8 +27,8 @@ const (
 	roleVoter    role = "voter"
 )
 
-// handleRole responds only while no change is in progress, and if a majority confirms this leader afterwards, so that
-// there can't be a newer configuration.
+// handleRole returns the role of a node. It reads the configuration while no change is in progress, and then lets a
+// majority confirm this leader, so that there can't be a newer configuration.
 func (m *Manager) handleRole(ctx context.Context, raftID string) (role, error) {
 	if err := m.lockMembers(ctx); err != nil {
 		return roleNone, err
@@ -50,17 +50,22 @@ func (m *Manager) handleRole(ctx context.Context, raftID string) (role, error) {
 // VoteError returns nil if the promotion of this node to a voter is committed, or if it is a read replica. Otherwise
 // the error is a [fault.ErrNotReady].
 func (m *Manager) VoteError() error {
-	if m.gossip.Self().NonVoter || (m.voteConfirmed.Load() && m.isVoter()) {
+	if m.gossip.Self().NonVoter {
 		return nil
 	}
-	return fmt.Errorf("%w: this node serves requests, but has no vote yet, so no other node may be stopped: it gets the vote when it "+
-		"is healthy, and all voters respond or have been unreachable for %s", fault.ErrNotReady, replaceAfter)
+	if m.voteConfirmed.Load() && m.isVoter() {
+		return nil
+	}
+	return fmt.Errorf("%w: this node serves requests, but has no vote yet, so no other node may be stopped: "+
+		"it gets the vote when it is healthy, and all voters respond or have been unreachable for %s",
+		fault.ErrNotReady, replaceAfter)
 }
 
 func (m *Manager) isVoter() bool { return slices.Contains(m.peers.Voters(), m.RaftID()) }
 
-// watchVote asks the leader until it confirms the vote, and again after the vote was lost. The node's own configuration
-// is not enough: it may be outdated, or not committed. It returns when ctx ends, and immediately on a read replica.
+// watchVote asks the leader until the leader confirms that this node is a voter, and again after the vote was lost. The
+// node's own configuration is not enough: it may be outdated, or not committed. watchVote returns when ctx ends, and
+// immediately on a read replica.
 func (m *Manager) watchVote(ctx context.Context) {
 	for !m.gossip.Self().NonVoter {
 		interval := voteInterval

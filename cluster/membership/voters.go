@@ -16,15 +16,16 @@ import (
 )
 
 const (
-	// stabilization is how long a new node must be healthy before it becomes a voter, before the multiplier.
+	// stabilization is how long a new node must be healthy before it becomes a voter.
+	// It is multiplied by the multiplier of Raft's timeouts.
 	stabilization = 2 * time.Second
 
 	// replaceAfter is how long a node must be unreachable before another node can take its name or its vote.
 	replaceAfter = 10 * time.Second
 
-	// minVoters is the number of voters below which dead voters keep their votes. If one of three voters is dead, the
-	// cluster needs both others. With two voters it would need them as well, so taking the vote away would gain
-	// nothing.
+	// minVoters is how many voters must remain when a dead voter loses its vote. If one of three voters is dead, the
+	// cluster needs both live voters. A cluster of only those two would need both as well, so taking the vote away
+	// would gain nothing.
 	minVoters = 3
 )
 
@@ -34,9 +35,14 @@ type change struct {
 	member  peer.Member
 }
 
-// manageMembers changes the configuration according to the table while this node is the leader, until ctx ends.
+// manageMembers changes the configuration according to the statuses of the members while this node is the leader, until
+// ctx ends.
 func (m *Manager) manageMembers(ctx context.Context) {
-	p := planner{deadAfter: m.config.DeadAfter, stabilization: m.raft.Scaled(stabilization), addressSettling: m.config.AddressSettling}
+	p := planner{
+		deadAfter:       m.config.DeadAfter,
+		stabilization:   m.raft.Scaled(stabilization),
+		addressSettling: m.config.AddressSettling,
+	}
 	for m.awaitStatuses(ctx) && m.lockMembers(ctx) == nil {
 		if m.raft.ReadyTerm() == 0 {
 			p.wanted = nil
@@ -47,8 +53,8 @@ func (m *Manager) manageMembers(ctx context.Context) {
 	}
 }
 
-// leaderView returns the table, in which failures count only since the election.
-// Before it, this node may have been cut off itself.
+// leaderView returns the entries of all members, but counts their failures only since the election.
+// Before the election, this node may itself have been cut off from the network.
 func (m *Manager) leaderView() peer.View {
 	view := m.peers.View()
 	for i := range view {
@@ -68,9 +74,11 @@ func (m *Manager) logChange(c change, err error) {
 		audit.Log(log, slog.LevelWarn, err, "an unreachable node has lost its vote, and gets it back when it returns; "+
 			"if it will not return, remove it with 'muster cluster remove'")
 	case c.command == raft.RemoveServer:
-		audit.Log(log, slog.LevelInfo, err, "an unreachable node without a vote was removed, because another node has its name")
+		audit.Log(log, slog.LevelInfo, err,
+			"an unreachable node without a vote was removed, because another node has its name")
 	default:
-		audit.Log(log, slog.LevelInfo, err, "a node has a new address, name or command version", "is", c.member.RaftAddress())
+		audit.Log(log, slog.LevelInfo, err, "a node has a new address, name or command version",
+			"is", c.member.RaftAddress())
 	}
 }
 
@@ -80,27 +88,30 @@ func (m *Manager) logChange(c change, err error) {
 type planner struct {
 	deadAfter, stabilization, addressSettling time.Duration
 
-	wanted map[change]time.Time // since when each call of next has found the reason for a change
+	// wanted has the time since which each call of next has found the reason for a change.
+	wanted map[change]time.Time
 }
 
 // next returns the next change, if one is due.
 //
 // A dead voter loses its vote before a new node gets one. In the other order, there would be four voters with a dead
-// one among them, and no quorum if the new node stopped as well. A demotion is safe at any time: the cluster needs no
-// more of the other voters than before.
+// one among them, and no quorum if the new node stopped as well. A demotion is safe at any time: a quorum then needs
+// no more of the remaining voters than before.
 func (p *planner) next(members peer.View) (change, bool) {
 	promotions, updates := p.settledChanges(members)
 	voters := members.Filter(func(e peer.Entry) bool { return e.Voter })
 	for _, e := range members {
 		dead := e.FailingFor >= p.deadAfter && len(voters) > minVoters
 		replaceable := e.FailingFor >= replaceAfter && len(promotions) > 0
-		if e.Voter && (dead || replaceable) {
-			return change{raft.DemoteVoter, e.Member}, true
+		losesVote := dead || replaceable
+		if e.Voter && losesVote {
+			return change{command: raft.DemoteVoter, member: e.Member}, true
 		}
 		if isReplaced(members, e) {
-			return change{raft.RemoveServer, e.Member}, true
+			return change{command: raft.RemoveServer, member: e.Member}, true
 		}
 	}
+
 	if len(promotions) > 0 && len(voters.Filter(peer.Entry.Responds)) == len(voters) {
 		return promotions[0], true
 	}
@@ -113,33 +124,50 @@ func (p *planner) next(members peer.View) (change, bool) {
 // settledChanges returns the promotions and the updates of addresses whose reasons have lasted long enough. Running
 // nodes reach a member at its new address without an update, but a node that starts has only the configuration.
 func (p *planner) settledChanges(members peer.View) (promotions, updates []change) {
-	before, health := p.wanted, members.Health()
+	health := members.Health()
+	before := p.wanted
 	p.wanted = map[change]time.Time{}
 	wantedFor := func(c change) time.Duration {
 		p.wanted[c] = cmp.Or(before[c], time.Now())
 		return time.Since(p.wanted[c])
 	}
+
 	for i, e := range members {
-		canVote := health[e.RaftID].State == api.NodeHealthy && !e.Status.NonVoter && !nameTaken(members, i)
-		if c := (change{raft.AddVoter, e.Member}); !e.Voter && canVote && wantedFor(c) >= p.stabilization {
-			promotions = append(promotions, c)
+		healthy := health[e.RaftID].State == api.NodeHealthy
+		needsVote := !e.Voter && !e.Status.NonVoter
+		canVote := healthy && !nameTaken(members, i)
+		if needsVote && canVote {
+			promotion := change{command: raft.AddVoter, member: e.Member}
+			if wantedFor(promotion) >= p.stabilization {
+				promotions = append(promotions, promotion)
+			}
 		}
-		if c := (change{raft.AddNonvoter, updated(members, e)}); e.Responds() && c.member != e.Member && wantedFor(c) >= p.addressSettling {
-			updates = append(updates, c)
+
+		// For an existing member, AddNonvoter only changes the address. A voter keeps its vote.
+		update := change{command: raft.AddNonvoter, member: updated(members, e)}
+		outdated := e.Responds() && update.member != e.Member
+		if outdated && wantedFor(update) >= p.addressSettling {
+			updates = append(updates, update)
 		}
 	}
 	return promotions, updates
 }
 
 // A node that lost its disk comes back with the same name and a new Raft id. It joins as a new member beside the old
-// one. When it has its vote, the old member is removed. Nothing must be stored for that, because the configuration has
-// the names. There, only a new member can have the name of another one that is gone; see [updated].
+// one. When the new member has its vote, the old member is removed. Nothing must be stored for that, because the
+// configuration has the names. In the configuration, only a new member can share the name of a member that is gone: a
+// renamed member does not get such a name; see [updated].
 
 // nameTaken reports whether another reachable member has the name of the nonvoter at a position. Two voters must not
 // have the same name. Of two nonvoters, the one that joined first can get a vote.
 func nameTaken(members peer.View, position int) bool {
 	for i, other := range members {
-		if other.Name == members[position].Name && time.Since(other.RespondedAt) < replaceAfter && (other.Voter || i < position) {
+		if other.Name != members[position].Name {
+			continue
+		}
+		reachable := time.Since(other.RespondedAt) < replaceAfter
+		hasPrecedence := other.Voter || i < position
+		if reachable && hasPrecedence {
 			return true
 		}
 	}
@@ -149,8 +177,13 @@ func nameTaken(members peer.View, position int) bool {
 // isReplaced reports whether an unreachable member without a vote was replaced: a voter or a read replica with the same
 // name responds.
 func isReplaced(members peer.View, e peer.Entry) bool {
-	return !e.Voter && e.FailingFor >= replaceAfter && slices.ContainsFunc(members, func(other peer.Entry) bool {
-		return other.Name == e.Name && other.Responds() && (other.Voter || other.Status.NonVoter)
+	if e.Voter || e.FailingFor < replaceAfter {
+		return false
+	}
+	return slices.ContainsFunc(members, func(other peer.Entry) bool {
+		hasFinalRole := other.Voter || other.Status.NonVoter
+		isReplacement := other.Name == e.Name && other.Responds()
+		return isReplacement && hasFinalRole
 	})
 }
 
@@ -159,10 +192,14 @@ func isReplaced(members peer.View, e peer.Entry) bool {
 // their names.
 func updated(members peer.View, e peer.Entry) peer.Member {
 	to := e.Member
-	to.PeerAddr, to.CommandVersion = e.Status.PeerAddr, e.Status.CommandVersion
-	if !slices.ContainsFunc(members, func(other peer.Entry) bool {
-		return other.Name == e.Status.Name && (!other.Responds() || other.Status.Name == other.Name)
-	}) {
+	to.PeerAddr = e.Status.PeerAddr
+	to.CommandVersion = e.Status.CommandVersion
+
+	nameInUse := slices.ContainsFunc(members, func(other peer.Entry) bool {
+		renamed := other.Responds() && other.Status.Name != other.Name
+		return other.Name == e.Status.Name && !renamed
+	})
+	if !nameInUse {
 		to.Name = e.Status.Name
 	}
 	return to
