@@ -15,8 +15,9 @@ import (
 
 // Admission decides which process is a member. A Raft id is not enough, because a copy of a data directory has it too.
 //
-// A new process is refused while another one responds at the address of that member. Otherwise it is the member from
-// then on, and its address is that of the member. This is the only way in which the address of a member changes.
+// A new process is refused while another process responds at the address of that member. Otherwise the new process is
+// the member from then on, and its address becomes the member's address. This is the only way in which the address of a
+// member changes.
 
 const callProcess rpc.Method[rpc.None, Process] = "process"
 
@@ -63,7 +64,9 @@ func (d *Directory) admit(ctx context.Context, from Process, call string) error 
 	if m, ok := FindMember(d.Members(), from.RaftID); ok {
 		return d.admitMember(ctx, from, m)
 	}
-	// This node may have missed that the sender has joined: if it has no leader, or if the sender is its leader.
+
+	// The sender is not in the configuration. It is admitted anyway if this node has no leader, or if the sender is the
+	// leader, because this node may then have missed that the sender has joined.
 	if _, leader := d.raft.LeaderWithID(); leader != "" && string(leader) != from.RaftID {
 		return errors.New("the node is not a member of the cluster")
 	}
@@ -73,7 +76,8 @@ func (d *Directory) admit(ctx context.Context, from Process, call string) error 
 // admitMember decides about a process that has the Raft id of a member.
 func (d *Directory) admitMember(ctx context.Context, p Process, m Member) error {
 	d.mu.Lock()
-	member, refused := d.processes[p.RaftID], d.copies[p.RaftID]
+	member := d.processes[p.RaftID]
+	refused := d.copies[p.RaftID]
 	d.mu.Unlock()
 	switch p {
 	case member:
@@ -81,8 +85,13 @@ func (d *Directory) admitMember(ctx context.Context, p Process, m Member) error 
 	case refused.process:
 		return refused.err
 	}
-	select { // The check may take longer than the sender waits. The sender's next call gets the result then.
-	case result := <-d.checks.DoChan(p.String(), func() (any, error) { return nil, d.check(context.WithoutCancel(ctx), p, m) }):
+
+	// The check may take longer than the sender waits. The sender's next call gets the result then.
+	checked := d.checks.DoChan(p.String(), func() (any, error) {
+		return nil, d.check(context.WithoutCancel(ctx), p, m)
+	})
+	select {
+	case result := <-checked:
 		return result.Err
 	case <-ctx.Done():
 		return ctx.Err()
@@ -93,6 +102,7 @@ func (d *Directory) admitMember(ctx context.Context, p Process, m Member) error 
 func (d *Directory) check(ctx context.Context, p Process, m Member) error {
 	m = d.Locate(m)
 	running, err := d.processAt(ctx, m.address())
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err != nil || running == p {
@@ -100,11 +110,13 @@ func (d *Directory) check(ctx context.Context, p Process, m Member) error {
 		concurrent.Notify(d.wake)
 		return nil
 	}
+
 	d.processes[p.RaftID] = running
 	d.log.Warn("a process with a copy of the data directory of a running node is refused: stop that process",
 		"node", m.Name, "peer", m.PeerAddr, "copy", p.Addr)
-	err = fault.Conflictf("this process uses a copy of the data directory of node %s, which runs at %s", m.Name, m.PeerAddr)
-	d.copies[p.RaftID] = refusedCopy{p, err}
+	err = fault.Conflictf("this process uses a copy of the data directory of node %s, which runs at %s",
+		m.Name, m.PeerAddr)
+	d.copies[p.RaftID] = refusedCopy{process: p, err: err}
 	return err
 }
 
@@ -114,7 +126,8 @@ func (d *Directory) processAt(ctx context.Context, at Address) (Process, error) 
 	defer cancel()
 	for {
 		p, err := d.askProcess(ctx, at)
-		if !errors.Is(err, ErrNoResponse) || !concurrent.Sleep(ctx, processRetryInterval) { // The connection may have been an old one.
+		// A missing response is worth another try, because the call may have used an old, dead connection.
+		if !errors.Is(err, ErrNoResponse) || !concurrent.Sleep(ctx, processRetryInterval) {
 			return p, err
 		}
 	}
@@ -122,7 +135,9 @@ func (d *Directory) processAt(ctx context.Context, at Address) (Process, error) 
 
 // askProcess is one try of processAt.
 func (d *Directory) askProcess(ctx context.Context, at Address) (Process, error) {
-	send := func(ctx context.Context, name string, b []byte) ([]byte, error) { return d.Port.Call(ctx, at, name, b) }
+	send := func(ctx context.Context, name string, b []byte) ([]byte, error) {
+		return d.Port.Call(ctx, at, name, b)
+	}
 	p, err := callProcess.Send(ctx, send, rpc.None{})
 	if err == nil && p.RaftID != at.RaftID {
 		return Process{}, fmt.Errorf("the response from %s does not confirm node %s", at.HostPort, at.RaftID)
@@ -159,7 +174,8 @@ func (d *Directory) AcceptsAddress(member Member, address string) bool {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.claims[member.RaftID] = address // One for each member, so that forged messages cause few connections.
+	// Only the last claim for each member is kept, so that forged messages cause few connections.
+	d.claims[member.RaftID] = address
 	return false
 }
 
@@ -172,9 +188,10 @@ func (d *Directory) takeClaims() map[string]string {
 }
 
 // checkClaim decides about the process at an address that gossip has named.
-// So the members find each other after all have moved.
+// In this way the members find each other even after all of them have got new addresses.
 func (d *Directory) checkClaim(ctx context.Context, raftID, address string) {
-	if p, err := d.processAt(ctx, Address{RaftID: raftID, HostPort: address, NewConnection: true}); err == nil {
-		_ = d.admit(ctx, p, "") // It logs a refusal.
+	at := Address{RaftID: raftID, HostPort: address, NewConnection: true}
+	if p, err := d.processAt(ctx, at); err == nil {
+		_ = d.admit(ctx, p, "") // A refusal is logged by admit.
 	}
 }

@@ -29,7 +29,9 @@ type eventLog struct {
 func (t *Table) Events() []api.ClusterEvent {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.SortedStableFunc(slices.Values(t.events.all), func(a, b api.ClusterEvent) int { return a.Time.Compare(b.Time) })
+	return slices.SortedStableFunc(slices.Values(t.events.all), func(a, b api.ClusterEvent) int {
+		return a.Time.Compare(b.Time)
+	})
 }
 
 // Elections returns how many leaders this process has seen after the first one.
@@ -40,7 +42,9 @@ func (t *Table) Elections() uint64 {
 }
 
 func (l *eventLog) add(about Entry, event api.ClusterEvent) api.ClusterEvent {
-	event.Node, event.RaftID, event.Time = about.CurrentName(), about.RaftID, cmp.Or(event.Time, time.Now()).UTC()
+	event.Node = about.CurrentName()
+	event.RaftID = about.RaftID
+	event.Time = cmp.Or(event.Time, time.Now()).UTC()
 	l.all = append(l.all[max(len(l.all)+1-maxEvents, 0):], event)
 	return event
 }
@@ -52,14 +56,20 @@ func (l *eventLog) recordResult(before, after Entry, entries map[string]Entry) {
 			l.log.With("node", after.CurrentName()).Log(context.Background(), level, message, args...)
 		}
 	}
+
 	returned := before.Unreachable() && after.Responds()
+	becameUnreachable := after.Unreachable() && !before.Unreachable()
 	switch {
 	case !after.Status.StartedAt.Equal(before.Status.StartedAt):
 		l.add(after, startEvent(before, after.Status))
 	case returned:
 		l.add(after, api.ClusterEvent{Type: api.EventReachable})
-	case after.Unreachable() && !before.Unreachable() && !after.Status.Stopping:
-		l.add(after, api.ClusterEvent{Type: api.EventUnreachable, Reason: DescribeError(after.Err), LastSeen: after.RespondedAt.UTC()})
+	case becameUnreachable && !after.Status.Stopping:
+		l.add(after, api.ClusterEvent{
+			Type:     api.EventUnreachable,
+			Reason:   DescribeError(after.Err),
+			LastSeen: after.RespondedAt.UTC(),
+		})
 		log(slog.LevelWarn, "a node does not respond", "error", DescribeError(after.Err))
 	}
 	if returned {
@@ -69,15 +79,20 @@ func (l *eventLog) recordResult(before, after Entry, entries map[string]Entry) {
 		l.add(after, api.ClusterEvent{Type: api.EventStopped, Version: after.Status.Version})
 		log(slog.LevelInfo, "a node has stopped")
 	}
-	if after.Leads() && after.Status.Leader == after.RaftID && after.Status.Term > l.lastElection.Term {
+
+	isLeader := after.Leads() && after.Status.Leader == after.RaftID
+	if isLeader && after.Status.Term > l.lastElection.Term {
 		l.addElection(after, entries[l.lastElection.RaftID].Status.Transfer)
 	}
 }
 
 func startEvent(before Entry, started Status) api.ClusterEvent {
 	event := api.ClusterEvent{
-		Type: api.EventStarted, Time: started.StartedAt, Version: started.Version,
-		PreviousVersion: before.Status.Version, LastSeen: before.RespondedAt.UTC(),
+		Type:            api.EventStarted,
+		Time:            started.StartedAt,
+		Version:         started.Version,
+		PreviousVersion: before.Status.Version,
+		LastSeen:        before.RespondedAt.UTC(),
 	}
 	if before.Status.Stopping {
 		event.Cause = api.CauseAfterStop
@@ -93,16 +108,18 @@ func (l *eventLog) addElection(leader Entry, transfer *Transfer) {
 	event := api.ClusterEvent{Type: api.EventElected, Time: leader.Status.LeaderSince, Term: leader.Status.Term}
 	if l.lastElection.Term > 0 {
 		l.elections++
-		event.PreviousLeader, event.Cause = l.lastElection.Node, api.CauseLost
+		event.PreviousLeader = l.lastElection.Node
+		event.Cause = api.CauseLost
 	}
 	if transfer != nil && transfer.Term == l.lastElection.Term {
-		event.Cause, event.Reason = api.CauseTransferred, transfer.Reason
+		event.Cause = api.CauseTransferred
+		event.Reason = transfer.Reason
 	}
 	l.lastElection = l.add(leader, event)
 }
 
 // recordMembers adds the changes of the configuration.
-// It ignores those that a new node finds in the log while it catches up.
+// It ignores the old changes that a new node finds in the log while it catches up.
 func (l *eventLog) recordMembers(members []Member, caughtUp bool) {
 	if l.members == nil {
 		if self, _ := FindMember(members, l.self); caughtUp || self.Voter {
@@ -110,9 +127,13 @@ func (l *eventLog) recordMembers(members []Member, caughtUp bool) {
 		}
 		return
 	}
-	add := func(m Member, eventType string) { l.add(Entry{Member: m}, api.ClusterEvent{Type: eventType}) }
+
+	add := func(m Member, eventType string) {
+		l.add(Entry{Member: m}, api.ClusterEvent{Type: eventType})
+	}
 	for _, m := range members {
-		switch was, ok := FindMember(l.members, m.RaftID); {
+		was, ok := FindMember(l.members, m.RaftID)
+		switch {
 		case !ok:
 			add(m, api.EventJoined)
 		case m.Voter && !was.Voter:

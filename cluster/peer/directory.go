@@ -33,34 +33,48 @@ type Directory struct {
 	started chan struct{} // closed by Start
 	wake    chan struct{} // see [Table.Wake]
 
-	// For admission.go.
+	// These fields are used in admission.go.
 	foreignCalls  []string
 	checks        singleflight.Group // by process
 	refusedAsCopy atomic.Pointer[error]
 
 	mu        sync.Mutex
 	processes map[string]Process     // of the members, by Raft id
-	copies    map[string]refusedCopy // the last one of each Raft id
-	claims    map[string]string      // addresses that gossip has named for members, and that have not been checked yet
+	copies    map[string]refusedCopy // the last refused process of each Raft id
+	claims    map[string]string      // unchecked addresses that gossip has named for members, by Raft id
 }
 
 // OpenDirectory opens a port that admits the members; it sets Admit and IsMember of the configuration. The parameter
 // self has the name and the command version of this node. The function hint returns what gossip knows of a node.
-func OpenDirectory(ctx context.Context, c Config, self Member, hint func(raftID string) (Info, bool)) (d *Directory, err error) {
+func OpenDirectory(
+	ctx context.Context, c Config, self Member, hint func(raftID string) (Info, bool),
+) (d *Directory, err error) {
 	d = &Directory{
-		self: self, hint: hint, log: c.Log, started: make(chan struct{}), wake: make(chan struct{}, 1),
-		processes: map[string]Process{}, copies: map[string]refusedCopy{}, claims: map[string]string{},
+		self:      self,
+		hint:      hint,
+		log:       c.Log,
+		started:   make(chan struct{}),
+		wake:      make(chan struct{}, 1),
+		processes: map[string]Process{},
+		copies:    map[string]refusedCopy{},
+		claims:    map[string]string{},
 	}
-	c.Admit, c.IsMember = d.admit, d.isMember
+	c.Admit = d.admit
+	c.IsMember = d.isMember
 	if d.Port, err = Open(ctx, c); err != nil {
 		return nil, err
 	}
-	d.self.RaftID, d.self.PeerAddr = c.RaftID, d.Port.self.Addr
-	callProcess.Handle(d.ForeignCalls(), func(context.Context, rpc.None) (Process, error) { return d.Port.self, nil })
+
+	d.self.RaftID = c.RaftID
+	d.self.PeerAddr = d.Port.self.Addr
+	callProcess.Handle(d.ForeignCalls(), func(context.Context, rpc.None) (Process, error) {
+		return d.Port.self, nil
+	})
 	return d, nil
 }
 
-// Start sets the source of the members. Until then there are none, and other nodes wait. Call it once.
+// Start sets the source of the members. Until then there are no members, and the calls of other nodes wait.
+// Call it once.
 func (d *Directory) Start(r Raft) {
 	d.raft = r
 	close(d.started)
@@ -107,7 +121,7 @@ func (d *Directory) Voters() (ids []string) {
 }
 
 // find returns a node with its current address, and whether it is a member.
-// For other nodes, it returns what gossip knows, if anything.
+// For a node that is no member, it returns what gossip knows, if anything.
 func (d *Directory) find(raftID string) (m Member, isMember bool) {
 	if m, ok := FindMember(d.Members(), raftID); ok {
 		return d.Locate(m), true
@@ -117,7 +131,8 @@ func (d *Directory) find(raftID string) (m Member, isMember bool) {
 }
 
 // receiver returns where to send a request for a node. If only gossip has named the address, the node there must first
-// confirm its id. A node without a cluster does not ask, because its requests only describe nodes.
+// confirm its id. While this node has no cluster, it skips that confirmation, because its requests then only describe
+// nodes.
 func (d *Directory) receiver(ctx context.Context, raftID string) (Address, error) {
 	m, isMember := d.find(raftID)
 	if m.RaftID == "" {
@@ -127,6 +142,7 @@ func (d *Directory) receiver(ctx context.Context, raftID string) (Address, error
 	if isMember {
 		return to, nil
 	}
+
 	to.NewConnection = true // Otherwise each address that gossip has ever named would keep a connection.
 	if own, _ := d.hint(d.self.RaftID); own.ClusterID != "" {
 		if _, err := d.processAt(ctx, to); err != nil {

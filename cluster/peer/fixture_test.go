@@ -69,7 +69,7 @@ func (unresponsiveNetwork) Dial(ctx context.Context, _ string) (net.Conn, error)
 }
 
 // openTestPort opens a port without sockets for a node of a cluster.
-// With synctest, a goroutine that it leaves fails the test.
+// With synctest, a goroutine that the port leaves running fails the test.
 func openTestPort(t *testing.T, clusterID string) (*Port, *pipeNetwork) {
 	t.Helper()
 	network := newPipeNetwork()
@@ -102,7 +102,7 @@ func requireClosed(t *testing.T, conn net.Conn) {
 // here is the address of the port that openTestPort opens.
 var here = Address{RaftID: "v", HostPort: "here:1"}
 
-// toHere leads all connections of Raft there.
+// toHere sends all connections of Raft to [here].
 func toHere(raft.ServerAddress) Address { return here }
 
 // peerPair is a pair of nodes without sockets.

@@ -23,10 +23,10 @@ type Member struct {
 
 // RaftAddress returns the address of the member in the configuration of Raft: name/id/version@host:port.
 //
-// It has more than the network address, because all nodes agree on the configuration, and it survives a restart of all
-// of them. The name identifies a node that is down. The Raft id is sent with each connection, because a node that lost
-// its disk may listen at the address of the node that it was. The command version limits the commands that are used,
-// even while the node is down.
+// The address carries more than host and port, because all nodes agree on the configuration, and the configuration
+// survives a restart of all nodes. The name identifies a node that is down. The Raft id is sent with each connection,
+// because a node that lost its disk may listen at its old address with a new Raft id. The command version limits the
+// commands that the cluster uses, even while the node is down.
 func (m Member) RaftAddress() raft.ServerAddress {
 	return raft.ServerAddress(m.Name + "/" + m.RaftID + "/" + strconv.Itoa(m.CommandVersion) + "@" + m.PeerAddr)
 }
@@ -48,7 +48,8 @@ func MembersOf(c raft.Configuration) []Member {
 	members := make([]Member, len(c.Servers))
 	for i, s := range c.Servers {
 		members[i] = ParseMember(s.Address)
-		members[i].RaftID, members[i].Voter = string(s.ID), s.Suffrage == raft.Voter
+		members[i].RaftID = string(s.ID)
+		members[i].Voter = s.Suffrage == raft.Voter
 	}
 	return members
 }

@@ -47,59 +47,74 @@ func (v View) links() map[string]string {
 // Health says whether a member could do its job now.
 type Health struct {
 	State   string // see [api.Node.Health]
-	Problem string // of an unhealthy member
+	Problem string // why the member is unhealthy
 }
 
 // Health returns the health of each member by Raft id. A healthy member reports no problem, follows the leader and
-// applies the log. It can also connect to all healthy voters, and they to it. So any majority of healthy voters can
-// elect a leader and commit writes.
+// applies the log. It can also connect to all healthy voters, and they can connect to it. So any majority of healthy
+// voters can elect a leader and commit writes.
 func (v View) Health() map[string]Health {
-	health, leader := map[string]Health{}, v.leader()
+	leader := v.leader()
+	health := map[string]Health{}
 	for _, e := range v {
 		health[e.RaftID] = e.ownHealth(leader)
 	}
-	running := v.Filter(func(e Entry) bool { return e.Responds() && !e.Status.Stopping && e.Status.Problem == "" })
-	for { // Leave out the member with the worst links, until all others are connected.
+
+	running := v.Filter(func(e Entry) bool {
+		isUp := e.Responds() && !e.Status.Stopping
+		return isUp && e.Status.Problem == ""
+	})
+	// Leave out the member with the worst links, until all remaining members are connected.
+	for {
 		worst, faults := running.worstConnected(leader.RaftID)
 		if len(faults) == 0 {
 			return health
 		}
-		health[worst] = Health{State: api.NodeCatchingUp} // It has just started or joined, and not all links are known yet.
+		// If its links are merely unknown, the member has just started or joined.
+		health[worst] = Health{State: api.NodeCatchingUp}
 		if i := slices.IndexFunc(faults, func(f string) bool { return f != unknownLink }); i >= 0 {
-			health[worst] = Health{api.NodeUnhealthy, faults[i]}
+			health[worst] = Health{State: api.NodeUnhealthy, Problem: faults[i]}
 		}
 		running = running.Filter(func(e Entry) bool { return e.RaftID != worst })
 	}
 }
 
 // ownHealth returns the health of a member without regard to its links.
-// No member can catch up while there is no leader.
+// While there is no leader, a member is not expected to follow one, because it can't catch up then.
 func (e Entry) ownHealth(leader Entry) Health {
 	s := e.Status
 	follows := s.Leader == leader.RaftID && s.Current
+	awaitsVote := e.Voter && s.AwaitsVote
+	lagsBehind := !follows || awaitsVote
+
 	switch {
-	case auth.IsTLSError(e.Err): // Only a running process can fail a handshake. Its last status may be outdated.
-		return Health{api.NodeUnhealthy, DescribeError(e.Err) + "; check the certificates and ca.crt of the nodes"}
+	case auth.IsTLSError(e.Err):
+		// Only a running process can fail a handshake. This case comes first, because the last status may be outdated.
+		problem := DescribeError(e.Err) + "; check the certificates and ca.crt of the nodes"
+		return Health{State: api.NodeUnhealthy, Problem: problem}
 	case s.Stopping:
 		return Health{State: api.NodeStopped}
 	case !e.Responds():
 		return Health{State: api.NodeUnreachable}
 	case s.Problem != "":
-		return Health{api.NodeUnhealthy, s.Problem}
-	case s.MissesWrites, leader.Leads() && (!follows || (e.Voter && s.AwaitsVote)):
+		return Health{State: api.NodeUnhealthy, Problem: s.Problem}
+	case s.MissesWrites, leader.Leads() && lagsBehind:
 		return Health{State: api.NodeCatchingUp}
 	}
 	return Health{State: api.NodeHealthy}
 }
 
 // worstConnected returns the member with the most [View.linkFaults]. A broken link does not show which end is at fault,
-// so this is the best guess. Voters come first, since their faults also affect the others. In a tie, the leader comes
-// last.
+// so this is the best guess. Voters are blamed before nonvoters, because the faults of a voter also count for the
+// other members. In a tie, the leader is blamed last.
 func (v View) worstConnected(leader string) (worst string, faults []string) {
 	for _, voters := range []bool{true, false} {
 		for _, e := range v.Filter(func(e Entry) bool { return e.Voter == voters }) {
-			if own := v.linkFaults(e); len(own) > len(faults) || (len(own) == len(faults) && e.RaftID != leader) {
-				worst, faults = e.RaftID, own
+			own := v.linkFaults(e)
+			losesTie := len(own) == len(faults) && e.RaftID != leader
+			if len(own) > len(faults) || losesTie {
+				worst = e.RaftID
+				faults = own
 			}
 		}
 		if len(faults) > 0 {
@@ -117,7 +132,8 @@ func (v View) linkFaults(e Entry) (faults []string) {
 		if err, known := from.Status.Links[to.RaftID]; !known {
 			faults = append(faults, unknownLink)
 		} else if err != "" {
-			faults = append(faults, fmt.Sprintf("%s can't connect to %s: %s", from.CurrentName(), to.CurrentName(), err))
+			text := fmt.Sprintf("%s can't connect to %s: %s", from.CurrentName(), to.CurrentName(), err)
+			faults = append(faults, text)
 		}
 	}
 	for _, other := range v {
@@ -132,16 +148,22 @@ func (v View) linkFaults(e Entry) (faults []string) {
 // FailureTolerance returns how many voters may fail, whichever they are, while the cluster still takes writes. It is 0
 // unless the leader is healthy and has the same voters as this node.
 func (v View) FailureTolerance() int {
-	leader, health := v.leader(), v.Health()
+	leader := v.leader()
+	health := v.Health()
 	voters := v.Filter(func(e Entry) bool { return e.Voter })
-	sameVoters := slices.EqualFunc(voters, leader.Status.Voters, func(e Entry, raftID string) bool { return e.RaftID == raftID })
-	if health[leader.RaftID].State != api.NodeHealthy || leader.Status.WriteError != nil || !sameVoters {
+	sameVoters := slices.EqualFunc(voters, leader.Status.Voters, func(e Entry, raftID string) bool {
+		return e.RaftID == raftID
+	})
+	leaderTakesWrites := health[leader.RaftID].State == api.NodeHealthy && leader.Status.WriteError == nil
+	if !leaderTakesWrites || !sameVoters {
 		return 0
 	}
+
 	healthy := voters.Filter(func(e Entry) bool {
 		return health[e.RaftID].State == api.NodeHealthy && slices.Equal(e.Status.Voters, leader.Status.Voters)
 	})
-	return max(len(healthy)-(len(voters)/2+1), 0)
+	quorum := len(voters)/2 + 1
+	return max(len(healthy)-quorum, 0)
 }
 
 // DescribeError returns the error of a call for an operator, or "" for nil.

@@ -12,17 +12,19 @@ import (
 type Info struct {
 	RaftID    string `json:"i,omitempty"`
 	Name      string `json:"l"`           // must be unique among the live nodes
-	ClusterID string `json:"c,omitempty"` // of which the node is a member
+	ClusterID string `json:"c,omitempty"` // the cluster of which the node is a member
 
-	BootstrapExpect int  `json:"e,omitempty"` // it forms a new cluster when this many voters have met; with 0, it only joins
-	NonVoter        bool `json:"r,omitempty"` // it is a read replica, which never gets a vote
-	CommandVersion  int  `json:"k,omitempty"` // see [Member]
+	// BootstrapExpect is how many voters must meet before the node forms a new cluster. With 0, the node only joins.
+	BootstrapExpect int `json:"e,omitempty"`
+
+	NonVoter       bool `json:"r,omitempty"` // the node is a read replica, which never gets a vote
+	CommandVersion int  `json:"k,omitempty"` // see [Member]
 
 	HTTPAddr   string `json:"h"`
 	HTTPS      bool   `json:"s,omitempty"`
 	PeerAddr   string `json:"p"`
 	GossipAddr string `json:"g,omitempty"` // "" until gossip has started
-	DNSAddr    string `json:"n,omitempty"` // on which it listens; "" without DNS
+	DNSAddr    string `json:"n,omitempty"` // where the node listens for DNS; "" without DNS
 
 	Zone       string            `json:"z,omitempty"`
 	Datacenter string            `json:"d,omitempty"`
@@ -52,11 +54,14 @@ type Status struct {
 	Info       `json:"info"`
 	RaftStatus `json:"raft"`
 
-	StartedAt  time.Time    `json:"started_at"`
-	Stopping   bool         `json:"stopping,omitempty"`
-	Problem    string       `json:"problem,omitempty"`     // a fault of the node itself, and what to do about it
-	AwaitsVote bool         `json:"awaits_vote,omitempty"` // it is meant to be a voter, and the leader has not confirmed that yet
-	TLS        *auth.Status `json:"tls,omitempty"`         // nil if the node is insecure
+	StartedAt time.Time `json:"started_at"`
+	Stopping  bool      `json:"stopping,omitempty"`
+	Problem   string    `json:"problem,omitempty"` // a fault of the node itself, and what to do about it
+
+	// AwaitsVote means that the node is meant to be a voter, and the leader has not confirmed its vote yet.
+	AwaitsVote bool `json:"awaits_vote,omitempty"`
+
+	TLS *auth.Status `json:"tls,omitempty"` // nil if the node is insecure
 
 	StateHash      string `json:"state_hash"`
 	StateHashIndex uint64 `json:"state_hash_index"`
@@ -70,24 +75,31 @@ type Status struct {
 type RaftStatus struct {
 	State  string   `json:"state"` // see [api.Node.State]
 	Term   uint64   `json:"term"`
-	Voters []string `json:"voters"` // their Raft ids
+	Voters []string `json:"voters"` // the Raft ids of the voters
 
-	Leader      string        `json:"leader,omitempty"` // its Raft id, if the node follows it and reaches it directly
-	LeaderSince time.Time     `json:"leader_since"`     // when the leader last changed
-	LastContact time.Duration `json:"last_contact"`     // since the leader's last message, or else since the start
+	// Leader is the Raft id of the leader, if the node follows that leader and reaches it directly.
+	Leader string `json:"leader,omitempty"`
 
-	AppliedIndex uint64          `json:"applied"`
-	LastIndex    uint64          `json:"last_index"`              // of the log
-	Current      bool            `json:"current"`                 // the node has applied all writes but those of the last seconds
-	MissesWrites bool            `json:"misses_writes,omitempty"` // other nodes get new writes from a leader, and this one does not
-	CanLead      bool            `json:"can_lead"`                // its disk and its state allow it to be the leader
-	WriteError   *EncodedError   `json:"write_error,omitempty"`   // why writes through the node fail
-	Transfer     *Transfer       `json:"transfer,omitempty"`      // the last one that has not failed
-	Disk         diskspace.Usage `json:"disk"`
+	LeaderSince time.Time     `json:"leader_since"` // when the leader last changed
+	LastContact time.Duration `json:"last_contact"` // since the leader's last message, or else since the start
+
+	AppliedIndex uint64 `json:"applied"`
+	LastIndex    uint64 `json:"last_index"` // of the log
+
+	// Current means that the node has applied all writes, except for the writes of the last seconds.
+	Current bool `json:"current"`
+
+	// MissesWrites means that other nodes get new writes from a leader, and this node does not.
+	MissesWrites bool `json:"misses_writes,omitempty"`
+
+	CanLead    bool            `json:"can_lead"`              // the node's disk and state allow it to be the leader
+	WriteError *EncodedError   `json:"write_error,omitempty"` // why writes through the node fail
+	Transfer   *Transfer       `json:"transfer,omitempty"`    // the last transfer that has not failed
+	Disk       diskspace.Usage `json:"disk"`
 }
 
 // Transfer describes a transfer of the leadership.
 type Transfer struct {
-	Term   uint64 `json:"term"` // of that leader
+	Term   uint64 `json:"term"` // the term of the leader that hands over
 	Reason string `json:"reason"`
 }

@@ -34,10 +34,11 @@ type Config struct {
 	RecordCluster func(clusterID, from, call string)
 
 	// Admit returns why a call or a Raft connection of a process is refused, or nil.
-	// The parameter call is that of RecordCluster.
+	// The parameter call has the same meaning as for RecordCluster.
 	Admit func(ctx context.Context, from Process, call string) error
 
-	// IsMember reports whether a process has been admitted as a member. It must not block. Nil means that none is.
+	// IsMember reports whether a process has been admitted as a member. It must not block.
+	// If IsMember is nil, no process counts as a member.
 	IsMember func(Process) bool
 
 	CallBytes int // the memory for calls from other nodes; at least 12 MiB are used
@@ -63,7 +64,7 @@ func parseProcess(text string) (p Process) {
 
 // Address is the receiver of a call or of a Raft connection.
 type Address struct {
-	RaftID   string // no other node accepts it; every node accepts a call without one
+	RaftID   string // only the node with this id accepts the call; if it is empty, every node does
 	HostPort string
 
 	NewConnection bool // the call gets a connection of its own
@@ -106,15 +107,25 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the peer port: %w", err)
 	}
+
 	p := &Port{
-		config: c, listener: listener, refusals: ratelog.New(c.Log),
-		self: Process{RaftID: c.RaftID, ID: rand.Text()[:processIDLength], Addr: cmp.Or(c.Advertise, listener.Addr().String())},
-		raft: concurrent.NewConnQueue(listener.Addr()), calls: concurrent.NewConnQueue(listener.Addr()),
-		senders:     raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
-		handlers:    map[string]Handler{},
-		Connections: NewLimit(maxUnusedConnections), CallMemory: NewLimit(max(c.CallBytes, 3*maxRequest)),
+		Connections: NewLimit(maxUnusedConnections),
+		CallMemory:  NewLimit(max(c.CallBytes, 3*maxRequest)),
+		config:      c,
+		self: Process{
+			RaftID: c.RaftID,
+			ID:     rand.Text()[:processIDLength],
+			Addr:   cmp.Or(c.Advertise, listener.Addr().String()),
+		},
+		listener: listener,
+		raft:     concurrent.NewConnQueue(listener.Addr()),
+		calls:    concurrent.NewConnQueue(listener.Addr()),
+		senders:  raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
+		refusals: ratelog.New(c.Log),
+		handlers: map[string]Handler{},
 	}
 	p.open, p.closeConnections = context.WithCancel(context.Background())
+
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	p.server = &http.Server{
@@ -128,18 +139,26 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 			return context.WithValue(ctx, connKey{}, conn)
 		},
 	}
-	// It has no IdleConnTimeout, because net/http would then also replace a busy connection with unencrypted HTTP/2.
+
+	// The transport has no IdleConnTimeout. With unencrypted HTTP/2, that timeout would make net/http replace busy
+	// connections too.
 	transport := &http.Transport{
 		Protocols: protocols,
 		// Pings detect a node that no longer responds. Otherwise calls would queue on a dead connection.
-		HTTP2: &http.HTTP2Config{SendPingTimeout: 2 * time.Second, PingTimeout: 2 * time.Second, WriteByteTimeout: 5 * time.Second},
+		HTTP2: &http.HTTP2Config{
+			SendPingTimeout:  2 * time.Second,
+			PingTimeout:      2 * time.Second,
+			WriteByteTimeout: 5 * time.Second,
+		},
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			return p.dial(ctx, address)
 		},
 	}
 	singleUse := transport.Clone()
 	singleUse.DisableKeepAlives = true
-	p.client, p.singleUse = &http.Client{Transport: transport}, &http.Client{Transport: singleUse}
+	p.client = &http.Client{Transport: transport}
+	p.singleUse = &http.Client{Transport: singleUse}
+
 	p.accepting.Go(p.accept)
 	return p, nil
 }
@@ -170,8 +189,8 @@ func (p *Port) Close() {
 }
 
 // dialTimeout limits how long it takes to connect to another node. Raft's own timeout is too long: after a partition, a
-// new connection succeeds long before the old one has retransmitted its packets. And net/http does not cancel a dial
-// with its call.
+// new connection succeeds long before the old one has retransmitted its packets. Calls need the limit too, because
+// net/http does not cancel a dial when the call that has started it is cancelled.
 const dialTimeout = 3 * time.Second
 
 // dial connects to the port of another node. The error is an [ErrUnreachable].
@@ -182,6 +201,7 @@ func (p *Port) dial(ctx context.Context, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	defer context.AfterFunc(p.open, cancel)()
+
 	conn, err := p.config.Network.Dial(ctx, address)
 	if err == nil {
 		conn = p.track(conn)
@@ -195,8 +215,8 @@ func (p *Port) dial(ctx context.Context, address string) (net.Conn, error) {
 	return conn, nil
 }
 
-// track returns a connection that is closed with the port. Raft and net/http would leave some of them behind.
+// track returns a connection that is closed with the port. Raft and net/http would leave some connections open.
 func (p *Port) track(conn net.Conn) net.Conn {
 	stop := context.AfterFunc(p.open, func() { _ = conn.Close() })
-	return countedConn{conn, func() { stop() }}
+	return countedConn{Conn: conn, uncount: func() { stop() }}
 }

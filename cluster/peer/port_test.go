@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// With synctest, a goroutine that is left fails the test.
+// With synctest, a goroutine that is left running fails the test.
 func TestClosePeerPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -25,19 +25,21 @@ const (
 // handshake passes a new connection on to Raft or to the server for calls. Its first byte tells them apart.
 //
 // The preamble of a Raft connection names the cluster and the Raft id of the receiver. The port closes the connection
-// unless both are its own. Otherwise a node that lost its disk could vote in the name of the node that it was, whose
-// votes and entries are lost. The preamble also names the sender, for [Config.Admit].
+// unless both are its own. Otherwise a node that lost its disk could vote under its former Raft id, although it has
+// lost the votes and entries of that id. The preamble also names the sender, for [Config.Admit].
 func (p *Port) handshake(conn net.Conn, uncount func()) {
 	if p.config.TLS != nil {
-		if conn = p.acceptTLS(conn); conn == nil {
+		conn = p.acceptTLS(conn)
+		if conn == nil {
 			return
 		}
 	}
+
 	_ = conn.SetReadDeadline(time.Now().Add(preambleTimeout))
 	var first [1]byte
 	_, err := io.ReadFull(conn, first[:])
 	if err == nil && first[0] == hello {
-		_, _ = conn.Write(first[:]) // If it fails, the read fails too.
+		_, _ = conn.Write(first[:]) // If the write fails, the next read fails too.
 		_, err = io.ReadFull(conn, first[:])
 	}
 	if err != nil {
@@ -46,23 +48,29 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 	}
 	if first[0] != raftPreamble {
 		_ = conn.SetReadDeadline(time.Time{})
-		p.calls.Put(&replayConn{Conn: conn, all: io.MultiReader(bytes.NewReader(first[:]), conn), uncount: uncount})
+		all := io.MultiReader(bytes.NewReader(first[:]), conn)
+		p.calls.Put(&replayConn{Conn: conn, all: all, uncount: uncount})
 		return
 	}
+
 	clusterID, raftID, from, err := readPreamble(conn)
-	own := p.config.ClusterID()
-	if err == nil && own == "" {
+	ownCluster := p.config.ClusterID()
+	if err == nil && ownCluster == "" {
 		p.config.RecordCluster(clusterID, conn.RemoteAddr().String(), "")
 	}
-	if err == nil && clusterID == own && raftID == p.config.RaftID {
+	meantForThisNode := clusterID == ownCluster && raftID == p.config.RaftID
+	if err == nil && meantForThisNode {
 		err = p.config.Admit(p.open, parseProcess(from), "")
 	}
-	if err != nil || own == "" || clusterID != own || raftID != p.config.RaftID {
-		p.config.Log.Debug("a Raft connection was refused", "from", conn.RemoteAddr(), "cluster", clusterID, "own_cluster", own,
+	admitted := err == nil && meantForThisNode
+	if !admitted || ownCluster == "" {
+		p.config.Log.Debug("a Raft connection was refused",
+			"from", conn.RemoteAddr(), "cluster", clusterID, "own_cluster", ownCluster,
 			"to", raftID, "own_id", p.config.RaftID, "error", err)
 		_ = conn.Close()
 		return
 	}
+
 	_ = conn.SetReadDeadline(time.Time{})
 	uncount()
 	p.raft.Put(p.senders.add(parseProcess(from).RaftID, conn))
@@ -93,14 +101,17 @@ func (s *raftSenders) add(raftID string, conn net.Conn) net.Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open[raftID]++
-	return countedConn{conn, sync.OnceFunc(func() {
+
+	uncount := sync.OnceFunc(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.open[raftID]--; s.open[raftID] == 0 {
+		s.open[raftID]--
+		if s.open[raftID] == 0 {
 			delete(s.open, raftID)
 			concurrent.Notify(s.disconnected)
 		}
-	})}
+	})
+	return countedConn{Conn: conn, uncount: uncount}
 }
 
 type countedConn struct {
@@ -153,7 +164,7 @@ func (c *replayConn) Read(b []byte) (int, error) { return c.all.Read(b) }
 
 // raftLayer returns the part of the port that Raft uses. The function translates the addresses in Raft's configuration.
 func (p *Port) raftLayer(parse func(raft.ServerAddress) Address) raft.StreamLayer {
-	return raftStreamLayer{p.raft, p, parse}
+	return raftStreamLayer{ConnQueue: p.raft, port: p, parse: parse}
 }
 
 type raftStreamLayer struct {
@@ -173,6 +184,7 @@ func (s raftStreamLayer) Dial(server raft.ServerAddress, timeout time.Duration) 
 		s.Put(receiver)
 		return s.port.track(sender), nil
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	to := s.parse(server)

@@ -21,7 +21,12 @@ type EncodedError struct {
 
 // EncodeError returns an error, which must not be nil, in the form that another node can decode.
 func EncodeError(err error) EncodedError {
-	e := EncodedError{Text: err.Error(), Code: api.ErrorCode(err), Index: fault.IndexOf(err), Unknown: fault.IsUnknown(err)}
+	e := EncodedError{
+		Text:    err.Error(),
+		Code:    api.ErrorCode(err),
+		Index:   fault.IndexOf(err),
+		Unknown: fault.IsUnknown(err),
+	}
 	if op, ok := errors.AsType[*operation.Error](err); ok {
 		e.Position = &op.Position
 	}

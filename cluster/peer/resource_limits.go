@@ -13,21 +13,22 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// A Limit bounds what other hosts use of a resource, such as connections or bytes. If it is reached, the oldest use of
-// the host that uses most is ended. So idle and slow senders can't lock out others. Its methods can be called
-// concurrently.
+// A Limit bounds what other hosts use of a resource, such as connections or bytes. If the limit is exceeded, it ends
+// the oldest use of the host that uses most. So idle and slow senders can't lock out other senders. Its methods can be
+// called concurrently.
 type Limit struct {
 	Refusals atomic.Uint64 // uses that were ended or refused
 
 	capacity int
 
-	mu         sync.Mutex
-	used, kept int
-	byHost     map[string]int
-	endable    list.List // of *use, the oldest first
+	mu      sync.Mutex
+	used    int // the size of all uses
+	kept    int // the size of the uses that keep has protected
+	byHost  map[string]int
+	endable list.List // of *use, the oldest first
 }
 
-// use is a part of a [Limit].
+// use is the share of a [Limit] that one connection or call takes.
 type use struct {
 	host    string
 	size    int
@@ -38,8 +39,8 @@ type use struct {
 // NewLimit returns a limit with a capacity in the unit of its resource.
 func NewLimit(capacity int) *Limit { return &Limit{capacity: capacity, byHost: map[string]int{}} }
 
-// take adds a use of the sender at an address. It calls end if that use, or later another one, does not fit. The
-// function end must not block or use the limit. It is not called after keep or release.
+// take adds a use of the sender at an address. The function end is called if this use is ended to make room, now
+// or when a later use does not fit. It must not block or use the limit, and is not called after keep or release.
 func (l *Limit) take(address string, size int, end func()) *use {
 	host, _, _ := net.SplitHostPort(address)
 	u := &use{host: host, size: size, end: end}
@@ -48,6 +49,7 @@ func (l *Limit) take(address string, size int, end func()) *use {
 	u.element = l.endable.PushBack(u)
 	l.used += size
 	l.byHost[host] += size
+
 	for l.used > l.capacity {
 		ended := l.endable.Front().Value.(*use)
 		for e := ended.element.Next(); e != nil && len(l.byHost) > 1; e = e.Next() {
@@ -93,34 +95,42 @@ func (l *Limit) remove(u *use) {
 		l.kept -= u.size
 	}
 	l.used -= u.size
-	if l.byHost[u.host] -= u.size; l.byHost[u.host] == 0 {
+	l.byHost[u.host] -= u.size
+	if l.byHost[u.host] == 0 {
 		delete(l.byHost, u.host)
 	}
-	u.element, u.size = nil, 0
+	u.element = nil
+	u.size = 0
 }
 
 // Count counts an accepted connection until the returned one is closed, or until uncount is called.
-// The limit may close it before.
+// Until then, the limit may close the connection to make room.
 func (l *Limit) Count(conn net.Conn) (counted net.Conn, uncount func()) {
 	u := l.take(conn.RemoteAddr().String(), 1, func() { _ = conn.Close() })
 	uncount = sync.OnceFunc(func() { l.release(u) })
-	return countedConn{conn, uncount}, uncount
+	return countedConn{Conn: conn, uncount: uncount}, uncount
 }
 
 // limitCall counts a call in [Port.CallMemory] until finish is called. The function receive reads the request.
 //
-// If memory runs short, the call of a member is refused while its request is incomplete. The call of any other process
-// can be ended until its response is sent, by closing the connection. A refusal would not free its memory if the caller
-// does not read.
-func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) (receive func() ([]byte, error), finish func()) {
-	conn, control := r.Context().Value(connKey{}).(*replayConn), http.NewResponseController(w)
-	size, keepUpTo := maxRequest, p.CallMemory.capacity
+// If memory runs short, the call of a member can be refused only while its request is incomplete. The call of any other
+// process can be ended until its response is sent, by closing the connection. Responding with a refusal would not free
+// the memory of such a call if the caller does not read.
+func (p *Port) limitCall(
+	w http.ResponseWriter, r *http.Request, isMember bool,
+) (receive func() ([]byte, error), finish func()) {
+	conn := r.Context().Value(connKey{}).(*replayConn)
+	control := http.NewResponseController(w)
+
+	size := maxRequest
 	if r.ContentLength >= 0 {
 		size = int(min(r.ContentLength, maxRequest))
 	}
+	keepUpTo := p.CallMemory.capacity
 	if size > smallRequest {
 		keepUpTo /= 2
 	}
+
 	deadline := time.Now().Add(requestTimeout)
 	if size > 0 {
 		_ = control.SetReadDeadline(deadline) // HTTP/2 supports deadlines.
@@ -131,12 +141,14 @@ func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) 
 		end = func() { _ = control.SetReadDeadline(time.Unix(1, 0)) }
 	}
 	memory := p.CallMemory.take(r.RemoteAddr, size+callOverhead, end)
+
 	receive = func() ([]byte, error) {
 		request, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
 		switch {
 		case err != nil && !time.Now().Before(deadline):
 			p.SlowCalls.Add(1)
-			return nil, fmt.Errorf("%w: limit peer_call_time: the request of a call between nodes was not complete after %s",
+			return nil, fmt.Errorf(
+				"%w: limit peer_call_time: the request of a call between nodes was not complete after %s",
 				fault.ErrOverloaded, requestTimeout)
 		case isMember && !p.CallMemory.keep(memory, keepUpTo):
 			return nil, fmt.Errorf("%w: limit peer_call_memory: other calls between nodes use all %d MiB of node %s",
@@ -144,10 +156,12 @@ func (p *Port) limitCall(w http.ResponseWriter, r *http.Request, isMember bool) 
 		}
 		return request, err
 	}
-	return receive, func() {
+	finish = func() {
 		defer p.CallMemory.release(memory)
 		if !isMember {
-			_ = control.Flush() // It blocks if the caller does not read, and must count until then.
+			// Flush blocks if the caller does not read, and the call must be counted until Flush returns.
+			_ = control.Flush()
 		}
 	}
+	return receive, finish
 }

@@ -28,19 +28,22 @@ var (
 
 // Call sends a request of up to 4 MiB to a node, and returns the response of its [Handler]. After [fault.ErrNotLeader],
 // [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoResponse] the other node may have handled the call.
-// Any other error is that of the handler.
+// Any other error comes from the handler.
 func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
 	if len(request) > maxRequest {
 		return nil, fmt.Errorf("call node %s: the request has %d bytes, and the limit is %d",
 			to.HostPort, len(request), maxRequest)
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+to.HostPort+pathPrefix+name, bytes.NewReader(request))
+
+	url := "http://" + to.HostPort + pathPrefix + name
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(request))
 	if err != nil {
 		return nil, err
 	}
 	r.Header.Set(headerCluster, p.config.ClusterID())
 	r.Header.Set(headerFrom, p.self.String())
 	r.Header.Set(headerTo, to.RaftID)
+
 	client := p.client
 	if to.NewConnection {
 		client = p.singleUse
@@ -53,12 +56,14 @@ func (p *Port) Call(ctx context.Context, to Address, name string, request []byte
 		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoResponse, err)
 	}
 	defer response.Body.Close()
+
 	received, err := io.ReadAll(io.LimitReader(response.Body, maxResponse+1))
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoResponse, err)
 	case len(received) > maxResponse:
-		return nil, fmt.Errorf("call node %s: %w that can be read: it has more than %d bytes", to.HostPort, ErrNoResponse, maxResponse)
+		return nil, fmt.Errorf("call node %s: %w that can be read: it has more than %d bytes",
+			to.HostPort, ErrNoResponse, maxResponse)
 	case response.StatusCode == http.StatusOK:
 		return received, nil
 	case response.StatusCode == http.StatusMisdirectedRequest:
@@ -94,15 +99,17 @@ const (
 	// maxStreams limits how many calls of one node are in progress.
 	maxStreams = 4096
 
-	// callOverhead is what a call takes in addition to its request: its headers, its buffers and a goroutine.
+	// callOverhead is the memory that a call takes in addition to its request: its headers, its buffers and a
+	// goroutine.
 	callOverhead = 8 << 10
 
-	// Requests above smallRequest bytes are handled in half of [Port.CallMemory], so that they can't lock out small
-	// ones.
+	// Requests above smallRequest bytes may use only half of [Port.CallMemory], so that they can't lock out small
+	// requests.
 	smallRequest = 256 << 10
 
 	// A response of up to smallResponse bytes fits into the buffer of net/http, so its handler never waits for the
-	// caller. For a member it gets no deadline, because setting one costs CPU time in each linearizable read.
+	// caller. If the caller is a member, such a response gets no deadline, because setting one costs CPU time in each
+	// linearizable read.
 	smallResponse = 2 << 10
 
 	// requestTimeout is how long a caller may take to send its request.
@@ -132,17 +139,22 @@ func (p *Port) Serve() error {
 }
 
 // StopServing refuses new calls, and waits for running handlers until ctx ends, up to 1 s. Then it closes their
-// connections, which ends their contexts, and waits for them. [http.Server.Shutdown] would wait a second for each idle
-// connection.
+// connections, which ends their contexts, and waits for them. It does not use [http.Server.Shutdown], which would wait
+// a second for each idle connection.
 func (p *Port) StopServing(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()
+
 	done := make(chan struct{})
-	go func() { p.running.Wait(); close(done) }()
+	go func() {
+		p.running.Wait()
+		close(done)
+	}()
 	concurrent.Receive(ctx, done)
+
 	p.client.CloseIdleConnections()
 	err := p.server.Close()
 	<-done
@@ -169,19 +181,24 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 	if p.isOutdated(r.Context()) {
 		w.Header().Set("Connection", "close") // The caller opens a new connection, with the current certificates.
 	}
+
 	name := strings.TrimPrefix(r.URL.Path, pathPrefix)
-	theirs, own := r.Header.Get(headerCluster), p.config.ClusterID()
-	if theirs != "" && own != "" && theirs != own {
-		writeWrongNode(w, http.StatusForbidden, fmt.Errorf("it belongs to cluster %s, not to %s", own, theirs))
+	theirCluster := r.Header.Get(headerCluster)
+	ownCluster := p.config.ClusterID()
+	bothHaveCluster := theirCluster != "" && ownCluster != ""
+	if bothHaveCluster && theirCluster != ownCluster {
+		err := fmt.Errorf("it belongs to cluster %s, not to %s", ownCluster, theirCluster)
+		writeWrongNode(w, http.StatusForbidden, err)
 		return
 	}
-	if own == "" {
-		p.config.RecordCluster(theirs, r.RemoteAddr, name)
+	if ownCluster == "" {
+		p.config.RecordCluster(theirCluster, r.RemoteAddr, name)
 	}
 	if to := r.Header.Get(headerTo); to != "" && to != p.config.RaftID {
 		writeWrongNode(w, http.StatusMisdirectedRequest, fmt.Errorf("this is node %s, not %s", p.config.RaftID, to))
 		return
 	}
+
 	handler := p.handlers[name]
 	if handler == nil || r.Method != http.MethodPost {
 		writeError(w, http.StatusNotFound, fmt.Errorf("no such call between nodes: %s %s", r.Method, r.URL.Path))
@@ -196,13 +213,14 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer p.running.Done()
+
 	request, err := receive()
 	if err != nil {
 		writeError(w, http.StatusBadRequest, err)
 		return
 	}
-	received, err := handler(r.Context(), request)
-	if !isMember || len(received) > smallResponse {
+	response, err := handler(r.Context(), request)
+	if !isMember || len(response) > smallResponse {
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(responseTimeout))
 	}
 	switch {
@@ -211,7 +229,7 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		writeError(w, http.StatusInternalServerError, err)
 	default:
-		_, _ = w.Write(received) // fails if the caller is gone
+		_, _ = w.Write(response) // fails if the caller is gone
 	}
 }
 

@@ -276,7 +276,7 @@ func TestCloseFinishesCallsInProgress(t *testing.T) {
 	})
 }
 
-// The name of a node still has the address that another node has got.
+// The name of a node still resolves to its old address, at which another node runs now.
 func TestNameIsResolvedAgainAfterAnotherNodeHasResponded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		foreignNode, network := openTestPort(t, "B")

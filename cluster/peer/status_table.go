@@ -25,11 +25,11 @@ const (
 	StatusInterval = time.Second
 
 	// unreachableAfter is how long requests must keep failing until a member is unreachable.
-	// That takes three regular requests.
+	// At the regular interval, three requests in a row must fail for that.
 	unreachableAfter = 3 * StatusInterval / 2
 
 	// connectInterval is how often a node tries to open a new connection to each member. An open connection can outlast
-	// a change of a firewall or of a name, but the next leader needs new ones.
+	// a change of a firewall or of a name, but the next leader needs new connections.
 	connectInterval = 30 * time.Second
 
 	// announceTimeout limits how long [Table.Announce] delays a stop or a transfer of the leadership.
@@ -52,8 +52,11 @@ type Table struct {
 type Entry struct {
 	Member // as in the configuration; Status may have a newer name and address
 
-	Status      Status    // the last one; it must not be changed
-	RespondedAt time.Time // the start of the last successful request, so that an age is never too low; zero if there was none
+	Status Status // the last status that the member has reported; it must not be changed
+
+	// RespondedAt is when the last successful request was sent, or zero if there was none. It is the start of the
+	// request and not its end, so that the age of the status is never underestimated.
+	RespondedAt time.Time
 
 	AskedAt    time.Time     // when the last request with a result was sent
 	Err        error         // of the last request
@@ -74,15 +77,20 @@ func (e Entry) Leads() bool { return e.Responds() && e.Status.State == api.State
 // Unlike [Entry.Responds], it ignores one late response.
 func (e Entry) Unreachable() bool { return e.FailingFor >= unreachableAfter }
 
-// CurrentName returns the name that the member has last reported, or else that in the configuration.
+// CurrentName returns the name that the member has last reported, or else its name in the configuration.
 func (e Entry) CurrentName() string { return cmp.Or(e.Status.Name, e.Name) }
 
 // NewTable returns an empty table. The timeout limits each request. The function status returns the status of this
 // node, to which the table adds the links. It is called concurrently, and must not wait for the disk or for other
 // nodes.
 func NewTable(d *Directory, timeout time.Duration, status func() Status) *Table {
-	t := &Table{Directory: d, timeout: timeout, entries: map[string]Entry{}, changed: make(chan struct{})}
-	t.events = eventLog{self: d.self.RaftID, log: d.log}
+	t := &Table{
+		Directory: d,
+		timeout:   timeout,
+		entries:   map[string]Entry{},
+		events:    eventLog{self: d.self.RaftID, log: d.log},
+		changed:   make(chan struct{}),
+	}
 	callStatus.Handle(d, func(context.Context, rpc.None) (Status, error) {
 		own := status()
 		own.Links = t.View().links()
@@ -103,8 +111,10 @@ func (t *Table) Run(ctx context.Context) {
 			requests.Go(func() { t.checkClaim(ctx, raftID, address) })
 		}
 		for _, m := range t.updateMembers() {
-			requests.Go(func() { // A member that does not respond must not delay the next requests to the others.
-				if e := t.Ask(ctx, m.RaftID); e.Responds() && !time.Now().Before(e.connectDue) {
+			// A member that does not respond must not delay the next requests to the other members.
+			requests.Go(func() {
+				e := t.Ask(ctx, m.RaftID)
+				if e.Responds() && !time.Now().Before(e.connectDue) {
 					_ = t.Connect(ctx, m) // The entry keeps the error.
 				}
 			})
@@ -150,7 +160,8 @@ func (t *Table) Ask(ctx context.Context, raftID string) Entry {
 		return before // A later request has finished first.
 	}
 	after := before.withResult(asked, status, err)
-	if isMember && (err == nil || ctx.Err() == nil) {
+	callerGaveUp := err != nil && ctx.Err() != nil
+	if isMember && !callerGaveUp {
 		t.entries[raftID] = after
 		t.events.recordResult(before, after, t.entries)
 		t.expireLinksAfterReload(before, after)
@@ -164,19 +175,26 @@ func (t *Table) Ask(ctx context.Context, raftID string) Entry {
 func (e Entry) withResult(asked time.Time, status Status, err error) Entry {
 	switch {
 	case err == nil:
-		e.Status, e.RespondedAt, e.FailingFor = status, asked, 0
+		e.Status = status
+		e.RespondedAt = asked
+		e.FailingFor = 0
 	case e.Err == nil:
 		e.failingSince = time.Now()
 	default:
 		e.FailingFor = time.Since(e.failingSince)
 	}
-	e.AskedAt, e.Err = asked, err
+	e.AskedAt = asked
+	e.Err = err
 	return e
 }
 
 // expireLinksAfterReload makes new connections due if a node has loaded other certificates. The caller must hold t.mu.
 func (t *Table) expireLinksAfterReload(before, after Entry) {
-	if old, loaded := before.Status.TLS, after.Status.TLS; old == nil || loaded == nil || old.LoadedAt.Equal(loaded.LoadedAt) {
+	old, loaded := before.Status.TLS, after.Status.TLS
+	if old == nil || loaded == nil {
+		return
+	}
+	if old.LoadedAt.Equal(loaded.LoadedAt) {
 		return
 	}
 	for raftID, e := range t.entries {
@@ -199,7 +217,8 @@ func (t *Table) Connect(ctx context.Context, m Member) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if e, ok := t.entries[m.RaftID]; ok && ctx.Err() == nil {
-		e.ConnectErr, e.connectDue = err, time.Time{}
+		e.ConnectErr = err
+		e.connectDue = time.Time{}
 		if err == nil {
 			e.connectDue = time.Now().Add(connectInterval)
 		}
@@ -218,20 +237,21 @@ func (t *Table) Refresh(ctx context.Context, timeout time.Duration) View {
 	for i, m := range members {
 		requests.Go(func() {
 			view[i] = t.Ask(ctx, m.RaftID)
-			view[i].Member = m // It may have been removed since.
+			view[i].Member = m // Ask leaves it empty if the member has been removed in the meantime.
 		})
 	}
 	requests.Wait()
 	return view
 }
 
-// Announce makes the members ask this node for its status now, and waits a moment until they have.
+// Announce makes the members ask this node for its status now, and waits a moment until they have done so.
+// Otherwise a member may mistake a stop of this node for a crash.
 func (t *Table) Announce(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 	concurrent.ForEach(t.View(), func(e Entry) {
 		if !e.Unreachable() {
-			_, _ = callAnnounce.Call(ctx, t, e.RaftID, t.self.RaftID) // Otherwise that member may take a stop for a crash.
+			_, _ = callAnnounce.Call(ctx, t, e.RaftID, t.self.RaftID)
 		}
 	})
 }
@@ -277,13 +297,15 @@ func (t *Table) LabelOf(raftID string) string {
 }
 
 // NodeNames returns the current names of all nodes by Raft id, read replicas included.
-// Nodes with the same name have their Raft ids instead.
+// For nodes that share a name, it returns their Raft ids instead of the name.
 func (t *Table) NodeNames() map[string]string {
-	names, count := map[string]string{}, map[string]int{}
+	names := map[string]string{}
 	for _, e := range t.View() {
 		names[e.RaftID] = e.CurrentName()
 	}
 	names[t.self.RaftID] = t.self.Name
+
+	count := map[string]int{}
 	for _, name := range names {
 		count[name]++
 	}

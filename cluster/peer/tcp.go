@@ -36,7 +36,8 @@ func keepAlive() net.KeepAliveConfig {
 }
 
 // userTimeout is how long sent data may stay unacknowledged. By default Linux keeps a connection to a vanished machine
-// for 15 minutes, and Raft would wait for a response on it. Keep-alives only detect this on idle connections.
+// for 15 minutes, and Raft would wait for a response on it.
+// Keep-alives detect a vanished machine only on idle connections.
 const userTimeout = 10 * time.Second
 
 func setUserTimeout(_, _ string, c syscall.RawConn) error {

@@ -6,4 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const userTimeoutOption, userTimeoutUnit = unix.TCP_RXT_CONNDROPTIME, time.Second
+const (
+	userTimeoutOption = unix.TCP_RXT_CONNDROPTIME
+	userTimeoutUnit   = time.Second
+)

@@ -6,4 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const userTimeoutOption, userTimeoutUnit = unix.TCP_USER_TIMEOUT, time.Millisecond
+const (
+	userTimeoutOption = unix.TCP_USER_TIMEOUT
+	userTimeoutUnit   = time.Millisecond
+)

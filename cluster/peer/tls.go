@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -18,8 +17,8 @@ import (
 // tlsConn is a connection between nodes with mutual TLS.
 type tlsConn struct {
 	net.Conn             // a [tls.Conn]
-	raw      net.Conn    // below it
-	config   *tls.Config // of the handshake
+	raw      net.Conn    // the connection below TLS
+	config   *tls.Config // the configuration that the handshake has used
 
 	stopWatching context.CancelFunc
 	untrusted    atomic.Bool // the connection will soon be closed; see [tlsConn.closeWhenUntrusted]
@@ -38,15 +37,19 @@ func DialTLS(ctx context.Context, raw net.Conn, dir *auth.NodeDir) (net.Conn, er
 }
 
 // startTLS makes the handshake of one side, and watches both certificates until the connection is closed or watch ends.
-func startTLS(ctx, watch context.Context, side func(net.Conn, *tls.Config) *tls.Conn, raw net.Conn, dir *auth.NodeDir) (net.Conn, error) {
+func startTLS(
+	ctx, watch context.Context, side func(net.Conn, *tls.Config) *tls.Conn, raw net.Conn, dir *auth.NodeDir,
+) (net.Conn, error) {
 	config := dir.PeerConfig()
 	conn := side(raw, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
 		return nil, err
 	}
+
 	watch, stop := context.WithCancel(watch)
-	c, theirs := &tlsConn{Conn: conn, raw: raw, config: config, stopWatching: stop}, conn.ConnectionState().PeerCertificates
+	c := &tlsConn{Conn: conn, raw: raw, config: config, stopWatching: stop}
+	theirs := conn.ConnectionState().PeerCertificates
 	go c.closeWhenUntrusted(watch, func() bool {
 		_, err := dir.Identify(theirs, auth.RoleNode)
 		return err == nil && dir.Err() == nil
@@ -65,10 +68,14 @@ func (p *Port) dialTLS(ctx context.Context, raw net.Conn) (net.Conn, error) {
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	_, _ = conn.Write([]byte{hello}) // The error of the read says more.
+
+	_, _ = conn.Write([]byte{hello}) // If the write fails, the read fails too, with a more useful error.
 	if _, err := conn.Read(make([]byte, 1)); err != nil {
 		_ = conn.Close()
-		return nil, cmp.Or(ctx.Err(), err)
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		return nil, err
 	}
 	return conn, nil
 }
@@ -79,24 +86,31 @@ func (p *Port) acceptTLS(raw net.Conn) net.Conn {
 	ctx, cancel := context.WithTimeout(p.open, preambleTimeout)
 	defer cancel()
 	conn, err := startTLS(ctx, p.open, tls.Server, raw, p.config.TLS)
-	// Port scans, health checks and nodes that stop just end the connection.
-	if _, lost := errors.AsType[*net.OpError](err); err != nil && !lost && !errors.Is(err, io.EOF) && ctx.Err() == nil {
+	if err == nil {
+		return conn
+	}
+
+	// Port scans, health checks and nodes that stop just end the connection, which is not worth a warning.
+	_, isNetworkError := errors.AsType[*net.OpError](err)
+	disconnected := isNetworkError || errors.Is(err, io.EOF)
+	if !disconnected && ctx.Err() == nil {
 		p.refusals.Warn("the peer port refused a connection without a certificate of a node of this cluster",
 			"from", raw.RemoteAddr(), "error", err)
 	}
-	return conn
+	return nil
 }
 
 // trustInterval is the shortest time between two checks of a connection's certificate. The longest is twice as long.
 const trustInterval = time.Second
 
 // closeWhenUntrusted closes the connection 1 to 4 s after the other side's certificate has expired or its CA was
-// removed. Otherwise the thief of a key could use an open connection forever. It also closes it if this node's current
-// certificate has expired. The handshake may have used an older one that lasts longer, and a leader to which nobody can
-// connect must not stay the leader.
+// removed. Otherwise the thief of a key could use an open connection forever. It also closes the connection if this
+// node's current certificate has expired. The handshake may have used an older certificate that lasts longer, and a
+// leader to which nobody can connect must not stay the leader.
 //
-// Nodes have such connections too after a rotation. The delay lets their calls finish while new calls use a new
-// connection. It is random, so that a leader does not lose all Raft connections at the same moment.
+// After a rotation of certificates, legitimate nodes have untrusted connections too. The delay lets their calls finish
+// while new calls use a new connection. The delay is random, so that a leader does not lose all Raft connections at the
+// same moment.
 func (c *tlsConn) closeWhenUntrusted(ctx context.Context, trusted func() bool) {
 	for concurrent.Sleep(ctx, trustInterval+rand.N(trustInterval)) {
 		if c.untrusted.Load() {
@@ -114,5 +128,8 @@ type connKey struct{}
 // the caller's certificate, or has loaded new files since the handshake.
 func (p *Port) isOutdated(ctx context.Context) bool {
 	conn, ok := ctx.Value(connKey{}).(*replayConn).Conn.(*tlsConn)
-	return ok && (conn.untrusted.Load() || conn.config != p.config.TLS.PeerConfig())
+	if !ok {
+		return false
+	}
+	return conn.untrusted.Load() || conn.config != p.config.TLS.PeerConfig()
 }
