@@ -14,13 +14,13 @@ import (
 const resolveInterval = 2 * time.Second
 
 // advertiser runs gossip with the current IP address of [Config.Advertise]. Memberlist takes no name, and can't change
-// its address while it runs. The name of a new container is often unknown at first, or still has the address of the
-// last one. It is used by one goroutine at a time.
+// its address while it runs. The name of a new container is often unknown at first, or still resolves to the address
+// of the previous container. An advertiser is used by one goroutine at a time.
 type advertiser struct {
 	*Gossip
 
-	address netip.AddrPort // with which gossip runs; the zero value before
-	warned  bool
+	address netip.AddrPort // the address with which gossip runs; the zero value until gossip has started
+	warned  bool           // the warning that the name can't be resolved was logged
 }
 
 // Start opens the gossip port, or does so later if the name in [Config.Advertise] can't be resolved yet. Errors after
@@ -48,7 +48,7 @@ func (g *Gossip) Start(ctx context.Context, membership Membership, fail func(err
 // Stop tells the other nodes that this one leaves, and closes the port.
 // It can be called more than once, and without a start.
 func (g *Gossip) Stop() error {
-	g.stopAdvertiser() // It must not open the port again.
+	g.stopAdvertiser() // The advertiser must not open the port again.
 	return g.leave()
 }
 
@@ -58,19 +58,24 @@ func (a *advertiser) update(ctx context.Context) error {
 	resolving, cancel := context.WithTimeout(ctx, resolveInterval)
 	defer cancel()
 	addresses, err := a.config.Resolve(resolving, a.config.Advertise)
-	if err != nil && !a.address.IsValid() && !a.warned {
-		a.warned = true
-		a.log.Warn("the name in --advertise-gossip can't be resolved, and gossip waits for it: "+
-			"if this persists, correct it, or the name service of this machine", "error", err)
-	}
-	if err != nil || slices.Contains(addresses, a.address) {
+	if err != nil {
+		if !a.address.IsValid() && !a.warned {
+			a.warned = true
+			a.log.Warn("the name in --advertise-gossip can't be resolved, and gossip waits for it: "+
+				"if this persists, correct it, or the name service of this machine", "error", err)
+		}
 		return nil
 	}
+	if slices.Contains(addresses, a.address) {
+		return nil
+	}
+
 	isIPv4 := func(a netip.AddrPort) bool { return a.Addr().Is4() }
 	address := addresses[max(slices.IndexFunc(addresses, isIPv4), 0)]
 	if a.address.IsValid() || a.warned {
 		a.log.Info("the name in --advertise-gossip has a new address", "name", a.config.Advertise, "address", address)
 	}
+
 	a.address = address
 	if err := a.leave(); err != nil {
 		return fmt.Errorf("close the gossip port: %w", err)

@@ -9,19 +9,24 @@ import (
 
 // clusterAt returns the cluster of the node that responds at a gossip address, or "" if that node has none.
 //
-// The list of nodes can't tell this. It has whatever any node has sent, and the address may be that of a load balancer,
-// which no node advertises. Memberlist does not say from whom it has received a state either. So a second memberlist
-// without a port makes this one exchange, and takes no nodes from it.
+// The list of nodes can't answer this question. It has whatever any node has sent, and the address may belong to a load
+// balancer, which no node advertises. Memberlist does not say from which node it has received a state either. So a
+// second memberlist without a port makes a single exchange with the address, and accepts no nodes from that exchange.
 func (g *Gossip) clusterAt(address string) (string, error) {
 	query := &clusterQuery{gossipDelegate: gossipDelegate{g}}
 	config := g.memberlistConfig()
-	config.Transport, config.Delegate, config.Alive = query, query, query
-	config.ProbeInterval, config.GossipInterval, config.PushPullInterval = 0, 0, 0
+	config.Transport = query
+	config.Delegate = query
+	config.Alive = query
+	config.ProbeInterval = 0
+	config.GossipInterval = 0
+	config.PushPullInterval = 0
+
 	list, err := g.create(config)
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = list.Shutdown() }() // It has nothing to close.
+	defer func() { _ = list.Shutdown() }() // Shutdown can't fail, because there is no port to close.
 	err = joinAt(list, address)
 	return query.response, err
 }

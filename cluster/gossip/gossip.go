@@ -1,5 +1,5 @@
 // Package gossip finds the other nodes and their addresses, with hashicorp/memberlist. What it knows is only a hint,
-// and no sign of life: see [peer.Table] for that.
+// and does not show whether a node is alive. [peer.Table] shows that.
 //
 // This package is part of the Muster server. It is not a stable API.
 package gossip
@@ -38,7 +38,7 @@ type Config struct {
 	Resolve   func(context.Context, string) ([]netip.AddrPort, error) // replaces [Resolve] for Advertise, in tests
 }
 
-// Membership decides what gossip believes, because a packet does not prove its sender. Its methods are called
+// Membership decides which messages gossip accepts, because a packet does not prove its sender. Its methods are called
 // concurrently, and must not wait for other nodes.
 type Membership interface {
 	// AcceptsNode reports whether a message about another node may be accepted.
@@ -55,8 +55,11 @@ type Membership interface {
 const maxMeta = memberlist.MetaMaxSize
 
 func encodeMeta(node peer.Info) []byte {
-	node.RaftID, node.GossipAddr = "", "" // Memberlist has fields for these.
-	b, _ := json.Marshal(node)            // Strings and numbers can't fail.
+	// Memberlist has its own fields for these two values.
+	node.RaftID = ""
+	node.GossipAddr = ""
+
+	b, _ := json.Marshal(node) // Encoding strings and numbers can't fail.
 	return b
 }
 
@@ -65,7 +68,8 @@ func decodeNode(node *memberlist.Node) (info peer.Info) {
 	if json.Unmarshal(node.Meta, &info) != nil {
 		info = peer.Info{}
 	}
-	info.RaftID, info.GossipAddr = node.Name, node.Address()
+	info.RaftID = node.Name
+	info.GossipAddr = node.Address()
 	return info
 }
 
@@ -79,8 +83,8 @@ type knownNode struct {
 // Gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two
 // nodes may have the same name. Its methods can be called concurrently, unless they say otherwise.
 type Gossip struct {
-	Connections *peer.Limit   // accepted over TCP
-	Refusals    atomic.Uint64 // of messages about nodes that are no members
+	Connections *peer.Limit   // limits the accepted TCP connections
+	Refusals    atomic.Uint64 // counts the refused messages about nodes that are no members
 
 	config     Config
 	raftID     string
@@ -91,18 +95,20 @@ type Gossip struct {
 	keyring    *memberlist.Keyring // empty unless gossip is encrypted
 
 	// list is nil while gossip does not run; see [advertiser].
-	// A start and SetCluster hold starting, so that no update is lost.
+	// Both open and SetCluster hold starting, so that a change of the metadata during a start is not lost.
 	list           atomic.Pointer[memberlist.Memberlist]
 	starting       sync.Mutex
 	startedAt      atomic.Pointer[time.Time] // nil before the first start
 	stopAdvertiser func()
 
 	joinFailures atomic.Pointer[[]joinFailure] // nil until all join addresses were contacted once
-	joinClusters sync.Map                      // the ids of the clusters that have last responded at a join address, as a []string
 
-	mu     sync.Mutex
-	known  map[string]knownNode // by Raft id; includes this node and nodes that are gone
-	logged map[string]bool      // other clusters that were logged
+	// joinClusters maps each join address to the ids of the clusters that have last responded there, as a []string.
+	joinClusters sync.Map
+
+	mu             sync.Mutex
+	known          map[string]knownNode // by Raft id; includes this node and nodes that are gone
+	loggedClusters map[string]bool      // the other clusters about which a warning was logged
 }
 
 const (
@@ -131,11 +137,19 @@ func New(c Config, self peer.Info, tls *auth.NodeDir, log *slog.Logger) (*Gossip
 	if c.Resolve == nil {
 		c.Resolve = Resolve
 	}
+
 	log = log.With("part", "gossip")
 	g := &Gossip{
-		config: c, raftID: self.RaftID, log: log, libraryLog: ratelog.New(log), tls: tls, keyring: new(memberlist.Keyring),
-		Connections: peer.NewLimit(maxGossipConnections),
-		known:       map[string]knownNode{self.RaftID: {Info: self}}, logged: map[string]bool{}, stopAdvertiser: func() {},
+		Connections:    peer.NewLimit(maxGossipConnections),
+		config:         c,
+		raftID:         self.RaftID,
+		log:            log,
+		libraryLog:     ratelog.New(log),
+		tls:            tls,
+		keyring:        new(memberlist.Keyring),
+		stopAdvertiser: func() {},
+		known:          map[string]knownNode{self.RaftID: {Info: self}},
+		loggedClusters: map[string]bool{},
 	}
 	return g, g.UpdateKeys()
 }
@@ -151,7 +165,8 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	return config
 }
 
-// open opens the gossip port. Other nodes get the advertised address, or that of the port if it is the zero value.
+// open opens the gossip port. Other nodes are told the advertised address. If advertised is the zero value, they are
+// told the address on which the port listens.
 func (g *Gossip) open(advertised netip.AddrPort) error {
 	config := g.memberlistConfig()
 	config.Transport = g.config.Transport
@@ -159,15 +174,19 @@ func (g *Gossip) open(advertised netip.AddrPort) error {
 	config.Events = gossipEvents{g}
 	config.Alive = memberFilter{g}
 	config.Merge = memberFilter{g}
-	config.DeadNodeReclaimTime = time.Second // Memberlist takes a new address of a node only this long after it was declared dead.
+	// Memberlist accepts a new address of a node only this long after the node was declared dead.
+	config.DeadNodeReclaimTime = time.Second
 	config.PushPullInterval = pushPullInterval
+
 	var err error
 	if config.BindAddr, config.BindPort, err = resolveAddress(g.config.Listen); err != nil {
 		return fmt.Errorf("--gossip-addr: %w", err)
 	}
 	if advertised.IsValid() {
-		config.AdvertiseAddr, config.AdvertisePort = advertised.Addr().String(), int(advertised.Port())
+		config.AdvertiseAddr = advertised.Addr().String()
+		config.AdvertisePort = int(advertised.Port())
 	}
+
 	g.starting.Lock()
 	defer g.starting.Unlock()
 	list, err := g.create(config)
@@ -187,7 +206,9 @@ func (g *Gossip) SetCluster(clusterID string) {
 	self.ClusterID = clusterID
 	g.known[g.raftID] = self
 	g.mu.Unlock()
-	g.starting.Unlock() // An earlier start has set the list by now, and a later one reads the new metadata.
+	g.starting.Unlock()
+
+	// An earlier start has set the list by now, and a later start reads the new metadata.
 	if list := g.list.Load(); list != nil {
 		if err := list.UpdateNode(time.Second); err != nil {
 			g.log.Debug("the new metadata of this node has not been spread yet", "error", err)
@@ -241,8 +262,9 @@ func (g *Gossip) Lists(raftID string) bool {
 	return slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.RaftID == raftID })
 }
 
-// Repair stores what a member has reported about itself, and contacts it if gossip lacks it or had something else. A
-// contact alone would not undo a forged message, because memberlist reports only what is new to it.
+// Repair stores what a member has reported about itself, and contacts the member, if gossip lacks it or describes it
+// differently. The contact alone would not undo a forged message, because memberlist reports only what is new to
+// memberlist.
 func (g *Gossip) Repair(member peer.Info) {
 	if known, _ := g.Node(member.RaftID); g.Lists(member.RaftID) && reflect.DeepEqual(known, member) {
 		return
@@ -250,7 +272,7 @@ func (g *Gossip) Repair(member peer.Info) {
 	g.mu.Lock()
 	g.known[member.RaftID] = knownNode{Info: member, leftAt: g.known[member.RaftID].leftAt}
 	g.mu.Unlock()
-	_ = g.Join(member.GossipAddr) // A firewall may block it.
+	_ = g.Join(member.GossipAddr) // The error is ignored, because a firewall may block gossip.
 }
 
 // udpProbes is how many pings must be lost before UDP counts as blocked. Memberlist waits 500 ms for each.
@@ -265,9 +287,12 @@ func (g *Gossip) Probe(protocol, raftID, address string) error {
 		return errGossipStopped
 	case err != nil:
 		return errors.New("gossip has not found the node")
-	case protocol == "tcp": // The other node ignores the message. It would log an error for a connection without one.
-		return list.SendReliable(&memberlist.Node{Name: raftID, Addr: to.Addr().AsSlice(), Port: to.Port()}, []byte{0})
+	case protocol == "tcp":
+		// The other node ignores the message. It would log an error for a connection without a message.
+		node := &memberlist.Node{Name: raftID, Addr: to.Addr().AsSlice(), Port: to.Port()}
+		return list.SendReliable(node, []byte{0})
 	}
+
 	for range udpProbes {
 		_, err := list.Ping(raftID, net.UDPAddrFromAddrPort(to))
 		if _, lost := errors.AsType[memberlist.NoPingResponseError](err); !lost {
@@ -303,7 +328,7 @@ func (d gossipDelegate) LocalState(bool) []byte { return []byte(d.g.Self().Clust
 
 func (gossipDelegate) MergeRemoteState([]byte, bool) {}
 
-// gossipEvents updates gossip.known.
+// gossipEvents updates Gossip.known when memberlist reports a change.
 type gossipEvents struct{ g *Gossip }
 
 func (e gossipEvents) NotifyJoin(n *memberlist.Node) { e.update(n) }
@@ -327,7 +352,7 @@ func (e gossipEvents) update(m *memberlist.Node) {
 	}
 	e.g.mu.Lock()
 	defer e.g.mu.Unlock()
-	if n.RaftID == e.g.raftID { // Only its address comes from memberlist.
+	if n.RaftID == e.g.raftID { // For this node, only the gossip address comes from memberlist.
 		n = e.g.known[n.RaftID].Info
 		n.GossipAddr = m.Address()
 	}
@@ -350,5 +375,6 @@ func resolveAddress(address string) (ip string, port int, err error) {
 	if err != nil {
 		return "", 0, fmt.Errorf("resolve %q: %w", address, err)
 	}
-	return cmp.Or(resolved.AddrPort().Addr().Unmap(), netip.IPv4Unspecified()).String(), resolved.Port, nil
+	addr := cmp.Or(resolved.AddrPort().Addr().Unmap(), netip.IPv4Unspecified())
+	return addr.String(), resolved.Port, nil
 }

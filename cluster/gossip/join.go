@@ -21,8 +21,9 @@ import (
 )
 
 const (
-	// The pause before the addresses in Config.Join are contacted again: short while this node is alone or has no
-	// cluster, long to find nodes again that gossip has lost in a long partition. Memberlist does not do this.
+	// These are the pauses before the addresses in Config.Join are contacted again. The short pause applies while this
+	// node is alone or has no cluster. Otherwise the long pause applies: the contacts then find the nodes again that
+	// gossip has lost in a long partition, which memberlist does not do by itself.
 	shortJoinPause = 250 * time.Millisecond
 	longJoinPause  = 10 * time.Second
 
@@ -35,7 +36,7 @@ const (
 )
 
 // JoinNames reports whether a member of a cluster responds at a join address.
-// It is only updated while this node has no cluster.
+// The answer is only updated while this node has no cluster.
 func (g *Gossip) JoinNames(clusterID string) bool {
 	return slices.ContainsFunc(g.config.Join, func(address string) bool {
 		clusters, ok := g.joinClusters.Load(address)
@@ -54,13 +55,19 @@ func (g *Gossip) Run(ctx context.Context) {
 		}
 		g.joinFailures.Store(&failures)
 		g.warnUnresolved(failures, unresolved)
+
+		hasJoinAddresses := len(g.config.Join) > 0
+		alone := g.isAlone()
+		searching := alone || g.Self().ClusterID == ""
 		interval := longJoinPause
-		alone := len(g.Nodes()) < 2
-		if len(g.config.Join) > 0 && (alone || g.Self().ClusterID == "") {
+		if hasJoinAddresses && searching {
 			interval = shortJoinPause
 		}
-		if len(g.config.Join) > 0 && alone && time.Now().After(nextWarning) {
-			g.log.Warn("no node responds at the addresses to join: check that they are the gossip addresses of other nodes, "+
+
+		foundNobody := hasJoinAddresses && alone
+		if foundNobody && time.Now().After(nextWarning) {
+			g.log.Warn("no node responds at the addresses to join: "+
+				"check that they are the gossip addresses of other nodes, "+
 				"that those nodes run, and that TCP and UDP are not blocked; still trying",
 				"join", g.config.Join, "errors", describeFailures(failures))
 			nextWarning = time.Now().Add(6 * joinWarningDelay)
@@ -70,6 +77,9 @@ func (g *Gossip) Run(ctx context.Context) {
 		}
 	}
 }
+
+// isAlone reports whether gossip lists no node except this one.
+func (g *Gossip) isAlone() bool { return len(g.Nodes()) <= 1 }
 
 // joinFailure is why no node was found at an address in Config.Join.
 type joinFailure struct {
@@ -85,8 +95,8 @@ func describeFailures(failures []joinFailure) string {
 	return strings.Join(texts, "; ")
 }
 
-// warnUnresolved logs names that can't be resolved, once until they can be resolved.
-// Names that were logged are in the map.
+// warnUnresolved logs each name that can't be resolved. It logs a name again only after the name could be resolved in
+// between. The map logged has the names that were logged, and warnUnresolved updates it.
 func (g *Gossip) warnUnresolved(failures []joinFailure, logged map[string]bool) {
 	unresolved := map[string]bool{}
 	for _, f := range failures {
@@ -95,7 +105,8 @@ func (g *Gossip) warnUnresolved(failures []joinFailure, logged map[string]bool) 
 		}
 		unresolved[f.address] = true
 		if !logged[f.address] {
-			g.log.Warn("a name in --join can't be resolved: correct it, or the name service of this machine; still trying",
+			g.log.Warn("a name in --join can't be resolved: "+
+				"correct it, or the name service of this machine; still trying",
 				"address", f.address, "error", f.err)
 		}
 	}
@@ -111,8 +122,9 @@ func (g *Gossip) joinGossip(ctx context.Context) []joinFailure {
 		calls.Go(func() {
 			endpoints, err := Resolve(ctx, address)
 			if err != nil {
-				failures[i] = append(failures[i], joinFailure{address, err})
+				failures[i] = append(failures[i], joinFailure{address: address, err: err})
 			}
+
 			var clusters []string
 			for _, endpoint := range endpoints {
 				if ctx.Err() != nil {
@@ -121,7 +133,7 @@ func (g *Gossip) joinGossip(ctx context.Context) []joinFailure {
 				clusterID, err := g.contact(endpoint.String())
 				if err != nil {
 					g.log.Debug("a node to join did not respond", "address", endpoint, "error", err)
-					failures[i] = append(failures[i], joinFailure{address, err})
+					failures[i] = append(failures[i], joinFailure{address: address, err: err})
 				}
 				clusters = append(clusters, clusterID)
 			}
@@ -138,9 +150,13 @@ func (g *Gossip) contact(endpoint string) (clusterID string, err error) {
 	if !slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.GossipAddr == endpoint }) {
 		err = g.Join(endpoint)
 	}
-	foundMembers := slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.ClusterID != "" })
-	if err != nil || !foundMembers || g.Self().ClusterID != "" {
+	if err != nil {
 		return "", err
+	}
+
+	foundMembers := slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.ClusterID != "" })
+	if !foundMembers || g.Self().ClusterID != "" {
+		return "", nil
 	}
 	return g.clusterAt(endpoint)
 }
@@ -157,20 +173,24 @@ func (g *Gossip) Join(address string) error {
 // joinAt exchanges the states of a memberlist and of the node at a gossip address.
 func joinAt(list *memberlist.Memberlist, address string) error {
 	_, err := list.Join([]string{address})
-	if all, ok := errors.AsType[interface {
+	type errorList interface {
 		error
 		WrappedErrors() []error
-	}](err); ok && len(all.WrappedErrors()) > 0 {
-		err = all.WrappedErrors()[0] // The error message of the list has several lines.
 	}
+	if all, ok := errors.AsType[errorList](err); ok && len(all.WrappedErrors()) > 0 {
+		err = all.WrappedErrors()[0] // The message of the whole list of errors has several lines.
+	}
+
 	mentions := func(text string) bool { return err != nil && strings.Contains(err.Error(), text) }
 	switch {
 	case mentions("certificate"):
-		return fmt.Errorf("%w: do both nodes have certificates for the same cluster, and each other's CA in ca.crt?", err)
+		return fmt.Errorf("%w: do both nodes have certificates for the same cluster, "+
+			"and each other's CA in ca.crt?", err)
 	case mentions("decrypt"):
 		return fmt.Errorf("%w: do both nodes have the same gossip.keys?", err)
 	case slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp", "tls:"}, mentions):
-		return fmt.Errorf("%w: is this the gossip address of a node, and do both nodes run with --tls-dir or both without?", err)
+		return fmt.Errorf("%w: is this the gossip address of a node, "+
+			"and do both nodes run with --tls-dir or both without?", err)
 	}
 	return err
 }
@@ -200,7 +220,11 @@ func Resolve(ctx context.Context, address string) ([]netip.AddrPort, error) {
 // AwaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new node must not take the
 // first cluster that it finds for the only one.
 func (g *Gossip) AwaitFirstJoin(ctx context.Context) {
-	for start := time.Now(); len(g.config.Join) > 0 && g.joinFailures.Load() == nil && time.Since(start) < firstJoinWait; {
+	if len(g.config.Join) == 0 {
+		return
+	}
+	start := time.Now()
+	for g.joinFailures.Load() == nil && time.Since(start) < firstJoinWait {
 		if !concurrent.Sleep(ctx, firstJoinWait/100) {
 			return
 		}
@@ -209,13 +233,15 @@ func (g *Gossip) AwaitFirstJoin(ctx context.Context) {
 
 // JoinProblem returns why gossip may not find the other nodes, or "".
 func (g *Gossip) JoinProblem() string {
-	switch failures := g.joinFailures.Load(); {
+	failures := g.joinFailures.Load()
+	switch {
 	case g.Self().GossipAddr == "":
 		return "the name in --advertise-gossip can't be resolved"
 	case failures == nil || len(g.config.Join) == 0:
+		return ""
 	case len(*failures) > 0:
 		return "--join: " + describeFailures(*failures)
-	case len(g.Nodes()) < 2:
+	case g.isAlone():
 		return "--join names only this node"
 	}
 	return ""

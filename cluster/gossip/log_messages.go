@@ -17,7 +17,7 @@ func gossipLogger(g *Gossip) *log.Logger {
 type gossipWriter struct{ g *Gossip }
 
 // repeatedGossipMessages are warnings and errors that memberlist repeats while a node is down, restarts or has moved.
-// Muster logs unreachable nodes, blocked packets and other clusters once.
+// They get the level debug, because Muster itself logs unreachable nodes, blocked packets and other clusters once.
 var repeatedGossipMessages = []string{
 	"Got ping for unexpected node",
 	"Failed fallback TCP ping",
@@ -32,11 +32,16 @@ var repeatedGossipMessages = []string{
 func (w gossipWriter) Write(line []byte) (int, error) {
 	level, message, found := strings.Cut(strings.TrimSpace(string(line)), " memberlist: ")
 	if !found {
-		level, message = "", level
+		message = level
+		level = ""
 	}
-	isRepeated := slices.ContainsFunc(repeatedGossipMessages, func(text string) bool { return strings.Contains(message, text) })
+
+	isRepeated := slices.ContainsFunc(repeatedGossipMessages, func(text string) bool {
+		return strings.Contains(message, text)
+	})
+	isProblem := level == "[ERR]" || level == "[WARN]"
 	to := slog.LevelDebug
-	if !isRepeated && (level == "[ERR]" || level == "[WARN]") {
+	if isProblem && !isRepeated {
 		to = slog.LevelWarn
 	}
 	if ctx := context.Background(); w.g.log.Enabled(ctx, to) {

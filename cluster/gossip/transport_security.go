@@ -26,10 +26,22 @@ const (
 	// maxGossipMessage limits the bytes of a message over TCP. A node takes less than 1 KiB in the list of nodes.
 	maxGossipMessage = 256 << 10
 
+	// maxAnnounced limits the number of nodes, and the bytes of user data, that a message over TCP may announce.
+	maxAnnounced = 1024
+
+	// freePortTries is how often a free port is chosen if the configured port is 0.
+	freePortTries = 10
+
 	// The first byte of a message of memberlist is its kind.
 	compoundMessage   = 7  // a count, the length of each message in two bytes, and the messages
-	compressedMessage = 9  // Nodes send none.
+	compressedMessage = 9  // never sent by a node, because compression is off
 	checksumMessage   = 12 // a checksum of four bytes, and a message
+
+	// minPacket is the size of the shortest valid packet: its kind, and one byte of content.
+	minPacket = 2
+
+	// checksumHeader is the size of the kind and the checksum at the start of a checksumMessage.
+	checksumHeader = 5
 
 	// encryptionVersion is the first byte of each encrypted packet.
 	encryptionVersion = 1
@@ -40,14 +52,17 @@ func (g *Gossip) create(config *memberlist.Config) (*memberlist.Memberlist, erro
 	// As in memberlist, port 0 gets several tries: the port that the kernel chooses for TCP may be in use for UDP.
 	for try := 1; config.Transport == nil; try++ {
 		plain, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
-			BindAddrs: []string{config.BindAddr}, BindPort: config.BindPort, Logger: config.Logger,
+			BindAddrs: []string{config.BindAddr},
+			BindPort:  config.BindPort,
+			Logger:    config.Logger,
 		})
 		switch {
 		case err == nil && config.BindPort == 0:
-			config.Transport, config.AdvertisePort = plain, plain.GetAutoBindPort()
+			config.Transport = plain
+			config.AdvertisePort = plain.GetAutoBindPort()
 		case err == nil:
 			config.Transport = plain
-		case config.BindPort != 0 || try == 10:
+		case config.BindPort != 0 || try == freePortTries:
 			return nil, err
 		}
 	}
@@ -55,13 +70,13 @@ func (g *Gossip) create(config *memberlist.Config) (*memberlist.Memberlist, erro
 	return memberlist.Create(config)
 }
 
-// guardedTransport keeps from memberlist what it can't handle safely. It limits the number of accepted connections. On
-// an insecure node, it checks the size of messages; see [isPlainPacket].
+// guardedTransport protects memberlist from input that it can't handle safely. It limits the number of accepted
+// connections. On an insecure node, it checks the size of messages; see [isPlainPacket].
 //
-// On a secure node, it has mutual TLS on TCP, and drops UDP packets of another version of memberlist's encryption than
-// the current one. The keys alone are not enough. Memberlist v0.7.0 does not authenticate the version, and panics if it
-// gets one of its own messages with the old version. It also sends such a message to every unauthenticated client that
-// connects.
+// On a secure node, it uses mutual TLS on TCP, and drops UDP packets that don't have the current version of
+// memberlist's encryption. The gossip keys alone are not enough. Memberlist v0.7.0 does not authenticate the version,
+// and panics if one of its own messages comes back with the old version. An attacker can get such a message, because
+// memberlist sends an encrypted message to every unauthenticated client that connects.
 type guardedTransport struct {
 	memberlist.Transport
 	tls         *auth.NodeDir // nil if the node is insecure
@@ -73,10 +88,16 @@ type guardedTransport struct {
 
 func newGuardedTransport(plain memberlist.Transport, dir *auth.NodeDir, connections *peer.Limit) *guardedTransport {
 	t := &guardedTransport{
-		Transport: plain, tls: dir, connections: connections, streams: make(chan net.Conn), packets: make(chan *memberlist.Packet),
+		Transport:   plain,
+		tls:         dir,
+		connections: connections,
+		streams:     make(chan net.Conn),
+		packets:     make(chan *memberlist.Packet),
 	}
 	t.stop = concurrent.Start(context.Background(),
-		relay(plain.PacketCh(), t.packets, t.checkPacket), relay(plain.StreamCh(), t.streams, t.accept))
+		relay(plain.PacketCh(), t.packets, t.checkPacket),
+		relay(plain.StreamCh(), t.streams, t.accept),
+	)
 	return t
 }
 
@@ -92,7 +113,8 @@ func (t *guardedTransport) accept(conn net.Conn) (net.Conn, bool) {
 	if t.tls == nil {
 		return &checkedConn{Conn: conn}, true
 	}
-	return tls.Server(conn, t.tls.PeerConfig()), true // The handshake begins with the first read, within memberlist's deadline.
+	// The handshake begins with the first read, within memberlist's deadline.
+	return tls.Server(conn, t.tls.PeerConfig()), true
 }
 
 func (t *guardedTransport) StreamCh() <-chan net.Conn { return t.streams }
@@ -110,7 +132,8 @@ func (t *guardedTransport) DialTimeout(address string, timeout time.Duration) (n
 }
 
 func (t *guardedTransport) Shutdown() error {
-	defer t.stop() // The other transport waits until its last packet and its last connection were taken.
+	// The relays stop last, because the wrapped transport waits until its last packet and connection were taken.
+	defer t.stop()
 	return t.Transport.Shutdown()
 }
 
@@ -138,13 +161,14 @@ func relay[T any](from <-chan T, to chan<- T, convert func(T) (T, bool)) func(co
 // node authenticates messages first.
 func isPlainPacket(b []byte) bool {
 	switch {
-	case len(b) < 2 || b[0] == compressedMessage:
+	case len(b) < minPacket || b[0] == compressedMessage:
 		return false
 	case b[0] == checksumMessage:
-		return len(b) > 5 && isPlainPacket(b[5:])
+		return len(b) > checksumHeader && isPlainPacket(b[checksumHeader:])
 	case b[0] == compoundMessage:
-		start := 2 + 2*int(b[1])
-		for n := range int(b[1]) {
+		count := int(b[1])
+		start := 2 + 2*count // after the kind, the count and the lengths
+		for n := range count {
 			if start > len(b) {
 				return false
 			}
@@ -156,7 +180,11 @@ func isPlainPacket(b []byte) bool {
 		}
 		return true
 	default:
-		return b[0] < checksumMessage && codec.NewDecoderBytes(b[1:], &codec.MsgpackHandle{}).Decode(&struct{}{}) == nil
+		if b[0] > checksumMessage {
+			return false
+		}
+		decoder := codec.NewDecoderBytes(b[1:], &codec.MsgpackHandle{})
+		return decoder.Decode(&struct{}{}) == nil
 	}
 }
 
@@ -174,7 +202,7 @@ type streamFields struct {
 // It checks a message before memberlist reads it; see [isPlainPacket].
 type checkedConn struct {
 	net.Conn
-	message io.Reader // nil until it was checked
+	message io.Reader // nil until the message was checked
 }
 
 var errGossipMessage = errors.New("the message is compressed, too large, or no gossip of an insecure node")
@@ -202,7 +230,10 @@ func isPlainStream(r io.Reader) bool {
 	handle.ErrorIfNoField = true // The library allocates the announced size of a field that it skips.
 	decoder := codec.NewDecoder(r, &handle)
 	var header, node streamFields
-	if decoder.Decode(&header) != nil || max(header.Nodes, header.UserStateLen, header.UserMsgLen) > 1024 {
+	if decoder.Decode(&header) != nil {
+		return false
+	}
+	if max(header.Nodes, header.UserStateLen, header.UserMsgLen) > maxAnnounced {
 		return false
 	}
 	for range header.Nodes {
@@ -213,18 +244,21 @@ func isPlainStream(r io.Reader) bool {
 	return true
 }
 
-// UpdateKeys makes gossip use the current keys in the TLS directory, of which the first encrypts. The keyring is never
-// empty in between. It must not be called concurrently.
+// UpdateKeys makes gossip use the current keys in the TLS directory. The first key encrypts. The keyring is never empty
+// during the update. UpdateKeys must not be called concurrently.
 func (g *Gossip) UpdateKeys() error {
 	if g.tls == nil {
 		return nil
 	}
-	keyring, keys := g.keyring, g.tls.GossipKeys()
+	keyring := g.keyring
+	keys := g.tls.GossipKeys()
+
 	var errs []error
 	for _, key := range keys {
 		errs = append(errs, keyring.AddKey(key))
 	}
 	errs = append(errs, keyring.UseKey(keys[0]))
+
 	// RemoveKey moves the later keys in a list that gossip may be reading. So remove the last one first.
 	for _, old := range slices.Backward(slices.Clone(keyring.GetKeys())) {
 		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
