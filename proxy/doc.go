@@ -11,5 +11,5 @@
 //   - call.go passes on a request, and response.go its response. grpc.go has what only gRPC needs.
 //   - call_end.go passes on closes, resets and early responses. net/http has no interface for those, so delivery.go and
 //     instance_conn.go follow a request to its connection.
-//   - forward.go is the called side: a [Forwarder] accepts mutual TLS for an application.
+//   - mtls_forwarder.go is the called side: a [Forwarder] accepts mutual TLS for an application.
 package proxy

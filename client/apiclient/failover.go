@@ -5,13 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -50,8 +48,8 @@ func sendToNodes[T any](
 	})
 }
 
-// failover is one call with its tries. This file decides which node is tried next, and what a try says about its node.
-// hedge.go decides when to hedge, and errors.go which errors allow another try.
+// failover is one call with its tries. This file runs the tries, and records what each says about its node.
+// node_order.go decides which node is tried next, hedge.go when to hedge, and errors.go which errors allow another try.
 type failover[T any] struct {
 	client *Client
 	call   request
@@ -197,64 +195,4 @@ func wasSlow(ctx context.Context, start time.Time) bool {
 // nodeFailed returns a node of the new cluster.
 func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
 	return c.session.chooseCluster(c.endpoints.failed(node, err))
-}
-
-// defaultTimeout is the default of [Options.Timeout].
-const defaultTimeout = 10 * time.Second
-
-// Delays between the tries of [Repeat], on average.
-const (
-	minRetryDelay = 50 * time.Millisecond
-	maxRetryDelay = time.Second
-)
-
-// Retry calls [Do] until it succeeds, another try is useless or unsafe, or the context reaches its deadline. If
-// the context has no deadline, the timeout of the client applies.
-//
-// If no node has reached the index that the session has seen, Retry switches to a linearizable read. If that read is
-// also behind, the cluster was restored from older data, and the session resets to the lower index.
-func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.timeout)
-		defer cancel()
-	}
-	deadline, _ := ctx.Deadline()
-	// A caller with a long timeout can wait for slow nodes.
-	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2)
-
-	var response Response[T]
-	err := Repeat(ctx, func() (retry bool, err error) {
-		response, err = Do(ctx, c, call)
-		if call.sessionRead && errors.Is(err, fault.ErrIndexNotReached) {
-			call.query = maps.Clone(call.query)
-			call.query.Set(api.ParamConsistency, api.Linearizable)
-			call.request = call.throughLeader()
-		}
-		return canTryNext(call.request, err), err
-	})
-	return response, err
-}
-
-// Repeat calls try with growing delays until it succeeds or wants no retry, the credentials are refused, or ctx ends.
-// The outcome of the error is unknown if that of any try was.
-func Repeat(ctx context.Context, try func() (retry bool, err error)) error {
-	delays := backoff.New(minRetryDelay, maxRetryDelay)
-	var last error
-	for unknown := false; ; {
-		retry, err := try()
-		if err == nil || isFinal(err) {
-			return err
-		}
-		// An interrupted try does not tell what is wrong with the cluster.
-		if last == nil || !retry || ctx.Err() == nil {
-			last = err
-		}
-		if unknown = unknown || fault.IsUnknown(err); unknown && !fault.IsUnknown(last) {
-			last = fault.Unknown(last)
-		}
-		if !retry || errors.Is(err, api.ErrUnauthorized) || !delays.Wait(ctx) {
-			return last
-		}
-	}
 }

@@ -14,8 +14,9 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
-// This file counts calls and tries for the reports to the registry. The rules differ from those in outcome.go. A
-// circuit breaker asks whether the instance is at fault, and a report whether the caller got what it asked for.
+// This file counts calls and tries for the reports to the registry. The rules differ from those in
+// failure_classification.go. A circuit breaker asks whether the instance is at fault, and a report whether the caller
+// got what it asked for.
 
 // callReport is what the reports need to know about a call.
 type callReport struct {

@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/internal/backoff"
@@ -20,72 +18,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// ErrNoCertificate means that the client has no valid certificate for its [Config.Identity]. The error says why.
-// The client keeps trying.
-var ErrNoCertificate = mtls.ErrNoCertificate
-
 // rulesInterval is how often a listener asks for its access rules while its service has no instances.
 // A watch has no policy then.
 const rulesInterval = 500 * time.Millisecond
-
-// identityHolder lets packages mesh and grpcresolver use the identity. The alias keeps the embedded field unexported.
-type identityHolder = mtls.Holder
-
-// openIdentity returns nil if the configuration has no identity.
-func (c Config) openIdentity() (_ *mtls.Identity, err error) {
-	if c.Identity == "" {
-		return nil, nil
-	}
-	var saved *auth.ServiceCertificate
-	if c.IdentityDir != "" {
-		if saved, err = auth.LoadServiceCertificate(c.IdentityDir, c.Identity); err != nil {
-			return nil, err
-		}
-	}
-	return mtls.NewIdentity(c.Identity, saved), nil
-}
-
-// renewCertificate gets a certificate with a new key.
-// If it can't save it, it returns both the certificate and an error.
-func (c *Client) renewCertificate(ctx context.Context) (*auth.ServiceCertificate, error) {
-	request, err := auth.NewCertificateRequest()
-	if err != nil {
-		return nil, err
-	}
-	issued, err := apiclient.RequestCertificate(ctx, c.calls,
-		api.CertificateRequest{Service: c.config.Identity, CSR: request.CSR})
-	if err != nil {
-		return nil, err
-	}
-	certificate, err := request.Complete(issued)
-	if err != nil {
-		return nil,
-			fmt.Errorf("the new certificate is not valid here; compare the clock with that of the nodes: %w", err)
-	}
-	if c.config.IdentityDir != "" {
-		err = certificate.Save(c.config.IdentityDir)
-	}
-	return certificate, err
-}
-
-// IdentityStatus describes the certificate for [Config.Identity].
-type IdentityStatus struct {
-	ExpiresAt time.Time // zero before the first certificate
-	Failures  int       // renewals that have failed in a row; alert at 3
-	Err       error     // of the last renewal
-}
-
-// IdentityStatus returns the current status. It is zero if the client has no identity.
-func (c *Client) IdentityStatus() (status IdentityStatus) {
-	if id := mtls.IdentityOf(c); id != nil {
-		s := id.State()
-		status.Failures, status.Err = s.Failures, s.Err
-		if s.Certificate != nil {
-			status.ExpiresAt = s.Certificate.ExpiresAt()
-		}
-	}
-	return status
-}
 
 // Listener returns a listener that accepts mutual TLS as [Config.Identity], and follows the access rules of that
 // service. Serve HTTP, gRPC or another protocol on it, without TLS. It also accepts plain connections, unless the rules

@@ -1,0 +1,96 @@
+package apiclient
+
+import (
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/musterhq/muster/api"
+)
+
+// GetCluster returns the members of the cluster and the state of Raft.
+func GetCluster() Call[api.Cluster] {
+	return Call[api.Cluster]{request{method: http.MethodGet, path: api.PathCluster}.throughLeader()}
+}
+
+// getAddresses returns the addresses of the nodes. The node serves them from memory.
+// It is a background call, so it is not hedged.
+func getAddresses() Call[api.ClusterAddresses] {
+	query := url.Values{api.ParamAddresses: {"true"}}
+	return Call[api.ClusterAddresses]{
+		request{method: http.MethodGet, path: api.PathCluster, query: query, timeout: localTimeout},
+	}
+}
+
+// GetSelf describes the node with a name or Raft id. If node is empty, it describes the node that responds.
+func GetSelf(node string) Call[api.Self] {
+	query := queryOf(map[string]string{api.ParamNode: node})
+	return Call[api.Self]{request{method: http.MethodGet, path: api.PathSelf, query: query, timeout: localTimeout}}
+}
+
+// GetDiagnosis makes a node measure its disk and contact the other nodes. The node is given as for [GetSelf].
+func GetDiagnosis(node string) Call[api.Diagnosis] {
+	query := queryOf(map[string]string{api.ParamNode: node})
+	return Call[api.Diagnosis]{
+		request{method: http.MethodGet, path: api.PathDiagnosis, query: query, timeout: 2 * localTimeout},
+	}
+}
+
+// GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in
+// RFC 3339 or durations before now. Zero values set no limit.
+func GetClusterEvents(since, until string, limit uint) Call[api.ClusterEventList] {
+	query := queryOf(map[string]string{api.ParamSince: since, api.ParamUntil: until})
+	if limit > 0 {
+		query.Set(api.ParamLimit, strconv.FormatUint(uint64(limit), 10))
+	}
+	return Call[api.ClusterEventList]{
+		request{method: http.MethodGet, path: api.PathEvents, query: query, timeout: localTimeout},
+	}
+}
+
+// InitCluster forms a new cluster of the nodes that wait for one.
+// With force, it does so even if they have seen another cluster.
+func InitCluster(force bool) Call[api.InitClusterResponse] {
+	return Call[api.InitClusterResponse]{
+		writeWithoutKey(http.MethodPost, api.PathCluster, api.InitClusterRequest{Force: force}),
+	}
+}
+
+// TransferLeadership makes a node the leader, given by its name or Raft id. If to is empty, the cluster chooses one.
+func TransferLeadership(to string) Call[api.TransferResponse] {
+	return Call[api.TransferResponse]{writeWithoutKey(http.MethodPost, api.PathLeadership, api.TransferRequest{To: to})}
+}
+
+// RemoveNode removes a node from the cluster, given by its name or Raft id. With force, it does so even if the
+// cluster loses its majority.
+func RemoveNode(node string, force bool) Call[api.RemoveNodeResponse] {
+	call := writeWithoutKey(http.MethodDelete, api.PathNode(node), nil)
+	if force {
+		call.query = url.Values{api.ParamForce: {"true"}}
+	}
+	return Call[api.RemoveNodeResponse]{call}
+}
+
+// GetMe returns the name and the permissions of the caller.
+func GetMe() Call[api.Me] {
+	return Call[api.Me]{
+		request{method: http.MethodGet, path: api.PathMe, timeout: localTimeout, hedgeDelay: localHedgeDelay},
+	}
+}
+
+// CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is lost.
+func CreateToken(r api.CreateTokenRequest) Call[api.CreatedToken] {
+	return validated(writeWithoutKey(http.MethodPost, api.PathTokens, r),
+		func(t api.CreatedToken) bool { return t.Secret != "" })
+}
+
+// ListTokens returns all tokens.
+func ListTokens() Call[api.TokenList] {
+	return Call[api.TokenList]{request{method: http.MethodGet, path: api.PathTokens, timeout: localTimeout}}
+}
+
+// RevokeToken removes the token with an id.
+func RevokeToken(id string) Call[api.Token] {
+	return validated(writeWithoutKey(http.MethodDelete, api.PathTokens+"/"+url.PathEscape(id), nil),
+		func(t api.Token) bool { return t.ID == id })
+}

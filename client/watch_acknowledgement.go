@@ -1,0 +1,110 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/backoff"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registry"
+)
+
+// maxAckPause limits the pause after a slow acknowledgement. Drains wait for the next one.
+const maxAckPause = 5 * time.Second
+
+// endWatchTimeout limits the call that ends a watch. If it fails, drains wait for the watch for a while.
+const endWatchTimeout = time.Second
+
+// acknowledge tells the node of a stream what all consumers have handled, until ctx ends with the stream. It sends one
+// request at a time, and only if the node needs it.
+func (c *Client) acknowledge(ctx context.Context) {
+	var acknowledged uint64
+	delays := backoff.New(100*time.Millisecond, 1500*time.Millisecond)
+	for concurrent.Receive(ctx, c.cache.ackReady) {
+		node, watch, index := c.cache.nextAck()
+		if watch == "" || index <= acknowledged {
+			continue
+		}
+		start := time.Now()
+		switch err := apiclient.Acknowledge(ctx, c.calls, node, watch, index); {
+		case err == nil:
+			acknowledged = index
+			delays.Reset()
+			// A busy node gets fewer, and has time for heartbeats.
+			concurrent.Sleep(ctx, min(3*time.Since(start), maxAckPause))
+		case errors.Is(err, api.ErrWatchNotFound) || errors.Is(err, fault.ErrConflict): // The stream has ended.
+		case delays.Wait(ctx):
+			concurrent.Notify(c.cache.ackReady)
+		}
+	}
+}
+
+// DelayAcknowledgement lets the loop of a [Client.Watch] continue without acknowledging the snapshot that it has just
+// received. Drains wait until the returned function is called. Use it if calls to a removed instance are still running.
+// Call the function within seconds, because later changes of all services are not acknowledged either.
+func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	handled := new(uint64(math.MaxUint64))
+	if s := c.cache.services[registry.FoldName(service)]; s != nil {
+		*handled = s.handledIndex()
+	}
+	c.cache.delayedAcks[handled] = struct{}{}
+	return func() {
+		c.cache.mu.Lock()
+		defer c.cache.mu.Unlock()
+		delete(c.cache.delayedAcks, handled)
+		concurrent.Notify(c.cache.ackReady)
+	}
+}
+
+// nextAck returns what to acknowledge to which node. The watch is empty if there is no stream.
+func (c *cache) nextAck() (node, watch string, index uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	sub := c.subscription
+	if sub == nil {
+		return "", "", 0
+	}
+	index = sub.toAck
+	for _, s := range c.services {
+		index = min(index, s.handledIndex())
+	}
+	for handled := range c.delayedAcks {
+		index = min(index, *handled)
+	}
+	return sub.node, sub.watch, index
+}
+
+// handledIndex returns the index before the first change that a consumer has not handled yet, or the highest number if
+// there is none. The caller must hold the lock of the cache.
+func (s *cachedService) handledIndex() uint64 {
+	index := uint64(math.MaxUint64)
+	for w := range s.watchers {
+		for _, pending := range [...]uint64{w.waiting, w.handling} {
+			if pending != 0 {
+				index = min(index, pending-1)
+			}
+		}
+	}
+	return index
+}
+
+// endWatch tells the node of the stream that the client stops using its data, so that drains do not wait for the
+// client.
+func (c *Client) endWatch() {
+	node, watch, _ := c.cache.nextAck()
+	if watch == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), endWatchTimeout)
+	defer cancel()
+	if err := apiclient.EndWatch(ctx, c.calls, node, watch); err != nil {
+		c.config.Logger.Debug("could not end the watch", "node", node, "error", err)
+	}
+}

@@ -1,0 +1,133 @@
+package doctor
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+)
+
+func (s *survey) checkReachability() (f findings) {
+	// If no node responds at its own address, this machine is outside their network. That is not a fault.
+	inside := slices.ContainsFunc(s.nodes, func(n *node) bool { return n.directErr == nil })
+	for _, n := range s.nodes {
+		isSeed := slices.ContainsFunc(s.seeds, func(seed seed) bool { return seed.self.RaftID == n.RaftID }) // maybe by a tunnel
+		unresponsive := fmt.Sprintf("%s does not respond at %s: %v", n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.directErr)
+		_, tlsFails := errors.AsType[*apiclient.TLSError](n.directErr)
+		switch {
+		case !n.running() && !tlsFails && n.Health == api.NodeStopped:
+			f.add(Failed, n.ID, n.ID+" was stopped",
+				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
+		case tlsFails && (n.err != nil || (inside && !isSeed)):
+			f.add(Failed, n.ID, fmt.Sprintf("%s runs at %s, but TLS fails: %v", n.ID, n.HTTP, n.directErr), tlsAdvice)
+		case !n.running():
+			f.add(Failed, n.ID, unresponsive, "Start the node, or check its network. If it is lost, replace it with a new node.")
+		case n.err != nil, n.directErr != nil && inside && !isSeed:
+			f.add(Failed, n.ID, unresponsive,
+				"The node runs. Check its --advertise-http and its firewall, or add an address that works to --addr.")
+		case n.diagnosisErr != nil:
+			f.add(Failed, n.ID, fmt.Sprintf("%s did not check its disk and network: %v", n.ID, n.diagnosisErr),
+				"Read the log of the node, and check the load of its machine.")
+		}
+	}
+	for _, seed := range s.seeds {
+		isMember := slices.ContainsFunc(s.nodes, func(n *node) bool {
+			return n.RaftID == seed.self.RaftID || strings.HasSuffix(n.HTTP, seed.address)
+		})
+		switch {
+		case isMember:
+		case seed.err != nil:
+			f.add(Warning, "", fmt.Sprintf("%s does not respond: %v", seed.address, seed.err),
+				"Start the node at this address, or correct --addr.")
+		case s.cluster.ID != "":
+			f.add(Failed, seed.self.ID,
+				fmt.Sprintf("%s at %s is not a member of cluster %s", seed.self.ID, seed.address, s.cluster.ID),
+				"Correct --addr, or run 'muster cluster --addr "+seed.address+"' to see the state of this node.")
+		}
+	}
+	if !inside {
+		return f.orOK("all nodes respond through --addr; this machine does not reach the addresses that they advertise")
+	}
+	return f.orOK("all nodes respond")
+}
+
+func (s *survey) checkQuorum() (f findings) {
+	voters, available := 0, 0
+	for _, n := range s.nodes {
+		if n.Role != "voter" {
+			continue
+		}
+		voters++
+		if n.Health == api.NodeHealthy {
+			available++
+		}
+	}
+	quorum := voters/2 + 1
+	count := fmt.Sprintf("%d of %d voters available", available, voters)
+	switch {
+	case s.cluster.ID == "":
+		f.add(Failed, "", "no cluster has formed: "+s.cluster.Writes.Reason,
+			"Start the other nodes, and check --join, --bootstrap-expect and the gossip ports.")
+	case available < quorum && !s.cluster.Writes.Available:
+		f.add(Failed, "", fmt.Sprintf("no quorum: %s, and writes need %d", count, quorum),
+			"Start or repair the other voters. If their data is lost, see 'muster recover --help'.")
+	case s.cluster.Leader == "":
+		f.add(Failed, "", "no leader, so writes fail: "+count,
+			"Repair the peer ports and the disks. If the network or the disks are slow, raise --raft-multiplier.")
+	case !s.cluster.Writes.Available:
+		f.add(Failed, "", "writes fail: "+s.cluster.Writes.Reason,
+			"Repair the other failures in this report. 'muster cluster events' shows what has happened.")
+	case voters < 3:
+		f.add(Warning, "", count+": writes fail if one node fails", "Run three or five voters in production.")
+	case s.cluster.FailureTolerance == 0:
+		f.add(Warning, "", count+": writes fail if one more fails", "Do not stop a node until all voters are available.")
+	default:
+		return f.orOK("%s is the leader; %s, %d may fail", s.cluster.Leader, count, s.cluster.FailureTolerance)
+	}
+	return f
+}
+
+func (s *survey) checkHealth() (f findings) {
+	for _, n := range s.nodes {
+		if n.Health == api.NodeUnhealthy {
+			f.add(Failed, n.ID, n.ID+" is unhealthy: "+n.Problem, "Remove this cause before you stop another node.")
+		}
+	}
+	return f.orOK("no running node has a fault")
+}
+
+func (s *survey) checkReplication() (f findings) {
+	if s.cluster.Leader == "" {
+		return skip("the cluster has no leader")
+	}
+	for _, n := range s.nodes {
+		if n.Health == api.NodeCatchingUp || (n.Health == api.NodeUnreachable && n.running()) {
+			applied := cmp.Or(n.AppliedIndex, n.self.AppliedIndex)
+			f.add(Failed, n.ID, fmt.Sprintf("%s lags or is cut off: it has applied index %d of %d", n.ID, applied, s.cluster.CommitIndex),
+				"If the node has just started, wait. Otherwise check its disk, its CPU and its network to the leader.")
+		}
+	}
+	healthy := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.Health != api.NodeHealthy })
+	return f.orOK("the log is at index %d, and is being applied on %s", s.cluster.CommitIndex, names(healthy))
+}
+
+func (s *survey) checkVersions() (f findings) {
+	byVersion := map[string][]*node{}
+	for _, n := range s.responding() {
+		byVersion[n.self.Version] = append(byVersion[n.self.Version], n)
+	}
+	var versions []string
+	for _, version := range slices.Sorted(maps.Keys(byVersion)) {
+		versions = append(versions, version+" on "+names(byVersion[version]))
+	}
+	if len(versions) > 1 {
+		f.add(Failed, "", "the versions differ: "+strings.Join(versions, "; "),
+			"Finish the upgrade: restart the remaining nodes with the new version, one at a time.")
+	}
+	return f.orOK("%s", versions[0])
+}

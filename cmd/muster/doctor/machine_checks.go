@@ -1,0 +1,80 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize"
+)
+
+const (
+	maxClockDifference = time.Second
+	slowSync           = 100 * time.Millisecond // causes a warning
+	maxSync            = 500 * time.Millisecond
+)
+
+// checkClocks compares each clock with the median. The clock of this machine only decides between two medians.
+func (s *survey) checkClocks() (f findings) {
+	nodes := s.responding()
+	slices.SortFunc(nodes, func(a, b *node) int { return cmp.Compare(a.clockOffset, b.clockOffset) })
+	median := nodes[len(nodes)/2]
+	if lower := nodes[(len(nodes)-1)/2]; lower.clockOffset.Abs() < median.clockOffset.Abs() {
+		median = lower
+	}
+	for _, n := range nodes {
+		difference := n.clockOffset - median.clockOffset
+		if difference.Abs() <= maxClockDifference+n.clockError+median.clockError {
+			continue
+		}
+		direction := "ahead of"
+		if difference < 0 {
+			direction = "behind"
+		}
+		f.add(Failed, n.ID,
+			fmt.Sprintf("the clock of %s is %s %s that of %s",
+				n.ID, difference.Abs().Round(100*time.Millisecond), direction, median.ID),
+			"Synchronize the clocks with NTP. Times in the history and in logs are wrong; leases and writes still work.")
+	}
+	spread := nodes[len(nodes)-1].clockOffset - nodes[0].clockOffset
+	return f.orOK("the clocks differ by about %s", max(time.Millisecond, spread.Round(time.Millisecond)))
+}
+
+func (s *survey) checkDiskSpace() (f findings) {
+	least := uint64(math.MaxUint64)
+	for _, n := range s.diagnosed() {
+		d := n.diagnosis
+		least = min(least, d.DiskFree)
+		space := fmt.Sprintf("%s free, %s reserved", humanize.IBytes(d.DiskFree), humanize.IBytes(d.DiskReserve))
+		const advice = "Free some space or enlarge the disk. Do not delete files of the node."
+		switch {
+		case d.DiskFull:
+			f.add(Failed, n.ID, "the disk of "+n.ID+" is full: "+space, advice)
+		case d.DiskFree/2 < d.DiskReserve:
+			f.add(Warning, n.ID, "the disk of "+n.ID+" is nearly full: "+space, advice)
+		}
+	}
+	return f.orOK("at least %s free", humanize.IBytes(least))
+}
+
+func (s *survey) checkDiskSync() (f findings) {
+	var slowest time.Duration
+	for _, n := range s.diagnosed() {
+		duration := time.Duration(n.diagnosis.DiskSync).Round(10 * time.Microsecond)
+		slowest = max(slowest, duration)
+		slow := fmt.Sprintf("the disk of %s takes %s to sync a write", n.ID, duration.Round(time.Millisecond))
+		const advice = "Stop other processes that write to this disk, or move the data directory to a faster disk."
+		switch {
+		case n.diagnosis.DiskError != "":
+			f.add(Failed, n.ID, n.ID+" can't write to its disk: "+n.diagnosis.DiskError,
+				"Check the file system and the kernel log. If the disk is broken, replace the node.")
+		case duration > maxSync:
+			f.add(Failed, n.ID, slow, advice)
+		case duration > slowSync:
+			f.add(Warning, n.ID, slow, advice)
+		}
+	}
+	return f.orOK("the slowest disk syncs a write in %s", slowest)
+}

@@ -1,0 +1,79 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/escape"
+)
+
+const maxNamedServices = 10 // in one message
+
+func (s *survey) checkWeights() (f findings) {
+	if s.servicesErr != nil || !s.cluster.Writes.Available {
+		return skip("the services could not be listed")
+	}
+	var mixed []string
+	for _, service := range s.services {
+		if service.MixedWeights {
+			mixed = append(mixed, service.Name)
+		}
+	}
+	if more := len(mixed) - maxNamedServices; more > 0 {
+		mixed = append(mixed[:maxNamedServices], fmt.Sprintf("and %d more", more))
+	}
+	if len(mixed) > 0 {
+		f.add(Warning, "",
+			"an instance with Consul's default weight 1 gets a hundredth of the calls of one with Muster's default 100, in "+
+				strings.Join(mixed, ", "),
+			"Unless that is intended, set Weights.Passing to 100 in the registrations through Consul's API, or give the other instances the weight 1.")
+	}
+	return f.orOK("no service mixes the default weights of Consul and Muster")
+}
+
+// checkCalls only warns. Scripts use the exit status to decide whether a node may be restarted, and that does not
+// depend on a service.
+func (s *survey) checkCalls() (f findings) {
+	if s.callsErr != nil || !s.cluster.Writes.Available {
+		return skip("the calls could not be listed")
+	}
+	slices.SortStableFunc(s.calls.Services, func(a, b api.ServiceCalls) int { return cmp.Compare(b.Failed, a.Failed) })
+	for _, service := range s.calls.Services {
+		if problem := service.Problem(); problem != "" {
+			f.add(Warning, "", service.Service+": "+escape.Line(problem), fmt.Sprintf("Run 'muster calls %s' for details.", service.Service))
+		}
+	}
+	switch more := len(f) - maxNamedServices; {
+	case more > 0:
+		f = f[:maxNamedServices]
+		f.add(Warning, "", fmt.Sprintf("further services with failures: %d", more), "Run 'muster calls' to see all.")
+	case len(f) == 0 && len(s.calls.MissingNodes) > 0:
+		return skip("the call reports of " + strings.Join(s.calls.MissingNodes, ", ") + " are missing")
+	case len(s.calls.Services) == 0:
+		return f.orOK("no calls were reported")
+	}
+	return f.orOK("less than 1%% of the calls to each service fail")
+}
+
+// checkSplits finds releases that were forgotten.
+// It ignores splits with only shares of 0, because every rollout ends with one.
+func (s *survey) checkSplits() (f findings) {
+	if s.policiesErr != nil || !s.cluster.Writes.Available {
+		return skip("the policies could not be listed")
+	}
+	for _, p := range s.policies.Policies {
+		if age := time.Since(p.SplitSince.Time()); p.Split.Rest() < 100 && age > 24*time.Hour {
+			f.add(Warning, "", fmt.Sprintf("%s: the split %s has not changed for %.0f hours", p.Service, p.Split, age.Hours()),
+				fmt.Sprintf("Finish the release with 'muster rollout', or change the shares with 'muster split %s'.", p.Service))
+		}
+	}
+	if more := len(f) - maxNamedServices; more > 0 {
+		f = f[:maxNamedServices]
+		f.add(Warning, "", fmt.Sprintf("further services with an old split: %d", more), "Run 'muster policy' to see all splits.")
+	}
+	return f.orOK("no release has been unfinished for a day")
+}
