@@ -69,7 +69,8 @@ func (d *serviceData) update(change event) *serviceData {
 	}
 	next := newServiceData(d.snapshot.Service, change.Index, instances)
 	if len(instances) > 0 {
-		next.snapshot.Policy, next.encodedPolicy = d.snapshot.Policy, d.encodedPolicy
+		next.snapshot.Policy = d.snapshot.Policy
+		next.encodedPolicy = d.encodedPolicy
 	}
 	return next
 }
@@ -235,7 +236,10 @@ func (s *cachedService) setData(d *serviceData) {
 // invalidate marks the data as part of an earlier history. It stays in use until there is new data. The caller must
 // hold the lock of the cache.
 func (s *cachedService) invalidate() {
-	s.version.index, s.minIndex, s.streamed, s.overdue = 0, 0, false, false
+	s.version.index = 0
+	s.minIndex = 0
+	s.streamed = false
+	s.overdue = false
 	for w := range s.watchers {
 		w.newHistory = true
 	}
@@ -282,7 +286,9 @@ func (c *cache) apply(sub *subscription, index uint64, cluster string, events []
 		if s.data == nil || (s.version.index == 0 && !changed[s.name]) {
 			s.setData(newServiceData(s.name, index, nil)) // The service does not exist.
 		}
-		s.version, s.streamed, s.overdue = v, true, false
+		s.version = v
+		s.streamed = true
+		s.overdue = false
 		for w := range s.watchers {
 			w.available()
 		}

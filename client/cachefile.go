@@ -95,8 +95,8 @@ func readCacheFile(path string) ([]savedService, error) {
 func (c *cache) load(saved savedService) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !registry.ValidName(saved.Service) || saved.Service != registry.FoldName(saved.Service) ||
-		len(c.services) >= maxServices {
+	validName := registry.ValidName(saved.Service) && saved.Service == registry.FoldName(saved.Service)
+	if !validName || len(c.services) >= maxServices {
 		return
 	}
 	c.services[saved.Service] = &cachedService{
@@ -118,9 +118,13 @@ func (c *cache) saved() []savedService {
 	for _, s := range c.services {
 		if s.data != nil {
 			services = append(services, savedService{
-				Service: s.name, Index: s.data.snapshot.Index, Instances: s.data.snapshot.Instances,
-				Policy:  s.data.encodedPolicy,
-				Cluster: s.version.cluster, StateIndex: s.version.index, VerifiedAt: s.version.verifiedAt,
+				Service:       s.name,
+				Index:         s.data.snapshot.Index,
+				Instances:     s.data.snapshot.Instances,
+				Policy:        s.data.encodedPolicy,
+				Cluster:       s.version.cluster,
+				StateIndex:    s.version.index,
+				VerifiedAt:    s.version.verifiedAt,
 				ListenerRules: s.listenerRules,
 			})
 		}

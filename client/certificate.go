@@ -39,15 +39,15 @@ func (c *Client) renewCertificate(ctx context.Context) (*auth.ServiceCertificate
 	if err != nil {
 		return nil, err
 	}
-	issued, err := apiclient.RequestCertificate(ctx, c.calls,
-		api.CertificateRequest{Service: c.config.Identity, CSR: request.CSR})
+	body := api.CertificateRequest{Service: c.config.Identity, CSR: request.CSR}
+	issued, err := apiclient.RequestCertificate(ctx, c.calls, body)
 	if err != nil {
 		return nil, err
 	}
 	certificate, err := request.Complete(issued)
 	if err != nil {
-		return nil,
-			fmt.Errorf("the new certificate is not valid here; compare the clock with that of the nodes: %w", err)
+		return nil, fmt.Errorf("the new certificate is not valid here; "+
+			"compare the clock with that of the nodes: %w", err)
 	}
 	if c.config.IdentityDir != "" {
 		err = certificate.Save(c.config.IdentityDir)
@@ -66,7 +66,8 @@ type IdentityStatus struct {
 func (c *Client) IdentityStatus() (status IdentityStatus) {
 	if id := mtls.IdentityOf(c); id != nil {
 		s := id.State()
-		status.Failures, status.Err = s.Failures, s.Err
+		status.Failures = s.Failures
+		status.Err = s.Err
 		if s.Certificate != nil {
 			status.ExpiresAt = s.Certificate.ExpiresAt()
 		}

@@ -165,8 +165,8 @@ func (c Config) validate() error {
 		fail("Name is %q, but the prefix node: is reserved", c.Name)
 	}
 	if (c.TLSConfig != nil || c.CAFile != "" || c.TLSDir != "") && c.Transport != nil {
-		fail("CAFile, TLSDir and TLSConfig have no effect together with Transport: set the TLSClientConfig of " +
-			"the transport")
+		fail("CAFile, TLSDir and TLSConfig have no effect together with Transport: " +
+			"set the TLSClientConfig of the transport")
 	}
 	if c.Token != "" && c.TokenFile != "" {
 		fail("Token and TokenFile exclude each other")
@@ -193,10 +193,12 @@ func (c Config) withDefaults() Config {
 	c.Identity = registry.FoldName(c.Identity)
 	c.Caller = cmp.Or(c.Caller, c.Identity)
 	if c.Token == "" && c.TokenFile == "" && c.TLSDir == "" {
-		c.Token, c.TokenFile = os.Getenv(apiclient.EnvToken), os.Getenv(apiclient.EnvTokenFile)
+		c.Token = os.Getenv(apiclient.EnvToken)
+		c.TokenFile = os.Getenv(apiclient.EnvTokenFile)
 	}
 	if c.CAFile == "" && c.TLSDir == "" && c.TLSConfig == nil && c.Transport == nil {
-		c.CAFile, c.TLSDir = os.Getenv(apiclient.EnvCAFile), os.Getenv(apiclient.EnvTLSDir)
+		c.CAFile = os.Getenv(apiclient.EnvCAFile)
+		c.TLSDir = os.Getenv(apiclient.EnvTLSDir)
 	}
 	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
 	c.Linger = cmp.Or(c.Linger, defaultLinger)
@@ -257,9 +259,11 @@ func New(config Config) (*Client, error) {
 		registrations: newRegistrations(calls, rand.Text(), config.Logger, tracer),
 	}
 	ctx, stop := context.WithCancelCause(context.Background())
-	c.ctx, c.stop = ctx, stop
+	c.ctx = ctx
+	c.stop = stop
 	counter := traffic.CounterOf(c)
-	counter.ReportSoon, counter.Identity = make(chan struct{}, 1), config.Identity
+	counter.ReportSoon = make(chan struct{}, 1)
+	counter.Identity = config.Identity
 	c.registrations.reportSoon = counter.ReportSoon
 	if config.CacheFile != "" {
 		c.loadCacheFile()

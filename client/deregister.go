@@ -97,7 +97,7 @@ func (r *Registration) retryDeregistration(ctx context.Context, deregister func(
 func (r *Registration) decideUncertain(ctx context.Context) error {
 	for {
 		r.group.mu.Lock()
-		// by another target
+		// Another target of the same call may have decided it.
 		r.uncertain = slices.DeleteFunc(r.uncertain, func(rc *registerCall) bool { return rc.decided })
 		if len(r.uncertain) == 0 {
 			r.group.mu.Unlock()

@@ -56,8 +56,8 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 func (c *Client) discoverOutdated(
 	ctx context.Context, s *cachedService, old *serviceData,
 ) ([]registry.Instance, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, refreshTimeout,
-		fmt.Errorf("no node has responded within %s", refreshTimeout))
+	cause := fmt.Errorf("no node has responded within %s", refreshTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, refreshTimeout, cause)
 	defer cancel()
 	switch r := c.refresh(ctx, s); {
 	case !concurrent.Receive(ctx, r.done):
@@ -126,8 +126,8 @@ func (c *Client) fetch(ctx context.Context, service string) (*serviceData, versi
 	v := version{cluster: response.Cluster, index: response.Index, verifiedAt: start.Add(-response.Age)}
 	switch {
 	case err == nil:
-		return c.cache.withPolicy(newServiceData(service, response.Body.Index, valuesOf(response.Body.Instances)),
-			response.Body.Policy), v, nil
+		data := newServiceData(service, response.Body.Index, valuesOf(response.Body.Instances))
+		return c.cache.withPolicy(data, response.Body.Policy), v, nil
 	case errors.Is(err, registry.ErrServiceNotFound) && response.Index > 0:
 		return newServiceData(service, response.Index, nil), v, nil
 	default:

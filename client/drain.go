@@ -22,8 +22,10 @@ const (
 
 // DrainError is returned by [Registration.Drain] if the instance is deregistered, but some clients may still use it.
 type DrainError struct {
-	// at which the deregistration was committed; 0 if another client deregistered or took over the instance
-	Index       uint64
+	// Index is the index at which the deregistration was committed. It is 0 if another client deregistered or took
+	// over the instance.
+	Index uint64
+
 	Confirmed   int      // number of watches that have acknowledged the deregistration
 	Unconfirmed []string // names of the other watches, and "node:NAME" for nodes that did not respond
 	Err         error    // why the result is unknown; nil if the time was over
@@ -81,7 +83,9 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 				return nil
 			}
 			result = &DrainError{
-				Index: response.Index, Confirmed: response.Confirmed, Unconfirmed: response.Unconfirmed,
+				Index:       response.Index,
+				Confirmed:   response.Confirmed,
+				Unconfirmed: response.Unconfirmed,
 			}
 			if len(result.Unconfirmed) == 0 {
 				return nil

@@ -130,8 +130,12 @@ func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 		case r.document.Identity && server != nil && !server.HasCertificate():
 			r.failed(ErrNoCertificate)
 		default:
-			due = append(due,
-				api.Heartbeat{Service: r.name.Service, ID: r.name.ID, Digest: r.digest, RegistrationID: l.group.id})
+			due = append(due, api.Heartbeat{
+				Service:        r.name.Service,
+				ID:             r.name.ID,
+				Digest:         r.digest,
+				RegistrationID: l.group.id,
+			})
 		}
 	}
 	l.group.mu.Unlock()
@@ -180,7 +184,8 @@ func (l *heartbeatLoop) handleHeartbeatResponse(heartbeats []api.Heartbeat, resp
 		case errors.Is(reason, registry.ErrSuperseded):
 			r.superseded()
 		case reason != nil:
-			r.outdated, r.retryAt = reason, time.Time{}
+			r.outdated = reason
+			r.retryAt = time.Time{}
 		default:
 			r.status.LastHeartbeat = time.Now()
 			if r.status.State != Registered && r.outdated == nil {

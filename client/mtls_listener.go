@@ -77,8 +77,8 @@ func (c *Client) followRules(ctx context.Context, server *mtls.Server) {
 			stopPolling()
 			stopPolling = concurrent.Start(ctx, func(ctx context.Context) { c.pollRules(ctx, server) })
 		case errors.Is(err, ErrForbidden):
-			c.config.Logger.ErrorContext(ctx, "the listener can't follow the access rules of its service", "service",
-				c.config.Identity, "error", err)
+			c.config.Logger.ErrorContext(ctx, "the listener can't follow the access rules of its service",
+				"service", c.config.Identity, "error", err)
 		}
 	}
 	<-ctx.Done() // The watch ends after ErrTooMany.
@@ -103,8 +103,8 @@ func (c *Client) setRules(server *mtls.Server, rules *registry.Access) {
 	server.SetRules(rules)
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
-	if s := c.cache.services[c.config.Identity]; s != nil &&
-		(s.listenerRules == nil || s.listenerRules.String() != rules.String()) {
+	s := c.cache.services[c.config.Identity]
+	if s != nil && (s.listenerRules == nil || s.listenerRules.String() != rules.String()) {
 		s.listenerRules = cmp.Or(rules, &registry.Access{})
 		concurrent.Notify(c.cache.unsaved)
 	}
@@ -153,7 +153,8 @@ func (g *registrations) listenerReports() (calls []apiclient.Call[api.HeartbeatR
 	defer g.mu.Unlock()
 	for _, r := range g.byName {
 		if r.name.Service == report.Service && r.stored.Identity && !r.closing {
-			report.ID, report.RegistrationID = r.name.ID, g.id
+			report.ID = r.name.ID
+			report.RegistrationID = g.id
 			calls = append(calls, apiclient.ReportListener(report))
 		}
 	}

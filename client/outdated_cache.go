@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,7 +25,11 @@ func (c *Client) CacheError(service string) error {
 	if s == nil || s.data == nil || (s.excluded == nil && c.cache.outdated == nil) {
 		return nil
 	}
-	return &outdatedError{service, time.Since(s.version.verifiedAt), cmp.Or(s.excluded, c.cache.outdated)}
+	reason := s.excluded
+	if reason == nil {
+		reason = c.cache.outdated
+	}
+	return &outdatedError{service, time.Since(s.version.verifiedAt), reason}
 }
 
 type outdatedError struct {
@@ -36,8 +39,8 @@ type outdatedError struct {
 }
 
 func (e *outdatedError) Error() string {
-	return fmt.Sprintf("the cached instances of %q are %s old and may be outdated: %v", e.service,
-		e.age.Round(time.Second), e.reason)
+	return fmt.Sprintf("the cached instances of %q are %s old and may be outdated: %v",
+		e.service, e.age.Round(time.Second), e.reason)
 }
 
 // Is matches only errors of this package. A timeout or a refused connection at a node must not look like one at an
@@ -81,7 +84,10 @@ func excludesService(err error) bool {
 func (c *cache) exclude(ctx context.Context, s *cachedService, reason error) {
 	c.mu.Lock()
 	before := s.excluded
-	s.excluded, s.streamed, s.overdue, s.retryAt = reason, false, false, time.Now()
+	s.excluded = reason
+	s.streamed = false
+	s.overdue = false
+	s.retryAt = time.Now()
 	if errors.Is(reason, ErrTooLarge) {
 		s.retryAt = s.retryAt.Add(jitter(tooLargeRetryDelay))
 	}
@@ -95,8 +101,8 @@ func (c *cache) exclude(ctx context.Context, s *cachedService, reason error) {
 	concurrent.Notify(c.subscriptionsChanged)
 	c.mu.Unlock()
 	if before == nil {
-		c.logger.Warn("a service can't be watched; its cached instances may be outdated", "service", s.name,
-			"error", reason)
+		c.logger.Warn("a service can't be watched; its cached instances may be outdated",
+			"service", s.name, "error", reason)
 	}
 }
 

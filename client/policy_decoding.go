@@ -18,8 +18,8 @@ func (c *cache) withPolicy(d *serviceData, encoded json.RawMessage) *serviceData
 	decoder.DisallowUnknownFields() // It still decodes the other fields.
 	if err := decoder.Decode(&d.snapshot.Policy); err != nil {
 		if _, logged := c.policyProblems.LoadOrStore(err.Error(), true); !logged {
-			c.logger.Warn("a part of a policy is ignored; upgrade this caller to follow it", "service",
-				d.snapshot.Service, "error", err)
+			c.logger.Warn("a part of a policy is ignored; upgrade this caller to follow it",
+				"service", d.snapshot.Service, "error", err)
 		}
 	}
 	return d

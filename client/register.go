@@ -77,7 +77,8 @@ func (c *Client) Register(
 	for _, set := range opts {
 		set(&options)
 	}
-	instance.Lease, instance.RegistrationID = &options.lease, c.registrations.id
+	instance.Lease = &options.lease
+	instance.RegistrationID = c.registrations.id
 	document := instance.Normalize()
 	if document.Service == c.config.Identity && c.registrations.server.Load() != nil {
 		document.Identity = true
@@ -242,7 +243,9 @@ func (g *registrations) setDocument(name api.InstanceName, document registry.Ins
 
 // replaceDocument lets the heartbeat loop register another document. The caller must hold g.mu.
 func (g *registrations) replaceDocument(r *Registration, document registry.Instance) {
-	r.document, r.version, r.retryAt = document, g.nextVersion(), time.Time{}
+	r.document = document
+	r.version = g.nextVersion()
+	r.retryAt = time.Time{}
 	r.outdated = cmp.Or(r.outdated, errNewDocument)
 	g.startHeartbeats(r)
 	concurrent.Notify(r.loop.wake)
@@ -276,7 +279,8 @@ func (g *registrations) reserve(ctx context.Context, name api.InstanceName) (*Re
 		}
 		if current { // The deregistration failed. The next registration has to decide its uncertain register calls.
 			next := g.add(name)
-			next.uncertain, next.mayExist = slices.Clone(r.uncertain), r.mayExist
+			next.uncertain = slices.Clone(r.uncertain)
+			next.mayExist = r.mayExist
 			r.done = true
 		}
 		g.mu.Unlock()

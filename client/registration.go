@@ -24,7 +24,8 @@ const (
 	Refused      State = "refused"      // the registry refused the instance; another try follows every 30 s
 	Deregistered State = "deregistered" // after Close or Drain
 	Abandoned    State = "abandoned"    // the client was closed, so the lease expires
-	// a newer process has registered the instance; the client waits until that is gone
+
+	// Superseded means that a newer process has registered the instance. The client waits until that process is gone.
 	Superseded State = "superseded"
 )
 
@@ -152,7 +153,8 @@ func (r *Registration) sendReport(ctx context.Context, fallback *api.HealthRepor
 			r.superseded()
 		}
 	case isRefused(err) && !isNotFound(err):
-		r.report, r.reportPending = fallback, false
+		r.report = fallback
+		r.reportPending = false
 	}
 	return err
 }
@@ -194,11 +196,16 @@ func (r *Registration) registered(t target, result registered) {
 		r.status.Reregistered++
 		r.status.Reason = r.outdated
 	}
-	r.document, r.version, r.outdated = t.document, t.version, nil
-	r.stored, r.digest = result.instance, result.digest
+	r.document = t.document
+	r.version = t.version
+	r.outdated = nil
+	r.stored = result.instance
+	r.digest = result.digest
 	// The registry drops the report of an earlier process, for example if the lease had expired.
 	r.reportPending = r.reportPending || (r.report != nil && result.instance.Reported == registry.Report{})
-	r.status.LastHeartbeat, r.status.Index, r.status.Created = time.Now(), result.index, result.created
+	r.status.LastHeartbeat = time.Now()
+	r.status.Index = result.index
+	r.status.Created = result.created
 	r.setState(Registered, nil)
 	if r.document.Identity {
 		concurrent.Notify(r.group.reportSoon)
@@ -222,7 +229,8 @@ func (r *Registration) failed(err error) {
 // superseded records that a newer process has the instance. From then on, r neither sends heartbeats nor deregisters:
 // after a restore, the registry can't tell the two processes apart. The caller must hold group.mu.
 func (r *Registration) superseded() {
-	r.outdated, r.mayExist = nil, len(r.uncertain) > 0
+	r.outdated = nil
+	r.mayExist = len(r.uncertain) > 0
 	if r.status.State != Superseded {
 		r.setState(Superseded, registry.ErrSuperseded)
 	}
@@ -234,7 +242,8 @@ func (r *Registration) setState(state State, err error) {
 		return
 	}
 	previous := r.status.State
-	r.status.State, r.status.Err = state, err
+	r.status.State = state
+	r.status.Err = err
 	close(r.changed)
 	r.changed = make(chan struct{})
 	if previous == state {

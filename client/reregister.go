@@ -31,8 +31,8 @@ func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 		if rc == nil {
 			return l.repairRegistrations(ctx)
 		}
-		traced, endSpan := l.group.tracer.start(ctx, "muster.Register", rc.targets[0].name.Service,
-			rc.targets[0].name.ID)
+		first := rc.targets[0].name
+		traced, endSpan := l.group.tracer.start(ctx, "muster.Register", first.Service, first.ID)
 		err := l.group.try(traced, rc)
 		endSpan(&err)
 		l.callDone(rc, err)
@@ -184,6 +184,7 @@ func (r *Registration) outlastSuccessor(ctx context.Context, failedAt time.Time)
 	}
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
-	r.outdated, r.retryAt = ErrForgotten, time.Time{}
+	r.outdated = ErrForgotten
+	r.retryAt = time.Time{}
 	return nil
 }

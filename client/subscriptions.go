@@ -126,7 +126,9 @@ func (c *cache) reviewSubscriptions(ctx context.Context) (outdated []*cachedServ
 	for name, s := range c.services {
 		switch {
 		case s.subscribed && unused(s, c.linger):
-			s.subscribed, s.streamed, changed = false, false, true
+			s.subscribed = false
+			s.streamed = false
+			changed = true
 		case unused(s, c.linger+forgetAfter):
 			delete(c.services, name)
 		}
@@ -144,7 +146,9 @@ func (c *cache) reviewSubscriptions(ctx context.Context) (outdated []*cachedServ
 		case started && time.Since(s.version.verifiedAt) > recentlyVerified:
 			outdated, empty = append(outdated, s), false
 		default:
-			s.subscribed, joined, empty = true, true, false
+			s.subscribed = true
+			joined = true
+			empty = false
 		}
 	}
 	if joined && !started {
@@ -163,7 +167,8 @@ func (c *cache) resubscribe(ctx context.Context) {
 	sub.ctx, sub.cancel = context.WithCancel(ctx)
 	for name, s := range c.services {
 		if s.subscribed {
-			sub.names, sub.services[name] = append(sub.names, name), s
+			sub.names = append(sub.names, name)
+			sub.services[name] = s
 		}
 	}
 	slices.Sort(sub.names)
@@ -186,8 +191,12 @@ func (c *cache) currentSubscription() *subscription {
 func (c *cache) start(sub *subscription, cluster string, seen uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	sub.pending, sub.node, sub.watch, sub.toAck = nil, "", "", 0
-	sub.after, sub.minIndex = apiclient.Position{}, 0
+	sub.pending = nil
+	sub.node = ""
+	sub.watch = ""
+	sub.toAck = 0
+	sub.after = apiclient.Position{}
+	sub.minIndex = 0
 	complete := true
 	for _, s := range sub.services {
 		if cluster != "" && s.version.cluster != "" && s.version.cluster != cluster {
@@ -205,6 +214,7 @@ func (c *cache) start(sub *subscription, cluster string, seen uint64) {
 		sub.minIndex = max(sub.minIndex, v.index)
 	}
 	if !complete {
-		sub.after, sub.minIndex = apiclient.Position{Cluster: cluster}, seen
+		sub.after = apiclient.Position{Cluster: cluster}
+		sub.minIndex = seen
 	}
 }

@@ -123,7 +123,8 @@ func (w *watcher) dataChanged(from uint64) {
 
 // available records that the stream delivers the service again.
 func (w *watcher) available() {
-	w.lossReported, w.refusalReported = false, false
+	w.lossReported = false
+	w.refusalReported = false
 	if w.changed || w.newHistory {
 		concurrent.Notify(w.wake)
 	}
@@ -141,10 +142,13 @@ func (c *cache) next(w *watcher) (_ registry.Snapshot, ok bool, _ error) {
 	s := w.service
 	switch {
 	case w.newHistory && s.streamed:
-		w.newHistory, w.changed = false, true
+		w.newHistory = false
+		w.changed = true
 		return registry.Snapshot{}, true, fmt.Errorf("%w: service %q", ErrNewHistory, s.name)
 	case w.changed && s.data != nil && (s.streamed || s.overdue || c.unavailable != nil):
-		w.changed, w.handling, w.waiting = false, w.waiting, 0
+		w.changed = false
+		w.handling = w.waiting
+		w.waiting = 0
 		return s.data.copySnapshot(), true, nil
 	case s.excluded != nil && !w.refusalReported:
 		w.refusalReported = true

@@ -39,7 +39,10 @@ func (c *Client) follow(w *apiclient.Watcher, sub *subscription) {
 		cluster, seen := c.calls.LastSeen()
 		c.awaitRegistrations(sub)
 		c.cache.start(sub, cluster, seen)
-		w.Request.Services, w.Request.MinIndex, w.Request.Caller, w.At = sub.names, sub.minIndex, c.caller(), sub.after
+		w.Request.Services = sub.names
+		w.Request.MinIndex = sub.minIndex
+		w.Request.Caller = c.caller()
+		w.At = sub.after
 		stopAcks = concurrent.Start(sub.ctx, c.acknowledge)
 		return nil
 	}

@@ -127,9 +127,10 @@ func (s *session) addEvent(e Event) {
 
 // Query holds the options of one call. The zero value has none.
 type Query struct {
-	// such as a user ID; determines the version in a split, and the instance with the strategy "rendezvous"; can be
-	// empty
-	Key    string
+	// Key is a value such as a user ID, and can be empty. It determines the version in a split, and the instance with
+	// the strategy "rendezvous".
+	Key string
+
 	Tried  *Tried // instances that must not be chosen; can be nil
 	Zone   string // the preferred zone; empty means the zone of [WithZone]
 	Filter string // limits the call to the instances that match, see [WithFilter]; use only a few different ones
@@ -211,8 +212,8 @@ func (c *candidates) noCandidate(rejection error) error {
 	source, service := c.session.balancer.source, c.session.name
 	switch {
 	case rejection != nil:
-		return AddCacheError(fmt.Errorf("no instance of service %q accepts calls: %w", service, rejection),
-			source, service)
+		err := fmt.Errorf("no instance of service %q accepts calls: %w", service, rejection)
+		return AddCacheError(err, source, service)
 	case c.ejected > 0:
 		return fmt.Errorf("%w: service %q, except for %d that are ejected", ErrAllTried, service, c.ejected)
 	default:

@@ -88,7 +88,11 @@ func (s *session) breakerChanged(e *endpoint, event breaker.Event) {
 		return
 	}
 	s.addEvent(Event{
-		Kind: EventBreaker, Instance: e.id, Reason: event.To.String(), For: event.OpenFor, Cause: event.Cause,
+		Kind:     EventBreaker,
+		Instance: e.id,
+		Reason:   event.To.String(),
+		For:      event.OpenFor,
+		Cause:    event.Cause,
 	})
 	s.wakeMaintenance()
 }

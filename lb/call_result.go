@@ -16,16 +16,23 @@ type Result int8
 // the request may be one that takes long everywhere. So [TimedOut] and [Expired] count as [ServerError] if the instance
 // has responded to another call in the meantime, and otherwise as [Failure].
 const (
-	// the classifier of the circuit breaker decides by the error; by default [breaker.Classify]
-	ByError  Result = iota
-	Success         // the instance works
-	Failure         // the instance failed
-	Rejected        // the instance works but is overloaded; it gets fewer calls, but is not ejected
-	Neutral         // the call says nothing about the instance, for example because it was canceled
-	// the instance works but had an error, such as status 500; with more errors than others, it gets fewer calls
+	// ByError lets the classifier of the circuit breaker decide by the error. The default is [breaker.Classify].
+	ByError Result = iota
+	// Success means that the instance works.
+	Success
+	// Failure means that the instance failed.
+	Failure
+	// Rejected means that the instance works but is overloaded. It gets fewer calls, but is not ejected.
+	Rejected
+	// Neutral means that the call says nothing about the instance, for example because it was canceled.
+	Neutral
+	// ServerError means that the instance works but had an error, such as status 500. With more errors than other
+	// instances, it gets fewer calls.
 	ServerError
-	TimedOut // the instance did not respond within the timeout for calls to this service
-	Expired  // the deadline of the caller passed; neutral if the instance had less than [FairTime]
+	// TimedOut means that the instance did not respond within the timeout for calls to this service.
+	TimedOut
+	// Expired means that the deadline of the caller passed. It is neutral if the instance had less than [FairTime].
+	Expired
 )
 
 // FairTime is how long an instance must have had for a call until the lack of a response says something about it. A
@@ -140,8 +147,8 @@ func (c *Call) count(o *Outcome) {
 	}
 	r := c.measure(o, o.result(s.options.classify))
 	op, isNetwork := errors.AsType[*net.OpError](o.Err)
-	if (o.NoConnection || (isNetwork && op.Op == "dial")) &&
-		(r == Failure || s.balancer.now()-c.start >= minConnectTime) {
+	noConnection := o.NoConnection || (isNetwork && op.Op == "dial")
+	if noConnection && (r == Failure || s.balancer.now()-c.start >= minConnectTime) {
 		s.connectionFailed(e)
 	}
 	switch r {
@@ -167,7 +174,8 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	}
 	switch r {
 	case Success, ServerError, Rejected:
-		e.waitingSince, e.unreachable = now, false
+		e.waitingSince = now
+		e.unreachable = false
 		if r == Success && c.responded && e.brokenResponses > 1 {
 			r = ServerError // This response will probably break off, too.
 		}
@@ -178,7 +186,8 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	switch r {
 	case Success:
 		e.calls.Add(now, 1)
-		e.consecutiveFailures, e.failedRoutes = 0, nil
+		e.consecutiveFailures = 0
+		e.failedRoutes = nil
 	case ServerError:
 		e.countFailure(now, o.Err)
 		e.failedRoutes = nil

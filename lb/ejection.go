@@ -74,13 +74,15 @@ func (s *session) eject(e *endpoint, now time.Duration, cause error) {
 	undone := int((now - e.ejectedUntil) / c.Interval)
 	e.ejections = min(max(0, e.ejections-undone), int(longest/c.Time)) + 1
 	duration := min(longest, c.Time*time.Duration(e.ejections))
-	e.ejected, e.ejectedUntil = true, now+duration
+	e.ejected = true
+	e.ejectedUntil = now + duration
 	s.addEvent(Event{Kind: EventEjected, Instance: e.id, Reason: "consecutive failures", For: duration, Cause: cause})
 }
 
 func (s *session) endEjection(e *endpoint) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.ejected, e.consecutiveFailures = false, 0
+	e.ejected = false
+	e.consecutiveFailures = 0
 	s.addEvent(Event{Kind: EventReturned, Instance: e.id, Reason: "ejection time elapsed"})
 }

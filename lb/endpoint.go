@@ -85,7 +85,9 @@ type endpoint struct {
 func (s *session) newEndpoint(id string) *endpoint {
 	e := &endpoint{session: s, id: id}
 	e.measurements = measurements{
-		success: 1, calls: window.New(comparisonWindow), failures: window.New(comparisonWindow),
+		success:  1,
+		calls:    window.New(comparisonWindow),
+		failures: window.New(comparisonWindow),
 	}
 	if s.options.breaker == nil {
 		return e

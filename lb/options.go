@@ -41,7 +41,10 @@ func WithFilter(expression string) Option { return func(o *options) { o.filter =
 // instance are too many. The client ID determines the subset. If an instance comes or goes, at most one instance of the
 // subset changes. Each [Query.Filter] has its own subset, of the instances that match. So has each group of a split.
 func WithSubset(size int, clientID string) Option {
-	return func(o *options) { o.subsetSize, o.clientID = size, clientID }
+	return func(o *options) {
+		o.subsetSize = size
+		o.clientID = clientID
+	}
 }
 
 // WithEjection enables outlier detection: it ejects instances for some time if they keep failing while the others work.

@@ -42,8 +42,10 @@ type session struct {
 	keeper    expired.Keeper
 	endpoints map[string]*endpoint // all registered instances by ID
 	healthy   []*endpoint          // ranked for the subset, if there is one
-	// the subsets of all groups, also for the filters that calls have used since the last change
-	members   []*endpoint
+
+	// members has the subsets of all groups, also for the filters that calls have used since the last change.
+	members []*endpoint
+
 	emptyErr  error // why there are no members
 	rotations map[poolKey]*rotation
 	events    []Event // for the maintenance loop to deliver
@@ -138,8 +140,8 @@ func (s *session) awaitInstances(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return fmt.Errorf("the instances of service %q are not known yet: %w", s.name,
-		errors.Join(context.Cause(ctx), s.err))
+	return fmt.Errorf("the instances of service %q are not known yet: %w",
+		s.name, errors.Join(context.Cause(ctx), s.err))
 }
 
 // follow applies the changes that the source reports, until the session ends.
@@ -189,7 +191,9 @@ func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
 	}
 	if source, ok := s.balancer.source.(Snapshotter); ok {
 		if snapshot, next := source.CurrentSnapshot(s.name); next != nil {
-			instances, s.policy, s.next = snapshot.Instances, snapshot.Policy, next
+			instances = snapshot.Instances
+			s.policy = snapshot.Policy
+			s.next = next
 		}
 	}
 	s.instances = instances
@@ -214,7 +218,9 @@ func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
 // setEndpoints gives each instance an endpoint, and finds the members among them.
 func (s *session) setEndpoints(instances []registry.Instance) {
 	old, filter := s.endpoints, s.options.compiledFilter
-	s.endpoints, s.healthy, s.members = make(map[string]*endpoint, len(instances)), nil, nil
+	s.endpoints = make(map[string]*endpoint, len(instances))
+	s.healthy = nil
+	s.members = nil
 	for n := range instances {
 		i := &instances[n]
 		id := endpointID(i)
@@ -226,7 +232,8 @@ func (s *session) setEndpoints(instances []registry.Instance) {
 			e = s.newEndpoint(id)
 		}
 		e.instance.Store(i)
-		s.endpoints[id], e.member = e, false
+		s.endpoints[id] = e
+		e.member = false
 		if i.Discoverable() && (filter == nil || filter.Match(i)) {
 			s.healthy = append(s.healthy, e)
 		}
@@ -297,7 +304,9 @@ func (s *session) update() (events []Event, next time.Duration) {
 	if s.candidates.Load() != nil {
 		s.publish()
 	}
-	events, s.events, next = s.events, nil, forever
+	events = s.events
+	s.events = nil
+	next = forever
 	for _, e := range s.members {
 		if e.ejected {
 			next = min(next, e.ejectedUntil)

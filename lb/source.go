@@ -118,7 +118,9 @@ func isEmpty(err error) bool {
 
 // asHealthy sets the status of an instance that Discover has returned. Custom sources may omit it.
 func asHealthy(i registry.Instance) registry.Instance {
-	i.Status, i.Expired, i.Maintenance = registry.Healthy, false, registry.Maintenance{}
+	i.Status = registry.Healthy
+	i.Expired = false
+	i.Maintenance = registry.Maintenance{}
 	return i
 }
 

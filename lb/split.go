@@ -65,8 +65,11 @@ func (s *session) groupsWithShares(key viewKey, endpoints []*endpoint) (groups [
 	}
 	for name, members := range groupBy(endpoints, groupOf) {
 		if share := split.Share(name); share > 0 {
-			groups = append(groups,
-				group{s.newView(key, "group "+name, members), share, rendezvous.Hash(s.name + "\x00" + name)})
+			groups = append(groups, group{
+				view:  s.newView(key, "group "+name, members),
+				share: share,
+				hash:  rendezvous.Hash(s.name + "\x00" + name),
+			})
 		}
 	}
 	return groups
@@ -137,14 +140,17 @@ func (s *selection) groupsFor(q *Query) []group {
 	}
 	groups := slices.Clone(s.groups)
 	slices.SortFunc(groups, func(a, b group) int {
-		return cmp.Or(cmp.Compare(a.countTried(q.Tried), b.countTried(q.Tried)),
-			cmp.Compare(b.score(user), a.score(user)))
+		return cmp.Or(
+			cmp.Compare(a.countTried(q.Tried), b.countTried(q.Tried)),
+			cmp.Compare(b.score(user), a.score(user)),
+		)
 	})
 	return groups
 }
 
 // score is weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted distributed hash tables", 2005). A group
-// has the highest score for its share of the users. It keeps them if its share grows, and if another group is empty.
+// has the highest score for its share of the users. The score of a group does not depend on the other
+// groups. So a group keeps its users if only its own share grows, or if another group loses all its instances.
 //
 // Callers of all releases must agree, so do not change the result.
 func (g group) score(user uint64) float64 {

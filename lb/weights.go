@@ -110,7 +110,8 @@ func (r *recentCalls) end(now, latency time.Duration, result Result) {
 	if result == Neutral && !r.hangs(latency) {
 		return
 	}
-	r.failureRate, r.ratedAt = r.failureRate*decay(now-r.ratedAt, failureDecay)*(1-callWeight), now
+	r.failureRate = r.failureRate * decay(now-r.ratedAt, failureDecay) * (1 - callWeight)
+	r.ratedAt = now
 	if result != Success {
 		r.failureRate += callWeight
 		return

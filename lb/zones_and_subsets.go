@@ -47,11 +47,13 @@ func (s *session) newView(key viewKey, group string, ranked []*endpoint) *view {
 	}
 	if zone == "" || len(near) == 0 || len(far) == 0 {
 		return &view{
-			all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group}, endpoints),
+			all:  endpoints,
+			near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group}, endpoints),
 		}
 	}
 	v := &view{
-		all: endpoints, near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone}, near),
+		all:  endpoints,
+		near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone}, near),
 	}
 	v.far = new(s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone, elsewhere: true}, far))
 	// Assume that each zone makes as many calls as the others.
@@ -90,7 +92,8 @@ func (s *session) subset(ranked []*endpoint) []*endpoint {
 	slices.SortFunc(list, func(a, b *endpoint) int { return cmp.Compare(a.id, b.id) })
 	for _, e := range list {
 		if !e.member {
-			e.member, s.members = true, append(s.members, e)
+			e.member = true
+			s.members = append(s.members, e)
 			s.wakeMaintenance() // Its ejection may end before the next deadline.
 		}
 	}

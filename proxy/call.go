@@ -75,7 +75,8 @@ func (rp *reverseProxy) serve(w http.ResponseWriter, r *http.Request) {
 func (c *call) newRequest(ctx context.Context, host string) *http.Request {
 	in, out := c.in, c.in.WithContext(ctx)
 	out.URL = new(*in.URL)
-	out.URL.Scheme, out.URL.Host = "http", host
+	out.URL.Scheme = "http"
+	out.URL.Host = host
 	out.Host = cmp.Or(in.Host, c.caller.tunnel)
 	keepRawPath(out)
 	out.Close = false // It is meant for the caller's connection.
@@ -90,7 +91,8 @@ func (c *call) newRequest(ctx context.Context, host string) *http.Request {
 		out.Header.Set("Te", "trailers")
 	}
 	if wantsUpgrade(in) {
-		out.Header["Connection"], out.Header["Upgrade"] = []string{"Upgrade"}, in.Header["Upgrade"]
+		out.Header["Connection"] = []string{"Upgrade"}
+		out.Header["Upgrade"] = in.Header["Upgrade"]
 	}
 	if !c.proxy.address.IP.IsLoopback() { // The instance can't see the caller's address otherwise.
 		caller, _, _ := net.SplitHostPort(in.RemoteAddr)

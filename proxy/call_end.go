@@ -42,8 +42,8 @@ func (c *call) isStreamCanceled() bool {
 	return c.in.Context().Err() != nil && !isClosed(c.caller.readEnded)
 }
 
-var errStalled = fmt.Errorf("no byte for %.0f s after the caller has closed: %w", stallTimeout.Seconds(),
-	context.DeadlineExceeded)
+var errStalled = fmt.Errorf("no byte for %.0f s after the caller has closed: %w",
+	stallTimeout.Seconds(), context.DeadlineExceeded)
 
 func (c *call) giveUpWhenStalled() {
 	if awaitStall(c.ctx, c.progress) {

@@ -120,8 +120,8 @@ const maxDetails = 500
 // writeError responds with an error of the proxy. The cause is in the body and in the header Proxy-Status.
 func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	e := classify(err)
-	w.Header().
-		Set("Proxy-Status", fmt.Sprintf("%s; error=%s; details=%s", proxyName, e.name, strconv.Quote(detailsOf(err))))
+	proxyStatus := fmt.Sprintf("%s; error=%s; details=%s", proxyName, e.name, strconv.Quote(detailsOf(err)))
+	w.Header().Set("Proxy-Status", proxyStatus)
 	if isGRPC(r.ProtoMajor, r.Header) {
 		// With another HTTP status than 200, many clients of gRPC ignore these headers.
 		w.Header().Set("Content-Type", "application/grpc")
@@ -131,7 +131,7 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	body := "muster proxy: " + escape.Line(err.Error()) + "\n"
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	// so that the response is complete before the handler returns
+	// With a length, the response is complete before the handler returns.
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(e.status)
 	_, _ = io.WriteString(w, body)

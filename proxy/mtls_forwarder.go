@@ -45,7 +45,10 @@ func StartForwarder(c *client.Client, listen, application string) (*Forwarder, e
 	// The port is free. From now on, the client follows the rules, and registers its instance with an identity.
 	_ = c.Listener(l).Close()
 	f := &Forwarder{
-		client: c, listen: listen, application: application, log: ratelog.New(c.Logger()),
+		client:      c,
+		listen:      listen,
+		application: application,
+		log:         ratelog.New(c.Logger()),
 		connections: newConnections(),
 	}
 	f.lifetime, f.abort = context.WithCancel(context.Background())
@@ -72,9 +75,8 @@ func (f *Forwarder) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if f.isApplicationOpen(ctx) {
 			if err := f.serve(ctx); err != nil {
-				f.log.ErrorContext(ctx,
-					"the port of the instance can't be opened; the application must listen only at the address "+
-						"of --forward", "error", err)
+				f.log.ErrorContext(ctx, "the port of the instance can't be opened; "+
+					"the application must listen only at the address of --forward", "error", err)
 				concurrent.Sleep(ctx, time.Second)
 			}
 		}

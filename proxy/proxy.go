@@ -155,12 +155,15 @@ func (p *Proxy) openMesh(c Config) error {
 		options = append(options, mesh.WithTryTimeout(c.TryTimeout))
 	}
 	// These three start no goroutines before their first call, so an error leaves nothing to close.
-	var errs [3]error
-	p.http1, errs[0] = newReverseProxy(p, false, c.Tracers, options)
-	p.http2, errs[1] = newReverseProxy(p, true, c.Tracers, options)
-	p.dialer, errs[2] = mesh.NewDialer(c.Client,
-		slices.Concat(balancing, []lb.Option{lb.WithOnChange(p.recordEvent)})...)
-	if err := cmp.Or(errs[:]...); err != nil {
+	var err error
+	if p.http1, err = newReverseProxy(p, false, c.Tracers, options); err != nil {
+		return err
+	}
+	if p.http2, err = newReverseProxy(p, true, c.Tracers, options); err != nil {
+		return err
+	}
+	dialerOptions := slices.Concat(balancing, []lb.Option{lb.WithOnChange(p.recordEvent)})
+	if p.dialer, err = mesh.NewDialer(c.Client, dialerOptions...); err != nil {
 		return err
 	}
 	p.dialer.Base.ControlContext = p.refuseOwnAddress
@@ -173,8 +176,8 @@ func (p *Proxy) recordEvent(e lb.Event) {
 		event += " " + e.Reason
 	}
 	p.metrics.events.WithLabelValues(e.Service, event).Inc()
-	p.log.Info("balancing has changed", "service", e.Service, "instance", e.Instance, "event", e.Kind, "reason",
-		e.Reason, "cause", e.Cause)
+	p.log.Info("balancing has changed",
+		"service", e.Service, "instance", e.Instance, "event", e.Kind, "reason", e.Reason, "cause", e.Cause)
 }
 
 // Close refuses new connections, and waits until all requests are served and all tunnels are closed. When ctx ends, it

@@ -88,7 +88,8 @@ func startRead(r io.Reader, size int) *pendingRead {
 	go func() {
 		defer close(p.done)
 		n, err := r.Read(p.data)
-		p.data, p.err = p.data[:n], err
+		p.data = p.data[:n]
+		p.err = err
 	}()
 	return p
 }

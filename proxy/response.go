@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -62,7 +61,9 @@ func (c *call) endInterimResponses() {
 func (c *call) writeResponse(r *http.Response) error {
 	header := c.w.Header()
 	// Otherwise net/http adds those that are missing.
-	header["Content-Type"], header["Content-Length"], header["Date"] = nil, nil, nil
+	header["Content-Type"] = nil
+	header["Content-Length"] = nil
+	header["Date"] = nil
 	copyEndToEnd(header, r.Header)
 	if len(r.Trailer) > 0 {
 		header.Set("Trailer", strings.Join(slices.Sorted(maps.Keys(r.Trailer)), ", "))
@@ -97,8 +98,12 @@ func (c *call) copyBody(body io.Reader, length int64) error {
 		if errors.Is(readErr, io.EOF) {
 			return nil
 		}
-		if err := c.flush(); readErr != nil || err != nil {
-			return cmp.Or(readErr, err)
+		flushErr := c.flush() // The caller also gets the data that came before an error.
+		if readErr != nil {
+			return readErr
+		}
+		if flushErr != nil {
+			return flushErr
 		}
 	}
 }
@@ -133,7 +138,8 @@ func (c *call) upgrade(r *http.Response) error {
 	offered := r.Request.Header["Upgrade"]
 	if !ok || !httpguts.HeaderValuesContainsToken(offered, r.Header.Get("Upgrade")) || c.isUploading() {
 		return &hostError{
-			r.Request.URL.Host, fmt.Errorf("unexpected switch to the protocol %q", r.Header.Get("Upgrade")),
+			host: r.Request.URL.Host,
+			err:  fmt.Errorf("unexpected switch to the protocol %q", r.Header.Get("Upgrade")),
 		}
 	}
 	caller, err := hijack(c.w)

@@ -44,8 +44,9 @@ func newReverseProxy(p *Proxy, http2 bool, tracers trace.TracerProvider, options
 	base.Protocols.SetHTTP1(!http2)
 	base.Protocols.SetUnencryptedHTTP2(http2)
 	if http2 {
-		base.DialContext, base.IdleConnTimeout, base.HTTP2 = dialer.DialContext, idleTimeoutHTTP2,
-			http2Config(responseWindow)
+		base.DialContext = dialer.DialContext
+		base.IdleConnTimeout = idleTimeoutHTTP2
+		base.HTTP2 = http2Config(responseWindow)
 	}
 	transport, err := mesh.New(p.client, append(slices.Clip(options), mesh.WithBase(base))...)
 	if err != nil {
@@ -61,7 +62,8 @@ func traced(tracers trace.TracerProvider, h http.Handler) http.Handler {
 	if tracers == nil {
 		return h
 	}
-	h = otelhttp.NewHandler(h, "", otelhttp.WithTracerProvider(tracers),
+	h = otelhttp.NewHandler(h, "",
+		otelhttp.WithTracerProvider(tracers),
 		otelhttp.WithMeterProvider(noop.NewMeterProvider()),
 		otelhttp.WithPropagators(propagation.TraceContext{}),
 		otelhttp.WithSpanNameFormatter(func(_ string, r *http.Request) string { return r.Method + " " + r.Host }))

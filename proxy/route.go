@@ -51,9 +51,8 @@ func (p *Proxy) serveOwnPage(w http.ResponseWriter, r *http.Request) {
 		p.metrics.handler.ServeHTTP(w, r)
 		return
 	}
-	writeError(w, r,
-		fmt.Errorf("%w: with http_proxy, use a URL such as http://payments/; without it, send 'Host: payments'",
-			errNoService))
+	const advice = "with http_proxy, use a URL such as http://payments/; without it, send 'Host: payments'"
+	writeError(w, r, fmt.Errorf("%w: %s", errNoService, advice))
 }
 
 // destination returns the service that a host without a port names, or "" for another host. It returns an error if the

@@ -58,8 +58,10 @@ func newSocket(conn net.Conn) *socket {
 		raw = secure.NetConn()
 	}
 	return &socket{
-		tcpConn: conn.(tcpConn), raw: raw.(syscall.Conn), readEnded: ended,
-		endRead: sync.OnceFunc(func() { close(ended) }),
+		tcpConn:   conn.(tcpConn),
+		raw:       raw.(syscall.Conn),
+		readEnded: ended,
+		endRead:   sync.OnceFunc(func() { close(ended) }),
 	}
 }
 

@@ -49,8 +49,10 @@ type Options struct {
 	Scatter   bool     // shuffle the addresses, so that many clients spread over the nodes
 	Pinned    bool     // use no other addresses; see [Client.Pin]
 	Session   bool     // reads never show older data than the client has already seen, on any node
-	// for the SDK: calls also ask the next node while one is unresponsive; see hedge.go and dial.go
-	Hedge     bool
+
+	// Hedge is for the SDK: calls also ask the next node while one is unresponsive. See hedge.go and dial.go.
+	Hedge bool
+
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
 	TLS       *tls.Config       // for HTTPS, unless Transport is set
 	Transport http.RoundTripper // nil for a transport of its own
@@ -124,15 +126,20 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 	}
 	if o.Hedge {
 		c.dialer = &dialer{
-			connect: (&net.Dialer{Timeout: sharedDialTimeout}).DialContext, balancer: c.endpoints.mayBeBalancer(),
-			open:  c.open,
-			nodes: map[string]*nodeDials{}, changed: make(chan struct{}),
+			connect:  (&net.Dialer{Timeout: sharedDialTimeout}).DialContext,
+			balancer: c.endpoints.mayBeBalancer(),
+			open:     c.open,
+			nodes:    map[string]*nodeDials{},
+			changed:  make(chan struct{}),
 		}
 	}
 	c.base = newTransport(o.TLS)
 	if slices.ContainsFunc(*nodes, func(n *endpoint) bool { return n.url.Scheme == "https" }) {
 		c.http.Transport = &tlsTransport{
-			base: c.base, credentials: credentials, configured: configured, dialer: c.dialer,
+			base:        c.base,
+			credentials: credentials,
+			configured:  configured,
+			dialer:      c.dialer,
 		}
 	} else {
 		c.http.Transport = c.dialer.attach(c.base)
@@ -175,7 +182,8 @@ func parseAddress(address, defaultScheme string) (*url.URL, error) {
 	if err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return nil, fmt.Errorf("%q is not a node address such as http://127.0.0.1:7300", address)
 	}
-	u.Path, u.RawPath = strings.TrimRight(u.Path, "/"), strings.TrimRight(u.RawPath, "/")
+	u.Path = strings.TrimRight(u.Path, "/")
+	u.RawPath = strings.TrimRight(u.RawPath, "/")
 	if u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || u.User != nil {
 		return nil, fmt.Errorf("%q is not a node address: it must have no user, query or fragment", address)
 	}

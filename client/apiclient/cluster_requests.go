@@ -17,9 +17,8 @@ func GetCluster() Call[api.Cluster] {
 // It is a background call, so it is not hedged.
 func getAddresses() Call[api.ClusterAddresses] {
 	query := url.Values{api.ParamAddresses: {"true"}}
-	return Call[api.ClusterAddresses]{
-		request{method: http.MethodGet, path: api.PathCluster, query: query, timeout: localTimeout},
-	}
+	r := request{method: http.MethodGet, path: api.PathCluster, query: query, timeout: localTimeout}
+	return Call[api.ClusterAddresses]{r}
 }
 
 // GetSelf describes the node with a name or Raft id. If node is empty, it describes the node that responds.
@@ -31,9 +30,8 @@ func GetSelf(node string) Call[api.Self] {
 // GetDiagnosis makes a node measure its disk and contact the other nodes. The node is given as for [GetSelf].
 func GetDiagnosis(node string) Call[api.Diagnosis] {
 	query := queryOf(map[string]string{api.ParamNode: node})
-	return Call[api.Diagnosis]{
-		request{method: http.MethodGet, path: api.PathDiagnosis, query: query, timeout: 2 * localTimeout},
-	}
+	r := request{method: http.MethodGet, path: api.PathDiagnosis, query: query, timeout: 2 * localTimeout}
+	return Call[api.Diagnosis]{r}
 }
 
 // GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in
@@ -43,17 +41,15 @@ func GetClusterEvents(since, until string, limit uint) Call[api.ClusterEventList
 	if limit > 0 {
 		query.Set(api.ParamLimit, strconv.FormatUint(uint64(limit), 10))
 	}
-	return Call[api.ClusterEventList]{
-		request{method: http.MethodGet, path: api.PathEvents, query: query, timeout: localTimeout},
-	}
+	r := request{method: http.MethodGet, path: api.PathEvents, query: query, timeout: localTimeout}
+	return Call[api.ClusterEventList]{r}
 }
 
 // InitCluster forms a new cluster of the nodes that wait for one.
 // With force, it does so even if they have seen another cluster.
 func InitCluster(force bool) Call[api.InitClusterResponse] {
-	return Call[api.InitClusterResponse]{
-		writeWithoutKey(http.MethodPost, api.PathCluster, api.InitClusterRequest{Force: force}),
-	}
+	r := writeWithoutKey(http.MethodPost, api.PathCluster, api.InitClusterRequest{Force: force})
+	return Call[api.InitClusterResponse]{r}
 }
 
 // TransferLeadership makes a node the leader, given by its name or Raft id. If to is empty, the cluster chooses one.
@@ -73,15 +69,14 @@ func RemoveNode(node string, force bool) Call[api.RemoveNodeResponse] {
 
 // GetMe returns the name and the permissions of the caller.
 func GetMe() Call[api.Me] {
-	return Call[api.Me]{
-		request{method: http.MethodGet, path: api.PathMe, timeout: localTimeout, hedgeDelay: localHedgeDelay},
-	}
+	r := request{method: http.MethodGet, path: api.PathMe, timeout: localTimeout, hedgeDelay: localHedgeDelay}
+	return Call[api.Me]{r}
 }
 
 // CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is lost.
 func CreateToken(r api.CreateTokenRequest) Call[api.CreatedToken] {
-	return validated(writeWithoutKey(http.MethodPost, api.PathTokens, r),
-		func(t api.CreatedToken) bool { return t.Secret != "" })
+	call := writeWithoutKey(http.MethodPost, api.PathTokens, r)
+	return validated(call, func(t api.CreatedToken) bool { return t.Secret != "" })
 }
 
 // ListTokens returns all tokens.
@@ -91,6 +86,6 @@ func ListTokens() Call[api.TokenList] {
 
 // RevokeToken removes the token with an id.
 func RevokeToken(id string) Call[api.Token] {
-	return validated(writeWithoutKey(http.MethodDelete, api.PathTokens+"/"+url.PathEscape(id), nil),
-		func(t api.Token) bool { return t.ID == id })
+	call := writeWithoutKey(http.MethodDelete, api.PathTokens+"/"+url.PathEscape(id), nil)
+	return validated(call, func(t api.Token) bool { return t.ID == id })
 }

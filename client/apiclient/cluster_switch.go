@@ -37,7 +37,8 @@ func (s *session) chooseCluster(others []otherCluster) *endpoint {
 	case s.assumed:
 		return s.switchTo(others[i])
 	case s.other != others[i].id:
-		s.other, s.otherSince = others[i].id, time.Now()
+		s.other = others[i].id
+		s.otherSince = time.Now()
 	case time.Since(s.otherSince) >= replacedAfter:
 		s.replacedAt = time.Now()
 		return s.switchTo(others[i])
@@ -47,7 +48,11 @@ func (s *session) chooseCluster(others []otherCluster) *endpoint {
 
 // switchTo makes another cluster that of the session. The caller must hold s.mu.
 func (s *session) switchTo(other otherCluster) *endpoint {
-	s.cluster, s.assumed, s.index, s.written, s.other = other.id, false, 0, 0, ""
+	s.cluster = other.id
+	s.assumed = false
+	s.index = 0
+	s.written = 0
+	s.other = ""
 	return other.endpoint
 }
 

@@ -76,8 +76,8 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 		c.source.Token, err = auth.ParseSecret(string(source.Token))
 	}
 	if auth.Secret(source.TokenFile).WellFormed() && err != nil {
-		err = errors.New("the file can't be used, and its name looks like a secret; give the name of a file that " +
-			"contains the secret")
+		err = errors.New("the file can't be used, and its name looks like a secret; " +
+			"give the name of a file that contains the secret")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the token: %w", err)
@@ -149,8 +149,8 @@ func (c *credentials) checkAddress(node *url.URL) error {
 	if !c.source.hasToken() || node.Scheme == "https" || ip.IsLoopback() || node.Hostname() == "localhost" {
 		return nil
 	}
-	return fmt.Errorf(
-		"the token would be sent to %s without encryption: use https://, or no token if the cluster is insecure", node)
+	return fmt.Errorf("the token would be sent to %s without encryption: "+
+		"use https://, or no token if the cluster is insecure", node)
 }
 
 // CertificateExpiry returns when the client's own certificate expires, or the zero time if it has none.

@@ -113,7 +113,8 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 	if err == nil {
 		delete(d.nodes, address)
 	} else if ctx.Err() == nil {
-		node.err, node.retryAt = err, time.Now().Add(node.backoff.Next())
+		node.err = err
+		node.retryAt = time.Now().Add(node.backoff.Next())
 		maps.DeleteFunc(d.nodes, func(_ string, n *nodeDials) bool { // These nodes may have left the cluster.
 			return !n.running && time.Since(n.retryAt) > time.Minute
 		})
@@ -132,7 +133,9 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 		}
 		wait, changed := d.spacingFor(node, secure)-time.Since(d.lastDial), d.changed
 		if wait <= 0 {
-			d.nodes[address], d.lastDial, node.running = node, time.Now(), true
+			d.nodes[address] = node
+			d.lastDial = time.Now()
+			node.running = true
 			d.running++
 			return node, nil
 		}
@@ -171,7 +174,10 @@ func (d *dialer) handshake(ctx context.Context, conn net.Conn, address string, c
 	secure := tls.Client(conn, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		_ = conn.Close()
-		return nil, cmp.Or(context.Cause(ctx), err)
+		if cause := context.Cause(ctx); cause != nil {
+			return nil, cause
+		}
+		return nil, err
 	}
 	return secure, nil
 }
@@ -181,7 +187,8 @@ func (d *dialer) responded(took time.Duration) {
 	if d != nil && took < localHedgeDelay {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.quickAt, d.spacing = time.Now(), 0
+		d.quickAt = time.Now()
+		d.spacing = 0
 		d.wakeRequests()
 	}
 }
@@ -205,8 +212,8 @@ type connRequestKey struct{}
 // the response.
 func (c *Client) followConnection(ctx context.Context) (_ context.Context, request *connRequest, release func()) {
 	request = new(connRequest)
-	detached, cancel := context.WithCancelCause(context.WithValue(context.WithoutCancel(ctx),
-		connRequestKey{}, request))
+	withRequest := context.WithValue(context.WithoutCancel(ctx), connRequestKey{}, request)
+	detached, cancel := context.WithCancelCause(withRequest)
 	request.ctx = detached
 	stop := context.AfterFunc(ctx, func() {
 		if request.connected.Load() && errors.Is(context.Cause(ctx), errOvertaken) {

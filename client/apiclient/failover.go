@@ -115,7 +115,8 @@ func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 		case <-hedge:
 			plan.delay = plan.laterDelay
 		case <-repeat:
-			f.untried, repeat = append(f.untried, plan.repeated...), nil
+			f.untried = append(f.untried, plan.repeated...)
+			repeat = nil
 		case <-giveUp:
 			cancel(fault.ErrTimeout)
 		case t := <-f.ended:
@@ -137,7 +138,8 @@ func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 
 func (f *failover[T]) startNext(ctx context.Context) {
 	t := &nodeTry[T]{node: f.untried[0], start: time.Now()}
-	f.untried, f.first = f.untried[1:], cmp.Or(f.first, t)
+	f.untried = f.untried[1:]
+	f.first = cmp.Or(f.first, t)
 	f.running = append(f.running, t)
 	go func() {
 		t.response, t.err = f.try(ctx, t.node)

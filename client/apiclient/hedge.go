@@ -56,11 +56,15 @@ func (c *Client) planHedges(ctx context.Context, call request, nodes []*endpoint
 	}
 	delay := max(min(call.hedgeDelay, half/time.Duration(len(nodes))), 2*c.latencies.expected(call.kind), minHedgeDelay)
 	plan := hedgePlan{
-		delay: delay, laterDelay: delay, repeatAfter: max(half, delay*time.Duration(len(nodes))), repeated: nodes[:1],
+		delay:       delay,
+		laterDelay:  delay,
+		repeatAfter: max(half, delay*time.Duration(len(nodes))),
+		repeated:    nodes[:1],
 	}
 	// Heartbeats are most of the load, so they get fewer hedged tries if their lease has the time.
 	if call.kind == heartbeat && delay > overloadLatency && !c.endpoints.mayBeBalancer() {
-		plan.laterDelay, plan.repeated = 2*delay, nil
+		plan.laterDelay = 2 * delay
+		plan.repeated = nil
 	}
 	return plan
 }
@@ -107,7 +111,8 @@ func (l *latencies) responded(kind callKind, took time.Duration, hedgedInVain bo
 	if recovered || hedgedInVain {
 		clear(l.byKind[:]) // The speed of the cluster has changed, probably for all kinds.
 	}
-	l.last, l.byKind[kind] = took, latency{took, time.Now()}
+	l.last = took
+	l.byKind[kind] = latency{took, time.Now()}
 }
 
 // timedOut records that no node has responded to a call in this time. Unless a response has shown that the cluster is

@@ -14,7 +14,11 @@ import (
 // If that node has no CA for services, it asks each of the others.
 func RequestCertificate(ctx context.Context, c *Client, body api.CertificateRequest) (auth.IssuedCertificate, error) {
 	r := request{
-		method: http.MethodPost, path: api.PathCertificates, body: body, idempotent: true, timeout: localTimeout,
+		method:     http.MethodPost,
+		path:       api.PathCertificates,
+		body:       body,
+		idempotent: true,
+		timeout:    localTimeout,
 		hedgeDelay: localHedgeDelay,
 	}
 	response, err := Do(ctx, c, Call[auth.IssuedCertificate]{r})
@@ -31,7 +35,8 @@ func RequestCertificate(ctx context.Context, c *Client, body api.CertificateRequ
 // ReportListener sends the callers of an instance.
 func ReportListener(report api.ListenerReport) Call[api.HeartbeatResponse] {
 	call := ReportCalls()
-	call.body, call.idempotent = api.HeartbeatRequest{Listener: &report}, true
+	call.body = api.HeartbeatRequest{Listener: &report}
+	call.idempotent = true
 	return call
 }
 

@@ -119,12 +119,14 @@ func (e *endpoints) stayAt(n *endpoint, slow bool) {
 }
 
 // failed records a failure of a node. If all nodes have failed since one has named a leader, it returns the other
-// clusters that have responded at configured addresses. Any cluster may have got a discovered address.
+// clusters that have responded at configured addresses. It leaves out the discovered addresses: the user has not
+// chosen them, and an unrelated cluster may have taken one over since the client learned it.
 func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !n.failing {
-		n.failing, n.penalties = true, backoff.New(minPenalty, maxPenalty)
+		n.failing = true
+		n.penalties = backoff.New(minPenalty, maxPenalty)
 	}
 	n.lastFailure = err
 	n.penaltyUntil = time.Now().Add(n.penalties.Next())
@@ -148,7 +150,8 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 	defer e.mu.Unlock()
 	for _, n := range e.all() {
 		if n.url == node {
-			n.failing, n.unproven = false, false
+			n.failing = false
+			n.unproven = false
 		}
 		if leader != "" {
 			n.lastFailure = nil
@@ -168,8 +171,8 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 // over HTTP. The caller must hold e.mu.
 func (e *endpoints) add(address string) *endpoint {
 	u, err := ParseAddress(address)
-	if err != nil || u.Path != "" ||
-		!slices.ContainsFunc(e.configured, func(n *endpoint) bool { return n.url.Scheme == u.Scheme }) {
+	sameScheme := func(n *endpoint) bool { return n.url.Scheme == u.Scheme }
+	if err != nil || u.Path != "" || !slices.ContainsFunc(e.configured, sameScheme) {
 		return nil
 	}
 	for _, n := range e.all() {

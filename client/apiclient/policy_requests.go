@@ -30,7 +30,8 @@ func SetPolicy(p registry.Policy, drain time.Duration) Call[api.PolicyResponse] 
 // ReplacePolicy is like [SetPolicy], but sends any body in place of the old policy.
 func ReplacePolicy(old registry.Policy, body any, drain time.Duration) Call[api.PolicyResponse] {
 	r := write(http.MethodPut, api.PathPolicy(old.Service), body).withDrain(drain)
-	r.ifMatch, r.ifAbsent = old.ModifyIndex, old.ModifyIndex == 0
+	r.ifMatch = old.ModifyIndex
+	r.ifAbsent = old.ModifyIndex == 0
 	return validated(r, func(p api.PolicyResponse) bool { return p.ModifyIndex > 0 })
 }
 
@@ -45,9 +46,7 @@ func DeletePolicy(p registry.Policy, drain time.Duration) Call[api.DeregisterRes
 // GetTryCounters returns the tries that callers have reported under a policy.
 func GetTryCounters(p registry.Policy) Call[api.TryCounters] {
 	query := url.Values{api.ParamPolicy: {strconv.FormatUint(p.ModifyIndex, 10)}}
-	return Call[api.TryCounters]{
-		request{
-			method: http.MethodGet, path: api.PathPolicy(p.Service) + "/tries", query: query, timeout: localTimeout,
-		},
-	}
+	path := api.PathPolicy(p.Service) + "/tries"
+	r := request{method: http.MethodGet, path: path, query: query, timeout: localTimeout}
+	return Call[api.TryCounters]{r}
 }

@@ -44,7 +44,11 @@ func (q Query) values() url.Values {
 
 func (q Query) read(path string) request {
 	r := request{
-		method: http.MethodGet, path: path, query: q.values(), timeout: localTimeout, hedgeDelay: localHedgeDelay,
+		method:      http.MethodGet,
+		path:        path,
+		query:       q.values(),
+		timeout:     localTimeout,
+		hedgeDelay:  localHedgeDelay,
 		sessionRead: true,
 	}
 	if q.Linearizable {
@@ -105,7 +109,10 @@ type TransitionQuery struct {
 func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
 	r := Query{Linearizable: q.Linearizable}.read(api.PathTransitions)
 	selection := map[string]string{
-		api.ParamService: q.Service, api.ParamID: q.ID, api.ParamSince: q.Since, api.ParamUntil: q.Until,
+		api.ParamService: q.Service,
+		api.ParamID:      q.ID,
+		api.ParamSince:   q.Since,
+		api.ParamUntil:   q.Until,
 	}
 	maps.Copy(r.query, queryOf(selection))
 	if q.Limit > 0 {
@@ -123,7 +130,8 @@ func ListCalls(service string, window time.Duration) Call[api.CallList] {
 // ReportCalls sends call reports without heartbeats. It is not idempotent: a retried report would count twice.
 func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Calls: reports})
-	r.timeout, r.kind = localTimeout, heartbeat
+	r.timeout = localTimeout
+	r.kind = heartbeat
 	return Call[api.HeartbeatResponse]{r}
 }
 
@@ -131,11 +139,11 @@ func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 // server owns, such as the status, are not sent.
 func Register(i registry.Instance) Call[registry.Instance] {
 	if i.ID == "" {
-		return validated(write(http.MethodPost, api.PathInstances(i.Spelling()), registrationOf(i)),
-			isInstance(i.Service, ""))
+		r := write(http.MethodPost, api.PathInstances(i.Spelling()), registrationOf(i))
+		return validated(r, isInstance(i.Service, ""))
 	}
-	return validated(write(http.MethodPut, api.PathInstance(i.Spelling(), i.ID), registrationOf(i)),
-		isInstance(i.Service, i.ID))
+	r := write(http.MethodPut, api.PathInstance(i.Spelling(), i.ID), registrationOf(i))
+	return validated(r, isInstance(i.Service, i.ID))
 }
 
 // RegisterAll registers or replaces up to [api.MaxOperations] instances. Either all are registered or none.
@@ -214,7 +222,9 @@ func SetHostMaintenance(host string, m registry.Maintenance, drain time.Duration
 	path := api.PathHosts + "/" + url.PathEscape(host) + "/maintenance"
 	r := writeWithoutKey(http.MethodPut, path, api.MaintenanceRequest{Enabled: &m.Enabled, Reason: m.Reason})
 	r.query = queryOf(map[string]string{api.ParamDrain: drain.String()})
-	r.idempotent, r.timeout, r.hedgeDelay = true, r.timeout+drain, r.timeout+drain
+	r.idempotent = true
+	r.timeout += drain
+	r.hedgeDelay = r.timeout
 	return validated(r, func(h api.HostMaintenanceResponse) bool { return h.Host != "" })
 }
 
@@ -257,7 +267,9 @@ func registrationOf(i registry.Instance) registration {
 		Zone: i.Zone, Weight: i.Weight, Tags: i.Tags, Metadata: i.Metadata, Lease: i.Lease,
 	}
 	for _, c := range i.Checks {
-		c.Output, c.Preserved, c.ChangedAt = "", false, 0
+		c.Output = ""
+		c.Preserved = false
+		c.ChangedAt = 0
 		r.Checks = append(r.Checks, checkRegistration{Check: c})
 	}
 	return r
@@ -267,8 +279,11 @@ func registrationOf(i registry.Instance) registration {
 // shortest lease.
 func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.HeartbeatResponse] {
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
-	r.idempotent, r.kind, r.prefer = true, heartbeat, preferWatched
-	r.timeout, r.hedgeDelay = timeout, timeout // All clients send heartbeats, so they hedge as late as possible.
+	r.idempotent = true
+	r.kind = heartbeat
+	r.prefer = preferWatched
+	r.timeout = timeout
+	r.hedgeDelay = timeout // All clients send heartbeats, so they hedge as late as possible.
 	return validated(r, func(h api.HeartbeatResponse) bool {
 		return h.Renewed+len(h.Missing)+len(h.Conflict) == len(instances)
 	})

@@ -99,7 +99,9 @@ func (r request) isSafeToRetry() bool { return r.isRead() || r.idempotent || r.k
 
 // throughLeader returns a read with the times of one for which the node asks the leader.
 func (r request) throughLeader() request {
-	r.kind, r.timeout, r.hedgeDelay = leaderCall, leaderTimeout, leaderHedgeDelay
+	r.kind = leaderCall
+	r.timeout = leaderTimeout
+	r.hedgeDelay = leaderHedgeDelay
 	return r
 }
 
@@ -138,7 +140,9 @@ func (r request) httpRequest(ctx context.Context, node *url.URL) (*http.Request,
 	if r.snapshot != nil {
 		request.Header.Set("Content-Type", api.TypeSnapshot)
 		request.Header.Set("Expect", "100-continue") // A node can refuse before the upload.
-		request.Body, request.GetBody, request.ContentLength = io.NopCloser(r.snapshot), nil, r.snapshotSize
+		request.Body = io.NopCloser(r.snapshot)
+		request.GetBody = nil
+		request.ContentLength = r.snapshotSize
 	}
 	if r.ifMatch != 0 {
 		request.Header.Set("If-Match", fmt.Sprintf(`"%d"`, r.ifMatch))
@@ -167,7 +171,8 @@ func queryOf(parameters map[string]string) url.Values {
 // nodes receive it.
 func write(method, path string, body any) request {
 	w := writeWithoutKey(method, path, body)
-	w.key, w.hedgeDelay = rand.Text(), leaderHedgeDelay
+	w.key = rand.Text()
+	w.hedgeDelay = leaderHedgeDelay
 	return w
 }
 
@@ -197,7 +202,9 @@ type Response[T any] struct {
 }
 
 func (r *Response[T]) setHeader(h http.Header) {
-	r.Index, r.Cluster, r.Digest = indexOf(h), h.Get(api.HeaderCluster), h.Get(api.HeaderDigest)
+	r.Index = indexOf(h)
+	r.Cluster = h.Get(api.HeaderCluster)
+	r.Digest = h.Get(api.HeaderDigest)
 	if ms, err := strconv.ParseInt(h.Get(api.HeaderAge), 10, 64); err == nil {
 		r.Age = time.Duration(ms) * time.Millisecond
 	}
@@ -232,10 +239,11 @@ func exchange[T any](ctx context.Context, c *Client, node *url.URL, call request
 			err = fmt.Errorf("unexpected content: %.80q", data)
 		}
 		if err != nil {
-			return withUnknownOutcome(call,
-				fmt.Errorf("%s sent an invalid response; is it a Muster node? %w", node, err))
+			err = fmt.Errorf("%s sent an invalid response; is it a Muster node? %w", node, err)
+			return withUnknownOutcome(call, err)
 		}
-		response.Body, response.Created = body, result.StatusCode == http.StatusCreated
+		response.Body = body
+		response.Created = result.StatusCode == http.StatusCreated
 		return nil
 	})
 	response.setHeader(header)
@@ -254,24 +262,24 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 	if call.isRead() {
 		problem.Outcome = ""
 	}
-	// from net/http, before it has read the request
+	// The server of net/http sends this response before it has read the request.
 	if strings.Contains(problem.Detail, "HTTP request to an HTTPS server") {
 		return &notSentError{errPlainHTTP}
 	}
 	switch response.StatusCode {
 	case http.StatusRequestEntityTooLarge:
 		const advice = "raise its limit (client_max_body_size in nginx), or use the address of a node"
-		problem = api.NewProblem(api.CodeTooLarge,
-			fmt.Sprintf("a proxy at %s refused the body with HTTP 413; %s", node, advice))
+		detail := fmt.Sprintf("a proxy at %s refused the body with HTTP 413; %s", node, advice)
+		problem = api.NewProblem(api.CodeTooLarge, detail)
 		problem.Outcome = api.NotApplied
 		return problem
 	case http.StatusBadGateway, http.StatusGatewayTimeout:
-		return fmt.Errorf(
-			"a proxy at %s got no response from a node (HTTP %d); check the nodes, and the time limit of the proxy: %w",
+		return fmt.Errorf("a proxy at %s got no response from a node (HTTP %d); "+
+			"check the nodes, and the time limit of the proxy: %w",
 			node, response.StatusCode, problem)
 	}
-	return fmt.Errorf("%s responded with HTTP %d, but not like a Muster node; is it one? %w", node,
-		response.StatusCode, problem)
+	return fmt.Errorf("%s responded with HTTP %d, but not like a Muster node; is it one? %w",
+		node, response.StatusCode, problem)
 }
 
 func readBody(ctx context.Context, node *url.URL, call request, response *http.Response) ([]byte, error) {
@@ -332,10 +340,12 @@ func startTry(ctx context.Context, node *url.URL, call request) (context.Context
 	if !parent.SpanContext().IsValid() {
 		return ctx, span.None()
 	}
-	attributes := trace.WithAttributes(semconv.HTTPRequestMethodKey.String(call.method),
-		semconv.ServerAddress(node.Hostname()))
-	ctx, try := parent.TracerProvider().Tracer(span.Scope).
-		Start(ctx, call.method, trace.WithSpanKind(trace.SpanKindClient), attributes)
+	attributes := trace.WithAttributes(
+		semconv.HTTPRequestMethodKey.String(call.method),
+		semconv.ServerAddress(node.Hostname()),
+	)
+	tracer := parent.TracerProvider().Tracer(span.Scope)
+	ctx, try := tracer.Start(ctx, call.method, trace.WithSpanKind(trace.SpanKindClient), attributes)
 	if port, err := strconv.Atoi(node.Port()); err == nil {
 		try.SetAttributes(semconv.ServerPort(port))
 	}

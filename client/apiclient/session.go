@@ -60,10 +60,12 @@ func (c *Client) Observe(cluster string, index uint64) {
 		return
 	}
 	if s.cluster == "" {
-		s.cluster, s.assumed = cluster, true
+		s.cluster = cluster
+		s.assumed = true
 	}
 	if s.cluster == cluster {
-		s.index, s.other = max(s.index, index), ""
+		s.index = max(s.index, index)
+		s.other = ""
 	}
 }
 
@@ -71,7 +73,8 @@ func (c *Client) Observe(cluster string, index uint64) {
 func (c *Client) Reset(index uint64) {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
-	c.session.index, c.session.written = index, 0
+	c.session.index = index
+	c.session.written = 0
 }
 
 // prepare adds the requirements of the session to a request: a minimum index to reads, the cluster to writes.
@@ -107,7 +110,9 @@ func (s *session) check(node *url.URL, call request, required requirement, respo
 	defer s.mu.Unlock()
 	s.cluster = cmp.Or(s.cluster, actual)
 	if actual == s.cluster {
-		s.assumed, s.other = false, "" // An error such as "no leader" is a response, too.
+		// An error such as "no leader" is a response, too.
+		s.assumed = false
+		s.other = ""
 	}
 	// The session may have changed its cluster since the request was sent.
 	refused := response.StatusCode == http.StatusConflict && required.cluster != "" && required.cluster != actual
@@ -127,7 +132,9 @@ func (s *session) responded(call request, required requirement, response *http.R
 		return
 	}
 	if call.isLinearizable() && index < required.index {
-		s.index, s.written = index, 0 // The cluster was restored from older data.
+		// The cluster was restored from older data.
+		s.index = index
+		s.written = 0
 		return
 	}
 	s.index = max(s.index, index)

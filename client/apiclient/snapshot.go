@@ -1,7 +1,6 @@
 package apiclient
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -21,25 +20,28 @@ func SaveSnapshot(
 	ctx context.Context, c *Client, stale bool, idleTimeout time.Duration, save func(snapshot io.Reader) error,
 ) error {
 	call := saveRequest(stale)
-	saveErr, _, err := tryNodes(ctx, c, call, c.nodesFor(call),
-		func(ctx context.Context, node *endpoint) (saveErr, err error) {
-			ctx, idle := newIdleTimer(ctx, call.timeout)
-			defer idle.stop()
-			_, err = c.roundTrip(ctx, node.url, call, func(response *http.Response) error {
-				saveErr = save(readerFunc(func(b []byte) (int, error) {
-					idle.reset(idleTimeout)
-					defer idle.pause() // The caller may wait for the reader of a pipe, which is no fault of the node.
-					n, err := response.Body.Read(b)
-					if err != nil && !errors.Is(err, io.EOF) {
-						err = noResponse(ctx, node.url, call, err)
-					}
-					return n, err
-				}))
-				return nil // The node has responded, so do not try another one.
-			})
-			return saveErr, err
+	try := func(ctx context.Context, node *endpoint) (saveErr, err error) {
+		ctx, idle := newIdleTimer(ctx, call.timeout)
+		defer idle.stop()
+		_, err = c.roundTrip(ctx, node.url, call, func(response *http.Response) error {
+			saveErr = save(readerFunc(func(b []byte) (int, error) {
+				idle.reset(idleTimeout)
+				defer idle.pause() // The caller may wait for the reader of a pipe, which is no fault of the node.
+				n, err := response.Body.Read(b)
+				if err != nil && !errors.Is(err, io.EOF) {
+					err = noResponse(ctx, node.url, call, err)
+				}
+				return n, err
+			}))
+			return nil // The node has responded, so do not try another one.
 		})
-	return cmp.Or(err, saveErr)
+		return saveErr, err
+	}
+	saveErr, _, err := tryNodes(ctx, c, call, c.nodesFor(call), try)
+	if err != nil {
+		return err
+	}
+	return saveErr
 }
 
 func saveRequest(stale bool) request {
@@ -57,21 +59,21 @@ func RestoreSnapshot(
 ) (Response[api.RestoreResponse], error) {
 	call := restoreRequest(tokens)
 	call.snapshotSize = size
-	response, _, err := tryNodes(ctx, c, call, c.nodesFor(call),
-		func(ctx context.Context, node *endpoint) (Response[api.RestoreResponse], error) {
-			ctx, idle := newIdleTimer(ctx, idleTimeout)
-			defer idle.stop()
-			upload := io.NewSectionReader(snapshot, 0, size)
-			call.snapshot = readerFunc(func(b []byte) (int, error) {
-				n, err := upload.Read(b)
-				idle.reset(idleTimeout)
-				if err != nil {
-					idle.reset(call.timeout) // The upload is complete; the restore begins.
-				}
-				return n, err
-			})
-			return exchange[api.RestoreResponse](ctx, c, node.url, call)
+	try := func(ctx context.Context, node *endpoint) (Response[api.RestoreResponse], error) {
+		ctx, idle := newIdleTimer(ctx, idleTimeout)
+		defer idle.stop()
+		upload := io.NewSectionReader(snapshot, 0, size)
+		call.snapshot = readerFunc(func(b []byte) (int, error) {
+			n, err := upload.Read(b)
+			idle.reset(idleTimeout)
+			if err != nil {
+				idle.reset(call.timeout) // The upload is complete; the restore begins.
+			}
+			return n, err
 		})
+		return exchange[api.RestoreResponse](ctx, c, node.url, call)
+	}
+	response, _, err := tryNodes(ctx, c, call, c.nodesFor(call), try)
 	return response, err
 }
 

@@ -20,11 +20,13 @@ import (
 
 const (
 	dialTimeout = 2 * time.Second
-	// long, because many clients may connect at the same time; each call has its own limit
+
+	// handshakeTimeout is long, because many clients may connect at the same time. Each call has its own limit.
 	handshakeTimeout = 10 * time.Second
-	continueTimeout  = 2 * time.Second // for the response to Expect: 100-continue
-	idleConnTimeout  = 90 * time.Second
-	maxIdleConns     = 8 // for each node, so that concurrent calls do not need new handshakes all the time
+
+	continueTimeout = 2 * time.Second // for the response to Expect: 100-continue
+	idleConnTimeout = 90 * time.Second
+	maxIdleConns    = 8 // for each node, so that concurrent calls do not need new handshakes all the time
 )
 
 // newTransport returns a transport that uses only HTTP/1, where a request that times out closes its connection.
@@ -81,7 +83,9 @@ func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 		return t.byName, t.byIdentity
 	}
 	t.closeIdle()
-	t.files, t.byName, t.byIdentity = files, t.base.Clone(), t.base.Clone()
+	t.files = files
+	t.byName = t.base.Clone()
+	t.byIdentity = t.base.Clone()
 	config := cmp.Or(t.byName.TLSClientConfig, new(tls.Config)) // a copy
 	// A configuration that another transport has used may offer HTTP/2.
 	config.NextProtos = nil
@@ -92,7 +96,8 @@ func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 			return files.keyPair, nil
 		}
 	}
-	t.byName.TLSClientConfig, t.byIdentity.TLSClientConfig = config, t.verifyingIdentity(config)
+	t.byName.TLSClientConfig = config
+	t.byIdentity.TLSClientConfig = t.verifyingIdentity(config)
 	return t.dialer.attach(t.byName), t.dialer.attach(t.byIdentity)
 }
 
@@ -144,7 +149,8 @@ func (e *TLSError) Error() string { return e.Err.Error() + "; " + e.Advice }
 func (e *TLSError) Unwrap() error { return e.Err }
 
 var errPlainHTTP = &TLSError{
-	errors.New("the node requires TLS"), "use https:// with --ca-file, and a token or --tls-dir",
+	Err:    errors.New("the node requires TLS"),
+	Advice: "use https:// with --ca-file, and a token or --tls-dir",
 }
 
 // explainTLS returns a [TLSError] for the usual errors of TLS, and otherwise the error itself.
@@ -156,7 +162,8 @@ func explainTLS(err error) error {
 		return &TLSError{err, "use a name that the certificate has, or add this one with 'muster tls issue'"}
 	case is[x509.CertificateInvalidError](err):
 		return &TLSError{
-			err, "renew the node's certificate with 'muster tls issue', or correct the clock of this machine",
+			Err:    err,
+			Advice: "renew the node's certificate with 'muster tls issue', or correct the clock of this machine",
 		}
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return &TLSError{err, "the node does not use TLS, so use http://"}
@@ -172,8 +179,9 @@ func explainTLS(err error) error {
 // nameProxy adds the proxy of a request to its error, unless a node has sent the error. The proxy usually comes from
 // the environment, so the user may not know of it and would look for the fault at the node.
 func (c *Client) nameProxy(r *http.Request, err error) error {
-	if problem, _ := errors.AsType[*api.Problem](err); c.base == nil || c.base.Proxy == nil ||
-		(problem != nil && problem.Code != "") {
+	problem, _ := errors.AsType[*api.Problem](err)
+	sentByNode := problem != nil && problem.Code != ""
+	if c.base == nil || c.base.Proxy == nil || sentByNode {
 		return err
 	}
 	proxy, _ := c.base.Proxy(r)

@@ -79,7 +79,11 @@ func (w WatchRequest) request(after Position) request {
 		query.Set(api.ParamWait, sessionWait.String())
 	}
 	return request{
-		method: http.MethodGet, path: api.PathWatch, query: query, accept: api.TypeNDJSON, timeout: localTimeout,
+		method:  http.MethodGet,
+		path:    api.PathWatch,
+		query:   query,
+		accept:  api.TypeNDJSON,
+		timeout: localTimeout,
 	}
 }
 
@@ -161,7 +165,8 @@ type watchDelays struct {
 
 func (d *watchDelays) next(opened bool, nodes int) time.Duration {
 	if d.tries == 0 || (opened && time.Since(d.streamEnded) > stableAfter) {
-		d.backoff, d.tries = backoff.New(minWatchDelay/2, maxWatchDelay/2).WithJitter(1), 0
+		d.backoff = backoff.New(minWatchDelay/2, maxWatchDelay/2).WithJitter(1)
+		d.tries = 0
 	}
 	if opened {
 		d.streamEnded = time.Now()
@@ -174,8 +179,8 @@ func (d *watchDelays) next(opened bool, nodes int) time.Duration {
 }
 
 func (w *Watcher) otherNodes() []*endpoint {
-	return slices.DeleteFunc(w.Client.endpoints.order(preferNone, localTimeout),
-		func(n *endpoint) bool { return n == w.node })
+	nodes := w.Client.endpoints.order(preferNone, localTimeout)
+	return slices.DeleteFunc(nodes, func(n *endpoint) bool { return n == w.node })
 }
 
 // errStopped ends a watch whose consumer has stopped the iteration.
@@ -209,8 +214,8 @@ func Watch(
 				interrupted(i)
 				return nil
 			}
-			if failedTries = append(failedTries,
-				FailedTry{Node: w.Node(), Err: i.Err}); len(failedTries) == len(c.endpoints.configured) {
+			failedTries = append(failedTries, FailedTry{Node: w.Node(), Err: i.Err})
+			if len(failedTries) == len(c.endpoints.configured) {
 				return mostSpecific(failedTries)
 			}
 			return nil
@@ -251,7 +256,8 @@ func (c *Client) callWatchNode(ctx context.Context, node string, call request) e
 	if err != nil {
 		return err
 	}
-	call.idempotent, call.timeout = true, localTimeout
+	call.idempotent = true
+	call.timeout = localTimeout
 	_, err = send[struct{}](ctx, c, u, call)
 	return err
 }
@@ -314,7 +320,8 @@ func (w *Watcher) read(ctx context.Context, onOpen func()) (opened bool, err err
 		if onOpen(); ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		opened, w.Cluster = true, response.Header.Get(api.HeaderCluster)
+		opened = true
+		w.Cluster = response.Header.Get(api.HeaderCluster)
 		w.Client.endpoints.setWatched(w.node)
 		lines := bufio.NewScanner(response.Body)
 		lines.Buffer(nil, maxEventSize)

@@ -83,8 +83,8 @@ type connState struct {
 func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
 	state, ok := s.ResolverState.Attributes.Value(stateKey{}).(*resolverState)
 	if !ok {
-		return fmt.Errorf("balancer %q needs the resolver of package grpcresolver: %w", balancerName,
-			balancer.ErrBadResolverState)
+		return fmt.Errorf("balancer %q needs the resolver of package grpcresolver: %w",
+			balancerName, balancer.ErrBadResolverState)
 	}
 	s.ResolverState.Endpoints = state.endpoints // With HTTPS_PROXY, gRPC has replaced them with the proxy.
 	if err := b.beginUpdate(state); err != nil {
@@ -108,9 +108,12 @@ func (b *clientBalancer) beginUpdate(state *resolverState) (err error) {
 		if b.lb, err = state.resolver.options.newBalancer(); err != nil {
 			return err
 		}
-		b.service, b.resolver = b.lb.Service(state.resolver.service), state.resolver
+		b.service = b.lb.Service(state.resolver.service)
+		b.resolver = state.resolver
 	}
-	b.emptyErr, b.policy, b.resolving = state.emptyErr, state.policy, true
+	b.emptyErr = state.emptyErr
+	b.policy = state.policy
+	b.resolving = true
 	return nil
 }
 
@@ -165,7 +168,8 @@ func (b *clientBalancer) publish() {
 		s.Picker = &reportingPicker{s.Picker, b.resolver}
 	}
 	b.ClientConn.UpdateState(s)
-	b.publishedAt, b.publishedLen = time.Now(), b.state.ready
+	b.publishedAt = time.Now()
+	b.publishedLen = b.state.ready
 }
 
 // publishAfter publishes the state again after a delay, unless that is already scheduled. It takes no lock, because
@@ -192,7 +196,8 @@ func (b *clientBalancer) updateInstances() {
 		instances[n] = *instanceOf(c.Endpoint)
 		if c.State.ConnectivityState != connectivity.Ready && !awaited[instances[n].ID] {
 			// With Expired, the balancer could keep it in use.
-			instances[n].Status, instances[n].Expired = registry.Unhealthy, false
+			instances[n].Status = registry.Unhealthy
+			instances[n].Expired = false
 		}
 	}
 	b.service.SetSnapshot(registry.Snapshot{Instances: instances, Policy: b.policy})

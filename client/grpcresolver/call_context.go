@@ -76,8 +76,10 @@ func isService(cc *grpc.ClientConn) bool { return strings.HasPrefix(cc.Canonical
 // forCall returns a context with the state that the tries of one call share.
 func forCall(ctx context.Context, stream bool, report *callReport, opts []grpc.CallOption) context.Context {
 	o := callOptionsOf(ctx)
-	o.tried, o.stream = &lb.Tried{}, o.stream || stream
-	o.instance, o.report = nil, report
+	o.tried = &lb.Tried{}
+	o.stream = o.stream || stream
+	o.instance = nil
+	o.report = report
 	for _, opt := range opts {
 		if opt, ok := opt.(instanceOption); ok {
 			o.instance = opt.instance

@@ -33,9 +33,11 @@ func (r *serviceResolver) record(call *callReport, try traffic.Try) {
 	}
 	call.mu.Lock()
 	defer call.mu.Unlock()
-	call.resolver, call.last = r, try
+	call.resolver = r
+	call.last = try
 	if try.Instance != nil { // A call that waits for a connection looks for an instance again and again.
-		try.Retry, call.sent = call.sent, true
+		try.Retry = call.sent
+		call.sent = true
 		counter.AddTry(r.service, try)
 	}
 }

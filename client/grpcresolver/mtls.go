@@ -58,7 +58,7 @@ func (r *serviceResolver) followIdentity(ctx context.Context) {
 // NewSubConn puts mutual TLS beneath the credentials of the application. A dial option could do that too, but an
 // application that leaves it out or has a dialer of its own would then send plain text.
 //
-//nolint:staticcheck // CredsBundle is deprecated, but its replacement works only if the application chooses special credentials.
+//nolint:staticcheck // CredsBundle is deprecated, but its replacement needs special credentials in the application.
 func (b *clientBalancer) NewSubConn(
 	addresses []resolver.Address, o balancer.NewSubConnOptions,
 ) (balancer.SubConn, error) {

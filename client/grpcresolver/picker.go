@@ -39,8 +39,11 @@ type picker struct {
 // newPicker returns a picker for the connections. The caller must hold b.mu.
 func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picker {
 	p := &picker{
-		balancer: b, resolver: b.resolver, service: b.service, policy: b.policy,
-		conns: make(map[string]balancer.Picker, len(children)),
+		balancer: b,
+		resolver: b.resolver,
+		service:  b.service,
+		policy:   b.policy,
+		conns:    make(map[string]balancer.Picker, len(children)),
 	}
 	p.final.Store(true)
 	for _, c := range children {
@@ -118,8 +121,11 @@ func (p *picker) doneFunc(
 		if result != lb.Neutral {
 			code := strconv.Itoa(int(status.Code(info.Err)))
 			try := traffic.Try{
-				Outcome: traffic.OutcomeOfGRPC(code), Instance: call.Instance(), Latency: time.Since(start),
-				Policy: call.Policy(), Pinned: call.Pinned(),
+				Outcome:  traffic.OutcomeOfGRPC(code),
+				Instance: call.Instance(),
+				Latency:  time.Since(start),
+				Policy:   call.Policy(),
+				Pinned:   call.Pinned(),
 			}
 			if stream {
 				try.Latency = traffic.NotMeasured

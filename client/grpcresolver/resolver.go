@@ -86,7 +86,7 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 	b.balancerIsDefault = true
 	return []grpc.DialOption{
 		grpc.WithResolvers(b),
-		// for grpc.WithDisableServiceConfig
+		// The default config selects the balancer even with grpc.WithDisableServiceConfig.
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":` + balancerConfig + `}`),
 		grpc.WithChainUnaryInterceptor(UnaryInterceptor, b.explainDeadline),
 		grpc.WithChainStreamInterceptor(StreamInterceptor),
@@ -164,8 +164,8 @@ func (b *builder) Build(
 	}
 	service := registry.FoldName(withoutPort(target.Endpoint()))
 	if target.URL.Host != "" || target.URL.RawQuery != "" || !registry.ValidName(service) {
-		return nil,
-			fmt.Errorf("invalid target %q: use %s:///SERVICE, without host and query", target.URL.String(), Scheme)
+		return nil, fmt.Errorf("invalid target %q: use %s:///SERVICE, without host and query",
+			target.URL.String(), Scheme)
 	}
 	config := cc.ParseServiceConfig(b.serviceConfig)
 	if config.Err != nil {
@@ -222,10 +222,14 @@ func (r *serviceResolver) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		for snapshot, err := range lb.Watch(ctx, r.source, r.service) {
 			switch {
-			case err == nil, errors.Is(err, registry.ErrServiceNotFound),
+			case err == nil,
+				errors.Is(err, registry.ErrServiceNotFound),
 				errors.Is(err, registry.ErrNoHealthyInstances):
 				r.mu.Lock()
-				r.instances, r.policy, r.emptyErr, known = snapshot.Instances, snapshot.Policy, err, true
+				r.instances = snapshot.Instances
+				r.policy = snapshot.Policy
+				r.emptyErr = err
+				known = true
 				r.mu.Unlock()
 				r.update()
 			case !known && ctx.Err() == nil: // Later, the last instances stay in use.

@@ -25,7 +25,8 @@ func (b *clientBalancer) awaitedInstances() map[string]bool {
 	ready, shareIsReady := map[string]bool{}, false
 	for _, c := range b.state.children {
 		if version := instanceOf(c.Endpoint).Version(); c.State.ConnectivityState == connectivity.Ready {
-			ready[version], shareIsReady = true, shareIsReady || b.policy.Split.Share(version) > 0
+			ready[version] = true
+			shareIsReady = shareIsReady || b.policy.Split.Share(version) > 0
 		}
 	}
 	awaited, unreadySince := map[string]bool{}, map[string]time.Time{}

@@ -94,7 +94,8 @@ func (l *borrowedBody) keep() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.taken && slices.Contains(b.borrowers, l) {
-		b.taken, l.keeps = true, true
+		b.taken = true
+		l.keeps = true
 	}
 	return l.keeps
 }

@@ -45,8 +45,12 @@ type tryReport struct {
 func (t *try) record(o traffic.Outcome, latency time.Duration) {
 	c := t.call
 	c.transport.counter.AddTry(c.service.name, traffic.Try{
-		Outcome: o, Instance: t.picked.Instance(), Latency: latency, Retry: t.report.retry, Policy: t.picked.Policy(),
-		Pinned: t.picked.Pinned(),
+		Outcome:  o,
+		Instance: t.picked.Instance(),
+		Latency:  latency,
+		Retry:    t.report.retry,
+		Policy:   t.picked.Policy(),
+		Pinned:   t.picked.Pinned(),
 	})
 }
 
@@ -76,7 +80,8 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 		}
 	case err == nil:
 		o = withGRPCStatus(traffic.OutcomeOfStatus(t.response.StatusCode), t.response.Header)
-		r.waitsForBody = o.Result == api.ResultSuccess && r.latency != traffic.NotMeasured &&
+		r.waitsForBody = o.Result == api.ResultSuccess &&
+			r.latency != traffic.NotMeasured &&
 			t.response.Body != http.NoBody
 	case judged == lb.Expired: // The error can be a cause that the caller has chosen.
 		o = traffic.OutcomeOfError(context.DeadlineExceeded, t.sending.connected)
@@ -86,7 +91,8 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 		o = traffic.OutcomeOfError(err, t.sending.connected)
 	}
 	if !r.waitsForBody {
-		r.counted, r.failed = o.Result != "", o.Result.Failed()
+		r.counted = o.Result != ""
+		r.failed = o.Result.Failed()
 		t.record(o, r.latency)
 	}
 }

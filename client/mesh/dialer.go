@@ -102,8 +102,14 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 	}()
 	o := callOptionsOf(ctx)
 	q := lb.Query{
-		Tried: new(lb.Tried), Key: o.key, Zone: o.zone, Filter: o.filter, Tag: tag, Stream: true, Dial: true,
-		Route: network,
+		Tried:  new(lb.Tried),
+		Key:    o.key,
+		Zone:   o.zone,
+		Filter: o.filter,
+		Tag:    tag,
+		Stream: true,
+		Dial:   true,
+		Route:  network,
 	}
 	var failed *TryError
 	for {
@@ -117,8 +123,11 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 				r := d.dialInstance(ctx, network, service, call)
 				if d.counter != nil {
 					d.counter.AddTry(service, traffic.Try{
-						Outcome: r.outcome, Instance: call.Instance(), Latency: traffic.NotMeasured, Retry: retry,
-						Policy: call.Policy(),
+						Outcome:  r.outcome,
+						Instance: call.Instance(),
+						Latency:  traffic.NotMeasured,
+						Retry:    retry,
+						Policy:   call.Policy(),
 					})
 				}
 				results <- r
@@ -137,7 +146,8 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 				return r.conn, nil
 			}
 			failed = r.err
-			failed.Service, failed.Tries = service, q.Tried.Len()
+			failed.Service = service
+			failed.Tries = q.Tried.Len()
 			failed.Err = lb.AddCacheError(failed.Err, d.source, service)
 			if ctx.Err() != nil || (isIdentityError(failed) && failed.Tries >= maxRefusedTries) {
 				return nil, failed
@@ -154,7 +164,8 @@ func (d *Dialer) dialInstance(ctx context.Context, network, service string, call
 		return dialResult{conn: conn, outcome: traffic.Outcome{Result: api.ResultSuccess}}
 	}
 	result, outcome := lb.Failure, traffic.OutcomeOfError(err, false)
-	interrupted := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) ||
+	interrupted := ctx.Err() != nil ||
+		errors.Is(err, context.DeadlineExceeded) ||
 		errors.Is(err, os.ErrDeadlineExceeded)
 	fairTime := lb.FairTime
 	if errors.Is(context.Cause(ctx), errLost) { // Another instance has connected in the time that the caller had.

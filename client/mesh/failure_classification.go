@@ -20,7 +20,8 @@ func (e statusError) Error() string { return "response with status " + escape.Li
 
 // isUnavailable reports whether a status says that the instance can't handle a request now. Another instance may.
 func isUnavailable(status int) bool {
-	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable ||
+	return status == http.StatusBadGateway ||
+		status == http.StatusServiceUnavailable ||
 		status == http.StatusGatewayTimeout
 }
 

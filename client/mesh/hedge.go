@@ -97,7 +97,8 @@ func (g *tryGroup) takePermit(t *try) bool {
 	if g.free <= 0 {
 		return false
 	}
-	g.free, g.taken = g.free-1, g.taken+1
+	g.free--
+	g.taken++
 	t.permit.Store(g.taken)
 	return true
 }
@@ -148,7 +149,8 @@ func (g *tryGroup) hedgeDelay() time.Duration {
 // hedge starts tries until the result of the group is known, and then cancels the remaining tries.
 func (g *tryGroup) hedge() {
 	defer g.decided.Done()
-	g.results, g.running = make(chan result), []*try{g.latest}
+	g.results = make(chan result)
+	g.running = []*try{g.latest}
 	go func() {
 		g.firstDone.Wait()
 		g.results <- g.first
@@ -242,7 +244,8 @@ func (g *tryGroup) start() bool {
 		g.full = true
 		return false
 	}
-	g.latest, g.running = t, append(g.running, t)
+	g.latest = t
+	g.running = append(g.running, t)
 	go func() { g.results <- t.send() }()
 	return true
 }

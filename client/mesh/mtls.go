@@ -24,7 +24,8 @@ func isIdentityError(err error) bool {
 
 // secure makes all connections of a new pool use mutual TLS. An https URL adds its own TLS on top.
 func (p *pool) secure(id *mtls.Identity, service string, dial dialFunc) dialFunc {
-	p.transport.DialTLSContext, p.transport.DialTLS = nil, nil //nolint:staticcheck // net/http still uses DialTLS.
+	p.transport.DialTLSContext = nil
+	p.transport.DialTLS = nil //nolint:staticcheck // net/http still uses DialTLS.
 	inner := mtls.HTTP1
 	if p.isHTTP2(nil) {
 		inner = mtls.HTTP2

@@ -41,9 +41,12 @@ func (c *call) configure(policy *registry.Policy) {
 	if c.options.noRetry {
 		return
 	}
-	c.maxRetries, c.statusRetries, c.hedging = defaultRetries, defaultStatusRetries, o.hedging
+	c.maxRetries = defaultRetries
+	c.statusRetries = defaultStatusRetries
+	c.hedging = o.hedging
 	if retries := cmp.Or(o.retries, route.Retries); retries != nil {
-		c.maxRetries, c.statusRetries = *retries, *retries
+		c.maxRetries = *retries
+		c.statusRetries = *retries
 	}
 }
 

@@ -86,14 +86,18 @@ func better(a, b result) result {
 
 func newCall(t *Transport, s *service, req *http.Request) *call {
 	c := &call{
-		transport: t, service: s, ctx: req.Context(), req: req,
-		body: requestBody{original: req.Body, getBody: req.GetBody},
+		transport: t,
+		service:   s,
+		ctx:       req.Context(),
+		req:       req,
+		body:      requestBody{original: req.Body, getBody: req.GetBody},
 	}
 	c.options = callOptionsOf(c.ctx)
 	if tag, name := splitDomainName(req.URL.Hostname()); registry.FoldName(name) == s.name {
 		c.tag = tag
 	}
-	c.start, c.stream = time.Now(), c.options.stream || asksForStream(req)
+	c.start = time.Now()
+	c.stream = c.options.stream || asksForStream(req)
 	c.grpcTimeout, c.isGRPC = grpcTimeoutOf(req)
 	return c
 }
@@ -149,8 +153,11 @@ func (c *call) errorOf(r result) error {
 		err = lb.AddCacheError(err, c.transport.source, c.service.name)
 	}
 	return &TryError{
-		Service: c.service.name, Instance: r.try.picked.Instance().ID, Address: r.try.pool.address,
-		Tries: c.tries, Err: err,
+		Service:  c.service.name,
+		Instance: r.try.picked.Instance().ID,
+		Address:  r.try.pool.address,
+		Tries:    c.tries,
+		Err:      err,
 	}
 }
 
@@ -234,9 +241,14 @@ func (c *call) pick() (lb.Call, error) {
 
 func (c *call) pickUntried() (lb.Call, error) {
 	picked, err := c.service.balancer.Acquire(c.ctx, lb.Query{
-		Key: c.options.key, Zone: c.options.zone, Filter: c.options.filter, Tag: c.tag, Tried: &c.tried,
+		Key:    c.options.key,
+		Zone:   c.options.zone,
+		Filter: c.options.filter,
+		Tag:    c.tag,
+		Tried:  &c.tried,
 		Stream: c.stream,
-		Route:  c.req.Method + " " + c.req.URL.Scheme + "://" + c.req.URL.Host + c.req.URL.Path, Header: c.req.Header,
+		Route:  c.req.Method + " " + c.req.URL.Scheme + "://" + c.req.URL.Host + c.req.URL.Path,
+		Header: c.req.Header,
 	})
 	c.transport.telemetry.picked(c.ctx, c.service.name, err)
 	return picked, err

@@ -95,8 +95,8 @@ func newTelemetry(o *options, id *mtls.Identity, services iter.Seq[*service]) (*
 				counts[e.State]++
 			}
 			for state, count := range counts {
-				o.ObserveInt64(gauge, count,
-					metric.WithAttributes(serviceKey.String(s.name), stateKey.String(string(state))))
+				attrs := metric.WithAttributes(serviceKey.String(s.name), stateKey.String(string(state)))
+				o.ObserveInt64(gauge, count, attrs)
 			}
 		}
 		return nil
@@ -305,7 +305,8 @@ const redacted = "REDACTED"
 // redactURL returns a URL without credentials, fragment, and the values of query parameters that are not visible.
 func redactURL(u *url.URL, visible []string) string {
 	c := *u
-	c.RawQuery, c.Fragment = redactQuery(u.RawQuery, visible), ""
+	c.RawQuery = redactQuery(u.RawQuery, visible)
+	c.Fragment = ""
 	if c.User != nil {
 		c.User = url.UserPassword(redacted, redacted)
 	}
@@ -334,7 +335,8 @@ func Handler(h http.Handler, opts ...Option) http.Handler {
 		h.ServeHTTP(w, r)
 	})
 	traced := otelhttp.NewHandler(described, "",
-		otelhttp.WithTracerProvider(o.tracers), otelhttp.WithMeterProvider(o.meters),
+		otelhttp.WithTracerProvider(o.tracers),
+		otelhttp.WithMeterProvider(o.meters),
 		otelhttp.WithPropagators(o.propagator))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// otelhttp replaces the body. net/http must find its own there, or it waits for a body that it never asked for

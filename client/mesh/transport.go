@@ -38,8 +38,9 @@ func (e *TryError) Error() string {
 	if e.Tries > 1 {
 		tries = fmt.Sprintf("%d tries", e.Tries)
 	}
-	return escape.Line(fmt.Sprintf("mesh: service %s, instance %s at %s, after %s: %v", e.Service, e.Instance,
-		e.Address, tries, e.Err))
+	text := fmt.Sprintf("mesh: service %s, instance %s at %s, after %s: %v",
+		e.Service, e.Instance, e.Address, tries, e.Err)
+	return escape.Line(text)
 }
 
 // Unwrap returns the error of the last try.
@@ -99,7 +100,9 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 		detach(t.direct)
 	}
 	t.pools = &pools{
-		base: t.direct.Clone(), identity: mtls.IdentityOf(source), services: map[string]map[endpoint]*pool{},
+		base:     t.direct.Clone(),
+		identity: mtls.IdentityOf(source),
+		services: map[string]map[endpoint]*pool{},
 	}
 	t.pools.cache, _ = source.(lb.Cache)
 	t.counter = traffic.CounterOf(source)

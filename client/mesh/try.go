@@ -66,7 +66,8 @@ func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err 
 	if c.tries == 0 {
 		c.configure(t.picked.Policy())
 	}
-	t.start, t.report.retry = time.Now(), c.tries > 0
+	t.start = time.Now()
+	t.report.retry = c.tries > 0
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	t.cancel = cancel
 	ctx = c.transport.telemetry.startTry(ctx, t, c.tries)
@@ -225,9 +226,12 @@ type sending struct {
 func (t *try) withHooks(ctx context.Context) context.Context {
 	s := &t.sending
 	if s.outer = httptrace.ContextClientTrace(ctx); s.outer != nil {
-		s.trace, ctx = *s.outer, withoutHooks{ctx}
+		s.trace = *s.outer
+		ctx = withoutHooks{ctx}
 	}
-	s.trace.GetConn, s.trace.GotConn, s.trace.WroteRequest = t.getConn, t.gotConn, t.wroteRequest
+	s.trace.GetConn = t.getConn
+	s.trace.GotConn = t.gotConn
+	s.trace.WroteRequest = t.wroteRequest
 	return httptrace.WithClientTrace(ctx, &s.trace)
 }
 
@@ -249,7 +253,8 @@ func (t *try) getConn(address string) {
 		s.resent = t.call.idempotent
 		t.pool.transport.CloseIdleConnections() // They may be broken as well. net/http gives up after a new connection.
 	}
-	s.asked, s.connected = true, false
+	s.asked = true
+	s.connected = false
 	if s.outer != nil && s.outer.GetConn != nil {
 		s.outer.GetConn(address)
 	}
@@ -258,7 +263,10 @@ func (t *try) getConn(address string) {
 func (t *try) gotConn(info httptrace.GotConnInfo) {
 	s, c := &t.sending, t.call
 	refused := s.http2 // A request leaves a connection of HTTP/2 only if the instance has refused it.
-	s.asked, s.connected, s.http2, s.reused = true, true, t.pool.isHTTP2(info.Conn), info.Reused
+	s.asked = true
+	s.connected = true
+	s.http2 = t.pool.isHTTP2(info.Conn)
+	s.reused = info.Reused
 	s.writeError.Store(nil)
 	if s.conn, _ = info.Conn.(*pooledConn); s.conn != nil {
 		s.offset = s.conn.written.Load()

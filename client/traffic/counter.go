@@ -150,7 +150,10 @@ func (c *Counter) service(name string) *serviceCounts {
 			return nil
 		}
 		s := &serviceCounts{
-			since: time.Now(), usedAt: time.Now(), tries: map[tryKey]*counts{}, instances: map[string]*instanceTries{},
+			since:     time.Now(),
+			usedAt:    time.Now(),
+			tries:     map[tryKey]*counts{},
+			instances: map[string]*instanceTries{},
 		}
 		if value, known = c.services.LoadOrStore(strings.Clone(name), s); !known {
 			c.len.Add(1)
@@ -204,8 +207,8 @@ func (s *serviceCounts) triesOf(k tryKey) *counts {
 	if tries := s.tries[k]; tries != nil {
 		return tries
 	}
-	if other := (tryKey{callreport.OtherVersions, tryKind{result: k.result}}); k != other &&
-		len(s.tries) >= callreport.MaxTryReports-len(api.Results) {
+	other := tryKey{callreport.OtherVersions, tryKind{result: k.result}}
+	if k != other && len(s.tries) >= callreport.MaxTryReports-len(api.Results) {
 		return s.triesOf(other)
 	}
 	s.tries[k] = &counts{}
@@ -213,8 +216,8 @@ func (s *serviceCounts) triesOf(k tryKey) *counts {
 }
 
 func (s *serviceCounts) addToInstance(try *Try) {
-	s.withIdentity, s.withoutIdentity = s.withIdentity || try.Instance.Identity, s.withoutIdentity ||
-		!try.Instance.Identity
+	s.withIdentity = s.withIdentity || try.Instance.Identity
+	s.withoutIdentity = s.withoutIdentity || !try.Instance.Identity
 	id := try.Instance.ID
 	i := s.instances[id]
 	if i == nil {
@@ -224,7 +227,9 @@ func (s *serviceCounts) addToInstance(try *Try) {
 		}
 	}
 	if kind := try.kind(); i.instance != try.Instance || i.kind != kind {
-		i.instance, i.kind, i.triedAt = try.Instance, kind, s.since
+		i.instance = try.Instance
+		i.kind = kind
+		i.triedAt = s.since
 		i.tries = s.triesOf(tryKey{try.Instance.Version(), kind})
 	}
 	i.tries.add(try.Latency)
@@ -233,7 +238,8 @@ func (s *serviceCounts) addToInstance(try *Try) {
 		i.inARow++
 		i.cause = try.Cause
 	} else {
-		i.inARow, i.succeeded = 0, true
+		i.inARow = 0
+		i.succeeded = true
 	}
 }
 
@@ -242,8 +248,10 @@ func (c *Counter) TakeReports(caller string) (reports []api.CallReport) {
 	for service, value := range c.services.Range {
 		s := value.(*serviceCounts)
 		if r := s.takeReport(); r.Count > 0 {
-			r.From, r.To = caller, service.(string)
-			r.Identity, r.Encrypted = c.Identity, r.Encrypted && c.Identity != ""
+			r.From = caller
+			r.To = service.(string)
+			r.Identity = c.Identity
+			r.Encrypted = r.Encrypted && c.Identity != ""
 			reports = append(reports, r)
 		} else if time.Since(s.usedAt) > forgetUnused {
 			c.services.Delete(service) // A concurrent call may not be counted.
@@ -262,19 +270,31 @@ func (s *serviceCounts) takeReport() api.CallReport {
 		return api.CallReport{}
 	}
 	r := api.CallReport{
-		Period: registry.Duration(period), Count: s.calls.count, Failed: s.failed, Retries: s.retries,
+		Period:    registry.Duration(period),
+		Count:     s.calls.count,
+		Failed:    s.failed,
+		Retries:   s.retries,
 		Latencies: callreport.BucketsOf(&s.calls.latencies),
-		Instances: s.takeInstances(), Encrypted: s.withIdentity && !s.withoutIdentity,
+		Instances: s.takeInstances(),
+		Encrypted: s.withIdentity && !s.withoutIdentity,
 	}
 	for k, tries := range s.tries {
 		r.Tries = append(r.Tries, api.TryReport{
-			Version: shorten(k.version), Result: k.result, Count: tries.count,
+			Version:   shorten(k.version),
+			Result:    k.result,
+			Count:     tries.count,
 			Latencies: callreport.BucketsOf(&tries.latencies),
-			Policy:    k.policy, Pinned: k.pinned, Retry: k.retry,
+			Policy:    k.policy,
+			Pinned:    k.pinned,
+			Retry:     k.retry,
 		})
 	}
-	s.usedAt, s.calls, s.failed, s.retries = now, counts{}, 0, 0
-	s.withIdentity, s.withoutIdentity = false, false
+	s.usedAt = now
+	s.calls = counts{}
+	s.failed = 0
+	s.retries = 0
+	s.withIdentity = false
+	s.withoutIdentity = false
 	clear(s.tries)
 	return r
 }
@@ -286,14 +306,22 @@ func (s *serviceCounts) takeInstances() (named []api.InstanceFailures) {
 		if i.failed == 0 && s.since.Sub(i.triedAt) > forgetUnused {
 			delete(s.instances, id)
 		} else if i.failed > 0 || i.failing() {
-			named = append(named,
-				api.InstanceFailures{ID: id, FailedTries: i.failed, Cause: shorten(i.cause), Failing: i.failing()})
+			named = append(named, api.InstanceFailures{
+				ID:          id,
+				FailedTries: i.failed,
+				Cause:       shorten(i.cause),
+				Failing:     i.failing(),
+			})
 		}
-		i.instance, i.tries, i.failed = nil, nil, 0
+		i.instance = nil
+		i.tries = nil
+		i.failed = 0
 	}
 	slices.SortFunc(named, func(a, b api.InstanceFailures) int {
-		return cmp.Or(cmp.Compare(b.FailedTries, a.FailedTries),
-			s.instances[b.ID].triedAt.Compare(s.instances[a.ID].triedAt))
+		return cmp.Or(
+			cmp.Compare(b.FailedTries, a.FailedTries),
+			s.instances[b.ID].triedAt.Compare(s.instances[a.ID].triedAt),
+		)
 	})
 	return named[:min(len(named), callreport.MaxInstances)]
 }

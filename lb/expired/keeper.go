@@ -50,7 +50,8 @@ func (k *Keeper) Apply(instances []registry.Instance, unreachable func(id string
 			if u.dropped {
 				continue
 			}
-			result[n], u.unusedSince = *u.instance, time.Time{}
+			result[n] = *u.instance
+			u.unusedSince = time.Time{}
 			result[n].Expired = true
 			kept++
 		}
@@ -82,7 +83,8 @@ func (k *Keeper) remember(instances []registry.Instance, unreachable func(string
 		if time.Since(u.unusedSince) > forgetAfter+time.Duration(u.instance.Lease.TTL) {
 			continue
 		}
-		used[i.ID], u.dropped = u, u.dropped || unreachable(i.ID)
+		used[i.ID] = u
+		u.dropped = u.dropped || unreachable(i.ID)
 		if i.OnlyExpired() {
 			expired = append(expired, n)
 		}
@@ -101,7 +103,7 @@ func (k *Keeper) log(kept, healthy int) {
 			"because their heartbeats may be lost",
 			"service", k.Service, "kept", kept, "healthy", healthy)
 	default:
-		k.Logger.Info("only the healthy instances of a service get calls again", "service", k.Service,
-			"healthy", healthy)
+		k.Logger.Info("only the healthy instances of a service get calls again",
+			"service", k.Service, "healthy", healthy)
 	}
 }

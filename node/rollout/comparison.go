@@ -110,15 +110,16 @@ func (g *groups) excessFailures() float64 { return g.version.failedShare() - g.r
 // probability. If both were equally good, the version's part of all failures would be binomial, with its share of the
 // tries.
 func (g *groups) failsMore(chance float64) bool {
+	allFailed := g.version.failed + g.rest.failed
+	shareOfTries := g.version.count / (g.version.count + g.rest.count)
 	return g.rest.count > 0 && g.excessFailures() >= minExcess &&
-		binomialTail(g.version.failed, g.version.failed+g.rest.failed,
-			g.version.count/(g.version.count+g.rest.count)) < chance
+		binomialTail(g.version.failed, allFailed, shareOfTries) < chance
 }
 
 func (g *groups) failures() string {
 	return fmt.Sprintf("%.0f of its last %.0f calls have failed (%s), and %.0f of the rest's %.0f (%s)",
-		g.version.failed, g.version.count,
-		api.Percent(g.version.failedShare()), g.rest.failed, g.rest.count, api.Percent(g.rest.failedShare()))
+		g.version.failed, g.version.count, api.Percent(g.version.failedShare()),
+		g.rest.failed, g.rest.count, api.Percent(g.rest.failedShare()))
 }
 
 // binomialTail returns the probability of at least k hits in n trials that each hit with the probability p.
@@ -181,7 +182,8 @@ func (c *comparison) add(reading groups) {
 	if c.slow++; c.open.slowness() == "" {
 		c.slow = 0
 	}
-	c.windows, c.open = append(c.windows, c.open), groups{}
+	c.windows = append(c.windows, c.open)
+	c.open = groups{}
 }
 
 // reasonToGoBack says why the version must go back, or returns "".

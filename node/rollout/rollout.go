@@ -47,8 +47,11 @@ type Config struct {
 // DefaultConfig returns the default steps and times.
 func DefaultConfig() Config {
 	return Config{
-		Steps: []float64{5, 25, 50}, StepTime: time.Minute, MinCalls: 200, MaxWait: 30 * time.Minute,
-		Timeout: 30 * time.Second,
+		Steps:    []float64{5, 25, 50},
+		StepTime: time.Minute,
+		MinCalls: 200,
+		MaxWait:  30 * time.Minute,
+		Timeout:  30 * time.Second,
 	}
 }
 
@@ -145,8 +148,8 @@ func (r *rollout) observe(ctx context.Context, step string) (reason string, err 
 			unhealthy, waiting = unhealthy+readInterval, "the version has no healthy instance"
 		}
 		reason := c.reasonToGoBack()
-		line := fmt.Sprintf("%s, %s: %s has %s; the rest has %s", step, registry.Duration(elapsed), r.Version,
-			&c.total.version, &c.total.rest)
+		line := fmt.Sprintf("%s, %s: %s has %s; the rest has %s",
+			step, registry.Duration(elapsed), r.Version, &c.total.version, &c.total.rest)
 		if waiting != "" && reason == "" {
 			line += "; waiting: " + waiting
 		}
@@ -200,7 +203,8 @@ func (r *rollout) stopped(err error) error {
 func (r *rollout) setSplit(ctx context.Context, split registry.Split) error {
 	return r.withRegistry(ctx, func(ctx context.Context) error {
 		next := r.service.Policy
-		next.Split, r.attempted = split, maps.Clone(split)
+		next.Split = split
+		r.attempted = maps.Clone(split)
 		response, err := apiclient.Do(ctx, r.client, apiclient.SetPolicy(next, Drain))
 		if err != nil {
 			return err
@@ -211,7 +215,8 @@ func (r *rollout) setSplit(ctx context.Context, split registry.Split) error {
 				r.printf("version %q has no instances, and is removed from the split", version)
 			}
 		}
-		r.service.Policy, r.attempted = response.Body.Policy, nil
+		r.service.Policy = response.Body.Policy
+		r.attempted = nil
 		if drain := response.Body.DrainResult; drain != nil && len(drain.Unconfirmed) > 0 {
 			r.printf("warning: the new shares are not confirmed by %s", strings.Join(drain.Unconfirmed, ", "))
 		}
@@ -229,7 +234,8 @@ func (r *rollout) withRegistry(ctx context.Context, f func(context.Context) erro
 		if err != nil {
 			return err
 		}
-		if split := now.Policy.Split; !maps.Equal(split, r.service.Policy.Split) &&
+		split := now.Policy.Split
+		if !maps.Equal(split, r.service.Policy.Split) &&
 			(r.attempted == nil || !maps.Equal(split, r.attempted)) {
 			return fmt.Errorf("%w to %q; 'muster why %s' shows who", errSplitChanged, split, r.Service)
 		}
@@ -249,7 +255,11 @@ func (r *rollout) withRegistry(ctx context.Context, f func(context.Context) erro
 
 func isPermanent(err error) bool {
 	permanent := []error{
-		errSplitChanged, api.ErrUnauthorized, api.ErrForbidden, registry.ErrInvalid, fault.ErrNodeTooOld,
+		errSplitChanged,
+		api.ErrUnauthorized,
+		api.ErrForbidden,
+		registry.ErrInvalid,
+		fault.ErrNodeTooOld,
 	}
 	return slices.ContainsFunc(permanent, func(target error) bool { return errors.Is(err, target) })
 }

@@ -62,9 +62,8 @@ func (s *Service) healthyRest(version string) (healthy int) {
 func (s *Service) firstSplit(version string) (registry.Split, error) {
 	others := s.othersWithShare(version)
 	if len(others) == 0 {
-		return nil,
-			fmt.Errorf("no other registered version has a share, so there is nothing to compare with; "+
-				"see 'muster split %s'", s.Policy.Service)
+		return nil, fmt.Errorf("no other registered version has a share, so there is nothing to compare with; "+
+			"see 'muster split %s'", s.Policy.Service)
 	}
 	split := s.lastSplit(version)
 	split[version] = 0
