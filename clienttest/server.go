@@ -25,13 +25,14 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// maxWait limits how long a change waits for clients, because the caller may be the one that has to receive it.
+// maxWait limits how long a change waits until the clients have it. Without a limit, a test could wait for itself:
+// the goroutine that makes the change may be the one that reads the watch.
 const maxWait = time.Second
 
 // Server is a registry of one node. Its methods are safe for concurrent use.
 //
-// When a method has changed an instance, all clients that have discovered the service know the change, except for those
-// that are busy with an earlier one for a second.
+// A method that changes an instance returns when all clients that have discovered the service know the change. It
+// waits at most a second for a client that is still busy with an earlier change.
 type Server struct {
 	URL string // http://127.0.0.1:PORT, for [client.Config] and the flag --addr of the command line
 
@@ -46,11 +47,13 @@ type Server struct {
 func NewServer() *Server {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	must(err)
+
 	s := &Server{URL: "http://" + listener.Addr().String()}
 	log := memlog.New(rand.Text())
 	s.node = log.Join("clienttest", s.URL).Node
 	api, err := http.New(http.Config{Node: s.node})
 	must(err)
+
 	var running sync.WaitGroup
 	running.Go(func() { _ = api.Serve(listener) }) // It fails only when the server stops.
 	s.stop = sync.OnceFunc(func() {
@@ -81,6 +84,7 @@ func (s *Server) Close() {
 func (s *Server) Client() *client.Client {
 	c, err := client.New(client.Config{Addrs: []string{s.URL}})
 	must(err)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.clients = append(s.clients, c)
@@ -114,6 +118,7 @@ func (s *Server) SetPolicy(p registry.Policy) {
 func (s *Server) Instances(service string) (instances []registry.Instance) {
 	state, err := s.node.Read(context.Background(), node.Caller{}, node.Consistency{})
 	must(err)
+
 	known, err := state.Service(registry.FoldName(service))
 	if err != nil {
 		return nil // The service does not exist.

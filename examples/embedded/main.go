@@ -43,7 +43,8 @@ func run(ctx context.Context, out io.Writer) error {
 		s := startServer()
 		servers[id] = s
 		at := s.Listener.Addr().(*net.TCPAddr)
-		if _, err := reg.Register(registry.Instance{Service: "payments", ID: id, Address: at.IP.String(), Port: at.Port}); err != nil {
+		instance := registry.Instance{Service: "payments", ID: id, Address: at.IP.String(), Port: at.Port}
+		if _, err := reg.Register(instance); err != nil {
 			return err
 		}
 	}
@@ -52,13 +53,16 @@ func run(ctx context.Context, out io.Writer) error {
 	defer checking.Wait()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	checking.Go(func() { _ = health.New(reg, time.Second, time.Second).Start(ctx) }) // It fails only if it is already running.
+	checker := health.New(reg, time.Second, time.Second)
+	checking.Go(func() { _ = checker.Start(ctx) }) // Start fails only if the checker is already running.
 
-	balancer, err := lb.New("round-robin", lb.Local(reg), lb.WithBreaker(breaker.Config{ConsecutiveFailures: 2, OpenFor: time.Minute}))
+	breakers := breaker.Config{ConsecutiveFailures: 2, OpenFor: time.Minute}
+	balancer, err := lb.New("round-robin", lb.Local(reg), lb.WithBreaker(breakers))
 	if err != nil {
 		return err
 	}
 	defer balancer.Close()
+
 	show := func(situation string) {
 		results := map[string]int{}
 		for range 6 {
@@ -68,8 +72,9 @@ func run(ctx context.Context, out io.Writer) error {
 	}
 	show("all are healthy")
 
-	// The report applies until the next one, although the health check of p1 passes.
-	if err := reg.ReportHealth("payments", "p1", "", registry.Report{Status: registry.Unhealthy, Output: "no database"}); err != nil {
+	// The report applies until the next report, although the health check of p1 passes.
+	report := registry.Report{Status: registry.Unhealthy, Output: "no database"}
+	if err := reg.ReportHealth("payments", "p1", "", report); err != nil {
 		return err
 	}
 	show("p1 is reported as unhealthy")

@@ -22,9 +22,12 @@ import (
 	"time"
 )
 
+// localNodes are the three nodes of docs/tutorial.md. The first address also reaches muster dev.
+const localNodes = "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1:7320"
+
 func main() {
 	listen := flag.String("listen", "127.0.0.1:0", "address to listen on; clients must be able to reach it")
-	nodes := flag.String("muster", "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1:7320", "nodes of the registry")
+	nodes := flag.String("muster", localNodes, "nodes of the registry")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -52,8 +55,9 @@ func run(ctx context.Context, listen string, nodes []string) error {
 
 	path := fmt.Sprintf("/v1/services/hello/instances/hello-%d", address.Port)
 	instance := fmt.Sprintf(`{"address": %q, "port": %d}`, address.IP, address.Port)
+	// If ctx ends during the request, the instance may be registered nevertheless. It is then deregistered below.
 	if err := send(ctx, nodes, http.MethodPut, path, instance); err != nil && ctx.Err() == nil {
-		return err // If ctx has ended, the instance may be registered nevertheless, and is deregistered below.
+		return err
 	}
 	slog.Info("hello is registered", "url", "http://"+address.String())
 	select {
@@ -98,10 +102,14 @@ func sendTo(ctx context.Context, node, method, path, body string) (retry bool, e
 		return true, err
 	}
 	defer response.Body.Close()
-	if response.StatusCode < 300 || (method == http.MethodDelete && response.StatusCode == http.StatusNotFound) {
+
+	status := response.StatusCode
+	succeeded := status < http.StatusMultipleChoices
+	alreadyGone := method == http.MethodDelete && status == http.StatusNotFound
+	if succeeded || alreadyGone {
 		return false, nil
 	}
 	problem, _ := io.ReadAll(response.Body)
-	retry = response.StatusCode >= 500 || response.StatusCode == http.StatusTooManyRequests
+	retry = status >= http.StatusInternalServerError || status == http.StatusTooManyRequests
 	return retry, fmt.Errorf("%s: %s: %s", node, response.Status, problem)
 }

@@ -28,9 +28,12 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// localNodes are the three nodes of docs/tutorial.md. The first address also reaches muster dev.
+const localNodes = "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1:7320"
+
 func main() {
 	listen := flag.String("listen", "127.0.0.1:0", "address to listen on; clients must be able to reach it")
-	nodes := flag.String("muster", "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1:7320", "nodes of the registry")
+	nodes := flag.String("muster", localNodes, "nodes of the registry")
 	version := flag.String("version", "1", "version to register, for splits and rollouts")
 	broken := flag.Bool("broken", false, "fail every charge, to try a rollback")
 	flag.Parse()

@@ -22,9 +22,12 @@ import (
 	"github.com/musterhq/muster/examples/traces"
 )
 
+// localNodes are the three nodes of docs/tutorial.md. The first address also reaches muster dev.
+const localNodes = "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1:7320"
+
 func main() {
 	listen := flag.String("listen", "127.0.0.1:8080", "address to listen on")
-	nodes := flag.String("muster", "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1:7320", "nodes of the registry")
+	nodes := flag.String("muster", localNodes, "nodes of the registry")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -18,12 +18,14 @@ import (
 )
 
 // Export sends the spans of the application to OTEL_EXPORTER_OTLP_ENDPOINT, if that is set.
-// Call stop to send the last ones.
+// Call stop before the application exits, to send the remaining spans.
 func Export(ctx context.Context, service string) (stop func(), err error) {
 	endpoint := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT"))
-	if endpoint == "" || os.Getenv("OTEL_TRACES_EXPORTER") == "none" || os.Getenv("OTEL_SDK_DISABLED") == "true" {
+	disabled := os.Getenv("OTEL_TRACES_EXPORTER") == "none" || os.Getenv("OTEL_SDK_DISABLED") == "true"
+	if endpoint == "" || disabled {
 		return func() {}, nil
 	}
+
 	var exporter sdktrace.SpanExporter
 	if os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL") == "grpc" {
 		exporter, err = otlptracegrpc.New(ctx)
@@ -33,8 +35,12 @@ func Export(ctx context.Context, service string) (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	name := attribute.String("service.name", cmp.Or(os.Getenv("OTEL_SERVICE_NAME"), service))
-	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(resource.NewSchemaless(name)))
+	provider := sdktrace.NewTracerProvider(
+		sdktrace.WithBatcher(exporter),
+		sdktrace.WithResource(resource.NewSchemaless(name)),
+	)
 	otel.SetTracerProvider(provider)
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { slog.Error("tracing has failed", "error", err) }))
 	return func() {

@@ -54,7 +54,7 @@ func (n *Node) kill() {
 	}
 }
 
-// Ready reports whether the node knows a leader, has caught up and has its vote.
+// Ready reports whether the node knows a leader, has caught up and has become a voter.
 func (n *Node) Ready(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -107,8 +107,10 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 	if c.killer, err = startExitHook("kill -s KILL 0"); err != nil {
 		return err
 	}
+
 	for _, n := range c.Nodes {
-		if n.client, err = apiclient.NewWith(apiclient.Options{Addresses: []string{n.HTTP}, Pinned: true}); err != nil {
+		options := apiclient.Options{Addresses: []string{n.HTTP}, Pinned: true}
+		if n.client, err = apiclient.NewWith(options); err != nil {
 			return err
 		}
 		if err := c.StartNode(n); err != nil {
@@ -118,8 +120,9 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 	if err := c.Wait(ctx, func() bool { return c.Ready(ctx) }); err != nil {
 		return fmt.Errorf("start the nodes: %w", err)
 	}
-	// The user opens the dashboard of the first node, and should see there how another node is killed. The demo also
-	// works if the transfer fails.
+
+	// The user opens the dashboard of the first node, and should see there how the leader is killed. So another node
+	// must be the leader. The demo also works if the transfer fails.
 	if first := c.Nodes[0]; first.isLeader(ctx) {
 		_, _ = apiclient.Do(ctx, first.client, apiclient.TransferLeadership(""))
 	}
@@ -137,29 +140,41 @@ func (c *Cluster) StartNode(n *Node) error {
 		return err
 	}
 	defer func() { _ = log.Close() }()
+
 	command := exec.Command(binary, "server", //nolint:noctx // Close kills it
-		"--node-id", n.Name, "--data-dir", filepath.Join(c.Dir, n.Name), "--zone", zone(slices.Index(c.Nodes, n)),
-		"--http-addr", n.HTTP, "--peer-addr", n.Peer, "--gossip-addr", n.Gossip, "--dns-addr", n.DNS,
-		"--bootstrap-expect", strconv.Itoa(len(c.Nodes)))
+		"--node-id", n.Name,
+		"--data-dir", filepath.Join(c.Dir, n.Name),
+		"--zone", zone(slices.Index(c.Nodes, n)),
+		"--http-addr", n.HTTP,
+		"--peer-addr", n.Peer,
+		"--gossip-addr", n.Gossip,
+		"--dns-addr", n.DNS,
+		"--bootstrap-expect", strconv.Itoa(len(c.Nodes)),
+	)
 	for _, other := range c.Nodes {
 		command.Args = append(command.Args, "--join", other.Gossip)
 	}
 	for _, name := range n.AllowedHosts {
 		command.Args = append(command.Args, "--allowed-host", name)
 	}
+
 	// Settings for the user's own nodes must not apply.
 	command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MUSTER_") })
 	// The demo kills its nodes, so they must not keep their spans for the usual 5 s.
 	// If the user sets the variable, that value applies.
 	command.Env = append([]string{"OTEL_BSP_SCHEDULE_DELAY=200"}, command.Env...)
-	command.Stdout, command.Stderr = log, log
+
+	command.Stdout = log
+	command.Stderr = log
 	command.ExtraFiles = []*os.File{c.remover.pipe}
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: c.killer.shell.Process.Pid}
 	if err := command.Start(); err != nil {
 		return fmt.Errorf("start node %s: %w", n.Name, err)
 	}
+
 	exited := make(chan struct{})
-	n.process, n.exited = command.Process, exited
+	n.process = command.Process
+	n.exited = exited
 	go func() {
 		_ = command.Wait()
 		close(exited)
@@ -238,8 +253,8 @@ func (c *Cluster) Close() error {
 	return os.RemoveAll(c.Dir)
 }
 
-// exitHook is a shell that runs a script when all copies of a pipe are closed. The kernel closes the copy of a process
-// however the process exits. The shell has its own process group, so it gets no signals from the terminal.
+// exitHook is a shell that runs a script when all copies of a pipe are closed. The kernel closes a process's copy when
+// the process exits, even after SIGKILL. The shell has its own process group, so it gets no signals from the terminal.
 type exitHook struct {
 	shell *exec.Cmd
 	pipe  *os.File
@@ -251,6 +266,7 @@ func startExitHook(script string, args ...string) (*exitHook, error) {
 		return nil, err
 	}
 	defer func() { _ = read.Close() }()
+
 	args = append([]string{"-c", "trap '' HUP INT TERM; read -r line; " + script, "sh"}, args...)
 	shell := exec.Command("/bin/sh", args...) //nolint:noctx // must outlive this process
 	shell.Stdin = read
@@ -258,5 +274,5 @@ func startExitHook(script string, args ...string) (*exitHook, error) {
 	if err := shell.Start(); err != nil {
 		return nil, errors.Join(fmt.Errorf("start a shell for the cleanup: %w; try 'muster dev'", err), write.Close())
 	}
-	return &exitHook{shell, write}, nil
+	return &exitHook{shell: shell, pipe: write}, nil
 }

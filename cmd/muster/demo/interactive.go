@@ -18,11 +18,16 @@ import (
 const (
 	restartDelay    = 10 * time.Second // long enough to see the dead node in the dashboard
 	refreshInterval = 200 * time.Millisecond
-	maxRetryAge     = time.Minute // of a trace with a retry that is preferred to the last trace
+
+	// maxRetryAge is how long the key t shows the last trace with a retry instead of the very last trace.
+	maxRetryAge = time.Minute
 
 	keyHelp        = "k kill leader  p pause instance  f fail with 500  r repair  t trace  q quit"
 	rolloutKeyHelp = "g roll out a good version  b roll out a bad version"
-	ctrlC, ctrlD   = 3, 4
+
+	// A terminal in raw mode sends these characters for Ctrl-C and Ctrl-D.
+	ctrlC = 3
+	ctrlD = 4
 )
 
 // liveDemo handles the keys and the screen of muster demo.
@@ -41,12 +46,17 @@ type liveDemo struct {
 // RunLive handles keys and updates the status line until the user quits or ctx ends.
 func RunLive(ctx context.Context, cluster *Cluster, samples *Samples, out io.Writer) error {
 	d := liveDemo{
-		cluster: cluster, samples: samples, screen: openScreen(os.Stdin, out),
-		leader: cluster.Leader(ctx), restartAt: map[*Node]time.Time{}, rolloutEnded: make(chan error, 1),
+		cluster:      cluster,
+		samples:      samples,
+		screen:       openScreen(os.Stdin, out),
+		leader:       cluster.Leader(ctx),
+		restartAt:    map[*Node]time.Time{},
+		rolloutEnded: make(chan error, 1),
 	}
 	defer d.screen.close()
 	tracing.LogErrors(slog.New(slog.NewTextHandler(d.screen, nil)))
 	d.printBox()
+
 	ticker := time.NewTicker(refreshInterval)
 	defer ticker.Stop()
 	for quit := false; !quit; {
@@ -63,6 +73,7 @@ func RunLive(ctx context.Context, cluster *Cluster, samples *Samples, out io.Wri
 			quit = true
 		}
 	}
+
 	samples.StopCalls()
 	stats := samples.Stats()
 	d.eventf("Stopped after %d calls; %d failed.", stats.Calls, stats.Failed)
@@ -87,6 +98,7 @@ func (d *liveDemo) printBox() {
 		keyHelp,
 		rolloutKeyHelp,
 	}
+
 	width := 0
 	for _, line := range lines {
 		width = max(width, utf8.RuneCountInString(line))
@@ -146,11 +158,16 @@ func (d *liveDemo) startRollout(ctx context.Context, bad bool) {
 		d.eventf("The new version could not be started: %v", err)
 		return
 	}
+
 	d.releasing = version
-	d.eventf("Started payments %s with a share of 0. Running 'muster rollout payments %[1]s' with short steps.", version)
+	d.eventf("Started payments %s with a share of 0. Running 'muster rollout payments %[1]s' with short steps.",
+		version)
 	d.eventf("Watch it at %s/ui/#/services/payments", d.cluster.Nodes[0].URL())
-	go func() { // If the user quits, it ends with the process.
-		d.rolloutEnded <- d.samples.RollOut(context.WithoutCancel(ctx), version, func(line string) { d.eventf("%s", line) })
+
+	// If the user quits during the rollout, this goroutine ends with the process.
+	go func() {
+		printProgress := func(line string) { d.eventf("%s", line) }
+		d.rolloutEnded <- d.samples.RollOut(context.WithoutCancel(ctx), version, printProgress)
 	}()
 }
 
@@ -168,14 +185,17 @@ func (d *liveDemo) endRollout(ctx context.Context, err error) {
 }
 
 func (d *liveDemo) repair() {
-	resumed, repaired := d.samples.Resume(), d.samples.Repair()
+	resumed := d.samples.Resume()
+	repaired := d.samples.Repair()
 	if resumed != "" {
 		d.eventf("Resumed %s.", resumed)
 	}
 	if repaired != "" {
 		d.eventf("Repaired %s.", repaired)
 	}
-	if resumed == "" && repaired == "" && len(d.restartAt) == 0 {
+
+	instancesWorked := resumed == "" && repaired == ""
+	if instancesWorked && len(d.restartAt) == 0 {
 		d.eventf("No instance is paused or failing, and all nodes are running.")
 	}
 	for n := range d.restartAt {
@@ -201,7 +221,8 @@ func (d *liveDemo) killLeader(ctx context.Context) {
 		d.eventf("Wait until all nodes are ready: the quorum needs two of the three.")
 		return
 	}
-	d.leader, d.restartAt[killed] = nil, time.Now().Add(restartDelay)
+	d.leader = nil
+	d.restartAt[killed] = time.Now().Add(restartDelay)
 	d.eventf("Killed the leader %s with SIGKILL. It restarts in %s.", killed.Name, restartDelay)
 	if killed == d.cluster.Nodes[0] {
 		d.eventf("Until then, use the dashboard at %s/ui/", d.cluster.Nodes[1].URL())
@@ -211,31 +232,43 @@ func (d *liveDemo) killLeader(ctx context.Context) {
 // refresh restarts nodes, reports changes and updates the status line.
 func (d *liveDemo) refresh(ctx context.Context) error {
 	for _, n := range d.cluster.Nodes {
-		restartAt, down := d.restartAt[n]
-		switch running := n.Running(); {
-		case !running && !down:
-			d.restartAt[n] = time.Now().Add(restartDelay)
-			d.eventf("%s has exited. It restarts in %s.", n.Name, restartDelay)
-		case !running && time.Now().After(restartAt):
-			d.restartAt[n] = time.Now().Add(restartDelay) // in case it exits again
-			d.eventf("Restarting %s.", n.Name)
-			if err := d.cluster.StartNode(n); err != nil {
-				return err
-			}
-		case running && down && n.Ready(ctx):
-			delete(d.restartAt, n)
-			d.eventf("%s is back and has caught up.", n.Name)
+		if err := d.superviseNode(ctx, n); err != nil {
+			return err
 		}
 	}
+
 	leaderText := "no leader"
 	if leader := d.cluster.Leader(ctx); leader != nil {
 		if leader != d.leader {
 			d.eventf("%s is the new leader.", leader.Name)
 		}
-		d.leader, leaderText = leader, "leader "+leader.Name
+		d.leader = leader
+		leaderText = "leader " + leader.Name
 	}
-	d.screen.setStatus(fmt.Sprintf("%s   %s   %d of %d nodes",
-		d.samples.Stats(), leaderText, len(d.cluster.Nodes)-len(d.restartAt), len(d.cluster.Nodes)))
+
+	total := len(d.cluster.Nodes)
+	up := total - len(d.restartAt)
+	d.screen.setStatus(fmt.Sprintf("%s   %s   %d of %d nodes", d.samples.Stats(), leaderText, up, total))
+	return nil
+}
+
+// superviseNode restarts a node restartDelay after it has exited, and reports when the node is ready again.
+func (d *liveDemo) superviseNode(ctx context.Context, n *Node) error {
+	restartAt, knownDown := d.restartAt[n]
+	switch {
+	case n.Running():
+		if knownDown && n.Ready(ctx) {
+			delete(d.restartAt, n)
+			d.eventf("%s is back and has caught up.", n.Name)
+		}
+	case !knownDown:
+		d.restartAt[n] = time.Now().Add(restartDelay)
+		d.eventf("%s has exited. It restarts in %s.", n.Name, restartDelay)
+	case time.Now().After(restartAt):
+		d.restartAt[n] = time.Now().Add(restartDelay) // in case it exits again
+		d.eventf("Restarting %s.", n.Name)
+		return d.cluster.StartNode(n)
+	}
 	return nil
 }
 

@@ -14,7 +14,7 @@ import (
 const (
 	releasedService = "payments"
 	newInstances    = 3
-	badShare        = 0.2 // of the calls, which a bad version fails
+	badShare        = 0.2 // the share of its calls that a bad version fails
 )
 
 // StartVersion starts instances of the next version of payments, with a share of 0.
@@ -27,6 +27,7 @@ func (s *Samples) StartVersion(ctx context.Context, bad bool) (version string, e
 		return "", err
 	}
 	defer client.Close()
+
 	current, err := rollout.ReadService(ctx, client, releasedService)
 	if err != nil {
 		return "", err
@@ -37,22 +38,30 @@ func (s *Samples) StartVersion(ctx context.Context, bad bool) (version string, e
 	if _, err := apiclient.Do(ctx, client, apiclient.SetPolicy(current.Policy, 0)); err != nil {
 		return "", err
 	}
+
 	service := s.instancesOf(releasedService)[0].service
-	service.bad, service.firstNumber, service.versions = bad, 10*s.releases, slices.Repeat([]string{version}, newInstances)
+	service.bad = bad
+	service.firstNumber = 10 * s.releases
+	service.versions = slices.Repeat([]string{version}, newInstances)
 	return version, s.startService(ctx, service)
 }
 
 // RollOut runs a short rollout of payments; see [rollout.Run].
-// Unlike the other methods, it may run concurrently with them.
+// It is the only method of [Samples] that may run concurrently with other methods.
 func (s *Samples) RollOut(ctx context.Context, version string, progress func(line string)) error {
 	client, err := apiclient.New(s.nodes...)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
+
 	config := rollout.DefaultConfig()
-	config.Service, config.Version, config.Print = releasedService, version, progress
-	config.Steps, config.StepTime, config.MinCalls = []float64{25, 50}, 10*time.Second, 50
+	config.Service = releasedService
+	config.Version = version
+	config.Print = progress
+	config.Steps = []float64{25, 50}
+	config.StepTime = 10 * time.Second
+	config.MinCalls = 50
 	return rollout.Run(ctx, client, config)
 }
 
@@ -60,7 +69,9 @@ func (s *Samples) RollOut(ctx context.Context, version string, progress func(lin
 func (s *Samples) StopVersions(ctx context.Context, selected func(version string) bool) {
 	s.Resume()
 	s.Repair()
-	stopped := slices.DeleteFunc(s.instancesOf(releasedService), func(i *instance) bool { return !selected(i.version) })
+
+	stays := func(i *instance) bool { return !selected(i.version) }
+	stopped := slices.DeleteFunc(s.instancesOf(releasedService), stays)
 	s.instances = slices.DeleteFunc(s.instances, func(i *instance) bool { return slices.Contains(stopped, i) })
 	stopInstances(ctx, stopped)
 }

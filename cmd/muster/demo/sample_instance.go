@@ -42,27 +42,44 @@ type instance struct {
 	serving      sync.WaitGroup
 }
 
-// zone returns the zone of the node or the instance with a number.
+// zone returns the zone of the nth node, or of the nth instance of a service.
 func zone(n int) string { return fmt.Sprintf("zone-%c", 'a'+n%3) }
 
-func startInstance(ctx context.Context, nodes []string, service sample, n int, traces trace.TracerProvider) (*instance, error) {
+// startInstance starts and registers the nth instance of a service.
+func startInstance(
+	ctx context.Context, nodes []string, service sample, n int, traces trace.TracerProvider,
+) (*instance, error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
-	i := &instance{service: service, id: service.id(n), version: service.versions[n], tracer: traces.Tracer(span.Scope)}
+
+	i := &instance{
+		service: service,
+		id:      service.id(n),
+		version: service.versions[n],
+		tracer:  traces.Tracer(span.Scope),
+	}
 	config := client.Config{Addrs: nodes, Name: i.id, Transport: i, TracerProvider: traces}
-	config.Token = "none" // An insecure cluster ignores it. Without one, the SDK takes the user's own token from the environment.
+	// Without a token, the SDK would take the user's own token from the environment.
+	// An insecure cluster ignores tokens.
+	config.Token = "none"
 	if i.client, err = client.New(config); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}
+
 	hedging := mesh.Hedging{After: hedgeAfter}
 	if service.name == "storefront" {
-		hedging.After *= 3 // It leaves the retry to orders, so that a trace shows one retry for one paused instance.
+		// storefront waits until orders has hedged its call, so that a trace shows one retry for one paused instance.
+		hedging.After *= 3
 	}
 	// A call to a paused instance succeeds through its hedge. The default retry budget does not cover that many hedges.
 	i.mesh = mesh.NewTransport(i.client,
-		mesh.WithTracerProvider(traces), mesh.WithHedging(hedging), mesh.WithBudget(mesh.Budget{Share: 1, Floor: 10}))
+		mesh.WithTracerProvider(traces),
+		mesh.WithHedging(hedging),
+		mesh.WithBudget(mesh.Budget{Share: 1, Floor: 10}),
+	)
+
 	routes := http.NewServeMux()
 	routes.Handle("/", mesh.Handler(i, mesh.WithTracerProvider(traces)))
 	routes.Handle("/health", i) // without a span
@@ -73,10 +90,16 @@ func startInstance(ctx context.Context, nodes []string, service sample, n int, t
 	if service.versions[n] != service.versions[0] {
 		track = "canary"
 	}
+	check := registry.Check{Type: "http", Path: "/health", Interval: registry.Duration(time.Second), Rise: 1}
 	i.registration, err = i.client.Register(ctx, registry.Instance{
-		Service: service.name, ID: i.id, Address: "127.0.0.1", Port: listener.Addr().(*net.TCPAddr).Port,
-		Zone: zone(n), Tags: []string{track}, Metadata: map[string]string{"version": service.versions[n]},
-		Checks: []registry.Check{{Type: "http", Path: "/health", Interval: registry.Duration(time.Second), Rise: 1}},
+		Service:  service.name,
+		ID:       i.id,
+		Address:  "127.0.0.1",
+		Port:     listener.Addr().(*net.TCPAddr).Port,
+		Zone:     zone(n),
+		Tags:     []string{track},
+		Metadata: map[string]string{"version": service.versions[n]},
+		Checks:   []registry.Check{check},
 	}, client.WithTTL(10*time.Second))
 	if err != nil {
 		i.close()
@@ -102,7 +125,7 @@ func (i *instance) waitWhilePaused(ctx context.Context) {
 	}
 }
 
-// RoundTrip sends a request of the SDK to the registry.
+// RoundTrip sends a request of the SDK to the registry. It waits during a pause, so that no heartbeat is sent.
 func (i *instance) RoundTrip(r *http.Request) (*http.Response, error) {
 	i.waitWhilePaused(r.Context())
 	return i.toRegistry.RoundTrip(r)
@@ -114,7 +137,7 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/health" {
 		i.lastCall.Store(time.Now().UnixNano())
 		concurrent.Sleep(r.Context(), i.service.work)
-		if i.fails.Load() || (i.service.bad && mathrand.Float64() < badShare) {
+		if i.failsNow() {
 			http.Error(w, i.id+" fails on purpose", http.StatusInternalServerError)
 			return
 		}
@@ -124,6 +147,14 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	fmt.Fprintln(w, i.id, "ok")
+}
+
+// failsNow decides whether the instance fails a call: always after [Samples.Fail], and at random in a bad version.
+func (i *instance) failsNow() bool {
+	if i.fails.Load() {
+		return true
+	}
+	return i.service.bad && mathrand.Float64() < badShare
 }
 
 // checkout is a call of storefront, and the root of its trace.

@@ -20,22 +20,24 @@ const (
 	hedgeAfter   = 100 * time.Millisecond
 	pollInterval = 50 * time.Millisecond
 
-	// maxCalls limits the calls in progress. On a slow machine they would pile up, and starve the nodes of muster dev.
+	// maxCalls limits the calls in progress. On a slow machine, calls would otherwise pile up and leave no CPU time for
+	// the nodes of muster dev.
 	maxCalls = 20
 
 	// statsWindow is the time that the rate and the latency of [Stats] cover.
 	statsWindow = 3 * time.Second
 )
 
+// sample describes a service of the shop.
 type sample struct {
 	name     string
 	calls    []dependency
-	work     time.Duration // that a request takes
+	work     time.Duration // how long an instance takes for a request
 	versions []string      // one for each instance
 
-	// Only later versions have these; see [Samples.StartVersion].
-	firstNumber int // in the IDs of the instances
-	bad         bool
+	// These fields are set only for versions that the user rolls out; see [Samples.StartVersion].
+	firstNumber int  // the IDs of the instances count on from this number
+	bad         bool // whether the version fails badShare of its calls
 }
 
 // dependency is a service that a sample calls.
@@ -45,14 +47,31 @@ type dependency struct {
 }
 
 var shop = []sample{
-	{name: "storefront", calls: []dependency{{"catalog", 2}, {"orders", 1}}, versions: []string{"5.0.2", "5.0.2"}},
-	{name: "catalog", calls: []dependency{{"inventory", 3}}, work: time.Millisecond, versions: []string{"3.1.0", "3.1.0"}},
 	{
-		name: "orders", calls: []dependency{{"inventory", 4}, {"payments", 1}, {"email", 20}}, work: time.Millisecond,
+		name:     "storefront",
+		calls:    []dependency{{service: "catalog", every: 2}, {service: "orders", every: 1}},
+		versions: []string{"5.0.2", "5.0.2"},
+	},
+	{
+		name:     "catalog",
+		calls:    []dependency{{service: "inventory", every: 3}},
+		work:     time.Millisecond,
+		versions: []string{"3.1.0", "3.1.0"},
+	},
+	{
+		name: "orders",
+		calls: []dependency{
+			{service: "inventory", every: 4},
+			{service: "payments", every: 1},
+			{service: "email", every: 20},
+		},
+		work:     time.Millisecond,
 		versions: []string{"1.8.0", "1.8.0", "1.8.0"},
 	},
 	{
-		name: "payments", calls: []dependency{{"fraud", 10}, {"ledger", 3}}, work: 3 * time.Millisecond,
+		name:     "payments",
+		calls:    []dependency{{service: "fraud", every: 10}, {service: "ledger", every: 3}},
+		work:     3 * time.Millisecond,
 		versions: []string{"2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.3.1", "2.4.0"},
 	},
 	{name: "inventory", work: time.Millisecond, versions: []string{"1.2.4", "1.2.4"}},
@@ -76,11 +95,11 @@ type Samples struct {
 
 	stopCalls context.CancelFunc
 	calling   sync.WaitGroup
-	started   time.Time // of the calls
+	started   time.Time // when the calls began
 
 	mu     sync.Mutex
 	totals Stats
-	recent []call // that ended within statsWindow, the oldest first
+	recent []call // the calls that ended within statsWindow, the oldest first
 }
 
 type call struct {
@@ -105,7 +124,8 @@ func StartSamples(ctx context.Context, nodes []string, exporter *tracing.Exporte
 
 func (s *Samples) startService(ctx context.Context, service sample) error {
 	for n := range service.versions {
-		i, err := startInstance(ctx, s.nodes, service, n, s.exporter.Provider(service.name, service.id(n), s.traces))
+		traces := s.exporter.Provider(service.name, service.id(n), s.traces)
+		i, err := startInstance(ctx, s.nodes, service, n, traces)
 		if err != nil {
 			return err
 		}
@@ -166,7 +186,7 @@ func (s *Samples) record(start time.Time, err error) {
 	for len(s.recent) > 0 && time.Since(s.recent[0].end) > statsWindow {
 		s.recent = s.recent[1:]
 	}
-	s.recent = append(s.recent, call{time.Now(), time.Since(start)})
+	s.recent = append(s.recent, call{end: time.Now(), duration: time.Since(start)})
 }
 
 // Stats describes the calls of storefront that have ended.
@@ -179,7 +199,8 @@ type Stats struct {
 }
 
 func (s Stats) String() string {
-	return fmt.Sprintf("%3.0f calls/s   %d of %d failed   p99 %.1f ms", s.Rate, s.Failed, s.Calls, s.P99.Seconds()*1000)
+	return fmt.Sprintf("%3.0f calls/s   %d of %d failed   p99 %.1f ms",
+		s.Rate, s.Failed, s.Calls, s.P99.Seconds()*1000)
 }
 
 // Stats returns the totals, and the rate and the latency of the last few seconds.
@@ -201,7 +222,7 @@ func (s *Samples) Stats() Stats {
 	return stats
 }
 
-// Trace returns the last trace with a retry, if that began within maxAge, and otherwise the last trace. It returns
+// Trace returns the last trace with a retry, if that trace began within maxAge. Otherwise it returns the last trace, or
 // false if there is none yet.
 func (s *Samples) Trace(maxAge time.Duration) (Trace, bool) { return s.traces.choose(maxAge) }
 
@@ -216,11 +237,14 @@ func (s *Samples) Pause() (id string, ok bool) {
 	return s.paused.id, true
 }
 
-// lastCalled returns the working instance of payments that got the latest call. Callers prefer fast instances, so a
-// fault of another one might have no effect to show.
+// lastCalled returns the working instance of payments that got the latest call. Callers prefer fast instances, so
+// another instance might get no calls, and its fault would have no effect to show.
 func (s *Samples) lastCalled() *instance {
-	working := slices.DeleteFunc(s.instancesOf("payments"), func(i *instance) bool { return i == s.paused || i == s.failing })
-	return slices.MaxFunc(working, func(a, b *instance) int { return cmp.Compare(a.lastCall.Load(), b.lastCall.Load()) })
+	isFaulty := func(i *instance) bool { return i == s.paused || i == s.failing }
+	working := slices.DeleteFunc(s.instancesOf("payments"), isFaulty)
+	return slices.MaxFunc(working, func(a, b *instance) int {
+		return cmp.Compare(a.lastCall.Load(), b.lastCall.Load())
+	})
 }
 
 // Fail makes an instance of payments respond to all calls with status 500. Its health check still passes.
@@ -238,7 +262,8 @@ func (s *Samples) Fail() (id string, ok bool) {
 func (s *Samples) Repair() (id string) {
 	if s.failing != nil {
 		s.failing.fails.Store(false)
-		id, s.failing = s.failing.id, nil
+		id = s.failing.id
+		s.failing = nil
 	}
 	return id
 }
@@ -247,12 +272,13 @@ func (s *Samples) Repair() (id string) {
 func (s *Samples) Resume() (id string) {
 	if s.paused != nil {
 		close(*s.paused.resumed.Swap(nil))
-		id, s.paused = s.paused.id, nil
+		id = s.paused.id
+		s.paused = nil
 	}
 	return id
 }
 
-// StopCalls starts no more calls, and waits for those in flight.
+// StopCalls stops starting calls, and waits for the calls in flight.
 func (s *Samples) StopCalls() {
 	s.stopCalls()
 	s.calling.Wait()

@@ -18,7 +18,7 @@ const (
 )
 
 // screen prints lines and a status, and reads keys. In a terminal, the status is the last line and is updated in place.
-// Otherwise it is printed at intervals.
+// Without a terminal, the status is printed at intervals.
 type screen struct {
 	out  io.Writer
 	keys chan rune
@@ -33,10 +33,12 @@ func openScreen(in *os.File, out io.Writer) *screen {
 	if group, err := unix.IoctlGetInt(s.input, unix.TIOCGPGRP); err == nil && group != unix.Getpgrp() {
 		return s // A background job would be stopped if it read from the terminal.
 	}
-	if file, ok := out.(*os.File); ok && term.IsTerminal(int(file.Fd())) && os.Getenv("TERM") != "dumb" {
+	if supportsEscapeCodes(out) {
 		s.saved, _ = term.MakeRaw(s.input) // It fails if the input is not a terminal.
 	}
-	go func() { // A read of the standard input can't be cancelled, so this goroutine may end only with the process.
+
+	// A read of the standard input can't be canceled, so this goroutine may end only with the process.
+	go func() {
 		reader := bufio.NewReader(in)
 		for {
 			key, _, err := reader.ReadRune()
@@ -47,6 +49,15 @@ func openScreen(in *os.File, out io.Writer) *screen {
 		}
 	}()
 	return s
+}
+
+// supportsEscapeCodes reports whether out is a terminal that can clear a line.
+func supportsEscapeCodes(out io.Writer) bool {
+	file, ok := out.(*os.File)
+	if !ok {
+		return false
+	}
+	return term.IsTerminal(int(file.Fd())) && os.Getenv("TERM") != "dumb"
 }
 
 func (s *screen) println(line string) {

@@ -18,10 +18,11 @@ import (
 
 const (
 	rootSpan = "checkout" // the name of the first span of a call
-	barWidth = 24         // With it, a waterfall fits into 80 columns.
+	barWidth = 24         // With this width, a waterfall fits into 80 columns.
 )
 
-// recorder is a span processor that keeps the spans of the calls in progress, and of two calls that have ended.
+// recorder is a span processor that keeps the spans of the calls in progress, of the last call that has ended, and of
+// the last call that had a retry.
 type recorder struct {
 	mu            sync.Mutex
 	running       map[trace.TraceID]spans // at most maxCalls
@@ -33,7 +34,8 @@ type spans []sdktrace.ReadOnlySpan
 
 func newRecorder() *recorder { return &recorder{running: map[trace.TraceID]spans{}} }
 
-// OnStart keeps a span while it runs, because the server of a canceled try may end its span after the root.
+// OnStart records a span at its start and not at its end, because the server of a canceled try may end its span after
+// the root has ended.
 func (r *recorder) OnStart(_ context.Context, s sdktrace.ReadWriteSpan) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -71,14 +73,18 @@ func (r *recorder) choose(maxAge time.Duration) (Trace, bool) {
 		return Trace{}, false
 	}
 	root := chosen[0]
-	return Trace{ID: root.SpanContext().TraceID().String(), Start: root.StartTime(), Calls: chosen.calls(root, root, 0)}, true
+	return Trace{
+		ID:    root.SpanContext().TraceID().String(),
+		Start: root.StartTime(),
+		Calls: chosen.calls(root, root, 0),
+	}, true
 }
 
 // Trace is a call of storefront with all calls that it has caused.
 type Trace struct {
 	ID    string
 	Start time.Time
-	Calls []Call // each is followed by those that it has caused
+	Calls []Call // each call is followed by the calls that it has caused
 }
 
 // Call is the root of a trace, or one try to call a service, with the times that the caller has measured.
@@ -92,8 +98,8 @@ type Call struct {
 	Failure    string
 }
 
-// calls returns the call with the spans of a client and a server, and then the calls of that server.
-// The server may be nil.
+// calls returns the call that a client span and its server span describe, followed by all calls that the server has
+// caused. The server span is nil if the request has reached no instance.
 func (all spans) calls(client, server sdktrace.ReadOnlySpan, depth int) []Call {
 	root := all[0]
 	end := client.EndTime()
@@ -101,7 +107,9 @@ func (all spans) calls(client, server sdktrace.ReadOnlySpan, depth int) []Call {
 		end = root.EndTime()
 	}
 	call := Call{
-		Depth: depth, Service: valueOf(client.Attributes(), semconv.ServerAddressKey).AsString(), Try: tryNumber(client),
+		Depth:      depth,
+		Service:    valueOf(client.Attributes(), semconv.ServerAddressKey).AsString(),
+		Try:        tryNumber(client),
 		StartMS:    client.StartTime().Sub(root.StartTime()).Seconds() * 1000,
 		DurationMS: max(end.Sub(client.StartTime()), 0).Seconds() * 1000,
 		Failure:    failureOf(client),
@@ -113,7 +121,11 @@ func (all spans) calls(client, server sdktrace.ReadOnlySpan, depth int) []Call {
 	call.Instance = valueOf(server.Resource().Attributes(), semconv.ServiceInstanceIDKey).AsString()
 	calls := []Call{call}
 	for _, try := range all.children(server, trace.SpanKindClient) {
-		calls = append(calls, all.calls(try, cmp.Or(all.children(try, trace.SpanKindServer)...), depth+1)...)
+		var calledServer sdktrace.ReadOnlySpan
+		if servers := all.children(try, trace.SpanKindServer); len(servers) > 0 {
+			calledServer = servers[0]
+		}
+		calls = append(calls, all.calls(try, calledServer, depth+1)...)
 	}
 	return calls
 }
@@ -125,7 +137,7 @@ func (all spans) children(parent sdktrace.ReadOnlySpan, kind trace.SpanKind) spa
 }
 
 func valueOf(attributes []attribute.KeyValue, key attribute.Key) attribute.Value {
-	set := attribute.NewSet(slices.Clone(attributes)...) // It sorts its argument.
+	set := attribute.NewSet(slices.Clone(attributes)...) // NewSet sorts its argument.
 	value, _ := set.Value(key)
 	return value
 }
@@ -134,7 +146,7 @@ func tryNumber(s sdktrace.ReadOnlySpan) int {
 	return 1 + int(valueOf(s.Attributes(), semconv.HTTPRequestResendCountKey).AsInt64())
 }
 
-// failureOf returns "" if a call has succeeded.
+// failureOf describes why a call has failed, or returns "" if it has succeeded.
 // A try that has lost against a hedge has neither an error nor a response.
 func failureOf(s sdktrace.ReadOnlySpan) string {
 	switch status := valueOf(s.Attributes(), semconv.HTTPResponseStatusCodeKey).AsInt64(); {
@@ -160,13 +172,16 @@ func (t Trace) Waterfall() string {
 	fmt.Fprintf(&text, "%-14s %-12s %9s\n", "SERVICE", "INSTANCE", "DURATION")
 	column := func(ms float64) int { return int(ms / max(t.Calls[0].DurationMS, 0.001) * barWidth) }
 	for n, c := range t.Calls {
-		fill, notes := "█", []string{}
+		fill := "█"
+		var notes []string
 		if c.Try > 1 {
 			notes = append(notes, fmt.Sprint("try ", c.Try))
 		}
 		if c.Failure != "" {
-			fill, notes = "░", append(notes, c.Failure)
+			fill = "░"
+			notes = append(notes, c.Failure)
 		}
+
 		from := min(column(c.StartMS), barWidth-1)
 		length := max(min(column(c.StartMS+c.DurationMS)+1, barWidth)-from, 1)
 		bar := strings.Repeat(" ", from) + strings.Repeat(fill, length)
@@ -179,12 +194,16 @@ func (t Trace) Waterfall() string {
 
 // branches returns the lines of the tree to the left of a call.
 func (t Trace) branches(n int) (lines string) {
-	for depth, later := 1, t.Calls[n+1:]; depth <= t.Calls[n].Depth; depth++ {
+	later := t.Calls[n+1:]
+	for depth := 1; depth <= t.Calls[n].Depth; depth++ {
+		// The line at this depth continues downwards if the parent has a further call.
 		next := slices.IndexFunc(later, func(c Call) bool { return c.Depth <= depth })
-		switch continues, own := next >= 0 && later[next].Depth == depth, depth == t.Calls[n].Depth; {
-		case own && continues:
+		continues := next >= 0 && later[next].Depth == depth
+		leadsToCall := depth == t.Calls[n].Depth
+		switch {
+		case leadsToCall && continues:
 			lines += "├ "
-		case own:
+		case leadsToCall:
 			lines += "└ "
 		case continues:
 			lines += "│ "

@@ -59,38 +59,50 @@ func (f *findings) orOK(format string, args ...any) findings {
 
 func skip(reason string) findings { return findings{{Status: Skipped, Message: reason}} }
 
+// check is one of the checks in a report.
+type check struct {
+	group, name string
+	run         func() findings
+
+	// worksWithoutNodes is false for a check that is skipped unless some node has sent its diagnosis.
+	worksWithoutNodes bool
+}
+
+// checks returns all checks in the order of the report.
+func (s *survey) checks() []check {
+	return []check{
+		{group: "cluster", name: "reachability", run: s.checkReachability, worksWithoutNodes: true},
+		{group: "cluster", name: "quorum", run: s.checkQuorum, worksWithoutNodes: true},
+		{group: "cluster", name: "health", run: s.checkHealth},
+		{group: "cluster", name: "replication", run: s.checkReplication},
+		{group: "cluster", name: "version", run: s.checkVersions},
+		{group: "network", name: "peer_port", run: s.checkPeerPorts},
+		{group: "network", name: "gossip_port", run: s.checkGossipPorts},
+		{group: "network", name: "certificates", run: s.checkCertificates},
+		{group: "network", name: "tokens", run: s.checkTokens},
+		{group: "machines", name: "clock", run: s.checkClocks},
+		{group: "machines", name: "disk_space", run: s.checkDiskSpace},
+		{group: "machines", name: "disk_sync", run: s.checkDiskSync},
+		{group: "services", name: "calls", run: s.checkCalls},
+		{group: "services", name: "weights", run: s.checkWeights},
+		{group: "services", name: "splits", run: s.checkSplits},
+	}
+}
+
 func (s *survey) report() Report {
 	report := Report{Status: OK}
-	for _, check := range []struct {
-		group, name string
-		run         func() findings
-		needsNode   bool
-	}{
-		{"cluster", "reachability", s.checkReachability, false},
-		{"cluster", "quorum", s.checkQuorum, false},
-		{"cluster", "health", s.checkHealth, true},
-		{"cluster", "replication", s.checkReplication, true},
-		{"cluster", "version", s.checkVersions, true},
-		{"network", "peer_port", s.checkPeerPorts, true},
-		{"network", "gossip_port", s.checkGossipPorts, true},
-		{"network", "certificates", s.checkCertificates, true},
-		{"network", "tokens", s.checkTokens, true},
-		{"machines", "clock", s.checkClocks, true},
-		{"machines", "disk_space", s.checkDiskSpace, true},
-		{"machines", "disk_sync", s.checkDiskSync, true},
-		{"services", "calls", s.checkCalls, true},
-		{"services", "weights", s.checkWeights, true},
-		{"services", "splits", s.checkSplits, true},
-	} {
+	for _, check := range s.checks() {
 		results := skip("no member of a cluster has responded")
-		if !check.needsNode || len(s.diagnosed()) > 0 {
+		if check.worksWithoutNodes || len(s.diagnosed()) > 0 {
 			results = check.run()
 		}
 		for _, result := range results {
-			result.Group, result.Check = check.group, check.name
+			result.Group = check.group
+			result.Check = check.name
 			report.Results = append(report.Results, result)
 		}
 	}
+
 	for _, status := range []Status{Warning, Failed} {
 		if report.Count(status) > 0 {
 			report.Status = status

@@ -12,22 +12,31 @@ import (
 	"github.com/musterhq/muster/client/apiclient"
 )
 
+// minVoters is the smallest number of voters with which a cluster survives the loss of one.
+const minVoters = 3
+
 func (s *survey) checkReachability() (f findings) {
 	// If no node responds at its own address, this machine is outside their network. That is not a fault.
 	inside := slices.ContainsFunc(s.nodes, func(n *node) bool { return n.directErr == nil })
 	for _, n := range s.nodes {
-		isSeed := slices.ContainsFunc(s.seeds, func(seed seed) bool { return seed.self.RaftID == n.RaftID }) // maybe by a tunnel
+		// A node that responds at an address in --addr need not respond at its own: the user may have a tunnel to it.
+		isSeed := slices.ContainsFunc(s.seeds, func(seed seed) bool { return seed.self.RaftID == n.RaftID })
+		mustRespondDirectly := inside && !isSeed
+		failsDirectly := mustRespondDirectly && n.directErr != nil
+		unreachable := n.err != nil || failsDirectly
+		wasStopped := !n.running() && n.Health == api.NodeStopped
 		unresponsive := fmt.Sprintf("%s does not respond at %s: %v", n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.directErr)
 		_, tlsFails := errors.AsType[*apiclient.TLSError](n.directErr)
 		switch {
-		case !n.running() && !tlsFails && n.Health == api.NodeStopped:
+		case wasStopped && !tlsFails:
 			f.add(Failed, n.ID, n.ID+" was stopped",
 				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
-		case tlsFails && (n.err != nil || (inside && !isSeed)):
+		case unreachable && tlsFails:
 			f.add(Failed, n.ID, fmt.Sprintf("%s runs at %s, but TLS fails: %v", n.ID, n.HTTP, n.directErr), tlsAdvice)
 		case !n.running():
-			f.add(Failed, n.ID, unresponsive, "Start the node, or check its network. If it is lost, replace it with a new node.")
-		case n.err != nil, n.directErr != nil && inside && !isSeed:
+			f.add(Failed, n.ID, unresponsive,
+				"Start the node, or check its network. If it is lost, replace it with a new node.")
+		case unreachable:
 			f.add(Failed, n.ID, unresponsive,
 				"The node runs. Check its --advertise-http and its firewall, or add an address that works to --addr.")
 		case n.diagnosisErr != nil:
@@ -35,6 +44,7 @@ func (s *survey) checkReachability() (f findings) {
 				"Read the log of the node, and check the load of its machine.")
 		}
 	}
+
 	for _, seed := range s.seeds {
 		isMember := slices.ContainsFunc(s.nodes, func(n *node) bool {
 			return n.RaftID == seed.self.RaftID || strings.HasSuffix(n.HTTP, seed.address)
@@ -50,6 +60,7 @@ func (s *survey) checkReachability() (f findings) {
 				"Correct --addr, or run 'muster cluster --addr "+seed.address+"' to see the state of this node.")
 		}
 	}
+
 	if !inside {
 		return f.orOK("all nodes respond through --addr; this machine does not reach the addresses that they advertise")
 	}
@@ -57,7 +68,7 @@ func (s *survey) checkReachability() (f findings) {
 }
 
 func (s *survey) checkQuorum() (f findings) {
-	voters, available := 0, 0
+	var voters, available int
 	for _, n := range s.nodes {
 		if n.Role != "voter" {
 			continue
@@ -67,6 +78,7 @@ func (s *survey) checkQuorum() (f findings) {
 			available++
 		}
 	}
+
 	quorum := voters/2 + 1
 	count := fmt.Sprintf("%d of %d voters available", available, voters)
 	switch {
@@ -82,10 +94,11 @@ func (s *survey) checkQuorum() (f findings) {
 	case !s.cluster.Writes.Available:
 		f.add(Failed, "", "writes fail: "+s.cluster.Writes.Reason,
 			"Repair the other failures in this report. 'muster cluster events' shows what has happened.")
-	case voters < 3:
+	case voters < minVoters:
 		f.add(Warning, "", count+": writes fail if one node fails", "Run three or five voters in production.")
 	case s.cluster.FailureTolerance == 0:
-		f.add(Warning, "", count+": writes fail if one more fails", "Do not stop a node until all voters are available.")
+		f.add(Warning, "", count+": writes fail if one more fails",
+			"Do not stop a node until all voters are available.")
 	default:
 		return f.orOK("%s is the leader; %s, %d may fail", s.cluster.Leader, count, s.cluster.FailureTolerance)
 	}
@@ -106,9 +119,12 @@ func (s *survey) checkReplication() (f findings) {
 		return skip("the cluster has no leader")
 	}
 	for _, n := range s.nodes {
-		if n.Health == api.NodeCatchingUp || (n.Health == api.NodeUnreachable && n.running()) {
+		cutOff := n.Health == api.NodeUnreachable && n.running()
+		if n.Health == api.NodeCatchingUp || cutOff {
 			applied := cmp.Or(n.AppliedIndex, n.self.AppliedIndex)
-			f.add(Failed, n.ID, fmt.Sprintf("%s lags or is cut off: it has applied index %d of %d", n.ID, applied, s.cluster.CommitIndex),
+			message := fmt.Sprintf("%s lags or is cut off: it has applied index %d of %d",
+				n.ID, applied, s.cluster.CommitIndex)
+			f.add(Failed, n.ID, message,
 				"If the node has just started, wait. Otherwise check its disk, its CPU and its network to the leader.")
 		}
 	}

@@ -2,5 +2,5 @@
 // node reports (survey.go), and then compares the reports with limits and with each other. checks.go lists the checks,
 // which are in the files *_checks.go.
 //
-// This package is part of the Muster server. It is not a stable API.
+// This package is part of the command line. It is not a stable API.
 package doctor

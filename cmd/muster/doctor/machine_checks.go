@@ -13,10 +13,14 @@ import (
 const (
 	maxClockDifference = time.Second
 	slowSync           = 100 * time.Millisecond // causes a warning
-	maxSync            = 500 * time.Millisecond
+	maxSync            = 500 * time.Millisecond // causes a failure
+
+	// A disk is nearly full if its free space is less than nearlyFullReserves times the reserve of the node.
+	nearlyFullReserves = 2
 )
 
-// checkClocks compares each clock with the median. The clock of this machine only decides between two medians.
+// checkClocks compares the clock of each node with the median of all nodes. An even number of nodes has two medians.
+// The one closer to this machine's clock is used; otherwise this machine's clock has no effect.
 func (s *survey) checkClocks() (f findings) {
 	nodes := s.responding()
 	slices.SortFunc(nodes, func(a, b *node) int { return cmp.Compare(a.clockOffset, b.clockOffset) })
@@ -24,6 +28,7 @@ func (s *survey) checkClocks() (f findings) {
 	if lower := nodes[(len(nodes)-1)/2]; lower.clockOffset.Abs() < median.clockOffset.Abs() {
 		median = lower
 	}
+
 	for _, n := range nodes {
 		difference := n.clockOffset - median.clockOffset
 		if difference.Abs() <= maxClockDifference+n.clockError+median.clockError {
@@ -36,8 +41,10 @@ func (s *survey) checkClocks() (f findings) {
 		f.add(Failed, n.ID,
 			fmt.Sprintf("the clock of %s is %s %s that of %s",
 				n.ID, difference.Abs().Round(100*time.Millisecond), direction, median.ID),
-			"Synchronize the clocks with NTP. Times in the history and in logs are wrong; leases and writes still work.")
+			"Synchronize the clocks with NTP. "+
+				"Times in the history and in logs are wrong; leases and writes still work.")
 	}
+
 	spread := nodes[len(nodes)-1].clockOffset - nodes[0].clockOffset
 	return f.orOK("the clocks differ by about %s", max(time.Millisecond, spread.Round(time.Millisecond)))
 }
@@ -52,7 +59,7 @@ func (s *survey) checkDiskSpace() (f findings) {
 		switch {
 		case d.DiskFull:
 			f.add(Failed, n.ID, "the disk of "+n.ID+" is full: "+space, advice)
-		case d.DiskFree/2 < d.DiskReserve:
+		case d.DiskFree/nearlyFullReserves < d.DiskReserve:
 			f.add(Warning, n.ID, "the disk of "+n.ID+" is nearly full: "+space, advice)
 		}
 	}

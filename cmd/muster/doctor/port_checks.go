@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/api"
 )
 
-// linkTo returns a link without errors if the node has not reported one.
+// linkTo returns the results of the node's probes of another node. If it has reported none, the link has no errors.
 func (n *node) linkTo(other *node) api.Link {
 	for _, link := range n.diagnosis.Links {
 		if link.RaftID == other.RaftID {
@@ -25,7 +25,7 @@ func (s *survey) checkPeerPorts() findings {
 
 func (s *survey) checkGossipPorts() findings {
 	if f := s.checkGossipKeys(); len(f) > 0 {
-		return f // The probes fail then, whatever the firewall does.
+		return f // With different keys the probes fail, whatever the firewall does.
 	}
 	f := slices.Concat(
 		s.checkPort("gossip", "TCP", func(l api.Link) string { return l.GossipTCPError }),
@@ -34,12 +34,13 @@ func (s *survey) checkGossipPorts() findings {
 	return f.orOK("the running nodes reach each other over TCP and UDP")
 }
 
-// checkPort reports the running nodes whose port others can't reach.
+// checkPort reports the running nodes whose port other nodes can't reach.
 //
-// A node with a closed UDP port also gets no responses to its own probes. So the node that the fewest others reach is
-// reported first, and its failed probes of these others are ignored.
+// A node with a closed UDP port also gets no responses to its own probes, so the ports of the other nodes look closed
+// to it. To name only the node at fault, checkPort first reports the node that the most nodes can't reach. It then
+// ignores that node's failed probes of those nodes.
 func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string) (f findings) {
-	blocked := map[*node][]*node{} // the nodes that can't reach a node
+	blocked := map[*node][]*node{} // for each node, the nodes that can't reach it
 	for _, to := range s.nodes {
 		for _, from := range s.diagnosed() {
 			if to.running() && errorOf(from.linkTo(to)) != "" {
@@ -47,19 +48,23 @@ func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string)
 			}
 		}
 	}
+
 	for {
 		to := slices.MaxFunc(s.nodes, func(a, b *node) int { return len(blocked[a]) - len(blocked[b]) })
 		sources := blocked[to]
 		if len(sources) == 0 {
 			return f
 		}
+
 		link := sources[0].linkTo(to)
-		advice := fmt.Sprintf("Allow %s between the %s ports of these nodes in both directions, and check --advertise-%[2]s of %s.",
-			protocol, port, to.ID)
+		advice := fmt.Sprintf("Allow %s between the %s ports of these nodes in both directions, "+
+			"and check --advertise-%[2]s of %s.", protocol, port, to.ID)
 		if strings.HasPrefix(link.PeerError, api.TLSErrorPrefix) {
 			advice = tlsAdvice
 		}
-		f.add(Failed, to.ID, fmt.Sprintf("%s can't reach %s over %s: %s", names(sources), to.ID, protocol, errorOf(link)), advice)
+		message := fmt.Sprintf("%s can't reach %s over %s: %s", names(sources), to.ID, protocol, errorOf(link))
+		f.add(Failed, to.ID, message, advice)
+
 		delete(blocked, to)
 		for _, from := range sources {
 			blocked[from] = slices.DeleteFunc(blocked[from], func(n *node) bool { return n == to })

@@ -19,50 +19,61 @@ const (
 	tokenExpiryWarning = 7 * 24 * time.Hour
 )
 
-const tlsAdvice = "Each node needs --tls-dir, with a valid certificate from 'muster tls issue', and a ca.crt that has the CA of all nodes."
+const tlsAdvice = "Each node needs --tls-dir, with a valid certificate from 'muster tls issue', " +
+	"and a ca.crt that has the CA of all nodes."
 
-// checkCertificates reports the certificates that expire soon: those of the nodes, their CAs, and that of this command.
+// checkCertificates reports the certificates that expire soon. It looks at the nodes' certificates, their CAs, and the
+// operator's certificate that this command uses.
 func (s *survey) checkCertificates() (f findings) {
 	var expiries []time.Time
-	check := func(expiry time.Time, node, what, advice string) {
+	checkExpiry := func(expiry time.Time, node, what, advice string) {
 		expiries = append(expiries, expiry)
-		switch left, date := time.Until(expiry), expiry.Local().Format(time.DateTime); {
+		left := time.Until(expiry)
+		date := expiry.Local().Format(time.DateTime)
+		switch {
 		case left < 0:
 			f.add(Failed, node, what+" has expired at "+date, advice)
 		case left < expiryWarning:
 			f.add(Warning, node, fmt.Sprintf("%s expires at %s, %s", what, date, humanize.Time(expiry)), advice)
 		}
 	}
+
 	for _, n := range s.nodes {
 		if n.TLS == nil {
 			continue
 		}
-		check(n.TLS.ExpiresAt, n.ID, "the certificate of "+n.ID, "Renew it with 'muster tls issue --node', and copy it to the node.")
-		check(n.TLS.CAExpiresAt, n.ID, "the CA of "+n.ID, "Rotate the CA, as docs/guides/rotation.md describes.")
+		checkExpiry(n.TLS.ExpiresAt, n.ID, "the certificate of "+n.ID,
+			"Renew it with 'muster tls issue --node', and copy it to the node.")
+		checkExpiry(n.TLS.CAExpiresAt, n.ID, "the CA of "+n.ID,
+			"Rotate the CA, as docs/guides/rotation.md describes.")
 		if services := n.TLS.Services; services != nil {
-			check(services.ExpiresAt, n.ID, "the services' CA of "+n.ID, "Rotate it, as docs/guides/mutual-tls.md describes.")
+			checkExpiry(services.ExpiresAt, n.ID, "the services' CA of "+n.ID,
+				"Rotate it, as docs/guides/mutual-tls.md describes.")
 		}
 		if n.TLS.ReloadError != "" {
 			f.add(Failed, n.ID, n.ID+" can't use a changed file: "+n.TLS.ReloadError,
-				"Copy its whole TLS directory again. The node still uses the old content, but its next start would fail.")
+				"Copy its whole TLS directory again. "+
+					"The node still uses the old content, but its next start would fail.")
 		}
 	}
 	if len(expiries) == 0 {
 		return f.orOK("none: the cluster is insecure, without TLS and tokens")
 	}
+
 	f = append(f, s.compareServicesCAs()...)
 	if own := s.client.CertificateExpiry(); !own.IsZero() {
-		check(own, "", "the certificate in --tls-dir", "Renew it with 'muster tls issue --operator'.")
+		checkExpiry(own, "", "the certificate in --tls-dir", "Renew it with 'muster tls issue --operator'.")
 	}
-	return f.orOK("the first one expires on %s", slices.MinFunc(expiries, time.Time.Compare).Local().Format(time.DateOnly))
+	first := slices.MinFunc(expiries, time.Time.Compare)
+	return f.orOK("the first one expires on %s", first.Local().Format(time.DateOnly))
 }
 
 // compareServicesCAs reports if the nodes have different CAs for services.
-// During a correct rotation, each still trusts the issuers of all others.
+// During a correct rotation, the CAs differ, but each node still trusts the issuers of all other nodes.
 func (s *survey) compareServicesCAs() (f findings) {
 	nodes := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.TLS == nil })
 	var described []string
-	differ, untrusted, anyCA := false, false, false
+	var differ, untrusted, anyCA bool
 	for _, n := range nodes {
 		own := n.TLS.Services
 		if own == nil {
@@ -70,27 +81,32 @@ func (s *survey) compareServicesCAs() (f findings) {
 			continue
 		}
 		anyCA = true
-		described = append(described, fmt.Sprintf("%s signs with %s and trusts %s", n.ID, own.Issuer, strings.Join(own.Trusted, " and ")))
+		trusted := strings.Join(own.Trusted, " and ")
+		described = append(described, fmt.Sprintf("%s signs with %s and trusts %s", n.ID, own.Issuer, trusted))
 		for _, other := range nodes {
 			theirs := cmp.Or(other.TLS.Services, &auth.ServicesStatus{})
-			differ = differ || own.Issuer != theirs.Issuer || !slices.Equal(own.Trusted, theirs.Trusted)
+			same := own.Issuer == theirs.Issuer && slices.Equal(own.Trusted, theirs.Trusted)
+			differ = differ || !same
 			untrusted = untrusted || !slices.Contains(theirs.Trusted, own.Issuer)
 		}
 	}
+
 	const advice = "Copy the same services.crt and services.key to all nodes."
-	switch text := "the services' CAs differ: " + strings.Join(described, ", "); {
+	text := "the services' CAs differ: " + strings.Join(described, ", ")
+	switch {
 	case untrusted:
 		f.add(Failed, "", text, advice+" Until then, calls and health checks with mutual TLS can fail.")
 	case differ:
 		f.add(Warning, "", text, advice+" Do that before the next step of a rotation.")
 	case !anyCA && slices.ContainsFunc(s.tokens, func(t api.Token) bool { return len(t.Permissions.Identity) > 0 }):
-		f.add(Warning, "", "tokens have the permission identity, but no node has a CA for services", advice+" 'muster tls init' makes them.")
+		f.add(Warning, "", "tokens have the permission identity, but no node has a CA for services",
+			advice+" 'muster tls init' makes them.")
 	}
 	return f
 }
 
 // checkGossipKeys reports if a node encrypts with a key that another one lacks.
-// That is never so during a correct rotation.
+// A correct rotation never causes that.
 func (s *survey) checkGossipKeys() (f findings) {
 	nodes := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.TLS == nil })
 	var keys []string
@@ -118,9 +134,12 @@ func (s *survey) checkTokens() (f findings) {
 	}
 	lasts := func(t api.Token) bool { return t.ExpiresAt.IsZero() || time.Until(t.ExpiresAt) > tokenExpiryWarning }
 	for _, t := range s.tokens {
-		covered := slices.ContainsFunc(s.tokens, func(other api.Token) bool { return other.Name == t.Name && lasts(other) })
+		covered := slices.ContainsFunc(s.tokens, func(other api.Token) bool {
+			return other.Name == t.Name && lasts(other)
+		})
 		if !covered && time.Now().Before(t.ExpiresAt) {
-			f.add(Warning, "", fmt.Sprintf("the token %s of %s expires at %s", t.ID, t.Name, t.ExpiresAt.Local().Format(time.DateTime)),
+			date := t.ExpiresAt.Local().Format(time.DateTime)
+			f.add(Warning, "", fmt.Sprintf("the token %s of %s expires at %s", t.ID, t.Name, date),
 				"Create a new one with 'muster token create "+t.Name+"', and give it to the client.")
 		}
 	}

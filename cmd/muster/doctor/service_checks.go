@@ -11,7 +11,16 @@ import (
 	"github.com/musterhq/muster/internal/escape"
 )
 
-const maxNamedServices = 10 // in one message
+const (
+	// maxNamedServices limits how many services one check names.
+	maxNamedServices = 10
+
+	// forgottenAfter is how long a split must be unchanged to count as a forgotten release.
+	forgottenAfter = 24 * time.Hour
+
+	// allCalls is the sum of all shares of a split, in percent.
+	allCalls = 100
+)
 
 func (s *survey) checkWeights() (f findings) {
 	if s.servicesErr != nil || !s.cluster.Writes.Available {
@@ -27,16 +36,17 @@ func (s *survey) checkWeights() (f findings) {
 		mixed = append(mixed[:maxNamedServices], fmt.Sprintf("and %d more", more))
 	}
 	if len(mixed) > 0 {
-		f.add(Warning, "",
-			"an instance with Consul's default weight 1 gets a hundredth of the calls of one with Muster's default 100, in "+
-				strings.Join(mixed, ", "),
-			"Unless that is intended, set Weights.Passing to 100 in the registrations through Consul's API, or give the other instances the weight 1.")
+		const problem = "an instance with Consul's default weight 1 gets a hundredth of the calls " +
+			"of one with Muster's default 100"
+		const advice = "Unless that is intended, set Weights.Passing to 100 in the registrations " +
+			"through Consul's API, or give the other instances the weight 1."
+		f.add(Warning, "", problem+", in "+strings.Join(mixed, ", "), advice)
 	}
 	return f.orOK("no service mixes the default weights of Consul and Muster")
 }
 
-// checkCalls only warns. Scripts use the exit status to decide whether a node may be restarted, and that does not
-// depend on a service.
+// checkCalls reports the services whose calls fail. It only warns: scripts use the exit status of muster doctor to
+// decide whether a node may be restarted, and a failing service is no reason against that.
 func (s *survey) checkCalls() (f findings) {
 	if s.callsErr != nil || !s.cluster.Writes.Available {
 		return skip("the calls could not be listed")
@@ -44,7 +54,8 @@ func (s *survey) checkCalls() (f findings) {
 	slices.SortStableFunc(s.calls.Services, func(a, b api.ServiceCalls) int { return cmp.Compare(b.Failed, a.Failed) })
 	for _, service := range s.calls.Services {
 		if problem := service.Problem(); problem != "" {
-			f.add(Warning, "", service.Service+": "+escape.Line(problem), fmt.Sprintf("Run 'muster calls %s' for details.", service.Service))
+			f.add(Warning, "", service.Service+": "+escape.Line(problem),
+				fmt.Sprintf("Run 'muster calls %s' for details.", service.Service))
 		}
 	}
 	switch more := len(f) - maxNamedServices; {
@@ -66,14 +77,19 @@ func (s *survey) checkSplits() (f findings) {
 		return skip("the policies could not be listed")
 	}
 	for _, p := range s.policies.Policies {
-		if age := time.Since(p.SplitSince.Time()); p.Split.Rest() < 100 && age > 24*time.Hour {
-			f.add(Warning, "", fmt.Sprintf("%s: the split %s has not changed for %.0f hours", p.Service, p.Split, age.Hours()),
-				fmt.Sprintf("Finish the release with 'muster rollout', or change the shares with 'muster split %s'.", p.Service))
+		age := time.Since(p.SplitSince.Time())
+		hasShares := p.Split.Rest() < allCalls
+		if hasShares && age > forgottenAfter {
+			message := fmt.Sprintf("%s: the split %s has not changed for %.0f hours", p.Service, p.Split, age.Hours())
+			advice := fmt.Sprintf("Finish the release with 'muster rollout', "+
+				"or change the shares with 'muster split %s'.", p.Service)
+			f.add(Warning, "", message, advice)
 		}
 	}
 	if more := len(f) - maxNamedServices; more > 0 {
 		f = f[:maxNamedServices]
-		f.add(Warning, "", fmt.Sprintf("further services with an old split: %d", more), "Run 'muster policy' to see all splits.")
+		f.add(Warning, "", fmt.Sprintf("further services with an old split: %d", more),
+			"Run 'muster policy' to see all splits.")
 	}
 	return f.orOK("no release has been unfinished for a day")
 }

@@ -1,7 +1,6 @@
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,14 +20,19 @@ const (
 	// confirmDelay is the time between a survey that found a failure and the next one. An election takes about as long.
 	confirmDelay = 1500 * time.Millisecond
 
+	// clockSamples is how often the clock of a node is read; see [node.readClock].
 	clockSamples = 3
-	maxTries     = 10 // of a request that is refused immediately
+
+	// maxTries limits the tries of a request that reaches a stopped node; see [isRefused].
+	maxTries = 10
 )
 
-// Run checks the cluster of the nodes at these addresses. One address is enough, also that of a load balancer, and the
-// cluster needs no leader. If a check fails, Run checks everything again and returns the second report, so that an
-// election or a lost packet is not reported. It returns an error if no address responds, the credentials of the client
-// are not those of an operator, or ctx ends. The client must have been configured with the addresses.
+// Run checks the cluster of the nodes at these addresses. One address is enough, and it may be the address of a load
+// balancer. The cluster needs no leader. The client must have been configured with the addresses.
+//
+// If a check fails, Run checks everything again and returns the second report, so that an election or a lost packet is
+// not reported. It returns an error if no address responds, if the client lacks the permissions of an operator, or if
+// ctx ends.
 func Run(ctx context.Context, client *apiclient.Client, addresses []string) (Report, error) {
 	s, err := takeSurvey(ctx, client, addresses)
 	if err != nil {
@@ -48,7 +52,7 @@ func Run(ctx context.Context, client *apiclient.Client, addresses []string) (Rep
 type survey struct {
 	client  *apiclient.Client // has the credentials
 	seeds   []seed
-	cluster api.Cluster // the most recent view of a seed
+	cluster api.Cluster // the most recent view of the cluster that a seed has returned
 	nodes   []*node     // the members in that view
 
 	tokens    []api.Token
@@ -64,7 +68,7 @@ type survey struct {
 	policiesErr error
 }
 
-// seed is an address that the user has given. Each request to it may reach another node.
+// seed is an address that the user has given. If it belongs to a load balancer, each request may reach another node.
 type seed struct {
 	address string
 	err     error
@@ -87,7 +91,8 @@ type node struct {
 
 // running reports whether the node responds to this machine or another node, if only with a TLS error.
 func (n *node) running() bool {
-	return n.err == nil || n.State != api.StateUnknown || n.Health == api.NodeUnhealthy
+	respondsToOthers := n.State != api.StateUnknown || n.Health == api.NodeUnhealthy
+	return n.err == nil || respondsToOthers
 }
 
 func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []string) (*survey, error) {
@@ -97,15 +102,20 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 		s.seeds[i].address = address
 		requests.Go(func() {
 			seed := &s.seeds[i]
-			if seed.err = seed.ask(ctx, client); seed.err != nil && len(addresses) == 1 {
+			seed.err = seed.ask(ctx, client)
+			if seed.err != nil && len(addresses) == 1 {
 				seed.err = seed.ask(ctx, client) // A load balancer may have chosen a node that hangs.
 			}
 		})
 	}
 	requests.Wait()
-	if err := cmp.Or(ctx.Err(), s.chooseView()); err != nil {
+	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	if err := s.chooseView(); err != nil {
+		return nil, err
+	}
+
 	for _, member := range s.cluster.Nodes {
 		n := &node{Node: member}
 		s.nodes = append(s.nodes, n)
@@ -115,16 +125,23 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 		requests.Go(func() {
 			// Without a filter, the node responds with the summaries that it keeps for each service.
 			list, err := get(ctx, client, apiclient.ListServices(apiclient.Query{}))
-			s.services, s.servicesErr = list.Services, err
+			s.services = list.Services
+			s.servicesErr = err
 		})
-		requests.Go(func() { s.calls, s.callsErr = get(ctx, client, apiclient.ListCalls("", callreport.RecentWindow)) })
-		requests.Go(func() { s.policies, s.policiesErr = get(ctx, client, apiclient.ListPolicies()) })
+		requests.Go(func() {
+			s.calls, s.callsErr = get(ctx, client, apiclient.ListCalls("", callreport.RecentWindow))
+		})
+		requests.Go(func() {
+			s.policies, s.policiesErr = get(ctx, client, apiclient.ListPolicies())
+		})
 	}
 	if s.isSecure() && s.cluster.Writes.Available {
 		list, err := get(ctx, client, apiclient.ListTokens())
-		s.tokens, s.tokensErr = list.Tokens, err
+		s.tokens = list.Tokens
+		s.tokensErr = err
 	}
 	requests.Wait()
+
 	for _, n := range s.nodes {
 		if errors.Is(n.diagnosisErr, api.ErrForbidden) {
 			return nil, n.diagnosisErr
@@ -139,27 +156,34 @@ func (s *survey) askNode(ctx context.Context, n *node) error {
 	if s.sharesAddress() {
 		relayTo = n.RaftID
 	}
-	if n.directErr = n.ask(ctx, s.client, n.HTTP, relayTo); n.directErr == nil {
+	n.directErr = n.ask(ctx, s.client, n.HTTP, relayTo)
+	if n.directErr == nil {
 		return nil
 	}
+
 	for _, seed := range s.seeds {
-		// Do not wait for a node again that the others can't reach either.
+		// A seed can't relay to a node that the cluster does not reach. Asking would only cost another timeout.
 		mayRespond := seed.self.RaftID == n.RaftID || n.State != api.StateUnknown
-		if seed.err == nil && mayRespond && n.ask(ctx, s.client, seed.address, n.RaftID) == nil {
+		if seed.err != nil || !mayRespond {
+			continue
+		}
+		if n.ask(ctx, s.client, seed.address, n.RaftID) == nil {
 			return nil
 		}
 	}
 	return n.directErr
 }
 
-// sharesAddress reports whether several nodes all advertise the same address, which is then that of a load balancer.
+// sharesAddress reports whether several nodes all advertise the same address, which must then belong to a load
+// balancer.
 func (s *survey) sharesAddress() bool {
 	nodes := s.cluster.Nodes
 	differs := func(n api.Node) bool { return n.HTTP != nodes[0].HTTP }
 	return len(nodes) > 1 && !slices.ContainsFunc(nodes, differs)
 }
 
-// chooseView chooses among the views of the first cluster that a seed belongs to.
+// chooseView sets s.cluster to the most recent view that a seed has returned. If the seeds belong to different
+// clusters, the first of these clusters counts. It returns an error if no seed has responded.
 func (s *survey) chooseView() error {
 	var unreachable apiclient.UnreachableError
 	for _, seed := range s.seeds {
@@ -196,7 +220,7 @@ func (s *seed) ask(ctx context.Context, user *apiclient.Client) error {
 }
 
 // ask collects the reports of the node at an address. If relayTo is empty, the node itself must respond there.
-// Otherwise it is the Raft id of the node.
+// Otherwise relayTo is the Raft id of the node, and any node at the address relays the requests to it.
 func (n *node) ask(ctx context.Context, user *apiclient.Client, address, relayTo string) error {
 	if address == "" {
 		return errors.New("it has not told its address")
@@ -226,7 +250,8 @@ func (n *node) readSelf(ctx context.Context, client *apiclient.Client, relayTo s
 	return nil
 }
 
-// readClock uses the fastest of several requests. The node has read its clock at some time during the request.
+// readClock measures the offset of the node's clock. The node reads its clock at some time during a request, so half
+// of the request's duration is the possible error. The fastest of several requests has the smallest error.
 func (n *node) readClock(ctx context.Context, client *apiclient.Client, relayTo string) error {
 	for i := range clockSamples {
 		start := time.Now()
@@ -234,14 +259,15 @@ func (n *node) readClock(ctx context.Context, client *apiclient.Client, relayTo 
 			return err
 		}
 		if half := time.Since(start) / 2; i == 0 || half < n.clockError {
-			n.clockOffset, n.clockError = n.self.Time.Sub(start.Add(half)), half
+			n.clockOffset = n.self.Time.Sub(start.Add(half))
+			n.clockError = half
 		}
 	}
 	return nil
 }
 
 // get sends a request, and repeats it if it is refused.
-// If no node responds, the error is that of the first try, without its address.
+// If no node responds, it returns the error of the first try, which does not name the node's address.
 func get[T any](ctx context.Context, client *apiclient.Client, call apiclient.Call[T]) (T, error) {
 	response, err := apiclient.Do(ctx, client, call)
 	for try := 1; try < maxTries && isRefused(err); try++ {
@@ -257,7 +283,8 @@ func get[T any](ctx context.Context, client *apiclient.Client, call apiclient.Ca
 // A load balancer may choose another node the next time.
 func isRefused(err error) bool {
 	problem, ok := errors.AsType[*api.Problem](err)
-	return errors.Is(err, syscall.ECONNREFUSED) || (ok && problem.Status == http.StatusBadGateway)
+	isBadGateway := ok && problem.Status == http.StatusBadGateway
+	return errors.Is(err, syscall.ECONNREFUSED) || isBadGateway
 }
 
 // responding returns the nodes that have responded to this machine, directly or through a seed.

@@ -14,8 +14,12 @@ const (
 	// maxPendingOutput limits the output in bytes that waits for a slow reader.
 	maxPendingOutput = 1 << 20
 
-	// outputTimeout is how long a write waits for the reader. Without it, a panic could terminate the process before
-	// the lines that explain it are written.
+	// auditFactor multiplies maxPendingOutput for lines of the audit log, so that a flood of other lines leaves room
+	// for them.
+	auditFactor = 8
+
+	// outputTimeout is how long a write waits for the reader. Without this wait, a panic could terminate the process
+	// before the lines that explain the panic are written.
 	outputTimeout = 10 * time.Millisecond
 
 	// flushTimeout is how long the process waits for the reader before it exits.
@@ -26,7 +30,7 @@ const (
 type LossReport func(w io.Writer, lines int)
 
 // Writer writes to a file whose reader can neither block nor fail the writes. It drops output while too much is pending
-// or the reader is gone, and reports it when the reader is back. It is safe for concurrent use.
+// or the reader is gone, and reports the loss when the reader is back. It is safe for concurrent use.
 type Writer struct {
 	file       io.Writer
 	reportLost LossReport
@@ -43,12 +47,13 @@ func NewWriter(file io.Writer, reportLost LossReport) *Writer {
 	return &Writer{file: file, reportLost: reportLost}
 }
 
-// Write returns no errors.
+// Write queues text, or drops it if too much is pending. It waits at most outputTimeout, and returns no errors.
 func (w *Writer) Write(text []byte) (int, error) {
 	limit := maxPendingOutput
 	if audit.IsLine(text) {
-		limit *= 8 // A flood of other lines must leave room for these.
+		limit *= auditFactor
 	}
+
 	w.mu.Lock()
 	if len(w.pending)+len(text) > limit {
 		w.lost += lineCount(text)
@@ -57,11 +62,14 @@ func (w *Writer) Write(text []byte) (int, error) {
 	}
 	w.pending = append(w.pending, text...)
 	if w.done == nil {
-		w.done, w.busySince = make(chan struct{}), time.Now()
+		w.done = make(chan struct{})
+		w.busySince = time.Now()
 		go w.writePending()
 	}
-	done, timeout := w.done, outputTimeout-time.Since(w.busySince)
+	done := w.done
+	timeout := outputTimeout - time.Since(w.busySince)
 	w.mu.Unlock()
+
 	if timeout > 0 {
 		select {
 		case <-done:
@@ -71,7 +79,7 @@ func (w *Writer) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// writePending writes until nothing is pending or a write fails. The next output tries again.
+// writePending writes until nothing is pending or a write fails. After a failure, the next Write starts it again.
 func (w *Writer) writePending() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,14 +88,18 @@ func (w *Writer) writePending() {
 		w.done = nil
 	}()
 	for len(w.pending) > 0 || w.lost > 0 {
-		text, lost := w.pending, w.lost
-		w.pending, w.lost = nil, 0
+		text := w.pending
+		lost := w.lost
+		w.pending = nil
+		w.lost = 0
 		w.mu.Unlock()
+
 		output := bytes.NewBuffer(text)
 		if lost > 0 {
 			w.reportLost(output, lost)
 		}
 		_, err := w.file.Write(output.Bytes())
+
 		w.mu.Lock()
 		if err != nil {
 			w.lost += lost + lineCount(text)
