@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -178,12 +177,4 @@ func LoadServiceCertificate(dir, service string) (*ServiceCertificate, error) {
 	}
 	c, _ := parseServiceCertificate(chain, key, roots)
 	return c, nil
-}
-
-func encodeCertificates(certificates []*x509.Certificate) []byte {
-	var text bytes.Buffer
-	for _, c := range certificates {
-		text.Write(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
-	}
-	return text.Bytes()
 }

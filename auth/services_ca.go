@@ -9,7 +9,6 @@ import (
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/sha256"
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -306,16 +305,4 @@ func (ca *CA) createServicesCA() error {
 		return err
 	}
 	return writeFiles(ca.dir, nil, file{ServicesCAFile, certificate, publicMode}, file{ServicesKeyFile, key, keyMode})
-}
-
-// certificateOfKey returns the certificate of a key in the PEM format, and the parsed key, or nil. A renewed CA has
-// several certificates with the same key. The one that lasts longest counts.
-func certificateOfKey(certificates []*x509.Certificate, key []byte) (found *x509.Certificate, parsed crypto.PrivateKey) {
-	for _, c := range certificates {
-		pair, err := tls.X509KeyPair(encodeCertificates([]*x509.Certificate{c}), withoutBOM(key))
-		if err == nil && (found == nil || c.NotAfter.After(found.NotAfter)) {
-			found, parsed = c, pair.PrivateKey
-		}
-	}
-	return found, parsed
 }

@@ -265,3 +265,20 @@ func signalName(signal string) string {
 	}
 	return strings.TrimPrefix(strings.ToUpper(signal), "SIG")
 }
+
+// healthOf returns the health of a container that runs or is paused.
+func healthOf(s state) registry.Report {
+	report := registry.Report{Status: registry.Unhealthy}
+	switch h := s.Health; {
+	case s.Paused:
+		report.Output = "the container is paused"
+	case h.Status == "", h.Status == "none", h.Status == "healthy":
+		report.Status = registry.Healthy
+	case h.Status == "unhealthy" && len(h.Log) > 0 && h.Log[len(h.Log)-1].ExitCode != 0:
+		last := h.Log[len(h.Log)-1]
+		report.Output = fmt.Sprintf("HEALTHCHECK exits with %d: %s", last.ExitCode, cmp.Or(strings.TrimSpace(last.Output), "no output"))
+	default: // after a start or a pause
+		report.Output = "HEALTHCHECK has not succeeded yet"
+	}
+	return report.Normalize()
+}

@@ -2,18 +2,15 @@ package auth
 
 import (
 	"cmp"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 )
@@ -220,36 +217,4 @@ func (d *NodeDir) Err() error {
 		return fmt.Errorf("its certificate has expired at %s: renew it with 'muster tls issue'", s.ExpiresAt.Format(time.RFC3339))
 	}
 	return nil
-}
-
-// GossipKeys returns the current keys, which must not be changed. The first encrypts, and all decrypt.
-func (d *NodeDir) GossipKeys() [][]byte { return *d.gossipKeys.Get() }
-
-// gossipKeySize selects AES-256.
-const gossipKeySize = 32
-
-// newGossipKey returns a line for the file of gossip keys.
-func newGossipKey() []byte {
-	key := make([]byte, gossipKeySize)
-	_, _ = rand.Read(key) // never returns an error
-	return append(base64.StdEncoding.AppendEncode(nil, key), '\n')
-}
-
-func (d *NodeDir) parseGossipKeys(contents [][]byte) (*[][]byte, error) {
-	const advice = "'openssl rand -base64 32' prints a key"
-	var keys [][]byte
-	for n, line := range strings.Split(string(withoutBOM(contents[0])), "\n") {
-		key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(line))
-		switch {
-		case err == nil && len(key) == 0:
-		case err == nil && len(key) == gossipKeySize:
-			keys = append(keys, key)
-		default:
-			return nil, fmt.Errorf("%s: line %d is not %d bytes in Base64; %s", d.file(GossipKeysFile), n+1, gossipKeySize, advice)
-		}
-	}
-	if len(keys) == 0 {
-		return nil, fmt.Errorf("%s has no key; %s", d.file(GossipKeysFile), advice)
-	}
-	return &keys, nil
 }

@@ -8,14 +8,12 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/netip"
 	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 )
 
@@ -167,15 +165,6 @@ func (c *Incoming) Read(p []byte) (int, error) {
 func (c *Incoming) Close() error {
 	c.server.remove(c)
 	return c.Conn.Close()
-}
-
-// caller returns the caller as a report names it, or false if reports leave it out.
-func (c *Incoming) caller() (_ api.SeenCaller, ok bool) {
-	if c.peer.Name != "" {
-		return api.SeenCaller{Name: c.peer.Name}, c.peer.Name != auth.NodeName
-	}
-	address, err := netip.ParseAddrPort(c.raw.RemoteAddr().String())
-	return api.SeenCaller{Address: address.Addr().Unmap().WithZone("").String()}, err == nil && !c.notACaller.Load()
 }
 
 // LocalAddr carries the identity of the caller, for [CallerAt]. net/http and gRPC pass this value on to their handlers.

@@ -20,7 +20,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -271,53 +270,10 @@ func (ca *CA) sign(template *x509.Certificate, validity time.Duration) (certific
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encodedKey}), err
 }
 
-func readCertificates(path string) ([]*x509.Certificate, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	certificates, err := parseCertificates(text)
-	return certificates, inFile(path, err)
-}
-
 // identityIn returns the identity of the first certificate in a file, or else the zero value.
 func identityIn(path string) (identity Identity) {
 	if certificates, err := readCertificates(path); err == nil {
 		identity, _ = IdentityOf(certificates[0])
 	}
 	return identity
-}
-
-type file struct {
-	name    string
-	content []byte
-	mode    fs.FileMode
-}
-
-// writeFiles creates a directory if necessary, and replaces files in it. It writes all of them before it renames the
-// first, so a full disk does not leave a new key beside an old certificate. Before that, it calls check with a
-// directory that has them, unless it is nil.
-func writeFiles(dir string, check func(dir string) error, files ...file) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	defer func() { _ = syscall.Rmdir(dir) }() // if it is empty after an error
-	staging, err := os.MkdirTemp(dir, ".new")
-	if err != nil {
-		return err
-	}
-	for _, f := range files {
-		if err == nil {
-			err = os.WriteFile(filepath.Join(staging, f.name), f.content, f.mode)
-		}
-	}
-	if err == nil && check != nil {
-		err = check(staging)
-	}
-	for _, f := range files {
-		if err == nil {
-			err = os.Rename(filepath.Join(staging, f.name), filepath.Join(dir, f.name))
-		}
-	}
-	return errors.Join(err, os.RemoveAll(staging))
 }

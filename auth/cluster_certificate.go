@@ -1,16 +1,13 @@
 package auth
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
 	"net/url"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -121,57 +118,4 @@ func poolOf(certificates []*x509.Certificate) *x509.CertPool {
 // expiryOf returns when the first of some certificates expires.
 func expiryOf(chain []*x509.Certificate) time.Time {
 	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
-}
-
-// parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but a file with one is
-// an error here: it may be half written, and a node that lost a CA would refuse the others.
-func parseCertificates(text []byte) (certificates []*x509.Certificate, err error) {
-	blocks := 0
-	for block, rest := pem.Decode(withoutBOM(text)); block != nil; block, rest = pem.Decode(rest) {
-		if blocks++; block.Type != "CERTIFICATE" {
-			continue // such as the key, if one file has both
-		}
-		certificate, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, fmt.Errorf("block %d is not a certificate: %w", blocks, err)
-		}
-		certificates = append(certificates, certificate)
-	}
-	if len(certificates) == 0 || blocks != bytes.Count(text, []byte("-----BEGIN")) {
-		return nil, errors.New("the file must contain complete certificates in the PEM format")
-	}
-	return certificates, nil
-}
-
-// withoutBOM removes the byte order marks that some editors write. Concatenated files can have several.
-func withoutBOM(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\uFEFF"), nil) }
-
-// OpenCAPool reads a file with the certificates of one or more CAs.
-func OpenCAPool(path string) (*Files[x509.CertPool], error) {
-	return openFiles(func(contents [][]byte) (*x509.CertPool, error) {
-		caCerts, err := parseCertificates(contents[0])
-		return poolOf(caCerts), inFile(path, err)
-	}, path)
-}
-
-// OpenKeyPair reads the certificate and the key in a directory.
-func OpenKeyPair(dir string) (*Files[tls.Certificate], error) {
-	return openFiles(func(contents [][]byte) (*tls.Certificate, error) {
-		pair, _, err := parseKeyPair(dir, contents[0], contents[1])
-		return pair, err
-	}, filepath.Join(dir, CertificateFile), filepath.Join(dir, KeyFile))
-}
-
-// parseKeyPair returns the key pair in a directory, and its certificate with the intermediates.
-func parseKeyPair(dir string, certificate, key []byte) (*tls.Certificate, []*x509.Certificate, error) {
-	path := filepath.Join(dir, CertificateFile)
-	chain, err := parseCertificates(certificate)
-	if err != nil {
-		return nil, nil, inFile(path, err)
-	}
-	if expiry := expiryOf(chain); time.Now().After(expiry) {
-		return nil, nil, fmt.Errorf("%s has expired at %s: renew it, for example with 'muster tls issue'", path, expiry.Format(time.RFC3339))
-	}
-	pair, err := tls.X509KeyPair(withoutBOM(certificate), withoutBOM(key))
-	return &pair, chain, inFile(filepath.Join(dir, KeyFile), err)
 }

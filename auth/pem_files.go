@@ -1,0 +1,132 @@
+package auth
+
+import (
+	"bytes"
+	"crypto"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+)
+
+// OpenCAPool reads a file with the certificates of one or more CAs.
+func OpenCAPool(path string) (*Files[x509.CertPool], error) {
+	return openFiles(func(contents [][]byte) (*x509.CertPool, error) {
+		caCerts, err := parseCertificates(contents[0])
+		return poolOf(caCerts), inFile(path, err)
+	}, path)
+}
+
+// OpenKeyPair reads the certificate and the key in a directory.
+func OpenKeyPair(dir string) (*Files[tls.Certificate], error) {
+	return openFiles(func(contents [][]byte) (*tls.Certificate, error) {
+		pair, _, err := parseKeyPair(dir, contents[0], contents[1])
+		return pair, err
+	}, filepath.Join(dir, CertificateFile), filepath.Join(dir, KeyFile))
+}
+
+// parseKeyPair returns the key pair in a directory, and its certificate with the intermediates.
+func parseKeyPair(dir string, certificate, key []byte) (*tls.Certificate, []*x509.Certificate, error) {
+	path := filepath.Join(dir, CertificateFile)
+	chain, err := parseCertificates(certificate)
+	if err != nil {
+		return nil, nil, inFile(path, err)
+	}
+	if expiry := expiryOf(chain); time.Now().After(expiry) {
+		return nil, nil, fmt.Errorf("%s has expired at %s: renew it, for example with 'muster tls issue'", path, expiry.Format(time.RFC3339))
+	}
+	pair, err := tls.X509KeyPair(withoutBOM(certificate), withoutBOM(key))
+	return &pair, chain, inFile(filepath.Join(dir, KeyFile), err)
+}
+
+func readCertificates(path string) ([]*x509.Certificate, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	certificates, err := parseCertificates(text)
+	return certificates, inFile(path, err)
+}
+
+// parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but a file with one is
+// an error here: it may be half written, and a node that lost a CA would refuse the others.
+func parseCertificates(text []byte) (certificates []*x509.Certificate, err error) {
+	blocks := 0
+	for block, rest := pem.Decode(withoutBOM(text)); block != nil; block, rest = pem.Decode(rest) {
+		if blocks++; block.Type != "CERTIFICATE" {
+			continue // such as the key, if one file has both
+		}
+		certificate, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("block %d is not a certificate: %w", blocks, err)
+		}
+		certificates = append(certificates, certificate)
+	}
+	if len(certificates) == 0 || blocks != bytes.Count(text, []byte("-----BEGIN")) {
+		return nil, errors.New("the file must contain complete certificates in the PEM format")
+	}
+	return certificates, nil
+}
+
+// withoutBOM removes the byte order marks that some editors write. Concatenated files can have several.
+func withoutBOM(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\uFEFF"), nil) }
+
+// certificateOfKey returns the certificate of a key in the PEM format, and the parsed key, or nil. A renewed CA has
+// several certificates with the same key. The one that lasts longest counts.
+func certificateOfKey(certificates []*x509.Certificate, key []byte) (found *x509.Certificate, parsed crypto.PrivateKey) {
+	for _, c := range certificates {
+		pair, err := tls.X509KeyPair(encodeCertificates([]*x509.Certificate{c}), withoutBOM(key))
+		if err == nil && (found == nil || c.NotAfter.After(found.NotAfter)) {
+			found, parsed = c, pair.PrivateKey
+		}
+	}
+	return found, parsed
+}
+
+func encodeCertificates(certificates []*x509.Certificate) []byte {
+	var text bytes.Buffer
+	for _, c := range certificates {
+		text.Write(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
+	}
+	return text.Bytes()
+}
+
+type file struct {
+	name    string
+	content []byte
+	mode    fs.FileMode
+}
+
+// writeFiles creates a directory if necessary, and replaces files in it. It writes all of them before it renames the
+// first, so a full disk does not leave a new key beside an old certificate. Before that, it calls check with a
+// directory that has them, unless it is nil.
+func writeFiles(dir string, check func(dir string) error, files ...file) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	defer func() { _ = syscall.Rmdir(dir) }() // if it is empty after an error
+	staging, err := os.MkdirTemp(dir, ".new")
+	if err != nil {
+		return err
+	}
+	for _, f := range files {
+		if err == nil {
+			err = os.WriteFile(filepath.Join(staging, f.name), f.content, f.mode)
+		}
+	}
+	if err == nil && check != nil {
+		err = check(staging)
+	}
+	for _, f := range files {
+		if err == nil {
+			err = os.Rename(filepath.Join(staging, f.name), filepath.Join(dir, f.name))
+		}
+	}
+	return errors.Join(err, os.RemoveAll(staging))
+}

@@ -1,0 +1,54 @@
+package mtls
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/registry"
+)
+
+// Report returns who is connected, or has been within [api.CallerRetention]. It names no instance.
+func (s *Server) Report() api.ListenerReport {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.open {
+		s.remember(c)
+	}
+	period := min(max(time.Since(s.since), time.Second), api.CallerRetention)
+	report := api.ListenerReport{Service: s.id.name, Period: registry.Duration(period.Round(time.Second))}
+	for caller, seen := range s.callers {
+		if age := time.Since(seen).Round(time.Second); age <= api.CallerRetention {
+			caller.Age = registry.Duration(age)
+			report.Callers = append(report.Callers, caller)
+		} else {
+			delete(s.callers, caller)
+		}
+	}
+	return report
+}
+
+// remember records that the caller of a connection is there now. If there are too many, it forgets the oldest.
+// The caller must hold s.mu.
+func (s *Server) remember(c *Incoming) {
+	if caller, ok := c.caller(); ok {
+		s.callers[caller] = time.Now()
+	}
+	if len(s.callers) > api.MaxCallers {
+		oldest := slices.MinFunc(slices.Collect(maps.Keys(s.callers)), func(a, b api.SeenCaller) int { return s.callers[a].Compare(s.callers[b]) })
+		s.since = s.callers[oldest]
+		delete(s.callers, oldest)
+	}
+}
+
+// caller returns the caller as a report names it, or false if reports leave it out.
+func (c *Incoming) caller() (_ api.SeenCaller, ok bool) {
+	if c.peer.Name != "" {
+		return api.SeenCaller{Name: c.peer.Name}, c.peer.Name != auth.NodeName
+	}
+	address, err := netip.ParseAddrPort(c.raw.RemoteAddr().String())
+	return api.SeenCaller{Address: address.Addr().Unmap().WithZone("").String()}, err == nil && !c.notACaller.Load()
+}
