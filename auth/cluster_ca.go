@@ -23,7 +23,7 @@ import (
 	"time"
 )
 
-// CAKeyFile is the key of the CA, beside its [CAFile].
+// CAKeyFile is the file with the key of the CA. It is in the same directory as the CA's [CAFile].
 const CAKeyFile = "ca.key"
 
 // caFiles are the files in the directory of a [CA].
@@ -43,21 +43,16 @@ const (
 	backdate = time.Hour
 )
 
-// roleCA is the role in the CA's own certificate, which keeps the name of the cluster. It has no permissions.
+// roleCA is the role in the CA's own certificate, which records the name of the cluster. The role has no permissions.
 const roleCA Role = "ca"
-
-const (
-	publicMode = 0o644
-	keyMode    = 0o600
-)
 
 // Subject is a node or an operator who gets a TLS directory with a certificate.
 type Subject struct {
 	Role Role
-	Name string // also that of the directory
+	Name string // is also the name of the subject's directory
 
-	// Hosts are the DNS names and IP addresses under which clients reach a node. The default is those of the node's
-	// previous certificate, or else the loopback interface.
+	// Hosts are the DNS names and IP addresses under which clients reach a node. If it is empty, the node keeps the
+	// hosts of its previous certificate. Without such hosts, it gets the loopback interface.
 	Hosts []string
 
 	Validity time.Duration // 0 means the default of the role
@@ -72,28 +67,37 @@ var (
 // Validate returns an error if no certificate can be issued to the subject.
 func (s Subject) Validate() error {
 	if !validSubjectName.MatchString(s.Name) || slices.Contains(caFiles, s.Name) {
-		return fmt.Errorf("%q can't be the name of a directory: use 1 to 63 letters, digits, dots, dashes or underscores", s.Name)
+		return fmt.Errorf("%q can't be the name of a directory: "+
+			"use 1 to 63 letters, digits, dots, dashes or underscores", s.Name)
 	}
 	for _, host := range s.Hosts {
-		if ip := net.ParseIP(host); ip.IsUnspecified() {
+		ip := net.ParseIP(host)
+		if ip.IsUnspecified() {
 			return fmt.Errorf("%s is no address that a client connects to; give the addresses of the machine", host)
-		} else if ip == nil && (!validHostName.MatchString(host) || strings.Trim(host, "0123456789.") == "") {
+		}
+		if ip == nil && !isDNSName(host) {
 			return fmt.Errorf("%q is neither an IP address nor a DNS name; give it without a scheme and a port", host)
 		}
 	}
 	return nil
 }
 
+// isDNSName refuses a host of only digits and dots, because that is a mistyped IP address.
+func isDNSName(host string) bool {
+	return validHostName.MatchString(host) && strings.Trim(host, "0123456789.") != ""
+}
+
 // ValidateCluster returns an error unless a name can stand for a cluster in certificates.
 func ValidateCluster(name string) error {
 	if !validClusterName.MatchString(name) {
-		return fmt.Errorf("%q can't be the name of a cluster: use lowercase letters, digits, dashes and dots, as in a DNS name", name)
+		return fmt.Errorf("%q can't be the name of a cluster: "+
+			"use lowercase letters, digits, dashes and dots, as in a DNS name", name)
 	}
 	return nil
 }
 
-// CA issues certificates. Its directory has its certificate and key, the gossip keys and the services' CA for new
-// nodes, and a directory per subject.
+// CA issues the certificates of nodes and operators. Its directory contains its own certificate and key, the files
+// that new nodes get a copy of (the gossip keys and the services' CA), and a TLS directory for each subject.
 type CA struct {
 	dir         string
 	cluster     string
@@ -102,9 +106,9 @@ type CA struct {
 	trusted     []byte // the certificates in ca.crt, without other blocks such as a key
 }
 
-// Init creates a CA for a cluster in a directory, and issues a certificate to each subject. The subjects and the name
-// must be valid; "" means [DefaultCluster]. If one of its files exists, the error is an [fs.ErrExist]. After an error,
-// no new file remains.
+// Init creates a CA for a cluster in a directory, and issues a certificate to each subject. The subjects and the
+// name of the cluster must be valid; "" means [DefaultCluster]. If one of the files exists already, the error is an
+// [fs.ErrExist]. After an error, no new file remains.
 func Init(dir, cluster string, subjects ...Subject) (err error) {
 	names := slices.Clone(caFiles)
 	for _, s := range subjects {
@@ -116,27 +120,37 @@ func Init(dir, cluster string, subjects ...Subject) (err error) {
 		}
 	}
 	defer func() {
+		if err == nil {
+			return
+		}
 		for _, name := range names {
-			if err != nil {
-				_ = os.RemoveAll(filepath.Join(dir, name)) // The first error says more.
-			}
+			_ = os.RemoveAll(filepath.Join(dir, name)) // The first error says more.
 		}
 	}()
-	ca := new(CA)
-	certificate, key, err := ca.sign(&x509.Certificate{
-		Subject:  pkix.Name{CommonName: "Muster CA " + rand.Text()[:8]}, // People must tell two apart during a rotation.
-		URIs:     []*url.URL{Identity{Cluster: cmp.Or(cluster, DefaultCluster), Role: roleCA}.uri()},
-		KeyUsage: x509.KeyUsageCertSign, IsCA: true, MaxPathLenZero: true,
+
+	identity := Identity{Cluster: cmp.Or(cluster, DefaultCluster), Role: roleCA}
+	certificate, key, err := new(CA).sign(&x509.Certificate{
+		// The random suffix lets people tell two CAs apart during a rotation.
+		Subject:        pkix.Name{CommonName: "Muster CA " + rand.Text()[:8]},
+		URIs:           []*url.URL{identity.uri()},
+		KeyUsage:       x509.KeyUsageCertSign,
+		IsCA:           true,
+		MaxPathLenZero: true,
 	}, caValidity)
 	if err != nil {
 		return err
 	}
 	err = writeFiles(dir, nil,
-		file{CAKeyFile, key, keyMode}, file{CAFile, certificate, publicMode}, file{GossipKeysFile, newGossipKey(), keyMode})
+		keyFile(CAKeyFile, key),
+		publicFile(CAFile, certificate),
+		keyFile(GossipKeysFile, newGossipKey()),
+	)
 	if err != nil {
 		return err
 	}
-	if ca, err = OpenCA(dir, cluster); err != nil {
+
+	ca, err := OpenCA(dir, cluster)
+	if err != nil {
 		return err
 	}
 	if err := ca.createServicesCA(); err != nil {
@@ -150,9 +164,11 @@ func Init(dir, cluster string, subjects ...Subject) (err error) {
 	return nil
 }
 
-// OpenCA opens the CA in a directory to issue certificates for a cluster; "" means the one that it was created for.
+// OpenCA opens the CA in a directory to issue certificates for a cluster.
+// The name "" means the cluster that the CA was created for.
 func OpenCA(dir, cluster string) (*CA, error) {
-	certificatePath, keyPath := filepath.Join(dir, CAFile), filepath.Join(dir, CAKeyFile)
+	certificatePath := filepath.Join(dir, CAFile)
+	keyPath := filepath.Join(dir, CAKeyFile)
 	certificates, err := readCertificates(certificatePath)
 	if err != nil {
 		return nil, err
@@ -161,37 +177,49 @@ func OpenCA(dir, cluster string) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ca := &CA{dir: dir, trusted: encodeCertificates(certificates)}
 	ca.certificate, ca.key = certificateOfKey(certificates, key)
 	if ca.certificate == nil {
 		return nil, fmt.Errorf("%s is not the unencrypted key of a CA in %s", keyPath, certificatePath)
 	}
-	identity, _ := IdentityOf(ca.certificate) // A CA made by another tool has none.
+	identity, _ := IdentityOf(ca.certificate) // A CA made by another tool has no identity.
 	ca.cluster = cmp.Or(cluster, identity.Cluster, DefaultCluster)
 	return ca, nil
 }
 
 // Issue writes the whole TLS directory of a valid subject, and returns the certificate. The directory gets a new key,
-// and copies of the CA's certificates and, for a node, of its gossip keys and the services' CA. Issue changes nothing
-// if the subject could not use the files.
+// and a copy of the CA's certificates. A node also gets copies of the gossip keys and of the services' CA. Issue
+// changes nothing if the subject could not use the files.
 func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	if expiry := ca.certificate.NotAfter; time.Now().After(expiry) {
-		return nil, fmt.Errorf("the CA in %s has expired at %s: make a new one with 'muster tls init'", ca.dir, expiry.Format(time.RFC3339))
+		return nil, fmt.Errorf("the CA in %s has expired at %s: make a new one with 'muster tls init'",
+			ca.dir, expiry.Format(time.RFC3339))
 	}
+
 	dir := filepath.Join(ca.dir, s.Name)
+	identity := Identity{Cluster: ca.cluster, Role: s.Role, Name: s.Name}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: s.Name}, URIs: []*url.URL{Identity{Cluster: ca.cluster, Role: s.Role, Name: s.Name}.uri()},
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Subject:     pkix.Name{CommonName: s.Name},
+		URIs:        []*url.URL{identity.uri()},
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
-	if previous, err := readCertificates(filepath.Join(dir, CertificateFile)); err == nil {
-		if identity, _ := IdentityOf(previous[0]); identity.Role != s.Role {
-			return nil, fmt.Errorf("%s has a certificate with the role %q: choose another name", dir, identity.Role)
+
+	needsPreviousHosts := s.Role == RoleNode && len(s.Hosts) == 0
+	previous, err := readCertificates(filepath.Join(dir, CertificateFile))
+	if err == nil {
+		if old, _ := IdentityOf(previous[0]); old.Role != s.Role {
+			return nil, fmt.Errorf("%s has a certificate with the role %q: choose another name", dir, old.Role)
 		}
-		template.DNSNames, template.IPAddresses = previous[0].DNSNames, previous[0].IPAddresses
-	} else if !errors.Is(err, fs.ErrNotExist) && s.Role == RoleNode && len(s.Hosts) == 0 {
+		template.DNSNames = previous[0].DNSNames
+		template.IPAddresses = previous[0].IPAddresses
+	} else if needsPreviousHosts && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w; so give the names and addresses of the node again: --node %s=HOST", err, s.Name)
 	}
-	validity, files := operatorValidity, []file{{CAFile, ca.trusted, publicMode}}
+
+	validity := operatorValidity
+	files := []file{publicFile(CAFile, ca.trusted)}
 	if s.Role == RoleNode {
 		keys, err := os.ReadFile(filepath.Join(ca.dir, GossipKeysFile))
 		if err != nil {
@@ -201,15 +229,18 @@ func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 		if err != nil {
 			return nil, err
 		}
-		validity, files = nodeValidity, slices.Concat(files, services, []file{{GossipKeysFile, keys, keyMode}})
+		validity = nodeValidity
+		files = append(files, services...)
+		files = append(files, keyFile(GossipKeysFile, keys))
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 		setHosts(template, s.Hosts)
 	}
+
 	certificate, key, err := ca.sign(template, cmp.Or(s.Validity, validity))
 	if err != nil {
 		return nil, err
 	}
-	files = append(files, file{KeyFile, key, keyMode}, file{CertificateFile, certificate, publicMode})
+	files = append(files, keyFile(KeyFile, key), publicFile(CertificateFile, certificate))
 	return template, writeFiles(dir, s.load, files...)
 }
 
@@ -235,7 +266,9 @@ func setHosts(c *x509.Certificate, hosts []string) {
 	if len(hosts) == 0 {
 		hosts = []string{"localhost", "127.0.0.1", "::1"}
 	}
-	c.DNSNames, c.IPAddresses = nil, nil
+
+	c.DNSNames = nil
+	c.IPAddresses = nil
 	for _, host := range hosts {
 		if ip := net.ParseIP(host); ip != nil {
 			c.IPAddresses = append(c.IPAddresses, ip)
@@ -246,28 +279,37 @@ func setHosts(c *x509.Certificate, hosts []string) {
 }
 
 // sign completes a template, and returns its certificate and a new key in the PEM format. A CA that has no certificate
-// yet signs its own. The keys use P-256, because browsers do not accept Ed25519.
+// yet creates a self-signed one. The keys use P-256, because browsers do not accept Ed25519.
 func (ca *CA) sign(template *x509.Certificate, validity time.Duration) (certificatePEM, keyPEM []byte, _ error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	now := time.Now().Truncate(time.Second)
-	template.NotBefore, template.NotAfter, template.BasicConstraintsValid = now.Add(-backdate), now.Add(validity), true
-	issuer, issuerKey := ca.certificate, ca.key
+	template.NotBefore = now.Add(-backdate)
+	template.NotAfter = now.Add(validity)
+	template.BasicConstraintsValid = true
+
+	issuer := ca.certificate
+	issuerKey := ca.key
 	if issuer == nil {
-		issuer, issuerKey = template, key
+		issuer = template
+		issuerKey = key
 	}
 	if template.NotAfter.After(issuer.NotAfter) {
-		template.NotAfter = issuer.NotAfter // It would not be accepted any longer.
+		// Nobody accepts a certificate after its issuer has expired.
+		template.NotAfter = issuer.NotAfter
 	}
+
 	certificate, err := x509.CreateCertificate(rand.Reader, template, issuer, key.Public(), issuerKey)
 	if err != nil {
 		return nil, nil, err
 	}
 	encodedKey, err := x509.MarshalPKCS8PrivateKey(key)
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}),
-		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encodedKey}), err
+	certificatePEM = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})
+	keyPEM = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encodedKey})
+	return certificatePEM, keyPEM, err
 }
 
 // identityIn returns the identity of the first certificate in a file, or else the zero value.

@@ -21,16 +21,16 @@ const (
 	GossipKeysFile  = "gossip.keys" // only for nodes
 )
 
-// Role is what the subject of a certificate is.
+// Role says whether the subject of a certificate is a node or an operator.
 type Role string
 
 // The roles.
 const (
-	RoleNode     Role = "node"     // opens the peer port, and has no permissions in the API
+	RoleNode     Role = "node"     // may connect to the peer port, and has no permissions in the API
 	RoleOperator Role = "operator" // has all permissions in the API
 )
 
-// uriScheme is that of the URI SAN with the identity.
+// uriScheme is the scheme of the URI SAN that contains the identity.
 // It is not spiffe, so that no certificate for another system matches by chance.
 const uriScheme = "muster"
 
@@ -47,11 +47,14 @@ func (i Identity) uri() *url.URL {
 
 // IdentityOf returns the identity in a certificate. It does not verify the certificate.
 func IdentityOf(certificate *x509.Certificate) (Identity, error) {
-	uris := slices.DeleteFunc(slices.Clone(certificate.URIs), func(u *url.URL) bool { return u.Scheme != uriScheme })
+	uris := slices.DeleteFunc(slices.Clone(certificate.URIs), func(u *url.URL) bool {
+		return u.Scheme != uriScheme
+	})
 	if len(uris) == 1 {
 		role, name, _ := strings.Cut(strings.TrimPrefix(uris[0].Path, "/"), "/")
 		if uris[0].Host != "" && role != "" {
-			return Identity{Cluster: uris[0].Host, Role: Role(role), Name: cmp.Or(name, certificate.Subject.CommonName)}, nil
+			name = cmp.Or(name, certificate.Subject.CommonName)
+			return Identity{Cluster: uris[0].Host, Role: Role(role), Name: name}, nil
 		}
 	}
 	return Identity{}, errors.New("the certificate needs exactly one URI SAN of the form muster://CLUSTER/ROLE/NAME")
@@ -72,7 +75,7 @@ func requireIdentity(certificate *x509.Certificate, cluster string, role Role) (
 }
 
 // VerifyNode returns an error unless a server has sent the certificate of a node of a cluster. It does not compare
-// addresses. Nil roots mean those of the system.
+// addresses. If roots is nil, it uses the CAs of the operating system.
 func VerifyNode(sent []*x509.Certificate, roots *x509.CertPool, cluster string) error {
 	if _, err := verify(sent, roots, x509.ExtKeyUsageServerAuth); err != nil {
 		return err
@@ -85,26 +88,30 @@ func VerifyNode(sent []*x509.Certificate, roots *x509.CertPool, cluster string) 
 // Anybody can send them, and each costs checks of signatures.
 const maxChain = 4
 
-// verify returns the chain from a certificate to a CA that lasts longest.
+// verify returns the chain from a certificate to a CA. If there are several, it returns the chain that expires last.
 // The certificate is the first of the list; intermediates follow.
-func verify(certificates []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([]*x509.Certificate, error) {
-	if len(certificates) > maxChain {
-		return nil, fmt.Errorf("the chain has %d certificates, and the limit is %d", len(certificates), maxChain)
+func verify(sent []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([]*x509.Certificate, error) {
+	if len(sent) > maxChain {
+		return nil, fmt.Errorf("the chain has %d certificates, and the limit is %d", len(sent), maxChain)
 	}
-	chains, err := certificates[0].Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: poolOf(certificates[1:]), KeyUsages: []x509.ExtKeyUsage{usage},
+	chains, err := sent[0].Verify(x509.VerifyOptions{
+		Roots:         roots,
+		Intermediates: poolOf(sent[1:]),
+		KeyUsages:     []x509.ExtKeyUsage{usage},
 	})
 	if err != nil {
 		return nil, err
 	}
-	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return expiryOf(a).Compare(expiryOf(b)) }), nil
+	byExpiry := func(a, b []*x509.Certificate) int { return expiryOf(a).Compare(expiryOf(b)) }
+	return slices.MaxFunc(chains, byExpiry), nil
 }
 
 // IsTLSError reports whether a connection has failed because one side has refused the TLS handshake of the other.
 func IsTLSError(err error) bool {
 	_, refused := errors.AsType[*tls.CertificateVerificationError](err)
-	alert, ok := errors.AsType[*net.OpError](err)
-	return refused || (ok && alert.Op == "remote error") // as crypto/tls reports an alert
+	opErr, ok := errors.AsType[*net.OpError](err)
+	gotAlert := ok && opErr.Op == "remote error" // This is how crypto/tls reports an alert.
+	return refused || gotAlert
 }
 
 func poolOf(certificates []*x509.Certificate) *x509.CertPool {
@@ -117,5 +124,6 @@ func poolOf(certificates []*x509.Certificate) *x509.CertPool {
 
 // expiryOf returns when the first of some certificates expires.
 func expiryOf(chain []*x509.Certificate) time.Time {
-	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+	byExpiry := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+	return slices.MinFunc(chain, byExpiry).NotAfter
 }

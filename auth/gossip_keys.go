@@ -10,7 +10,7 @@ import (
 // gossipKeySize selects AES-256.
 const gossipKeySize = 32
 
-// GossipKeys returns the current keys, which must not be changed. The first encrypts, and all decrypt.
+// GossipKeys returns the current keys, which must not be changed. The first key encrypts, and all keys decrypt.
 func (d *NodeDir) GossipKeys() [][]byte { return *d.gossipKeys.Get() }
 
 // newGossipKey returns a line for the file of gossip keys.
@@ -26,11 +26,12 @@ func (d *NodeDir) parseGossipKeys(contents [][]byte) (*[][]byte, error) {
 	for n, line := range strings.Split(string(withoutBOM(contents[0])), "\n") {
 		key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(line))
 		switch {
-		case err == nil && len(key) == 0:
+		case err == nil && len(key) == 0: // The line is empty.
 		case err == nil && len(key) == gossipKeySize:
 			keys = append(keys, key)
 		default:
-			return nil, fmt.Errorf("%s: line %d is not %d bytes in Base64; %s", d.file(GossipKeysFile), n+1, gossipKeySize, advice)
+			return nil, fmt.Errorf("%s: line %d is not %d bytes in Base64; %s",
+				d.file(GossipKeysFile), n+1, gossipKeySize, advice)
 		}
 	}
 	if len(keys) == 0 {

@@ -19,17 +19,17 @@ import (
 // Its methods are safe for concurrent use.
 type NodeDir struct {
 	path         string
-	cluster      string // the name in the first certificate; later ones must have it too
+	cluster      string // from the certificate at the start; reloaded ones must have the same name
 	certificates *Files[nodeCertificates]
 	gossipKeys   *Files[[][]byte]
 }
 
-// nodeCertificates is one version of the files, except for the gossip keys. They are replaced together, so a node never
-// uses a CA that refuses its own certificate, or one that accepts the services' CA.
+// nodeCertificates is one version of the files, except for the gossip keys. The files are replaced together, so
+// a node never uses a ca.crt that refuses the node's own certificate, or that accepts the services' CA.
 type nodeCertificates struct {
 	status    Status // without ReloadError and GossipKeys
 	roots     *x509.CertPool
-	verified  sync.Map // until when the certificates of others are valid, by their bytes
+	verified  sync.Map // caches verifyClient: the raw bytes of a certificate -> the expiry of its chain
 	api, peer *tls.Config
 	services  *servicesCA // can be nil
 }
@@ -49,8 +49,9 @@ type Status struct {
 // not stop the node are logged.
 func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 	d = &NodeDir{path: path}
-	d.certificates, err = openWithOptional(d.parseCertificates,
-		[]string{d.file(CAFile), d.file(CertificateFile), d.file(KeyFile)}, []string{d.file(ServicesCAFile), d.file(ServicesKeyFile)})
+	required := []string{d.file(CAFile), d.file(CertificateFile), d.file(KeyFile)}
+	optional := []string{d.file(ServicesCAFile), d.file(ServicesKeyFile)}
+	d.certificates, err = openWithOptional(d.parseCertificates, required, optional)
 	if err == nil {
 		d.gossipKeys, err = openFiles(d.parseGossipKeys, d.file(GossipKeysFile))
 	}
@@ -60,8 +61,10 @@ func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 	if err != nil {
 		return nil, err
 	}
+
+	const readableByAll = 0o004
 	for _, name := range []string{KeyFile, GossipKeysFile, ServicesKeyFile} {
-		if info, err := os.Stat(d.file(name)); err == nil && info.Mode().Perm()&0o004 != 0 {
+		if info, err := os.Stat(d.file(name)); err == nil && info.Mode().Perm()&readableByAll != 0 {
 			log.Warn("all users of this machine may read a key: set its mode to 0600 or 0640", "file", d.file(name))
 		}
 	}
@@ -79,6 +82,7 @@ func (d *NodeDir) Reload(log *slog.Logger) (gossipKeysChanged bool) {
 	return d.gossipKeys.Reload(log)
 }
 
+// parseCertificates gets the contents of the required and then the optional files, in the order of [OpenNodeDir].
 func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error) {
 	caCerts, err := parseCertificates(contents[0])
 	if err != nil {
@@ -93,19 +97,32 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 	if err != nil {
 		return nil, inFile(d.file(CertificateFile), err)
 	}
-	c := &nodeCertificates{roots: roots, status: Status{
-		LoadedAt: time.Now().UTC(), ExpiresAt: chain[0].NotAfter, CAExpiresAt: expiryOf(chain[min(1, len(chain)-1):]),
-	}}
-	if c.services, err = d.parseServicesCA(contents[3], contents[4], slices.Concat(caCerts, chain)); err != nil {
+
+	issuers := chain[min(1, len(chain)-1):] // A self-signed certificate is its own issuer.
+	c := &nodeCertificates{
+		roots: roots,
+		status: Status{
+			LoadedAt:    time.Now().UTC(),
+			ExpiresAt:   chain[0].NotAfter,
+			CAExpiresAt: expiryOf(issuers),
+		},
+	}
+	c.services, err = d.parseServicesCA(contents[3], contents[4], slices.Concat(caCerts, chain))
+	if err != nil {
 		return nil, err
 	}
 	c.status.Services = c.services.status()
 
-	// VerifyConnection takes the place of the verification by crypto/tls, which has no limit for the chain. Without
-	// session tickets, each connection is verified with the current CAs.
+	// VerifyConnection takes the place of the verification by crypto/tls, which has no limit for the length of a chain.
+	// Session tickets are off, so that each connection is verified with the current CAs.
 	c.api = &tls.Config{
-		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{*pair}, NextProtos: []string{"http/1.1"},
-		ClientAuth: tls.RequestClientCert, ClientCAs: roots, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+		MinVersion:                  tls.VersionTLS12,
+		Certificates:                []tls.Certificate{*pair},
+		NextProtos:                  []string{"http/1.1"},
+		ClientAuth:                  tls.RequestClientCert,
+		ClientCAs:                   roots,
+		SessionTicketsDisabled:      true,
+		DynamicRecordSizingDisabled: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if len(s.PeerCertificates) == 0 {
 				return nil
@@ -113,8 +130,11 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 			return c.verifyClient(s.PeerCertificates)
 		},
 	}
+
 	c.peer = c.api.Clone()
-	c.peer.MinVersion, c.peer.NextProtos, c.peer.ClientAuth = tls.VersionTLS13, nil, tls.RequireAnyClientCert
+	c.peer.MinVersion = tls.VersionTLS13
+	c.peer.NextProtos = nil
+	c.peer.ClientAuth = tls.RequireAnyClientCert
 	c.peer.InsecureSkipVerify = true // VerifyConnection compares the identity instead of the address.
 	c.peer.VerifyConnection = func(s tls.ConnectionState) error {
 		err := VerifyNode(s.PeerCertificates, roots, d.cluster)
@@ -131,10 +151,15 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 
 // verifyClient checks that a CA has issued a certificate for client authentication, and that it is valid now.
 func (c *nodeCertificates) verifyClient(sent []*x509.Certificate) error {
-	if until, ok := c.verified.Load(string(sent[0].Raw)); ok && len(sent) <= maxChain && time.Now().Before(until.(time.Time)) {
-		return nil
+	if until, ok := c.verified.Load(string(sent[0].Raw)); ok {
+		if len(sent) <= maxChain && time.Now().Before(until.(time.Time)) {
+			return nil
+		}
 	}
-	if slices.ContainsFunc(sent, c.services.has) { // The node can't see that it verifies under ca.crt if the files lack a CA between them.
+
+	// parseServicesCA refuses a services' CA that verifies under ca.crt. But it can't see that if the files lack an
+	// intermediate between the two, and a client could send that intermediate.
+	if slices.ContainsFunc(sent, c.services.has) {
 		return errors.New("the certificate is from the services' CA")
 	}
 	chain, err := verify(sent, c.roots, x509.ExtKeyUsageClientAuth)
@@ -145,7 +170,7 @@ func (c *nodeCertificates) verifyClient(sent []*x509.Certificate) error {
 	return err
 }
 
-// forgetExpired keeps the cache small if operators use ever-new certificates with short lifetimes.
+// forgetExpired keeps the cache small if operators keep getting new certificates with short lifetimes.
 func (c *nodeCertificates) forgetExpired() {
 	now := time.Now()
 	for certificate, until := range c.verified.Range {
@@ -157,7 +182,7 @@ func (c *nodeCertificates) forgetExpired() {
 
 // verifyOwn checks the certificate of this node as other nodes will. It returns the chain to a CA.
 func (d *NodeDir) verifyOwn(own []*x509.Certificate, roots *x509.CertPool) ([]*x509.Certificate, error) {
-	if d.certificates == nil {
+	if d.certificates == nil { // This is the first load.
 		identity, _ := IdentityOf(own[0]) // requireIdentity returns the error.
 		d.cluster = identity.Cluster
 	}
@@ -174,19 +199,23 @@ func (d *NodeDir) verifyOwn(own []*x509.Certificate, roots *x509.CertPool) ([]*x
 	return chain, nil
 }
 
-// APIConfig returns the configuration of the API's port. It follows the files. A client may send a certificate; see
-// [NodeDir.Identify].
+// APIConfig returns the configuration of the API's port. Each handshake uses the current files. A client may send a
+// certificate; see [NodeDir.Identify].
 func (d *NodeDir) APIConfig() *tls.Config {
-	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return d.certificates.Get().api, nil }}
+	return &tls.Config{
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+			return d.certificates.Get().api, nil
+		},
+	}
 }
 
 // PeerConfig returns the configuration for either side of a connection between nodes.
 // It accepts only nodes of this cluster.
 func (d *NodeDir) PeerConfig() *tls.Config { return d.certificates.Get().peer }
 
-// Identify returns the identity of a client with a role in this cluster, or the reason why it has none. The
-// certificates are those of its handshake, at least one. A connection can last long, so Identify verifies them with the
-// current time and the current CAs.
+// Identify returns the identity of a client with a role in this cluster, or the reason why it has none. sent has
+// the certificates from the client's handshake, at least one. A connection can last long, so Identify verifies them
+// again, with the current time and the current CAs.
 func (d *NodeDir) Identify(sent []*x509.Certificate, role Role) (Identity, error) {
 	if d.certificates.Get().verifyClient(sent) != nil {
 		return Identity{}, errors.New("the certificate has expired, or its CA is no longer trusted")
@@ -209,12 +238,17 @@ func (d *NodeDir) Status() *Status {
 
 // Err returns an error if the certificate of the node or its CA has expired. It returns nil if d is nil.
 func (d *NodeDir) Err() error {
-	switch s := d.Status(); {
-	case s == nil:
-	case time.Now().After(s.CAExpiresAt):
-		return fmt.Errorf("a CA in its chain has expired at %s: renew or rotate that CA", s.CAExpiresAt.Format(time.RFC3339))
-	case time.Now().After(s.ExpiresAt):
-		return fmt.Errorf("its certificate has expired at %s: renew it with 'muster tls issue'", s.ExpiresAt.Format(time.RFC3339))
+	s := d.Status()
+	if s == nil {
+		return nil
+	}
+	if time.Now().After(s.CAExpiresAt) {
+		return fmt.Errorf("a CA in its chain has expired at %s: renew or rotate that CA",
+			s.CAExpiresAt.Format(time.RFC3339))
+	}
+	if time.Now().After(s.ExpiresAt) {
+		return fmt.Errorf("its certificate has expired at %s: renew it with 'muster tls issue'",
+			s.ExpiresAt.Format(time.RFC3339))
 	}
 	return nil
 }

@@ -39,7 +39,8 @@ func parseKeyPair(dir string, certificate, key []byte) (*tls.Certificate, []*x50
 		return nil, nil, inFile(path, err)
 	}
 	if expiry := expiryOf(chain); time.Now().After(expiry) {
-		return nil, nil, fmt.Errorf("%s has expired at %s: renew it, for example with 'muster tls issue'", path, expiry.Format(time.RFC3339))
+		return nil, nil, fmt.Errorf("%s has expired at %s: renew it, for example with 'muster tls issue'",
+			path, expiry.Format(time.RFC3339))
 	}
 	pair, err := tls.X509KeyPair(withoutBOM(certificate), withoutBOM(key))
 	return &pair, chain, inFile(filepath.Join(dir, KeyFile), err)
@@ -54,12 +55,13 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 	return certificates, inFile(path, err)
 }
 
-// parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but a file with one is
-// an error here: it may be half written, and a node that lost a CA would refuse the others.
+// parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but here such a block
+// is an error: the file may be half written, and a node that lost a CA would refuse the other nodes.
 func parseCertificates(text []byte) (certificates []*x509.Certificate, err error) {
 	blocks := 0
 	for block, rest := pem.Decode(withoutBOM(text)); block != nil; block, rest = pem.Decode(rest) {
-		if blocks++; block.Type != "CERTIFICATE" {
+		blocks++
+		if block.Type != "CERTIFICATE" {
 			continue // such as the key, if one file has both
 		}
 		certificate, err := x509.ParseCertificate(block.Bytes)
@@ -75,15 +77,22 @@ func parseCertificates(text []byte) (certificates []*x509.Certificate, err error
 }
 
 // withoutBOM removes the byte order marks that some editors write. Concatenated files can have several.
-func withoutBOM(text []byte) []byte { return bytes.ReplaceAll(text, []byte("\uFEFF"), nil) }
+func withoutBOM(text []byte) []byte {
+	return bytes.ReplaceAll(text, []byte("\uFEFF"), nil)
+}
 
-// certificateOfKey returns the certificate of a key in the PEM format, and the parsed key, or nil. A renewed CA has
-// several certificates with the same key. The one that lasts longest counts.
-func certificateOfKey(certificates []*x509.Certificate, key []byte) (found *x509.Certificate, parsed crypto.PrivateKey) {
-	for _, c := range certificates {
+// certificateOfKey finds the certificate that belongs to a key in the PEM format, and returns it with the parsed key.
+// Both are nil if no certificate matches. A renewed CA has several certificates with the same key; the result is the
+// one that expires last.
+func certificateOfKey(candidates []*x509.Certificate, key []byte) (found *x509.Certificate, parsed crypto.PrivateKey) {
+	for _, c := range candidates {
 		pair, err := tls.X509KeyPair(encodeCertificates([]*x509.Certificate{c}), withoutBOM(key))
-		if err == nil && (found == nil || c.NotAfter.After(found.NotAfter)) {
-			found, parsed = c, pair.PrivateKey
+		if err != nil {
+			continue
+		}
+		if found == nil || c.NotAfter.After(found.NotAfter) {
+			found = c
+			parsed = pair.PrivateKey
 		}
 	}
 	return found, parsed
@@ -97,24 +106,41 @@ func encodeCertificates(certificates []*x509.Certificate) []byte {
 	return text.Bytes()
 }
 
+const (
+	publicMode = 0o644
+	keyMode    = 0o600
+)
+
+// file is a file that [writeFiles] writes.
 type file struct {
 	name    string
 	content []byte
 	mode    fs.FileMode
 }
 
-// writeFiles creates a directory if necessary, and replaces files in it. It writes all of them before it renames the
-// first, so a full disk does not leave a new key beside an old certificate. Before that, it calls check with a
-// directory that has them, unless it is nil.
+// publicFile returns a file that all users may read.
+func publicFile(name string, content []byte) file {
+	return file{name: name, content: content, mode: publicMode}
+}
+
+// keyFile returns a file that only its owner may read.
+func keyFile(name string, content []byte) file {
+	return file{name: name, content: content, mode: keyMode}
+}
+
+// writeFiles creates a directory if necessary, and replaces files in it. It writes all files into a staging directory
+// before it renames the first, so a full disk does not leave a new key beside an old certificate. If check is not nil,
+// it gets the staging directory, and its error prevents the renames.
 func writeFiles(dir string, check func(dir string) error, files ...file) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	defer func() { _ = syscall.Rmdir(dir) }() // if it is empty after an error
+	defer func() { _ = syscall.Rmdir(dir) }() // This succeeds only if an error has left dir empty.
 	staging, err := os.MkdirTemp(dir, ".new")
 	if err != nil {
 		return err
 	}
+
 	for _, f := range files {
 		if err == nil {
 			err = os.WriteFile(filepath.Join(staging, f.name), f.content, f.mode)

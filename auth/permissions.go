@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,15 +15,20 @@ type Permission string
 const (
 	Read     Permission = "read"
 	Write    Permission = "write"
-	Checks   Permission = "checks"  // register instances with health checks, which makes the nodes connect to an address
-	Metrics  Permission = "metrics" // read the metrics and the events of the cluster
 	Operator Permission = "operator"
 
-	UseIdentity Permission = "identity" // get certificates for a service
+	// Checks allows registering instances with health checks, which make the nodes connect to an address.
+	Checks Permission = "checks"
+
+	// Metrics allows reading the metrics and the events of the cluster.
+	Metrics Permission = "metrics"
+
+	// UseIdentity allows getting certificates for a service.
+	UseIdentity Permission = "identity"
 )
 
 // On describes the permission for messages, such as "read on service payments".
-// The service is "" for permissions without one.
+// The service is "" for permissions that do not apply to a service.
 func (p Permission) On(service string) string {
 	switch service {
 	case "":
@@ -56,10 +60,14 @@ func RequireForChecks(i *registry.Instance, require func(permission Permission, 
 	if !slices.ContainsFunc(i.Checks, registry.Check.IsProbe) {
 		return nil
 	}
-	if err := require(Checks, ""); err != nil || !i.Identity {
+	if err := require(Checks, ""); err != nil {
 		return err
 	}
-	return require(UseIdentity, i.Service) // These checks pass the access rules of the service.
+	if !i.Identity {
+		return nil
+	}
+	// The checks of an instance with an identity reach the service regardless of its access rules.
+	return require(UseIdentity, i.Service)
 }
 
 // Permissions are what a token grants.
@@ -70,11 +78,12 @@ type Permissions struct {
 	Metrics  bool     `json:"metrics"`
 	Operator bool     `json:"operator"` // includes all other permissions
 
-	Identity Patterns `json:"identity,omitempty"` // Write does not include it: tools that register other applications may write everything.
+	// Identity is not included in Write, because tools that register other applications often may write all services.
+	Identity Patterns `json:"identity,omitempty"`
 }
 
 // Allows reports whether the permissions include the given one.
-// If that applies to a service, the service may be [AllServices].
+// For a permission that applies to a service, the service may be [AllServices].
 func (p *Permissions) Allows(permission Permission, service string) bool {
 	switch {
 	case p.Operator:
@@ -85,33 +94,51 @@ func (p *Permissions) Allows(permission Permission, service string) bool {
 		return p.Write.Match(service)
 	case permission == UseIdentity:
 		return p.Identity.Match(service)
+	case permission == Checks:
+		return p.Checks
+	case permission == Metrics:
+		return p.Metrics
 	default:
-		return (permission == Checks && p.Checks) || (permission == Metrics && p.Metrics)
+		return false
 	}
 }
 
 // validate returns nil or a [registry.InvalidError].
 func (p *Permissions) validate() error {
-	if len(p.Read)+len(p.Write)+len(p.Identity) == 0 && !p.Metrics && !p.Operator {
-		return &registry.InvalidError{Field: "permissions", Reason: "must include one of read, write, identity, metrics and operator"}
+	patterns := len(p.Read) + len(p.Write) + len(p.Identity)
+	grantsSomething := patterns > 0 || p.Metrics || p.Operator
+	if !grantsSomething {
+		return &registry.InvalidError{
+			Field:  "permissions",
+			Reason: "must include one of read, write, identity, metrics and operator",
+		}
 	}
-	return cmp.Or(p.Read.Validate("permissions.read"), p.Write.Validate("permissions.write"), p.Identity.Validate("permissions.identity"))
+	if err := p.Read.Validate("permissions.read"); err != nil {
+		return err
+	}
+	if err := p.Write.Validate("permissions.write"); err != nil {
+		return err
+	}
+	return p.Identity.Validate("permissions.identity")
 }
 
-// AllServices is the pattern that matches every service. As the name of a service, only this pattern matches it.
+// AllServices is the pattern that matches every service. It can also stand for the name of a service, to ask for a
+// permission on all services. No other pattern matches it then.
 const AllServices = "*"
 
-// maxPatterns limits a list of patterns. Each request searches it.
+// maxPatterns limits a list of patterns, because each request searches the list.
 const maxPatterns = 256
 
 // Patterns select services. Each is the name of a service, or a prefix of names followed by *.
 type Patterns []string
 
-// Match reports whether a pattern selects the service. Both may have any case.
+// Match reports whether a pattern selects the service. It ignores case.
 func (p Patterns) Match(service string) bool {
 	for _, pattern := range p {
 		prefix, isPrefix := strings.CutSuffix(pattern, "*")
-		if n := len(prefix); (len(service) == n || (isPrefix && len(service) > n)) && strings.EqualFold(service[:n], prefix) {
+		n := len(prefix)
+		lengthFits := len(service) == n || (isPrefix && len(service) > n)
+		if lengthFits && strings.EqualFold(service[:n], prefix) {
 			return true
 		}
 	}
@@ -121,7 +148,8 @@ func (p Patterns) Match(service string) bool {
 // Validate returns nil or a [registry.InvalidError] for a field.
 func (p Patterns) Validate(field string) error {
 	if len(p) > maxPatterns {
-		return &registry.InvalidError{Field: field, Reason: fmt.Sprintf("has %d patterns, and the limit is %d", len(p), maxPatterns)}
+		reason := fmt.Sprintf("has %d patterns, and the limit is %d", len(p), maxPatterns)
+		return &registry.InvalidError{Field: field, Reason: reason}
 	}
 	for _, pattern := range p {
 		name := pattern

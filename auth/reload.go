@@ -15,11 +15,11 @@ import (
 // ReloadInterval is how often nodes and clients read their files again.
 const ReloadInterval = time.Second
 
-// Files holds a value that was read from files. It compares their content and not their times, so it also notices a
-// swap of symbolic links. Its methods are safe for concurrent use.
+// Files holds a value that was read from files. It compares their content and not their modification times, so it also
+// notices a swap of symbolic links. Its methods are safe for concurrent use.
 type Files[T any] struct {
 	paths    []string
-	optional []string // those of the paths that may be missing; their content is nil then
+	optional []string // the paths that may be missing; the content of a missing file is nil
 	parse    func(contents [][]byte) (*T, error)
 	current  atomic.Pointer[T]
 	failure  atomic.Value // the error message of the last reload; "" if it has succeeded
@@ -34,20 +34,23 @@ func openFiles[T any](parse func(contents [][]byte) (*T, error), paths ...string
 }
 
 // openWithOptional is like [openFiles], with further files that may be missing.
-func openWithOptional[T any](parse func(contents [][]byte) (*T, error), required, optional []string) (*Files[T], error) {
+func openWithOptional[T any](
+	parse func(contents [][]byte) (*T, error),
+	required, optional []string,
+) (*Files[T], error) {
 	f := &Files[T]{paths: slices.Concat(required, optional), optional: optional, parse: parse}
 	if _, err := f.load(); err != nil {
 		return nil, err
 	}
 	for _, path := range f.paths {
 		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
-			f.paths = nil // A pipe can be read only once.
+			f.paths = nil // This turns Reload off, because a pipe can be read only once.
 		}
 	}
 	return f, nil
 }
 
-// Get returns the current value, which must not be changed. It is another pointer after each change of the files.
+// Get returns the current value, which must not be changed. Each change of the files gives a new pointer.
 // If f is nil, the value is nil.
 func (f *Files[T]) Get() *T {
 	if f == nil {
@@ -71,7 +74,8 @@ func (f *Files[T]) Reload(log *slog.Logger) (changed bool) {
 		}
 		return false
 	}
-	if f.failure.Store(""); changed {
+	f.failure.Store("")
+	if changed {
 		log.Info("changed files were loaded", "files", f.paths)
 	}
 	return changed
@@ -86,7 +90,8 @@ func (f *Files[T]) load() (changed bool, err error) {
 	contents := make([][]byte, len(f.paths))
 	for n, path := range f.paths {
 		contents[n], err = os.ReadFile(path)
-		if err != nil && (!errors.Is(err, os.ErrNotExist) || !slices.Contains(f.optional, path)) {
+		missingOptional := errors.Is(err, os.ErrNotExist) && slices.Contains(f.optional, path)
+		if err != nil && !missingOptional {
 			return false, err
 		}
 	}

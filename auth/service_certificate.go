@@ -40,6 +40,7 @@ func nameIn(c *x509.Certificate) (cluster, name string, _ error) {
 		service, isService := strings.CutPrefix(id.Path, servicePath)
 		switch {
 		case id.String() != spiffeID(id.Host, id.Path).String():
+			// The URI has another scheme, or further parts such as a query.
 		case id.Path == nodePath:
 			return id.Host, NodeName, nil
 		case isService && registry.ValidateIdentity("", service) == nil:
@@ -56,8 +57,9 @@ type IssuedCertificate struct {
 	ExpiresAt time.Time `json:"expires_at"`
 }
 
-// CertificateRequest is a new key that has no certificate yet. Each certificate needs its own: anybody can get the
-// latest certificate of a service by connecting to it, so a stolen key would work for as long as it is renewed.
+// CertificateRequest is a new key that has no certificate yet. Each certificate needs a key of its own:
+// anybody can get the latest certificate of a service by connecting to it, so a stolen key would work for as long as
+// new certificates are issued for it.
 type CertificateRequest struct {
 	CSR string // in the PEM format
 	key *ecdsa.PrivateKey
@@ -70,16 +72,18 @@ func NewCertificateRequest() (CertificateRequest, error) {
 		return CertificateRequest{}, err
 	}
 	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
-	return CertificateRequest{string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request})), key}, err
+	csr := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request})
+	return CertificateRequest{CSR: string(csr), key: key}, err
 }
 
-// Complete joins the key with its certificate. It returns an error unless that is valid now.
+// Complete joins the key with its certificate. It returns an error unless the certificate is valid now.
 func (r CertificateRequest) Complete(issued IssuedCertificate) (*ServiceCertificate, error) {
 	key, err := x509.MarshalPKCS8PrivateKey(r.key)
 	if err != nil {
 		return nil, err
 	}
-	return parseServiceCertificate([]byte(issued.Chain), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), []byte(issued.Roots))
+	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})
+	return parseServiceCertificate([]byte(issued.Chain), keyPEM, []byte(issued.Roots))
 }
 
 // ServiceCertificate is the certificate of a service with its key, and the CAs that the service trusts.
@@ -96,7 +100,11 @@ type ServiceCertificate struct {
 }
 
 func parseServiceCertificate(chain, key, roots []byte) (_ *ServiceCertificate, err error) {
-	c := &ServiceCertificate{files: []file{{CAFile, roots, publicMode}, {KeyFile, key, keyMode}, {CertificateFile, chain, publicMode}}}
+	c := &ServiceCertificate{files: []file{
+		publicFile(CAFile, roots),
+		keyFile(KeyFile, key),
+		publicFile(CertificateFile, chain),
+	}}
 	own, err := parseCertificates(chain)
 	if err != nil {
 		return nil, err
@@ -110,7 +118,9 @@ func parseServiceCertificate(chain, key, roots []byte) (_ *ServiceCertificate, e
 	if c.cluster, c.Name, err = nameIn(own[0]); err != nil {
 		return nil, err
 	}
-	c.Pair.Leaf, c.pool = own[0], poolOf(c.Roots)
+	c.Pair.Leaf = own[0]
+	c.pool = poolOf(c.Roots)
+
 	self, err := c.Verify(own, x509.ExtKeyUsageClientAuth)
 	if err != nil {
 		return nil, err
@@ -128,10 +138,11 @@ type Peer struct {
 	issuer *x509.Certificate
 }
 
-// Verify returns who has sent some certificates, at least one. They must be valid now, and for the same cluster.
+// Verify returns the peer that has sent the certificates of a handshake. There must be at least one. The peer's
+// certificate must be valid now, and for the same cluster as c.
 //
-// The issuer itself must be a trusted CA. If services.crt also has the root of a company, other CAs under that root
-// count for nothing.
+// Its direct issuer must be a trusted CA: Verify ignores the intermediates that the peer sends. So if services.crt also
+// has the root of a company, other CAs under that root are not trusted.
 func (c *ServiceCertificate) Verify(sent []*x509.Certificate, usage x509.ExtKeyUsage) (Peer, error) {
 	cluster, name, err := nameIn(sent[0])
 	if err != nil {
@@ -144,7 +155,7 @@ func (c *ServiceCertificate) Verify(sent []*x509.Certificate, usage x509.ExtKeyU
 	if err != nil {
 		return Peer{}, err
 	}
-	return Peer{name, chain[len(chain)-1]}, nil
+	return Peer{Name: name, issuer: chain[len(chain)-1]}, nil
 }
 
 // Trusts reports whether the issuer of a peer is still among the CAs.
@@ -152,7 +163,8 @@ func (c *ServiceCertificate) Trusts(p Peer) bool {
 	return slices.ContainsFunc(c.Roots, func(root *x509.Certificate) bool { return sameKey(root, p.issuer) })
 }
 
-// KeepsCAsOf reports whether c has the issuer of an earlier certificate, and trusts all its CAs.
+// KeepsCAsOf reports whether c has the same issuer as an earlier certificate, and trusts all CAs that the earlier one
+// has trusted.
 func (c *ServiceCertificate) KeepsCAsOf(earlier *ServiceCertificate) bool {
 	removed := func(root *x509.Certificate) bool { return !c.Trusts(Peer{issuer: root}) }
 	return sameKey(c.issuer, earlier.issuer) && !slices.ContainsFunc(earlier.Roots, removed)
@@ -167,13 +179,16 @@ func LoadServiceCertificate(dir, service string) (*ServiceCertificate, error) {
 	chain, _ := os.ReadFile(filepath.Join(dir, CertificateFile))
 	key, _ := os.ReadFile(filepath.Join(dir, KeyFile))
 	roots, _ := os.ReadFile(filepath.Join(dir, CAFile))
+
+	// A CA with a role is the CA of the cluster, so the directory belongs to that CA, a node or an operator.
 	foreign := identityIn(filepath.Join(dir, CAFile)).Role != ""
 	if own, err := parseCertificates(chain); err == nil {
 		_, name, _ := nameIn(own[0])
 		foreign = foreign || name != service
 	}
 	if foreign {
-		return nil, fmt.Errorf("%s has certificates that are not those of service %s, and they would be overwritten: use another directory", dir, service)
+		return nil, fmt.Errorf("%s has certificates that are not those of service %s, "+
+			"and they would be overwritten: use another directory", dir, service)
 	}
 	c, _ := parseServiceCertificate(chain, key, roots)
 	return c, nil

@@ -28,7 +28,9 @@ type Token struct {
 func (t *Token) ID() string { return t.Hash.ID() }
 
 // Expired reports whether the token has expired at a time.
-func (t *Token) Expired(at time.Time) bool { return t.ExpiresAt != 0 && at.UnixNano() >= t.ExpiresAt }
+func (t *Token) Expired(at time.Time) bool {
+	return t.ExpiresAt != 0 && at.UnixNano() >= t.ExpiresAt
+}
 
 // Validate returns nil or a [registry.InvalidError].
 func (t *Token) Validate() error {
@@ -84,7 +86,7 @@ func (h *Hash) Equal(other Hash) bool { return subtle.ConstantTimeCompare(h[:], 
 
 // ValidID reports whether a string has the form of a token's ID.
 func ValidID(id string) bool {
-	return len(id) == 2*idBytes && strings.Trim(id, "0123456789abcdef") == ""
+	return len(id) == hex.EncodedLen(idBytes) && strings.Trim(id, "0123456789abcdef") == ""
 }
 
 // OpenTokenFile reads a file that contains a secret.

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Server decides who may call a service, and remembers who has. All listeners of a process share it. It also controls
-// the connections of listeners that are closed. Its methods are safe for concurrent use.
+// Server decides who may call a service, and remembers who has called it. All listeners of a process share the server.
+// Its rules still apply to a connection whose listener was closed. Its methods are safe for concurrent use.
 type Server struct {
 	id        *Identity
 	log       *slog.Logger
@@ -27,16 +27,21 @@ type Server struct {
 	mu      sync.Mutex
 	rules   *registry.Access
 	open    map[*Incoming]struct{}
-	callers map[api.SeenCaller]time.Time // when each was last connected; the keys have no age
-	since   time.Time                    // No caller after this time was forgotten.
+	callers map[api.SeenCaller]time.Time // when each caller was last connected; Age is 0 in the keys
+	since   time.Time                    // callers is complete from this time on
 }
 
 // NewServer returns a server that accepts nothing until it has its rules. It notifies newCaller, which may be nil, of
 // callers that are not in its last report.
 func NewServer(id *Identity, newCaller chan<- struct{}, log *slog.Logger) *Server {
 	return &Server{
-		id: id, log: ratelog.New(log), newCaller: newCaller, hasRules: make(chan struct{}),
-		open: map[*Incoming]struct{}{}, callers: map[api.SeenCaller]time.Time{}, since: time.Now(),
+		id:        id,
+		log:       ratelog.New(log),
+		newCaller: newCaller,
+		hasRules:  make(chan struct{}),
+		open:      map[*Incoming]struct{}{},
+		callers:   map[api.SeenCaller]time.Time{},
+		since:     time.Now(),
 	}
 }
 
@@ -82,6 +87,7 @@ func (s *Server) closeRefused() {
 		}
 	}
 	s.mu.Unlock()
+
 	for c, err := range refused {
 		c.reset()
 		s.remove(c)
@@ -89,7 +95,8 @@ func (s *Server) closeRefused() {
 	}
 }
 
-// check returns why a peer may not be connected. That of a plain connection is zero. The caller must hold s.mu.
+// check returns the reason why a peer is refused, or nil if it is allowed. For a plain connection, peer is the zero
+// value. s.mu must be held.
 func (s *Server) check(peer auth.Peer) error {
 	switch {
 	case peer.Name != "" && !s.id.State().Certificate.Trusts(peer):
@@ -106,7 +113,8 @@ func (s *Server) refuses(peer auth.Peer) bool {
 	return s.check(peer) != nil
 }
 
-// admit returns an error if a connection is refused. Otherwise later changes of the rules apply to it.
+// admit returns an error if a connection is refused.
+// Otherwise it records the connection as open, so that later changes of the rules apply to it.
 func (s *Server) admit(c *Incoming) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

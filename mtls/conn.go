@@ -22,14 +22,14 @@ const (
 const handshakeTimeout = 10 * time.Second
 
 // Conn is a connection between services, with or without TLS. It hides TLS, so that net/http and gRPC treat it like a
-// plain one. It has no method SyscallConn, with which libraries would read around TLS.
+// plain one. It has no method SyscallConn, with which libraries would bypass TLS.
 type Conn struct {
 	net.Conn          // with TLS, or else the same as raw
 	raw      net.Conn // the socket
 
-	// closeNotify says whether the end is announced with an alert of TLS, as other software expects. With muster/1 it
-	// is not, because an alert that the peer does not read turns its close into a reset, which can cut off its last
-	// response. crypto/tls requires none.
+	// closeNotify says whether Close sends the TLS alert close_notify, which other software expects. With muster/1, no
+	// alert is sent: if the peer closes its socket with the alert unread, its kernel sends a reset, which can cut off
+	// the peer's last response. crypto/tls does not require the alert.
 	closeNotify atomic.Bool
 }
 
@@ -74,7 +74,8 @@ func (c *Conn) SetLinger(seconds int) error {
 	return errors.ErrUnsupported
 }
 
-// reset closes the socket so that the peer can't take the end for that of a complete response. It does not block.
+// reset closes the socket with a TCP reset, so that the peer can't mistake a cut-off response for a complete one.
+// It does not block.
 func (c *Conn) reset() {
 	_ = c.SetLinger(0)
 	_ = c.raw.Close()

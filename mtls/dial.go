@@ -20,11 +20,12 @@ var ErrOtherIdentity = errors.New("the instance has the identity of another serv
 
 // Refusal returns an [ErrRefused]. The caller is "" if it has no identity.
 func Refusal(caller, service string) error {
-	return fmt.Errorf("%w: %s may not call %s; see 'muster access %[3]s'", ErrRefused, cmp.Or(caller, "a caller without an identity"), service)
+	caller = cmp.Or(caller, "a caller without an identity")
+	return fmt.Errorf("%w: %s may not call %s; see 'muster access %[3]s'", ErrRefused, caller, service)
 }
 
 // The protocols that a caller offers besides muster/1.
-// A server such as nginx refuses a handshake that has none which it knows.
+// A server such as nginx refuses the handshake if it knows none of the offered protocols.
 const (
 	HTTP1 = "http/1.1"
 	HTTP2 = "h2"
@@ -41,10 +42,12 @@ func (id *Identity) Secure(ctx context.Context, raw net.Conn, service, inner str
 		c.reset()
 		return nil, err
 	}
+
 	keepOpen := context.AfterFunc(ctx, c.reset)
 	err := id.handshake(ctx, c, service, inner)
 	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
-		err = fmt.Errorf("the instance has no listener at this port, or the handshake has arrived more than %s late: %w", plainAfter, err)
+		err = fmt.Errorf("the instance has no listener at this port, "+
+			"or the handshake has arrived more than %s late: %w", plainAfter, err)
 	}
 	if !keepOpen() {
 		err = &net.OpError{Op: "dial", Net: "tcp", Addr: raw.RemoteAddr(), Err: ctx.Err()}
@@ -59,21 +62,30 @@ func (id *Identity) Secure(ctx context.Context, raw net.Conn, service, inner str
 
 func (id *Identity) handshake(ctx context.Context, c *Conn, service, inner string) error {
 	secure := tls.Client(c.raw, &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol, inner}, DynamicRecordSizingDisabled: true,
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &id.State().Certificate.Pair, nil },
+		MinVersion:                  tls.VersionTLS13,
+		NextProtos:                  []string{protocol, inner},
+		DynamicRecordSizingDisabled: true,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &id.State().Certificate.Pair, nil
+		},
 
 		InsecureSkipVerify: true, // VerifyConnection compares the identity instead of a host name.
 		VerifyConnection: func(s tls.ConnectionState) error {
 			peer, err := id.verify(ctx, s.PeerCertificates, x509.ExtKeyUsageServerAuth)
 			if err == nil && peer.Name != service {
-				return &tls.CertificateVerificationError{Err: fmt.Errorf("%w: %s, not %s", ErrOtherIdentity, peer.Name, service)}
+				mismatch := fmt.Errorf("%w: %s, not %s", ErrOtherIdentity, peer.Name, service)
+				return &tls.CertificateVerificationError{Err: mismatch}
 			}
 			return err
 		},
 	})
-	if err := secure.HandshakeContext(ctx); err != nil || !c.setTLS(secure) {
+	if err := secure.HandshakeContext(ctx); err != nil {
 		return err
 	}
+	if hasStatus := c.setTLS(secure); !hasStatus {
+		return nil
+	}
+
 	var status [1]byte
 	if _, err := io.ReadFull(secure, status[:]); err != nil {
 		return err
@@ -88,8 +100,8 @@ func (id *Identity) handshake(ctx context.Context, c *Conn, service, inner strin
 	}
 }
 
-// Wrapper is a connection that looks at the HTTP which it carries, as those of the proxy do.
-// So TLS must lie beneath it.
+// Wrapper is a connection that inspects the HTTP which it carries, as the connections of the proxy do.
+// It needs the plain text, so TLS must be inserted between the wrapper and its socket.
 type Wrapper interface {
 	// Unwrap returns the socket, and a function that puts a new wrapper around another connection.
 	Unwrap() (raw net.Conn, wrap func(net.Conn) net.Conn)

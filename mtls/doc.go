@@ -3,9 +3,9 @@
 // connection.
 //
 // The protocol is TLS 1.3 with SPIFFE certificates. In TLS 1.3, a caller finishes its handshake before the server has
-// seen the caller's certificate. It could not tell a refusal from a lost request. So if both sides have the ALPN
-// protocol muster/1, the server sends one status byte after the handshake, and the caller sends nothing before it.
-// Other clients get no byte, and a TLS alert if they are refused.
+// seen the caller's certificate. So the caller could not tell a refusal from a lost request. Therefore, if both sides
+// offer the ALPN protocol muster/1, the server sends one status byte after the handshake, and the caller sends nothing
+// before it. Other clients get no byte, and a TLS alert if they are refused.
 //
 // docs/decisions/0035-mutual-tls.md has the reasons for the other rules.
 package mtls

@@ -1,7 +1,6 @@
 package mtls
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -28,11 +27,11 @@ type Identity struct {
 	earlyLimit *rate.Limiter
 }
 
-// State is that of an [Identity] between two tries to renew it. Do not change it.
+// State is the state of an [Identity] from one try to renew its certificate until the next. Do not change it.
 type State struct {
 	Certificate *auth.ServiceCertificate // nil before the first one; it may have expired
-	Failures    int                      // renewals in a row
-	Err         error                    // of the last one
+	Failures    int                      // how many renewals in a row have failed
+	Err         error                    // the error of the last renewal
 
 	generation int
 	renewing   atomic.Bool   // whether an early renewal was requested
@@ -45,7 +44,11 @@ func (s *State) isValid() bool {
 
 // NewIdentity returns the identity of a service. The certificate may be nil.
 func NewIdentity(service string, certificate *auth.ServiceCertificate) *Identity {
-	id := &Identity{name: service, renewNow: make(chan struct{}, 1), earlyLimit: rate.NewLimiter(rate.Every(earlyRenewalInterval), earlyRenewals)}
+	id := &Identity{
+		name:       service,
+		renewNow:   make(chan struct{}, 1),
+		earlyLimit: rate.NewLimiter(rate.Every(earlyRenewalInterval), earlyRenewals),
+	}
 	id.state.Store(&State{Certificate: certificate, replaced: make(chan struct{})})
 	return id
 }
@@ -83,7 +86,10 @@ func (id *Identity) Certificates(ctx context.Context) iter.Seq[*auth.ServiceCert
 		var last *auth.ServiceCertificate
 		for {
 			s := id.State()
-			if (s.Certificate != last && !yield(s.Certificate)) || !concurrent.Receive(ctx, s.replaced) {
+			if s.Certificate != last && !yield(s.Certificate) {
+				return
+			}
+			if !concurrent.Receive(ctx, s.replaced) {
 				return
 			}
 			last = s.Certificate
@@ -91,29 +97,38 @@ func (id *Identity) Certificates(ctx context.Context) iter.Seq[*auth.ServiceCert
 	}
 }
 
-// Await returns nil if there is a valid certificate. If there is none and no request has failed yet, it waits for the
-// result of the next one. The error is an [ErrNoCertificate].
+// Await returns nil if there is a valid certificate. If there is none and the last renewal has not failed, it waits for
+// the result of the next renewal. The error is an [ErrNoCertificate].
 func (id *Identity) Await(ctx context.Context) error {
 	for {
 		s := id.State()
 		if s.isValid() {
 			return nil
 		}
-		if s.Err == nil && s.Certificate != nil { // The machine was suspended, or its clock has jumped.
+		if s.Err != nil {
+			return id.noCertificate(s.Err)
+		}
+		if s.Certificate != nil {
+			// The certificate has expired without a failed renewal: the machine was suspended, or its clock has jumped.
 			id.renewEarly(s)
 		}
-		if s.Err != nil || !concurrent.Receive(ctx, s.replaced) {
-			return fmt.Errorf("identity %s has %w: %w", id.name, ErrNoCertificate, cmp.Or(s.Err, context.Cause(ctx)))
+		if !concurrent.Receive(ctx, s.replaced) {
+			return id.noCertificate(context.Cause(ctx))
 		}
 	}
 }
 
-// verify returns the other side of a handshake.
-// If its CA is unknown, the nodes may have a new one, so verify renews the identity first.
+func (id *Identity) noCertificate(cause error) error {
+	return fmt.Errorf("identity %s has %w: %w", id.name, ErrNoCertificate, cause)
+}
+
+// verify returns the peer that has sent the certificates of a handshake. If the peer's CA is unknown, the nodes may
+// have a new CA. So verify renews the identity, which also fetches the current CAs, and tries once more.
 func (id *Identity) verify(ctx context.Context, sent []*x509.Certificate, usage x509.ExtKeyUsage) (auth.Peer, error) {
 	s := id.State()
 	peer, err := s.Certificate.Verify(sent, usage)
-	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown && id.renewEarly(s) {
+	_, unknownCA := errors.AsType[x509.UnknownAuthorityError](err)
+	if unknownCA && id.renewEarly(s) {
 		ctx, cancel := context.WithTimeout(ctx, earlyRenewalWait)
 		defer cancel()
 		concurrent.Receive(ctx, s.replaced)

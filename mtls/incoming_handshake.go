@@ -22,15 +22,15 @@ const (
 	// In protocols such as SMTP, the server speaks first.
 	plainAfter = 250 * time.Millisecond
 
-	// refuseAfter takes its place if plain connections are refused.
-	// Nobody waits for a greeting then, and a lost packet gets more time.
+	// refuseAfter takes the place of plainAfter if the rules refuse plain connections. No allowed caller waits for
+	// the server to speak first then, so a handshake whose first packet was lost can get more time.
 	refuseAfter = 2 * time.Second
 
 	// startBytes is the size of the first read. One byte would do, but careless applications expect a whole request
 	// from their first read.
 	startBytes = 4 << 10
 
-	// maxHandshakeBytes limits what a caller sends before it is known. The SDK sends about 2 KiB.
+	// maxHandshakeBytes limits what a caller sends before it is authenticated. The SDK sends about 2 KiB.
 	maxHandshakeBytes = 32 << 10
 )
 
@@ -44,8 +44,12 @@ type Incoming struct {
 	peer      auth.Peer // zero for a plain connection
 	hasStatus bool      // whether the caller waits for the status byte
 
-	silent     atomic.Bool // It counts as plain because of its silence, and nothing was read since.
-	notACaller atomic.Bool // It has ended without data, as a port check does, or it has begun TLS too late.
+	// silent is set if the connection counts as plain because the caller has sent nothing, until the first data arrive.
+	silent atomic.Bool
+
+	// notACaller keeps the connection out of reports and logs. It is set if the connection has ended without data, as
+	// a port check does, or if it has begun TLS too late.
+	notACaller atomic.Bool
 }
 
 func newIncoming(s *Server, raw net.Conn) *Incoming {
@@ -60,6 +64,7 @@ func (c *Incoming) open(ctx context.Context) error {
 	if err := c.server.Await(ctx); err != nil {
 		return err
 	}
+
 	first, err := c.readStart()
 	if err != nil {
 		return err
@@ -73,6 +78,7 @@ func (c *Incoming) open(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := c.server.admit(c); err != nil {
 		c.sendStatus(statusRefused)
 		return err
@@ -89,13 +95,15 @@ func (c *Incoming) awaitClose() {
 
 // readStart returns the first data of the caller, or none if the caller is silent, or has closed its sending side.
 func (c *Incoming) readStart() ([]byte, error) {
-	wait, first := plainAfter, make([]byte, startBytes)
+	wait := plainAfter
 	if c.server.refuses(auth.Peer{}) {
 		wait = refuseAfter
 	}
 	if err := c.raw.SetReadDeadline(time.Now().Add(wait)); err != nil {
 		return nil, err
 	}
+
+	first := make([]byte, startBytes)
 	n, err := io.ReadAtLeast(c.raw, first, 1)
 	c.silent.Store(errors.Is(err, os.ErrDeadlineExceeded))
 	c.notACaller.Store(n == 0 && !c.silent.Load())
@@ -107,33 +115,45 @@ func (c *Incoming) readStart() ([]byte, error) {
 
 func (c *Incoming) handshake(ctx context.Context, peeked *peekedConn) error {
 	config := &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{c.server.id.State().Certificate.Pair}, ClientAuth: tls.RequireAnyClientCert,
-		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true, // A resumed session could outlast its certificate.
+		MinVersion:                  tls.VersionTLS13,
+		Certificates:                []tls.Certificate{c.server.id.State().Certificate.Pair},
+		ClientAuth:                  tls.RequireAnyClientCert,
+		SessionTicketsDisabled:      true, // A resumed session could outlast its certificate.
+		DynamicRecordSizingDisabled: true,
 		VerifyConnection: func(s tls.ConnectionState) (err error) {
 			c.peer, err = c.server.id.verify(ctx, s.PeerCertificates, x509.ExtKeyUsageClientAuth)
-			if err == nil && s.NegotiatedProtocol != protocol && c.server.refuses(c.peer) {
-				// Only an error at this point becomes an alert.
-				// The caller has not proved its key yet, so the report may get a wrong name.
+			if err != nil {
+				return err
+			}
+			if s.NegotiatedProtocol != protocol && c.server.refuses(c.peer) {
+				// This caller gets no status byte, so it needs a TLS alert, and only an error during the handshake
+				// becomes one. The caller has not proved yet that it has the key of its certificate, so the report
+				// may get a wrong name.
 				return c.server.admit(c)
 			}
-			return err
+			return nil
 		},
 	}
-	secure := tls.Server(peeked, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	withProtocols := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		// The listener does not know what the application speaks. HTTP/1 is likely if the caller has a choice. gRPC
-		// offers only h2, and needs it.
-		config.NextProtos = slices.Concat([]string{protocol, HTTP1, HTTP2}, hello.SupportedProtos[:min(1, len(hello.SupportedProtos))])
+		// offers only h2, and needs it. If the caller offers none of these, it gets its first choice.
+		firstChoice := hello.SupportedProtos[:min(1, len(hello.SupportedProtos))]
+		config.NextProtos = slices.Concat([]string{protocol, HTTP1, HTTP2}, firstChoice)
 		return config, nil
-	}})
+	}
+
+	secure := tls.Server(peeked, &tls.Config{GetConfigForClient: withProtocols})
 	peeked.limit = &io.LimitedReader{R: c.raw, N: maxHandshakeBytes}
 	if err := secure.HandshakeContext(ctx); err != nil {
 		return err
 	}
-	peeked.limit, c.hasStatus = nil, c.setTLS(secure)
+	peeked.limit = nil
+	c.hasStatus = c.setTLS(secure)
 	return nil
 }
 
-// sendStatus does not block, because the socket has room for one byte. If it fails, so does the next read.
+// sendStatus sends the status byte if the caller waits for it. It does not block, because the socket has room for one
+// byte. It ignores an error, because the next read then fails too.
 func (c *Incoming) sendStatus(status byte) {
 	if c.hasStatus {
 		_, _ = c.Write([]byte{status})
@@ -155,8 +175,11 @@ func (c *Incoming) Decline() {
 // Read implements [net.Conn].
 func (c *Incoming) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if n > 0 && c.silent.Swap(false) && bytes.HasPrefix(p[:n], tlsStart) {
-		c.notACaller.Store(true) // The caller connects again. As a plain caller, it would keep 'muster enforce' from working for a day.
+	firstDataAfterSilence := n > 0 && c.silent.Swap(false)
+	if firstDataAfterSilence && bytes.HasPrefix(p[:n], tlsStart) {
+		// The handshake has come too late, so the caller will connect again. If this connection were reported as a
+		// plain caller, it would keep 'muster enforce' from working for a day.
+		c.notACaller.Store(true)
 	}
 	return n, err
 }
@@ -172,7 +195,7 @@ func (c *Incoming) LocalAddr() net.Addr {
 	if c.peer.Name == "" || c.peer.Name == auth.NodeName {
 		return c.raw.LocalAddr()
 	}
-	return localAddr{c.raw.LocalAddr(), c.peer.Name}
+	return localAddr{Addr: c.raw.LocalAddr(), caller: c.peer.Name}
 }
 
 type localAddr struct {
@@ -180,7 +203,7 @@ type localAddr struct {
 	caller string
 }
 
-// CallerAt returns the service at the other end of the connection with a local address, or "".
+// CallerAt returns the calling service from the result of [Incoming.LocalAddr], or "" if the caller is no service.
 func CallerAt(local net.Addr) string {
 	address, _ := local.(localAddr)
 	return address.caller

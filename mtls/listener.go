@@ -12,8 +12,8 @@ const (
 	// maxPending limits the connections that the application has not accepted yet. Further ones wait in the kernel.
 	maxPending = 1024
 
-	// slowHandshake is after how long a handshake is ended if that limit is reached.
-	// Otherwise a few idle connections could keep all others out.
+	// slowHandshake is how long a handshake may take while maxPending is reached.
+	// Otherwise idle connections could keep all other callers out.
 	slowHandshake = 2 * plainAfter
 )
 
@@ -28,14 +28,20 @@ type Listener struct {
 	running sync.WaitGroup
 
 	pending    chan struct{} // has an element for each pending connection
-	handshakes sync.Map      // the start of each running one, by its *Incoming
+	handshakes sync.Map      // the running handshakes: *Incoming -> its start time
 	admitted   chan *Incoming
 	errs       chan error // of the inner listener
 }
 
-// Listen takes over a listener.
+// Listen starts to accept connections from inner. [Listener.Close] closes inner.
 func (s *Server) Listen(inner net.Listener) *Listener {
-	l := &Listener{inner: inner, server: s, pending: make(chan struct{}, maxPending), admitted: make(chan *Incoming), errs: make(chan error)}
+	l := &Listener{
+		inner:    inner,
+		server:   s,
+		pending:  make(chan struct{}, maxPending),
+		admitted: make(chan *Incoming),
+		errs:     make(chan error),
+	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.running.Go(l.acceptAll)
 	return l
@@ -51,7 +57,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-// Next is like Accept, but the caller of the connection waits for [Incoming.Confirm] or [Incoming.Decline].
+// Next is like Accept, but the service that has connected waits for [Incoming.Confirm] or [Incoming.Decline].
 func (l *Listener) Next() (*Incoming, error) {
 	select {
 	case c := <-l.admitted:
@@ -99,14 +105,18 @@ func (l *Listener) awaitRoom() bool {
 			return true
 		case <-l.ctx.Done():
 		case <-time.After(slowHandshake / 10):
-			for c, start := range l.handshakes.Range {
-				if time.Since(start.(time.Time)) > slowHandshake {
-					c.(*Incoming).reset()
-				}
-			}
+			l.resetSlowHandshakes()
 		}
 	}
 	return false
+}
+
+func (l *Listener) resetSlowHandshakes() {
+	for c, start := range l.handshakes.Range {
+		if time.Since(start.(time.Time)) > slowHandshake {
+			c.(*Incoming).reset()
+		}
+	}
 }
 
 func (l *Listener) serve(raw net.Conn) {

@@ -20,19 +20,22 @@ const (
 	renewInterval = 10 * time.Minute
 
 	// The average delays after a failed renewal.
-	minRetryDelay, maxRetryDelay = 200 * time.Millisecond, 10 * time.Second
+	minRetryDelay = 200 * time.Millisecond
+	maxRetryDelay = 10 * time.Second
 
-	// Anybody can send a certificate of an unknown CA.
-	// So that causes only a few renewals at once, and then one in each interval.
-	earlyRenewals, earlyRenewalInterval = 3, 10 * time.Second
+	// A certificate of an unknown CA causes an early renewal, but anybody can send such a certificate. So early
+	// renewals are limited to a burst of earlyRenewals, and then to one in each interval.
+	earlyRenewals        = 3
+	earlyRenewalInterval = 10 * time.Second
 
-	// earlyRenewalWait is how long a handshake waits for such a renewal.
+	// earlyRenewalWait is how long a handshake waits for an early renewal.
 	earlyRenewalWait = time.Second
 
-	// loggedFailures is how many renewals in a row fail before the log shows it, unless there is no valid certificate.
+	// loggedFailures is how many renewals in a row must fail before a warning is logged.
+	// Without a valid certificate, the first failure is logged.
 	loggedFailures = 3
 
-	// failureLogInterval is how often the log repeats that.
+	// failureLogInterval is how often that warning is repeated.
 	failureLogInterval = 10 * time.Minute
 )
 
@@ -40,33 +43,44 @@ const (
 //
 // renew may return a certificate together with an error, for example if it could not save it. The certificate is used
 // then, and the renewal is retried.
-func (id *Identity) KeepRenewed(ctx context.Context, renew func(context.Context) (*auth.ServiceCertificate, error), log *slog.Logger) {
+func (id *Identity) KeepRenewed(
+	ctx context.Context,
+	renew func(context.Context) (*auth.ServiceCertificate, error),
+	log *slog.Logger,
+) {
 	retries := backoff.New(minRetryDelay, maxRetryDelay)
-	var loggedAt time.Time
+	var warnedAt time.Time // zero unless the current failures were logged
 	for {
 		certificate, err := renew(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		s, delay := id.Update(certificate, err), renewInterval
-		switch {
-		case err == nil && !loggedAt.IsZero():
-			log.InfoContext(ctx, "got a new certificate again", "identity", id.name)
-			loggedAt = time.Time{}
-		case err != nil && (s.Failures >= loggedFailures || !s.isValid()) && time.Since(loggedAt) > failureLogInterval:
-			log.WarnContext(ctx, "can't get a new certificate", "identity", id.name, "valid_for", s.timeLeft(), "error", err)
-			loggedAt = time.Now()
-		}
+		s := id.Update(certificate, err)
+
+		delay := renewInterval
 		if err != nil {
+			isSerious := s.Failures >= loggedFailures || !s.isValid()
+			if isSerious && time.Since(warnedAt) > failureLogInterval {
+				log.WarnContext(ctx, "can't get a new certificate",
+					"identity", id.name, "valid_for", s.timeLeft(), "error", err)
+				warnedAt = time.Now()
+			}
 			delay = retries.Next()
 		} else {
+			if !warnedAt.IsZero() {
+				log.InfoContext(ctx, "got a new certificate again", "identity", id.name)
+				warnedAt = time.Time{}
+			}
 			retries.Reset()
 		}
 		if s.isValid() {
+			// A certificate that expires soon is renewed sooner, so that time is left for retries.
 			delay = max(min(delay, s.timeLeft()/3), minRetryDelay)
 		}
+
+		jitter := rand.N(delay / 10) // It spreads the renewals of clients that have started together.
 		select {
-		case <-time.After(delay - rand.N(delay/10)): // Clients that have started together drift apart.
+		case <-time.After(delay - jitter):
 		case <-id.renewNow:
 		case <-ctx.Done():
 			return
@@ -84,7 +98,12 @@ func (s *State) timeLeft() time.Duration {
 // Update records the result of a renewal, and returns the new state. Only one goroutine may call it at a time.
 func (id *Identity) Update(certificate *auth.ServiceCertificate, err error) *State {
 	old := id.State()
-	next := &State{Certificate: cmp.Or(certificate, old.Certificate), Err: err, generation: old.generation, replaced: make(chan struct{})}
+	next := &State{
+		Certificate: cmp.Or(certificate, old.Certificate),
+		Err:         err,
+		generation:  old.generation,
+		replaced:    make(chan struct{}),
+	}
 	if err != nil {
 		next.Failures = old.Failures + 1
 	}
@@ -96,7 +115,8 @@ func (id *Identity) Update(certificate *auth.ServiceCertificate, err error) *Sta
 	return next
 }
 
-// renewEarly asks for a state after s, within the rate limit. It reports whether one will follow soon.
+// renewEarly requests a renewal now, if the rate limit allows it. It requests at most one for each state.
+// It reports whether a renewal was requested for s, so that a newer state will follow soon.
 func (id *Identity) renewEarly(s *State) bool {
 	if !s.renewing.Load() && id.earlyLimit.Allow() {
 		s.renewing.Store(true)
@@ -105,9 +125,11 @@ func (id *Identity) renewEarly(s *State) bool {
 	return s.renewing.Load()
 }
 
-// handshakeFailed renews the identity if the other side has sent an alert: it may no longer trust the issuer.
+// handshakeFailed renews the identity if the peer has sent a TLS alert, because the peer may no longer trust the issuer
+// of this identity.
 func (id *Identity) handshakeFailed(err error) {
-	if _, own := errors.AsType[*tls.CertificateVerificationError](err); !own && auth.IsTLSError(err) {
+	_, refusedHere := errors.AsType[*tls.CertificateVerificationError](err)
+	if !refusedHere && auth.IsTLSError(err) {
 		id.renewEarly(id.State())
 	}
 }

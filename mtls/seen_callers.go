@@ -11,15 +11,20 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Report returns who is connected, or has been within [api.CallerRetention]. It names no instance.
+// Report returns who is connected, or was connected within [api.CallerRetention].
+// The report names the service, but not the instance.
 func (s *Server) Report() api.ListenerReport {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.open {
 		s.remember(c)
 	}
+
 	period := min(max(time.Since(s.since), time.Second), api.CallerRetention)
-	report := api.ListenerReport{Service: s.id.name, Period: registry.Duration(period.Round(time.Second))}
+	report := api.ListenerReport{
+		Service: s.id.name,
+		Period:  registry.Duration(period.Round(time.Second)),
+	}
 	for caller, seen := range s.callers {
 		if age := time.Since(seen).Round(time.Second); age <= api.CallerRetention {
 			caller.Age = registry.Duration(age)
@@ -31,14 +36,15 @@ func (s *Server) Report() api.ListenerReport {
 	return report
 }
 
-// remember records that the caller of a connection is there now. If there are too many, it forgets the oldest.
-// The caller must hold s.mu.
+// remember records that the caller of a connection was seen now. If there are too many callers, it forgets the one
+// that was seen least recently. s.mu must be held.
 func (s *Server) remember(c *Incoming) {
 	if caller, ok := c.caller(); ok {
 		s.callers[caller] = time.Now()
 	}
 	if len(s.callers) > api.MaxCallers {
-		oldest := slices.MinFunc(slices.Collect(maps.Keys(s.callers)), func(a, b api.SeenCaller) int { return s.callers[a].Compare(s.callers[b]) })
+		byLastSeen := func(a, b api.SeenCaller) int { return s.callers[a].Compare(s.callers[b]) }
+		oldest := slices.MinFunc(slices.Collect(maps.Keys(s.callers)), byLastSeen)
 		s.since = s.callers[oldest]
 		delete(s.callers, oldest)
 	}
@@ -50,5 +56,6 @@ func (c *Incoming) caller() (_ api.SeenCaller, ok bool) {
 		return api.SeenCaller{Name: c.peer.Name}, c.peer.Name != auth.NodeName
 	}
 	address, err := netip.ParseAddrPort(c.raw.RemoteAddr().String())
-	return api.SeenCaller{Address: address.Addr().Unmap().WithZone("").String()}, err == nil && !c.notACaller.Load()
+	ip := address.Addr().Unmap().WithZone("")
+	return api.SeenCaller{Address: ip.String()}, err == nil && !c.notACaller.Load()
 }

@@ -10,21 +10,25 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// Log logs a change that has ended with err, unless it has certainly failed. An unknown outcome is logged, because a
-// caller could otherwise hide a change by closing its connection early. The logger must have no rate limit.
+// Log logs a change that has ended with err, unless the change has certainly failed. A change with an unknown outcome
+// is logged, because a caller could otherwise hide it by closing its connection early. The logger must have no rate
+// limit.
 func Log(log *slog.Logger, level slog.Level, err error, message string, args ...any) {
 	if fault.IsUnknown(err) {
 		args = append(args, "outcome", "unknown", "error", err)
 	} else if err != nil {
 		return
 	}
+
 	record := slog.NewRecord(time.Now(), level, message, 0)
 	record.Add(append(args, "audit", true)...)
-	_ = log.Handler().Handle(context.Background(), record) // Unlike the logger, this does not check the level.
+	// Unlike the logger, its handler does not check the level.
+	_ = log.Handler().Handle(context.Background(), record)
 }
 
 // IsLine reports whether [Log] has written a line, as text or JSON.
-// No value can imitate these endings, because it would be quoted.
+// A logged value can't imitate the end of an audit line, because the logger would quote it.
 func IsLine(line []byte) bool {
-	return bytes.HasSuffix(line, []byte(" audit=true\n")) || bytes.HasSuffix(line, []byte(`,"audit":true}`+"\n"))
+	return bytes.HasSuffix(line, []byte(" audit=true\n")) ||
+		bytes.HasSuffix(line, []byte(`,"audit":true}`+"\n"))
 }

@@ -39,7 +39,7 @@ func Start(ctx context.Context, id *mtls.Identity, path string) (stop func(), _ 
 	}, nil
 }
 
-// listen replaces a socket that a killed process has left, but no other file.
+// listen opens the socket. It replaces a socket that a killed process has left, but no other file.
 func listen(ctx context.Context, path string) (net.Listener, error) {
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSocket {
 		if conn, err := new(net.Dialer).DialContext(ctx, "unix", path); err == nil {
@@ -48,7 +48,10 @@ func listen(ctx context.Context, path string) (net.Listener, error) {
 			_ = os.Remove(path) // If that fails, so does Listen.
 		}
 	}
-	defer syscall.Umask(syscall.Umask(0o077)) // Otherwise other users could connect before Chmod.
+
+	// Without this mask, other users could connect before Chmod.
+	oldMask := syscall.Umask(0o077)
+	defer syscall.Umask(oldMask)
 	l, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {
 		return nil, err
@@ -64,27 +67,40 @@ type server struct {
 	id *mtls.Identity
 }
 
-func (s *server) FetchX509SVID(_ *workload.X509SVIDRequest, stream grpc.ServerStreamingServer[workload.X509SVIDResponse]) error {
+func (s *server) FetchX509SVID(
+	_ *workload.X509SVIDRequest,
+	stream grpc.ServerStreamingServer[workload.X509SVIDResponse],
+) error {
 	return s.follow(stream.Context(), func(c *auth.ServiceCertificate) error {
 		key, err := x509.MarshalPKCS8PrivateKey(c.Pair.PrivateKey)
 		if err != nil {
 			return err
 		}
-		return stream.Send(&workload.X509SVIDResponse{Svids: []*workload.X509SVID{{
-			SpiffeId: c.Pair.Leaf.URIs[0].String(), X509Svid: slices.Concat(c.Pair.Certificate...), X509SvidKey: key, Bundle: bundleOf(c),
-		}}})
+		svid := &workload.X509SVID{
+			SpiffeId:    c.Pair.Leaf.URIs[0].String(),
+			X509Svid:    slices.Concat(c.Pair.Certificate...),
+			X509SvidKey: key,
+			Bundle:      bundleOf(c),
+		}
+		return stream.Send(&workload.X509SVIDResponse{Svids: []*workload.X509SVID{svid}})
 	})
 }
 
-func (s *server) FetchX509Bundles(_ *workload.X509BundlesRequest, stream grpc.ServerStreamingServer[workload.X509BundlesResponse]) error {
+func (s *server) FetchX509Bundles(
+	_ *workload.X509BundlesRequest,
+	stream grpc.ServerStreamingServer[workload.X509BundlesResponse],
+) error {
 	return s.follow(stream.Context(), func(c *auth.ServiceCertificate) error {
-		return stream.Send(&workload.X509BundlesResponse{Bundles: map[string][]byte{"spiffe://" + c.Pair.Leaf.URIs[0].Host: bundleOf(c)}})
+		trustDomain := "spiffe://" + c.Pair.Leaf.URIs[0].Host
+		bundles := map[string][]byte{trustDomain: bundleOf(c)}
+		return stream.Send(&workload.X509BundlesResponse{Bundles: bundles})
 	})
 }
 
 // follow sends the current certificate and each new one, until the call ends.
 func (s *server) follow(ctx context.Context, send func(*auth.ServiceCertificate) error) error {
-	// The standard requires this header, which a forged request through another process would lack.
+	// The standard requires this header. An attacker who tricks another process into sending a request usually can't
+	// set it.
 	if !slices.Equal(metadata.ValueFromIncomingContext(ctx, "workload.spiffe.io"), []string{"true"}) {
 		return status.Error(codes.InvalidArgument, "the request needs the header workload.spiffe.io: true")
 	}
