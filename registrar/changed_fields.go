@@ -12,7 +12,7 @@ import (
 )
 
 // Difference describes the fields in which two instances or policies differ, such as `port: 80 -> 8080`.
-// It only names a field with a long value.
+// For a field with a long value, it gives only the name.
 func Difference[T registry.Instance | registry.Policy](old, next T) string {
 	const maxValueBytes = 60
 	fieldsOf := func(document T) (fields map[string]json.RawMessage) {
@@ -20,12 +20,16 @@ func Difference[T registry.Instance | registry.Policy](old, next T) string {
 		_ = json.Unmarshal(encoded, &fields)
 		return fields
 	}
-	before, after := fieldsOf(old), fieldsOf(next)
+	before := fieldsOf(old)
+	after := fieldsOf(next)
 	all := maps.Clone(before)
 	maps.Copy(all, after)
+
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		switch from, to := string(before[name]), string(after[name]); {
+		from := string(before[name])
+		to := string(after[name])
+		switch {
 		case from == to, name == "service", name == "registration_id":
 		case max(len(from), len(to)) > maxValueBytes:
 			parts = append(parts, name)

@@ -29,7 +29,7 @@ type Owner struct {
 	Client *apiclient.Client
 	DryRun bool // see [Caller]
 
-	// services are those in which the owner may have instances. The search for them reads all instances of the
+	// services lists the services in which the owner may have instances. The search for them reads all instances of the
 	// registry, so it is done once.
 	services []string
 	searched bool
@@ -45,19 +45,24 @@ func (o *Owner) Compare(ctx context.Context, entries []Entry) (Plan, error) {
 	if err := o.searchServices(ctx); err != nil {
 		return nil, err
 	}
+
 	services := slices.Clone(o.services)
 	for _, e := range entries {
 		services = append(services, e.Instance.Service)
 	}
 	slices.Sort(services)
 	services = slices.DeleteFunc(slices.Compact(services), func(service string) bool {
-		return !registry.ValidName(service) || service == registry.HostService || !me.Permissions.Allows(auth.Read, service)
+		if !registry.ValidName(service) || service == registry.HostService {
+			return true
+		}
+		return !me.Permissions.Allows(auth.Read, service)
 	})
 	registered, err := o.read(ctx, services)
 	if err != nil {
 		return nil, err
 	}
-	plan := comparison{o.Name, me, registered}.plan(entries)
+
+	plan := comparison{owner: o.Name, me: me, registered: registered}.plan(entries)
 	o.services = nil
 	for _, c := range plan {
 		o.services = append(o.services, c.Instance.Service)
@@ -69,8 +74,11 @@ func (o *Owner) Compare(ctx context.Context, entries []Entry) (Plan, error) {
 // what it reads. So the job for a pull request needs no token that can change the registry.
 func Caller(ctx context.Context, client *apiclient.Client, dryRun bool) (api.Me, error) {
 	response, err := apiclient.Do(ctx, client, apiclient.GetMe())
-	if p := &response.Body.Permissions; dryRun && len(p.Write) == 0 {
-		p.Write, p.Identity, p.Checks = p.Read, p.Read, true
+	p := &response.Body.Permissions
+	if dryRun && len(p.Write) == 0 {
+		p.Write = p.Read
+		p.Identity = p.Read
+		p.Checks = true
 	}
 	return response.Body, err
 }
@@ -113,8 +121,8 @@ func (o *Owner) read(ctx context.Context, services []string) (map[string][]*regi
 	return instances, reads.Wait()
 }
 
-// Write makes changes in their order. Each must be for another instance, and have an action that writes. A batch of up
-// to 512 changes is applied as a whole or not at all. After an error, earlier batches stay applied.
+// Write applies changes in their order. Each change must be for a different instance, and have an action that writes. A
+// batch of up to 512 changes is applied as a whole or not at all. After an error, earlier batches stay applied.
 func Write(ctx context.Context, client *apiclient.Client, changes Plan) error {
 	var batch []api.BatchOperation
 	size := 0
@@ -124,12 +132,17 @@ func Write(ctx context.Context, client *apiclient.Client, changes Plan) error {
 		if err != nil {
 			return err
 		}
-		batch, size = append(batch, operation), size+len(encoded)
-		if n == len(changes)-1 || len(batch) == api.MaxOperations || size > maxBatchBytes {
+		batch = append(batch, operation)
+		size += len(encoded)
+
+		isLast := n == len(changes)-1
+		isFull := len(batch) == api.MaxOperations || size > maxBatchBytes
+		if isLast || isFull {
 			if _, err := apiclient.Do(ctx, client, apiclient.BatchOwn(batch)); err != nil {
 				return err
 			}
-			batch, size = nil, 0
+			batch = nil
+			size = 0
 		}
 	}
 	return nil
@@ -139,10 +152,21 @@ func (c Change) operation() api.BatchOperation {
 	i := c.Instance
 	switch c.Action {
 	case Deregister:
-		return api.BatchOperation{Deregister: &api.BatchDeregister{Service: i.Service, ID: i.ID, RegistrationID: i.RegistrationID}}
+		return api.BatchOperation{Deregister: &api.BatchDeregister{
+			Service:        i.Service,
+			ID:             i.ID,
+			RegistrationID: i.RegistrationID,
+		}}
 	case Report:
-		report := api.HealthReport{Status: c.Health.Status, Output: c.Health.Output, RegistrationID: i.RegistrationID}
-		return api.BatchOperation{Health: &api.BatchHealth{Service: i.Service, ID: i.ID, HealthReport: report}}
+		return api.BatchOperation{Health: &api.BatchHealth{
+			Service: i.Service,
+			ID:      i.ID,
+			HealthReport: api.HealthReport{
+				Status:         c.Health.Status,
+				Output:         c.Health.Output,
+				RegistrationID: i.RegistrationID,
+			},
+		}}
 	default:
 		return api.BatchOperation{Register: &i}
 	}

@@ -1,8 +1,8 @@
-// Package registrar makes the registry match a list of instances from a source, such as a file or a container engine.
-// It is a client of the API. muster apply calls [Owner.Compare] and [Write] once. For muster sync, a [Loop] calls them
-// after each change.
+// Package registrar registers what does not register itself. It makes the registry match a list of instances from a
+// source, such as a file or a container engine, and is a client of the API. muster apply calls [Owner.Compare] and
+// [Write] once. For muster sync, a [Loop] calls them after each change of the list.
 //
-// The rules are the same for all sources:
+// The rules are the same for all sources. In plan.go, a pure function turns a list into changes that follow them.
 //
 //  1. A source gives complete lists. The comparison is always with the registry, so a restart needs no state.
 //  2. An error is not an empty list. Nothing is deregistered before the first list, or while the source fails.

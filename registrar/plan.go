@@ -34,7 +34,8 @@ func Prepare(owner string, i registry.Instance) (registry.Instance, error) {
 	if i.Metadata == nil {
 		i.Metadata = map[string]string{}
 	}
-	i.Metadata[OwnerKey], i.RegistrationID = owner, Hash(owner)
+	i.Metadata[OwnerKey] = owner
+	i.RegistrationID = Hash(owner)
 	if i.Service == registry.HostService {
 		return i, &registry.InvalidError{Field: "service", Reason: "is reserved for the hosts of Consul's API"}
 	}
@@ -43,7 +44,9 @@ func Prepare(owner string, i registry.Instance) (registry.Instance, error) {
 
 // Hash returns eight hexadecimal digits for an owner. They are the registration ID of its instances. So the nodes
 // refuse a write if another owner or the SDK has taken the instance since the comparison.
-func Hash(owner string) string { return fmt.Sprintf("%.4x", sha256.Sum256([]byte(owner))) }
+func Hash(owner string) string {
+	return fmt.Sprintf("%.4x", sha256.Sum256([]byte(owner)))
+}
 
 // Action is the kind of a [Change].
 type Action string
@@ -52,7 +55,7 @@ type Action string
 const (
 	Register   Action = "register"
 	Update     Action = "update"
-	Report     Action = "report" // the health
+	Report     Action = "report" // The health of the instance is reported.
 	Deregister Action = "deregister"
 	Unchanged  Action = "unchanged"
 	Wait       Action = "wait"   // The entry is registered when it is healthy.
@@ -75,13 +78,14 @@ func (p Plan) Only(actions ...Action) Plan {
 	return slices.DeleteFunc(slices.Clone(p), func(c Change) bool { return !slices.Contains(actions, c.Action) })
 }
 
-// WithMoves returns the plan of several owners, with an instance going directly from one that deregisters it to one
-// that has skipped it.
+// WithMoves is for the joined plans of several owners. If one owner deregisters an instance, and another owner skips
+// its entry because of that instance, the returned plan moves the instance directly to the second owner.
 func (p Plan) WithMoves() Plan {
 	leaves := map[api.InstanceName]bool{}
 	for _, c := range p.Only(Deregister) {
 		leaves[nameOf(&c.Instance)] = true
 	}
+
 	p = slices.Clone(p)
 	for n := range p {
 		c := &p[n]
@@ -89,28 +93,36 @@ func (p Plan) WithMoves() Plan {
 		if !ok || !leaves[nameOf(conflict.Other)] {
 			continue
 		}
-		c.Action, c.Err, c.Detail = Register, nil, "moves from "+conflict.Other.Metadata[OwnerKey]
+		c.Action = Register
+		c.Err = nil
+		c.Detail = "moves from " + conflict.Other.Metadata[OwnerKey]
 		if conflict.Other.ID == c.Instance.ID {
-			c.Action, c.Instance.RegistrationID = Update, conflict.Other.RegistrationID
+			c.Action = Update
+			c.Instance.RegistrationID = conflict.Other.RegistrationID
 		}
 		delete(leaves, nameOf(&c.Instance))
 	}
-	return slices.DeleteFunc(p, func(c Change) bool { return c.Action == Deregister && !leaves[nameOf(&c.Instance)] })
+	return slices.DeleteFunc(p, func(c Change) bool {
+		return c.Action == Deregister && !leaves[nameOf(&c.Instance)]
+	})
 }
 
-// comparison has what a list is compared with.
+// comparison is the state of the registry that a list is compared with, and the permissions of the owner's token.
 type comparison struct {
 	owner      string
 	me         api.Me
 	registered map[string][]*registry.Instance // by service, of all owners
 }
 
+// plan returns the changes that make the registry match a complete list. It is a pure function.
 func (c comparison) plan(entries []Entry) (plan Plan) {
 	kept := map[api.InstanceName]bool{}
 	for _, e := range entries {
 		changes, keep := c.changesFor(e)
-		plan, kept[nameOf(&e.Instance)] = append(plan, changes...), keep
+		plan = append(plan, changes...)
+		kept[nameOf(&e.Instance)] = keep
 	}
+
 	for _, service := range slices.Sorted(maps.Keys(c.registered)) {
 		for _, i := range c.registered[service] {
 			if !c.owns(i) || kept[nameOf(i)] {
@@ -127,35 +139,46 @@ func (c comparison) plan(entries []Entry) (plan Plan) {
 func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 	old := c.ownInstance(&e.Instance)
 	if errors.Is(e.Err, ErrUnreadable) && old != nil {
-		return Plan{{Unchanged, e, ""}}, true
+		return Plan{{Action: Unchanged, Entry: e}}, true
 	}
-	if e.Err = cmp.Or(e.Err, c.authorize(&e.Instance)); e.Err != nil {
-		return Plan{{Refuse, e, e.Err.Error()}}, false
+	if e.Err == nil {
+		e.Err = c.authorize(&e.Instance)
 	}
-	if old != nil {
-		e.Instance.RegistrationID = cmp.Or(old.RegistrationID, e.Instance.RegistrationID) // It may be that of an earlier owner.
-	}
-	isRegistered := old != nil && sameEndpoint(old, &e.Instance)
-	if e.Err = c.conflict(&e.Instance, isRegistered); e.Err != nil {
-		return Plan{{Skip, e, e.Err.Error()}}, false
+	if e.Err != nil {
+		return Plan{{Action: Refuse, Entry: e, Detail: e.Err.Error()}}, false
 	}
 
-	// A registration can make an instance healthy, so an unhealthy entry gets none.
+	if old != nil {
+		// An instance that has moved from another owner still has the registration ID of that owner.
+		e.Instance.RegistrationID = cmp.Or(old.RegistrationID, e.Instance.RegistrationID)
+	}
+	isRegistered := old != nil && sameEndpoint(old, &e.Instance)
+	e.Err = c.conflict(&e.Instance, isRegistered)
+	if e.Err != nil {
+		return Plan{{Action: Skip, Entry: e, Detail: e.Err.Error()}}, false
+	}
+
+	// A registration can make an instance healthy, so an unhealthy entry is neither registered nor updated.
 	healthy := e.Health.Status != registry.Unhealthy
 	switch {
 	case !healthy && !isRegistered:
-		return Plan{{Wait, e, e.Health.Output}}, false
+		return Plan{{Action: Wait, Entry: e, Detail: e.Health.Output}}, false
 	case old == nil:
-		return Plan{{Register, e, ""}}, true
+		return Plan{{Action: Register, Entry: e}}, true
 	case healthy && !old.SameDocument(&e.Instance):
-		changes = append(changes, Change{Update, e, Difference(old.Normalize(), e.Instance)})
+		detail := Difference(old.Normalize(), e.Instance)
+		changes = append(changes, Change{Action: Update, Entry: e, Detail: detail})
 	}
+
 	// The output is not compared, because it may differ with each run of a check.
-	if isRegistered && e.Health.Status != "" && e.Health.Status != cmp.Or(old.Reported.Status, registry.Healthy) {
-		changes = append(changes, Change{Report, e, cmp.Or(e.Health.Output, string(e.Health.Status))})
+	oldStatus := cmp.Or(old.Reported.Status, registry.Healthy)
+	statusDiffers := e.Health.Status != "" && e.Health.Status != oldStatus
+	if isRegistered && statusDiffers {
+		detail := cmp.Or(e.Health.Output, string(e.Health.Status))
+		changes = append(changes, Change{Action: Report, Entry: e, Detail: detail})
 	}
 	if changes == nil {
-		changes = Plan{{Unchanged, e, ""}}
+		changes = Plan{{Action: Unchanged, Entry: e}}
 	}
 	return changes, true
 }
@@ -176,7 +199,8 @@ func (c comparison) ownInstance(wanted *registry.Instance) *registry.Instance {
 type ConflictError struct{ Other *registry.Instance }
 
 func (e *ConflictError) Error() string {
-	text := fmt.Sprintf("it is already registered as %s, by %s", e.Other.ID, cmp.Or(e.Other.Metadata[OwnerKey], "an application or by hand"))
+	owner := cmp.Or(e.Other.Metadata[OwnerKey], "an application or by hand")
+	text := fmt.Sprintf("it is already registered as %s, by %s", e.Other.ID, owner)
 	if e.Other.Expired {
 		text += "; its lease has expired, so deregister it if that process is gone"
 	}
@@ -185,29 +209,43 @@ func (e *ConflictError) Error() string {
 
 // conflict returns an error if somebody else has the ID of an instance, or its address and port.
 func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error {
-	// An application always wins. Another owner does not if it is gone, for example because its host has a new name. It
-	// also does not if both have registered at the same time, because then both would deregister.
+	// wins reports whether another instance with the same address and port keeps the wanted one out.
 	wins := func(other *registry.Instance) bool {
-		return other.Metadata[OwnerKey] == "" || (!other.Expired && !isRegistered)
+		if other.Metadata[OwnerKey] == "" {
+			return true // An application always wins.
+		}
+		// Another owner does not win if its lease has expired, for example because its host has a new name. Nor does it
+		// win if both owners have registered at the same time, because then both would deregister.
+		return !other.Expired && !isRegistered
 	}
+
 	var err error
 	for _, other := range c.registered[wanted.Service] {
-		switch {
-		case other.ID == wanted.ID && !c.owns(other):
-			return &ConflictError{other}
-		case sameEndpoint(other, wanted) && !c.owns(other) && wins(other):
-			err = &ConflictError{other}
+		if c.owns(other) {
+			continue
+		}
+		if other.ID == wanted.ID {
+			return &ConflictError{Other: other}
+		}
+		if sameEndpoint(other, wanted) && wins(other) {
+			err = &ConflictError{Other: other}
 		}
 	}
 	return err
 }
 
-// authorize checks the permissions in advance, because the nodes refuse a whole batch for one instance.
+// authorize checks the permissions in advance, because the nodes refuse a whole batch if one instance in it is not
+// allowed.
 func (c comparison) authorize(i *registry.Instance) error {
-	return cmp.Or(c.me.Require(auth.Write, i.Service), auth.RequireForChecks(i, c.me.Require))
+	if err := c.me.Require(auth.Write, i.Service); err != nil {
+		return err
+	}
+	return auth.RequireForChecks(i, c.me.Require)
 }
 
-func sameEndpoint(a, b *registry.Instance) bool { return a.Address == b.Address && a.Port == b.Port }
+func sameEndpoint(a, b *registry.Instance) bool {
+	return a.Address == b.Address && a.Port == b.Port
+}
 
 func nameOf(i *registry.Instance) api.InstanceName {
 	return api.InstanceName{Service: i.Service, ID: i.ID}

@@ -1,7 +1,6 @@
 package registrar
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -27,7 +26,10 @@ import (
 // Lease returns the lease that the entries of a [Loop] must have.
 // With it, the instances of a dead host leave the registry.
 func Lease() *registry.Lease {
-	return &registry.Lease{TTL: registry.Duration(leaseTTL), DeregisterAfter: registry.Duration(10 * time.Minute)}
+	return &registry.Lease{
+		TTL:             registry.Duration(leaseTTL),
+		DeregisterAfter: registry.Duration(10 * time.Minute),
+	}
 }
 
 const (
@@ -40,7 +42,7 @@ const (
 	compareInterval = 30 * time.Second
 
 	// stepTimeout limits a comparison, a write or the heartbeats.
-	// A comparison and two writes must leave time for a heartbeat.
+	// It is so short that the heartbeats still arrive within the lease after a slow comparison and two slow writes.
 	stepTimeout = 6 * time.Second
 
 	// The delays after a failed request.
@@ -59,14 +61,14 @@ type Loop struct {
 
 	mu         sync.Mutex
 	list       list
-	listedAt   time.Time // of the last complete list, or the start
-	comparedAt time.Time // when the registry last matched the list, or the start
+	listedAt   time.Time // when the last complete list arrived, or the loop was created
+	comparedAt time.Time // when the registry last matched the list, or the loop was created
 
 	instances, refused atomic.Int64
 
 	// Only Run uses these.
 	confirmed   map[entryState]bool // the entries that the registry has
-	problems    map[string]bool     // that were logged and still exist
+	problems    map[string]bool     // the problems that were logged and still exist
 	registryErr error
 }
 
@@ -85,16 +87,21 @@ func newList(entries []Entry) list {
 	return l
 }
 
-// writable returns the changes of a plan that are still right with this list.
-// The plan is from the compared list, which may be older.
+// writable returns the changes of a plan that are still right with l, the newest list.
+// The plan was made from the compared list, which may be older.
 func (l list) writable(plan Plan, compared list) Plan {
+	sourceFails := l.err != nil
 	return slices.DeleteFunc(plan, func(c Change) bool {
 		name := nameOf(&c.Instance)
-		return c.Err != nil || compared.states[name] != l.states[name] || (c.Action == Deregister && l.err != nil)
+		entryHasChanged := compared.states[name] != l.states[name]
+		if c.Err != nil || entryHasChanged {
+			return true
+		}
+		return c.Action == Deregister && sourceFails
 	})
 }
 
-// entryState is the part of an entry that decides about writes.
+// entryState is the part of an entry whose change can require a write. Unlike an entry, it is comparable.
 type entryState struct {
 	document string // the instance as JSON
 	err      string
@@ -122,7 +129,8 @@ func (l *Loop) Run(ctx context.Context, owner *Owner, source Source) {
 		return
 	}
 	retryDelays := backoff.New(minRetryDelay, maxRetryDelay)
-	for compareAt := time.Now(); ; {
+	compareAt := time.Now() // The zero time also means that a comparison is due.
+	for {
 		var err error
 		if !time.Now().Before(compareAt) {
 			err = l.reconcile(ctx, owner)
@@ -132,16 +140,23 @@ func (l *Loop) Run(ctx context.Context, owner *Owner, source Source) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		if outdated && err == nil {
-			l.log.Warn("somebody else has deregistered or replaced an instance; two syncs on one host need different values of --host-name")
+			l.log.Warn("somebody else has deregistered or replaced an instance; " +
+				"two syncs on one host need different values of --host-name")
 		}
-		err = cmp.Or(err, heartbeatErr)
-		l.logTransition(l.registryErr, err, "can't update the registry; trying again", "the registry is up to date again")
+		if err == nil {
+			err = heartbeatErr
+		}
+		l.logTransition(l.registryErr, err,
+			"can't update the registry; trying again",
+			"the registry is up to date again")
 		l.registryErr = err
 
 		delay := min(time.Until(compareAt), heartbeatInterval)
 		if err != nil || outdated {
-			compareAt, delay = time.Time{}, retryDelays.Next()
+			compareAt = time.Time{}
+			delay = retryDelays.Next()
 		} else {
 			retryDelays.Reset()
 		}
@@ -160,13 +175,18 @@ func (l *Loop) update(entries []Entry, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	old := l.list
-	l.logTransition(old.err, err, "can't read the source, so its instances stay as they are", "can read the source again")
+	l.logTransition(old.err, err,
+		"can't read the source, so its instances stay as they are",
+		"can read the source again")
 	if err != nil {
 		l.list.err = err
 		return
 	}
-	l.list, l.listedAt = newList(entries), time.Now()
-	if !maps.Equal(old.states, l.list.states) || old.states == nil || old.err != nil {
+
+	l.list = newList(entries)
+	l.listedAt = time.Now()
+	hadNoList := old.states == nil || old.err != nil
+	if hadNoList || !maps.Equal(old.states, l.list.states) {
 		concurrent.Notify(l.wake)
 	}
 }
@@ -189,18 +209,26 @@ func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 	l.logProblems(plan)
 	l.confirmed = map[entryState]bool{}
 	l.confirm(plan.Only(Unchanged))
-	plan = l.newest().writable(plan, compared) // The comparison may have waited for an election.
 
-	// The second write does not depend on the first: a registry that is full must still learn of instances that have
+	// The list may have changed during the comparison, which can wait for the election of a leader.
+	plan = l.newest().writable(plan, compared)
+
+	// The second write runs even if the first fails: a registry that is full must still learn of instances that have
 	// stopped.
-	err = cmp.Or(l.write(ctx, owner, plan.Only(Register, Update)), l.write(ctx, owner, plan.Only(Report, Deregister)))
+	registerErr := l.write(ctx, owner, plan.Only(Register, Update))
+	deregisterErr := l.write(ctx, owner, plan.Only(Report, Deregister))
 	l.instances.Store(int64(len(l.confirmed)))
-	if err == nil {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.comparedAt = time.Now()
+	if registerErr != nil {
+		return registerErr
 	}
-	return err
+	if deregisterErr != nil {
+		return deregisterErr
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.comparedAt = time.Now()
+	return nil
 }
 
 func (l *Loop) write(ctx context.Context, owner *Owner, changes Plan) error {
@@ -227,14 +255,18 @@ func (l *Loop) confirm(changes Plan) {
 	}
 }
 
-// sendHeartbeats renews the instances that the registry has as they are in the newest list. So after an outage of the
-// registry, no heartbeat brings back an instance that has stopped meanwhile. It reports whether somebody else has
-// deregistered or taken an instance.
+// sendHeartbeats renews the lease of each instance in the newest list, if the registry is known to have the instance in
+// that state. So after an outage of the registry, no heartbeat brings back an instance that has stopped meanwhile. It
+// reports whether somebody else has deregistered or taken an instance.
 func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool, err error) {
 	var heartbeats []api.Heartbeat
 	for name, state := range l.newest().states {
 		if l.confirmed[state] {
-			heartbeats = append(heartbeats, api.Heartbeat{Service: name.Service, ID: name.ID, RegistrationID: Hash(owner.Name)})
+			heartbeats = append(heartbeats, api.Heartbeat{
+				Service:        name.Service,
+				ID:             name.ID,
+				RegistrationID: Hash(owner.Name),
+			})
 		}
 	}
 	if len(heartbeats) == 0 {
@@ -253,7 +285,8 @@ func (l *Loop) logProblems(plan Plan) {
 			continue
 		}
 		problem := c.Origin + c.Err.Error()
-		if problems[problem] = true; !l.problems[problem] {
+		problems[problem] = true
+		if !l.problems[problem] {
 			l.log.Warn("an entry is not synced", "action", c.Action, "entry", c.Origin, "reason", c.Err)
 		}
 	}
@@ -263,17 +296,22 @@ func (l *Loop) logProblems(plan Plan) {
 
 // logTransition logs the start and the end of a failure, and a change of its kind.
 func (l *Loop) logTransition(before, now error, failed, recovered string) {
-	switch {
-	case now != nil && (before == nil || api.ErrorCode(before) != api.ErrorCode(now)):
+	if now == nil {
+		if before != nil {
+			l.log.Info(recovered)
+		}
+		return
+	}
+	if before == nil || api.ErrorCode(before) != api.ErrorCode(now) {
 		l.log.Error(failed, "error", now)
-	case now == nil && before != nil:
-		l.log.Info(recovered)
 	}
 }
 
 // Metrics returns the metrics of the loop. They can be collected at any time.
 func (l *Loop) Metrics() []prometheus.Collector {
-	count := func(n *atomic.Int64) func() float64 { return func() float64 { return float64(n.Load()) } }
+	count := func(n *atomic.Int64) func() float64 {
+		return func() float64 { return float64(n.Load()) }
+	}
 	age := func(t *time.Time) func() float64 {
 		return func() float64 {
 			l.mu.Lock()
@@ -282,9 +320,13 @@ func (l *Loop) Metrics() []prometheus.Collector {
 		}
 	}
 	return []prometheus.Collector{
-		metric.Gauge("muster_sync_instances", "Instances that the sync keeps registered.", nil, count(&l.instances)),
-		metric.Gauge("muster_sync_refused_entries", "Entries that are invalid, or that the token may not register.", nil, count(&l.refused)),
-		metric.Gauge("muster_sync_list_age_seconds", "Time since the last complete list of the source.", nil, age(&l.listedAt)),
-		metric.Gauge("muster_sync_registry_age_seconds", "Time since the registry was last made equal to the list.", nil, age(&l.comparedAt)),
+		metric.Gauge("muster_sync_instances",
+			"Instances that the sync keeps registered.", nil, count(&l.instances)),
+		metric.Gauge("muster_sync_refused_entries",
+			"Entries that are invalid, or that the token may not register.", nil, count(&l.refused)),
+		metric.Gauge("muster_sync_list_age_seconds",
+			"Time since the last complete list of the source.", nil, age(&l.listedAt)),
+		metric.Gauge("muster_sync_registry_age_seconds",
+			"Time since the registry was last made equal to the list.", nil, age(&l.comparedAt)),
 	}
 }

@@ -59,7 +59,7 @@ type Engine struct {
 	listTook   time.Duration         // the duration of the last list
 }
 
-// container runs or is paused, and has the label of a service.
+// container is a container that runs or is paused, and has the label of a service.
 type container struct {
 	summary       summary
 	details       details   // from the last inspection that has succeeded
@@ -94,7 +94,7 @@ func (e *Engine) ReadName(ctx context.Context) (err error) {
 	return err
 }
 
-// Owner returns the owner of the instances. It has the address, because cloned machines often have the same name.
+// Owner returns the owner of the instances. It contains the address, because cloned machines often have the same name.
 func (e *Engine) Owner() string { return "docker:" + e.Name + "@" + e.Address }
 
 // Follow is a [registrar.Source].
@@ -134,19 +134,22 @@ func (e *Engine) collectEvents(ctx context.Context, received <-chan events.Messa
 	}
 }
 
-// note makes due what an event may have changed.
+// note makes the next list or inspection due now, if an event may have changed its result.
 func (e *Engine) note(event events.Message) {
 	id := event.Actor.ID
 	if event.Type == events.NetworkEventType {
 		id = cmp.Or(event.Actor.Attributes["container"], id)
 	}
-	switch c := e.containers[id]; {
+
+	c := e.containers[id]
+	switch {
 	case event.Action == streamOpened:
 		e.listAt = time.Time{}
 		for _, c := range e.containers {
 			c.inspectAt = time.Time{}
 		}
-	case strings.HasPrefix(string(event.Action), "exec"): // Each run of a health check causes three of these.
+	case strings.HasPrefix(string(event.Action), "exec"):
+		// These events are ignored, because each run of a health check causes three of them.
 	case event.Action == events.ActionRename: // The names come from the list.
 		e.listAt = time.Time{}
 	case c != nil:
@@ -165,10 +168,14 @@ func (e *Engine) List(ctx context.Context) ([]registrar.Entry, error) {
 			return nil, err
 		}
 		took := time.Since(began)
-		pause := listPause * min(took, e.listTook) // A single slow list does not count: it may have waited for a container that starts.
-		e.listAt, e.listTook = began.Add(min(max(pause, minInterval), maxInterval)), took
+		// A single slow list does not count: it may have waited for a container that starts.
+		pause := listPause * min(took, e.listTook)
+		pause = min(max(pause, minInterval), maxInterval)
+		e.listAt = began.Add(pause)
+		e.listTook = took
 		e.setContainers(list)
 	}
+
 	var inspections errgroup.Group
 	inspections.SetLimit(parallelInspections)
 	for _, c := range e.containers {
@@ -185,14 +192,17 @@ func (e *Engine) List(ctx context.Context) ([]registrar.Entry, error) {
 func (e *Engine) setContainers(list []summary) {
 	containers := map[string]*container{}
 	for _, s := range list {
-		if (s.State != "running" && s.State != "paused") || s.Labels[serviceLabel] == "" || strings.EqualFold(s.Labels[oneOffLabel], "true") {
+		isUp := s.State == "running" || s.State == "paused"
+		isService := s.Labels[serviceLabel] != "" && !strings.EqualFold(s.Labels[oneOffLabel], "true")
+		if !isUp || !isService {
 			continue
 		}
 		c := cmp.Or(e.containers[s.ID], new(container))
 		if s.State != c.summary.State {
 			c.inspectAt = time.Time{}
 		}
-		c.summary, containers[s.ID] = s, c
+		c.summary = s
+		containers[s.ID] = c
 	}
 	e.containers = containers
 }
@@ -201,11 +211,15 @@ func (e *Engine) entries() (entries []registrar.Entry) {
 	for _, id := range slices.Sorted(maps.Keys(e.containers)) {
 		c := e.containers[id]
 		entry := registrar.Entry{Origin: "container " + c.name()}
-		switch state := c.details.State; {
+		state := c.details.State
+		switch {
 		case errors.Is(c.err, errNotFound), time.Now().Before(c.stoppingUntil):
 			continue
 		case c.err != nil:
-			entry.Instance = registry.Instance{Service: registry.FoldName(c.summary.Labels[serviceLabel]), ID: e.instanceID(c.name())}
+			entry.Instance = registry.Instance{
+				Service: registry.FoldName(c.summary.Labels[serviceLabel]),
+				ID:      e.instanceID(c.name()),
+			}
 			entry.Err = fmt.Errorf("%w: %w", registrar.ErrUnreadable, c.err)
 		case !state.Running && !state.Paused, state.Restarting:
 			continue
@@ -218,10 +232,11 @@ func (e *Engine) entries() (entries []registrar.Entry) {
 	return entries
 }
 
-// name returns the name of a container. Its links have names too, such as /shop/db.
+// name returns the name of a container. It skips the names of links to the container, such as /shop/db.
 func (c *container) name() string {
 	for _, name := range c.summary.Names {
-		if name = strings.TrimPrefix(name, "/"); !strings.Contains(name, "/") {
+		name = strings.TrimPrefix(name, "/")
+		if !strings.Contains(name, "/") {
 			return name
 		}
 	}
@@ -232,16 +247,21 @@ func (c *container) inspect(ctx context.Context, api engineAPI) error {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	d, err := api.inspect(ctx, c.summary.ID)
-	if c.err = err; err != nil {
+	c.err = err
+	if err != nil {
 		c.inspectAt = time.Now().Add(inspectTimeout)
 		return err
 	}
-	if old := c.details.State; d.State.StartedAt != old.StartedAt {
+
+	old := c.details.State
+	if d.State.StartedAt != old.StartedAt {
 		c.stoppingUntil = time.Time{}
 	} else if d.State.Health.Status == "starting" && old.Health.Status == "healthy" {
-		d.State.Health = old.Health // Only Docker has restarted, and runs the checks from the beginning (moby 47051).
+		// The container has kept running, but Docker has restarted and begins its health checks anew (moby 47051).
+		d.State.Health = old.Health
 	}
-	c.details, c.inspectAt = d, time.Now().Add(maxInterval)
+	c.details = d
+	c.inspectAt = time.Now().Add(maxInterval)
 	return nil
 }
 
@@ -249,11 +269,15 @@ func (c *container) inspect(ctx context.Context, api engineAPI) error {
 // signals, such as SIGHUP for a reload, do not count.
 func (c *container) noteStop(event events.Message) {
 	config := c.details.Config
-	switch {
-	case event.Action == events.ActionStart:
+	switch event.Action {
+	case events.ActionStart:
 		c.stoppingUntil = time.Time{}
-	case event.Action == events.ActionKill && signalName(event.Actor.Attributes["signal"]) == signalName(cmp.Or(config.StopSignal, "SIGTERM")):
-		c.stoppingUntil = time.Now().Add(time.Duration(config.StopTimeout)*time.Second + stopMargin)
+	case events.ActionKill:
+		stopSignal := cmp.Or(config.StopSignal, "SIGTERM")
+		if signalName(event.Actor.Attributes["signal"]) == signalName(stopSignal) {
+			stopTimeout := time.Duration(config.StopTimeout) * time.Second
+			c.stoppingUntil = time.Now().Add(stopTimeout + stopMargin)
+		}
 	}
 }
 
@@ -269,14 +293,17 @@ func signalName(signal string) string {
 // healthOf returns the health of a container that runs or is paused.
 func healthOf(s state) registry.Report {
 	report := registry.Report{Status: registry.Unhealthy}
-	switch h := s.Health; {
+	h := s.Health
+	lastCheckFailed := len(h.Log) > 0 && h.Log[len(h.Log)-1].ExitCode != 0
+	switch {
 	case s.Paused:
 		report.Output = "the container is paused"
 	case h.Status == "", h.Status == "none", h.Status == "healthy":
 		report.Status = registry.Healthy
-	case h.Status == "unhealthy" && len(h.Log) > 0 && h.Log[len(h.Log)-1].ExitCode != 0:
+	case h.Status == "unhealthy" && lastCheckFailed:
 		last := h.Log[len(h.Log)-1]
-		report.Output = fmt.Sprintf("HEALTHCHECK exits with %d: %s", last.ExitCode, cmp.Or(strings.TrimSpace(last.Output), "no output"))
+		output := cmp.Or(strings.TrimSpace(last.Output), "no output")
+		report.Output = fmt.Sprintf("HEALTHCHECK exits with %d: %s", last.ExitCode, output)
 	default: // after a start or a pause
 		report.Output = "HEALTHCHECK has not succeeded yet"
 	}

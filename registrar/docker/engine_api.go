@@ -61,16 +61,20 @@ type state struct {
 
 type binding struct{ HostIP, HostPort string }
 
-// engineAPI sends requests to an engine. The library finds it, connects to it, chooses the version of the API, and
-// reads the events.
+// engineAPI sends requests to an engine. Docker's library finds the engine, connects to it, chooses the version of the
+// API, and reads the events.
 type engineAPI struct {
 	library *client.Client
 	http    *http.Client
 }
 
 func newEngineAPI(library *client.Client) engineAPI {
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return library.Dialer()(ctx) } // includes TLS
-	return engineAPI{library, &http.Client{Transport: &http.Transport{DialContext: dial}, Timeout: requestTimeout}}
+	// The dialer of the library includes TLS.
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return library.Dialer()(ctx) }
+	return engineAPI{
+		library: library,
+		http:    &http.Client{Transport: &http.Transport{DialContext: dial}, Timeout: requestTimeout},
+	}
 }
 
 // negotiate must succeed before the first request.
@@ -92,8 +96,8 @@ func (a engineAPI) hostName(ctx context.Context) (string, error) {
 	return info.Name, err
 }
 
-// list returns the containers with a label. It includes stopped ones, or else podman would leave out those that are
-// paused.
+// list returns the containers with a label. It also asks for stopped containers, because podman would otherwise
+// leave out the paused ones.
 func (a engineAPI) list(ctx context.Context, label string) (list []summary, err error) {
 	if err := a.negotiate(ctx); err != nil {
 		return nil, err
@@ -108,7 +112,7 @@ func (a engineAPI) inspect(ctx context.Context, id string) (d details, err error
 	return d, err
 }
 
-// streamOpened is an event of this package. Events from before it may be lost.
+// streamOpened is an event that followEvents makes up whenever it opens the stream. Earlier events may have been lost.
 const streamOpened events.Action = "stream opened"
 
 // followEvents passes on the events of containers and networks until ctx ends. It opens a broken stream again.
@@ -135,13 +139,15 @@ func (a engineAPI) followEvents(ctx context.Context, to chan<- events.Message) {
 }
 
 func (a engineAPI) get(ctx context.Context, path string, into any) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+client.DummyHost+"/v"+a.library.ClientVersion()+path, nil)
+	target := "http://" + client.DummyHost + "/v" + a.library.ClientVersion() + path
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
 		return err
 	}
 	response, err := a.http.Do(request)
 	if err != nil {
-		return fmt.Errorf("no response from %s: %w", a.library.DaemonHost(), errors.Unwrap(err)) // The URL has a host that does not exist.
+		// Unwrap removes the URL from the error, because the dummy host in it would confuse the user.
+		return fmt.Errorf("no response from %s: %w", a.library.DaemonHost(), errors.Unwrap(err))
 	}
 	defer func() { _ = response.Body.Close() }()
 	switch response.StatusCode {
@@ -150,7 +156,8 @@ func (a engineAPI) get(ctx context.Context, path string, into any) error {
 	case http.StatusNotFound:
 		return fmt.Errorf("%s: %w", path, errNotFound)
 	default:
-		text, _ := io.ReadAll(io.LimitReader(response.Body, 512))
+		const maxErrorBytes = 512
+		text, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorBytes))
 		return fmt.Errorf("the engine responds with %s: %s", response.Status, bytes.TrimSpace(text))
 	}
 }

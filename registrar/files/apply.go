@@ -1,7 +1,6 @@
 package files
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,13 +15,13 @@ import (
 
 // Options change what [Set.Apply] does.
 type Options struct {
-	Prune  bool // deregister the instances of the owners that the set does not have
+	Prune  bool // deregister instances that belong to an owner in the set, but are no longer listed
 	DryRun bool // write nothing
 }
 
 // Result is what [Set.Apply] has done, or would do in a dry run.
 type Result struct {
-	Instances registrar.Plan // has the deregistrations also without [Options.Prune]
+	Instances registrar.Plan // lists the deregistrations even if [Options.Prune] is off
 	Policies  []PolicyChange // without the unchanged ones
 }
 
@@ -49,8 +48,9 @@ func (s *Set) Apply(ctx context.Context, client *apiclient.Client, o Options) (R
 	}
 	policies, err := s.comparePolicies(ctx, client, o)
 	if err != nil || o.DryRun {
-		return Result{instances, policies}, err
+		return Result{Instances: instances, Policies: policies}, err
 	}
+
 	// Policies come first, because a split may keep calls away from a new instance.
 	for _, p := range policies {
 		if _, err := apiclient.Do(ctx, client, apiclient.SetPolicy(p.New, 0)); err != nil {
@@ -61,10 +61,11 @@ func (s *Set) Apply(ctx context.Context, client *apiclient.Client, o Options) (R
 	if o.Prune {
 		writes = append(writes, instances.Only(registrar.Deregister)...)
 	}
-	return Result{instances, policies}, registrar.Write(ctx, client, writes)
+	return Result{Instances: instances, Policies: policies}, registrar.Write(ctx, client, writes)
 }
 
-func (s *Set) compareInstances(ctx context.Context, client *apiclient.Client, o Options) (all registrar.Plan, err error) {
+func (s *Set) compareInstances(ctx context.Context, client *apiclient.Client, o Options) (registrar.Plan, error) {
+	var all registrar.Plan
 	for _, name := range slices.Sorted(maps.Keys(s.owners)) {
 		owner := registrar.Owner{Name: name, Client: client, DryRun: o.DryRun}
 		plan, err := owner.Compare(ctx, s.owners[name])
@@ -73,8 +74,11 @@ func (s *Set) compareInstances(ctx context.Context, client *apiclient.Client, o 
 		}
 		all = append(all, plan...)
 	}
+
 	for _, c := range all {
-		if c.Action == registrar.Refuse || (c.Action == registrar.Deregister && o.Prune && c.Err != nil) {
+		isPruned := o.Prune && c.Action == registrar.Deregister
+		mayNotPrune := isPruned && c.Err != nil
+		if c.Action == registrar.Refuse || mayNotPrune {
 			return nil, fmt.Errorf("%s: %w", c.Origin, c.Err)
 		}
 	}
@@ -84,36 +88,46 @@ func (s *Set) compareInstances(ctx context.Context, client *apiclient.Client, o 
 	return all, nil
 }
 
-func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client, o Options) (changes []PolicyChange, err error) {
+func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client, o Options) ([]PolicyChange, error) {
 	me, err := registrar.Caller(ctx, client, o.DryRun)
 	if err != nil {
 		return nil, err
 	}
+
+	var changes []PolicyChange
 	for _, p := range s.policies {
 		if err := me.Require(auth.Write, p.Service); err != nil {
 			return nil, fmt.Errorf("%s: %w", p.origin, err)
 		}
-		response, err := apiclient.Do(ctx, client, apiclient.GetPolicy(p.Service, apiclient.Query{Linearizable: true}))
+		query := apiclient.Query{Linearizable: true}
+		response, err := apiclient.Do(ctx, client, apiclient.GetPolicy(p.Service, query))
 		if err != nil && !errors.Is(err, registry.ErrPolicyNotFound) {
 			return nil, err
 		}
-		old, next := response.Body, p.Policy
-		if next.Split == nil { // A run from Git must not undo a rollout. The nodes do the same for Access.
+
+		old := response.Body
+		next := p.Policy
+		// A file without a split keeps the current one, so that a run from Git does not undo a rollout.
+		// The nodes keep the access rules in the same way.
+		if next.Split == nil {
 			next.Split = old.Split
 		}
 		stored := registry.Revision{}.SetPolicy(&old, next)
 		if stored == &old {
-			continue
+			continue // The policy is unchanged.
 		}
+
 		err = next.Validate()
-		if stored.Access.String() != old.Access.String() {
-			err = cmp.Or(err, me.Require(auth.Operator, "")) // A node would ignore the change.
+		if err == nil && stored.Access.String() != old.Access.String() {
+			// Without this permission, a node would ignore the change of the access rules.
+			err = me.Require(auth.Operator, "")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", p.origin, err)
 		}
 		next.ModifyIndex = old.ModifyIndex
-		changes = append(changes, PolicyChange{next, registrar.Difference(old.Normalize(), stored.Normalize())})
+		detail := registrar.Difference(old.Normalize(), stored.Normalize())
+		changes = append(changes, PolicyChange{New: next, Detail: detail})
 	}
 	return changes, nil
 }

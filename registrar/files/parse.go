@@ -20,7 +20,9 @@ import (
 
 // instanceFields are the fields of an instance that a file may set.
 // The API accepts some more and ignores them, such as maintenance.
-var instanceFields = []string{"service", "id", "address", "port", "zone", "weight", "tags", "metadata", "checks", "identity"}
+var instanceFields = []string{
+	"service", "id", "address", "port", "zone", "weight", "tags", "metadata", "checks", "identity",
+}
 
 // Set is the content of several files. The zero Set is empty.
 type Set struct {
@@ -38,13 +40,17 @@ type policy struct {
 // Do not use the set after an error.
 func (s *Set) Add(name string, text []byte) error {
 	if s.owners == nil {
-		s.owners, s.origins = map[string][]registrar.Entry{}, map[string]string{}
+		s.owners = map[string][]registrar.Entry{}
+		s.origins = map[string]string{}
 	}
+
 	p := parser{set: s, file: name}
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	for empty := true; ; {
+	empty := true
+	for {
 		var document yaml.Node
-		switch err := decoder.Decode(&document); {
+		err := decoder.Decode(&document)
+		switch {
 		case errors.Is(err, io.EOF) && empty: // The command that should have written the file may have failed.
 			return fmt.Errorf("%s is empty: it needs an owner, and instances or policies", name)
 		case errors.Is(err, io.EOF):
@@ -70,22 +76,29 @@ func (p *parser) document(n *yaml.Node) {
 	if !ok {
 		return
 	}
-	name, instances, policies := fields["owner"], fields["instances"], fields["policies"]
-	if name.Kind != yaml.ScalarNode || name.Tag == "!!null" || !registry.ValidName(name.Value) {
+	name := fields["owner"]
+	isText := name.Kind == yaml.ScalarNode && name.Tag != "!!null"
+	if !isText || !registry.ValidName(name.Value) {
 		p.check(n, invalid("owner", "must be a name for the instances of this file, such as databases"))
 		return
 	}
 	owner := "file:" + name.Value
+	instances := fields["instances"]
+	policies := fields["policies"]
+
 	entries := p.set.owners[owner]
 	for _, item := range p.content(&instances, yaml.SequenceNode, "instances must be a list, or [] for none") {
 		entries = append(entries, p.instance(owner, item))
 	}
-	if !instances.IsZero() { // Only a list can prune. Without one, the file has only policies, or it was cut off.
+	// Only an explicit list of instances may cause pruning. A file without one has only policies, or was cut off.
+	if !instances.IsZero() {
 		p.set.owners[owner] = entries
 	} else if policies.IsZero() {
 		p.check(n, errors.New("instances or policies are missing; for no instances, write 'instances: []'"))
 	}
-	for pair := range slices.Chunk(p.content(&policies, yaml.MappingNode, "policies must have the names of services as keys"), 2) {
+
+	keysAndValues := p.content(&policies, yaml.MappingNode, "policies must have the names of services as keys")
+	for pair := range slices.Chunk(keysAndValues, 2) {
 		p.policy(pair[0], pair[1])
 	}
 }
@@ -117,7 +130,7 @@ func (p *parser) policy(service, n *yaml.Node) {
 	decoded = decoded.Normalize()
 	p.check(n, decoded.Validate())
 	p.checkUnique(service, "the policy of "+decoded.Service)
-	p.set.policies = append(p.set.policies, policy{p.origin(service.Line), decoded})
+	p.set.policies = append(p.set.policies, policy{origin: p.origin(service.Line), Policy: decoded})
 }
 
 // fields returns the fields of a node, and reports whether all are known.
@@ -134,7 +147,7 @@ func (p *parser) fields(n *yaml.Node, known ...string) (fields map[string]yaml.N
 	return fields, ok
 }
 
-// content returns the children of a node, which must have a kind or be missing.
+// content returns the children of a node, which must be of the given kind, or be missing from the file.
 func (p *parser) content(n *yaml.Node, kind yaml.Kind, problem string) []*yaml.Node {
 	if n.Kind != kind && !n.IsZero() {
 		p.check(n, errors.New(problem))
@@ -150,7 +163,7 @@ func (p *parser) checkUnique(n *yaml.Node, what string) {
 	p.set.origins[what] = p.origin(n.Line)
 }
 
-// check records an error in a node, and reports whether it is nil.
+// check reports whether err is nil. If it is not, check records it with its line within the node n.
 func (p *parser) check(n *yaml.Node, err error) bool {
 	if err == nil {
 		return true
@@ -166,19 +179,23 @@ func (p *parser) check(n *yaml.Node, err error) bool {
 func (p *parser) origin(line int) string { return fmt.Sprintf("%s, line %d", p.file, line) }
 
 // lineOf returns the line of a path such as .checks[0].port within a node.
-// If the path leads nowhere, it returns the given line.
+// If only the start of the path exists, it returns the line of that part. If no part exists, it returns the given line.
 func lineOf(n *yaml.Node, line int, path string) int {
 	for position, child := range n.Content {
-		key, steps := child, []string{fmt.Sprintf("[%d]", position)}
+		key := child
+		steps := []string{fmt.Sprintf("[%d]", position)}
 		if n.Kind == yaml.MappingNode {
-			if position%2 == 0 {
+			isKey := position%2 == 0 // The children of a mapping are keys and values in turn.
+			if isKey {
 				continue
 			}
 			key = n.Content[position-1]
 			steps = []string{"." + key.Value, fmt.Sprintf("[%q]", key.Value)}
 		}
 		for _, step := range steps {
-			if rest, ok := strings.CutPrefix(path, step); ok && (rest == "" || rest[0] == '.' || rest[0] == '[') {
+			rest, ok := strings.CutPrefix(path, step)
+			isWholeStep := rest == "" || rest[0] == '.' || rest[0] == '['
+			if ok && isWholeStep {
 				return lineOf(child, key.Line, rest)
 			}
 		}
@@ -198,4 +215,6 @@ func decode(n *yaml.Node, v any) error {
 	return strictjson.Decode(body, v)
 }
 
-func invalid(field, reason string) error { return &registry.InvalidError{Field: field, Reason: reason} }
+func invalid(field, reason string) error {
+	return &registry.InvalidError{Field: field, Reason: reason}
+}

@@ -23,12 +23,13 @@ var signalsToPassOn = []os.Signal{
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGCONT, syscall.SIGWINCH,
 }
 
-// startChild starts a process with the terminal and the process group of this one.
+// startChild starts a child that shares the terminal and the process group of this process.
 func startChild(command *exec.Cmd) (*childProcess, error) {
 	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
 	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits that only if nothing
 	// here listens for them.
-	signal.Notify(c.signals, slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)...)
+	notIgnored := slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)
+	signal.Notify(c.signals, notIgnored...)
 	if err := c.command.Start(); err != nil {
 		signal.Stop(c.signals)
 		return nil, &StartError{err}
@@ -50,16 +51,18 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 			}
 		}
 	})
+
 	status, err := waitForChild(ctx, c.command.Process.Pid)
 	_ = c.command.Wait() // The process is gone, so this only releases its resources.
 	signal.Stop(c.signals)
 	close(c.signals)
 	passingOn.Wait()
+
 	switch {
 	case err != nil:
 		return fmt.Errorf("wait for the process: %w", err)
 	case status.Signaled():
-		return &ExitError{Status: 128 + int(status.Signal()), Signal: status.Signal()}
+		return &ExitError{Status: statusSignalBase + int(status.Signal()), Signal: status.Signal()}
 	case status.ExitStatus() != 0:
 		return &ExitError{Status: status.ExitStatus()}
 	default:
@@ -67,10 +70,13 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 	}
 }
 
-// sentByTerminal reports whether the terminal sends a signal to the whole process group. The child has received it
-// already, and many applications exit immediately after a second one.
+// terminalSignals are the signals that a terminal sends to its whole foreground process group.
+var terminalSignals = []os.Signal{syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWINCH}
+
+// sentByTerminal reports whether a signal has probably come from the terminal. The child has then received it already,
+// and many applications exit immediately after a second one.
 func sentByTerminal(s os.Signal) bool {
-	if s != syscall.SIGINT && s != syscall.SIGQUIT && s != syscall.SIGWINCH {
+	if !slices.Contains(terminalSignals, s) {
 		return false
 	}
 	terminal, err := os.Open("/dev/tty")
@@ -98,7 +104,8 @@ func waitForChild(ctx context.Context, pid int) (status syscall.WaitStatus, err 
 	signal.Notify(exits, syscall.SIGCHLD)
 	defer signal.Stop(exits)
 	for {
-		switch reaped, err := syscall.Wait4(awaited, &status, syscall.WNOHANG, nil); {
+		reaped, err := syscall.Wait4(awaited, &status, syscall.WNOHANG, nil)
+		switch {
 		case err != nil && pid != anyChild:
 			return 0, os.NewSyscallError("wait4", err)
 		case err == nil && reaped == pid:

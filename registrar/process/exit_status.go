@@ -11,10 +11,17 @@ import (
 	"syscall"
 )
 
+// The exit statuses that a POSIX shell uses.
+const (
+	statusNotExecutable = 126
+	statusNotFound      = 127
+	statusSignalBase    = 128 // The number of the signal is added.
+)
+
 // ExitError reports that the child has failed.
 type ExitError struct {
 	Status int            // its exit status, or 128 plus the number of the signal
-	Signal syscall.Signal // that has terminated it, or 0; see [Raise]
+	Signal syscall.Signal // the signal that has terminated it, or 0; see [Raise]
 }
 
 func (e *ExitError) Error() string {
@@ -29,14 +36,18 @@ func (e *StartError) Error() string { return "start the process: " + e.err.Error
 // Status returns the exit status that a shell would have: 127 if the command is missing, and 126 if it can't be
 // executed.
 func (e *StartError) Status() int {
-	lookup, _ := errors.AsType[*exec.Error](e.err)
-	if errors.Is(e.err, fs.ErrNotExist) || (errors.Is(e.err, exec.ErrNotFound) && !existsInPath(lookup.Name)) {
-		return 127
+	if errors.Is(e.err, fs.ErrNotExist) {
+		return statusNotFound
 	}
-	return 126
+	lookup, _ := errors.AsType[*exec.Error](e.err)
+	if errors.Is(e.err, exec.ErrNotFound) && !existsInPath(lookup.Name) {
+		return statusNotFound
+	}
+	return statusNotExecutable
 }
 
-// existsInPath also finds the files that [exec.LookPath] skips because they are not executable.
+// existsInPath reports whether a directory in PATH has a file with the name. Unlike [exec.LookPath], it also finds
+// files that are not executable.
 func existsInPath(name string) bool {
 	return slices.ContainsFunc(filepath.SplitList(os.Getenv("PATH")), func(dir string) bool {
 		info, err := os.Stat(filepath.Join(dir, name))

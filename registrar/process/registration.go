@@ -1,5 +1,5 @@
-// Package process runs the child process of muster run, and keeps it registered while it can respond ([Run]). It also
-// reaps orphans if this process is PID 1.
+// Package process manages the child of muster run. It starts the child, passes on signals to it, and keeps it
+// registered while it can respond ([Run]). It also reaps orphans if this process is PID 1.
 //
 // This package is part of the command line. It is not a stable API.
 package process
@@ -24,24 +24,33 @@ const (
 	startInterval = 100 * time.Millisecond
 	portInterval  = time.Second
 
-	// slowStart is after how long the user is told that the port is still closed.
+	// slowStart is how long the port may stay closed at the start before the user is told.
 	slowStart = 10 * time.Second
 )
 
 // Config says how [Run] registers the child. All functions are required. Run calls them one at a time, from several
-// goroutines, and never after it has returned. Those with a context must return when it ends, because a stop waits for
-// them.
+// goroutines, and never after it has returned. A function that gets a context must return when the context ends,
+// because Run waits for it before it stops the child.
 type Config struct {
 	Client    *client.Client // Run does not close it.
 	Instance  registry.Instance
 	WatchPort bool          // register only when the port accepts TCP connections, and report when it refuses them
 	Drain     time.Duration // longest time that SIGTERM and SIGINT wait for the drain
 
-	CheckAccess func() error                                    // runs first, and must return soon; its error does not stop the registration
-	SetAddress  func(context.Context, *registry.Instance) error // sets the address if it is missing; retried until it succeeds
-	Observe     func(context.Context, *client.Registration)     // follows the registration, and must block until the context ends
-	OnRetry     func(error)                                     // gets the reason why the address or the port delays the registration
-	OnError     func(error)                                     // gets the error of CheckAccess, a registration, drain or deregistration
+	// CheckAccess runs first, and must return soon. Its error does not stop the registration.
+	CheckAccess func() error
+
+	// SetAddress sets the address of the instance if it is missing. It is retried until it succeeds.
+	SetAddress func(context.Context, *registry.Instance) error
+
+	// Observe follows the registration, and must block until the context ends.
+	Observe func(context.Context, *client.Registration)
+
+	// OnRetry gets the reason why the address or the port delays the registration.
+	OnRetry func(error)
+
+	// OnError gets the error of CheckAccess, or of a registration, drain or deregistration.
+	OnError func(error)
 }
 
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits. Before it passes on
@@ -65,15 +74,19 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 		cancel()
 		return <-result
 	})
-	childErr := child.wait(ctx, sync.OnceFunc(func() {
-		if r := stopServing(); r != nil {
-			draining, cancel := context.WithTimeout(ctx, c.Drain)
-			defer cancel()
-			if err := r.Drain(draining); err != nil && !errors.Is(err, registry.ErrSuperseded) {
-				c.OnError(err)
-			}
+	drain := sync.OnceFunc(func() {
+		r := stopServing()
+		if r == nil {
+			return
 		}
-	}))
+		draining, cancel := context.WithTimeout(ctx, c.Drain)
+		defer cancel()
+		if err := r.Drain(draining); err != nil && !errors.Is(err, registry.ErrSuperseded) {
+			c.OnError(err)
+		}
+	})
+
+	childErr := child.wait(ctx, drain)
 	if r := stopServing(); r != nil {
 		if err := r.Close(ctx); err != nil {
 			c.OnError(err)
@@ -88,12 +101,16 @@ func (c *Config) keepRegistered(ctx context.Context) *client.Registration {
 	if err := c.CheckAccess(); err != nil {
 		c.OnError(err)
 	}
-	if !c.retry(ctx, time.Second, 0, func() error { return c.SetAddress(ctx, &c.Instance) }) {
+
+	setAddress := func() error { return c.SetAddress(ctx, &c.Instance) }
+	if !c.retry(ctx, time.Second, 0, setAddress) {
 		return nil
 	}
-	if c.WatchPort && !c.retry(ctx, startInterval, slowStart, func() error { return tryPort(ctx, &c.Instance) }) {
+	connect := func() error { return tryPort(ctx, &c.Instance) }
+	if c.WatchPort && !c.retry(ctx, startInterval, slowStart, connect) {
 		return nil
 	}
+
 	r, err := c.Client.Register(ctx, c.Instance, client.InBackground())
 	if err != nil {
 		c.OnError(err)
@@ -110,9 +127,11 @@ func (c *Config) keepRegistered(ctx context.Context) *client.Registration {
 // retry repeats a step before the registration until it succeeds.
 // It reports the first error after the quiet time, and returns false if ctx ends.
 func (c *Config) retry(ctx context.Context, interval, quiet time.Duration, step func() error) bool {
-	start, reported := time.Now(), false
+	start := time.Now()
+	reported := false
 	for err := step(); err != nil; err = step() {
-		if !reported && ctx.Err() == nil && time.Since(start) >= quiet {
+		reportIsDue := !reported && time.Since(start) >= quiet
+		if reportIsDue && ctx.Err() == nil {
 			c.OnRetry(err)
 			reported = true
 		}
@@ -123,21 +142,28 @@ func (c *Config) retry(ctx context.Context, interval, quiet time.Duration, step 
 	return true
 }
 
-// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout changes nothing:
-// it would take all instances of an overloaded service out of discovery.
+// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout is not reported,
+// because that would take all instances of an overloaded service out of discovery.
 func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
 	const closed = "the port refuses connections"
-	for open, reported := true, false; concurrent.Sleep(ctx, portInterval); {
+	open := true
+	reported := false
+	for concurrent.Sleep(ctx, portInterval) {
 		if !reported && r.Instance().Reported.Output == closed {
-			open = false // An earlier process has reported it, and has exited without a deregistration.
+			// An earlier process has reported the closed port, and has exited without a deregistration.
+			open = false
 		}
-		// The client retries a report that has failed.
-		switch err := tryPort(ctx, instance); {
+
+		// The errors of Report are ignored, because the client retries a report that has failed.
+		err := tryPort(ctx, instance)
+		switch {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
-			open, reported = false, true
+			open = false
+			reported = true
 			_ = r.Report(ctx, registry.Unhealthy, closed)
 		case !open && err == nil:
-			open, reported = true, true
+			open = true
+			reported = true
 			_ = r.Report(ctx, registry.Healthy, "")
 		}
 	}
