@@ -13,23 +13,28 @@ import (
 )
 
 // Check returns an error if a request without TLS has a foreign domain name in Host. The allowed names are in lower
-// case, without a final dot. If there are none, it checks only requests that arrive at a loopback address: the names of
-// other addresses are unknown.
+// case, without a final dot. If there are none, it checks only requests that arrive at a loopback address: at any
+// other address, it can't know which names are legitimate.
 func Check(r *http.Request, allowed []string) error {
-	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
-	onLoopback := local != nil && local.IP.IsLoopback()
-	if r.TLS != nil || (!onLoopback && len(allowed) == 0) {
+	if r.TLS != nil {
 		return nil
 	}
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	onLoopback := local != nil && local.IP.IsLoopback()
+	if !onLoopback && len(allowed) == 0 {
+		return nil
+	}
+
 	name := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), "."))
-	if !strings.Contains(name, ".") || net.ParseIP(name) != nil || slices.Contains(allowed, name) {
+	isDomainName := strings.Contains(name, ".") && net.ParseIP(name) == nil
+	if !isDomainName || slices.Contains(allowed, name) {
 		return nil
 	}
 	return fmt.Errorf("the header Host has the unknown name %.260q, so a web page may have sent the request; "+
 		"use an IP address or localhost, or allow the name with --allowed-host", name)
 }
 
-// Handler responds with the status 403 to requests that fail [Check], and passes on the others.
+// Handler responds with the status 403 to requests that fail [Check], and passes all other requests to next.
 func Handler(next http.Handler, allowed []string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := Check(r, allowed); err != nil {

@@ -16,10 +16,16 @@ type Backoff struct{ delays backoff.ExponentialBackOff }
 // New returns a backoff whose average delay grows from first to limit. Each delay differs randomly from the average by
 // up to a half, so that clients which fail together do not retry together.
 func New(first, limit time.Duration) Backoff {
-	return Backoff{backoff.ExponentialBackOff{InitialInterval: first, MaxInterval: limit, Multiplier: 2, RandomizationFactor: 0.5}}
+	return Backoff{delays: backoff.ExponentialBackOff{
+		InitialInterval:     first,
+		MaxInterval:         limit,
+		Multiplier:          2,
+		RandomizationFactor: 0.5,
+	}}
 }
 
-// WithJitter returns a backoff whose delays differ from the average by up to another share, from 0 to 1.
+// WithJitter returns a backoff whose delays differ from the average by up to the given share, instead of a half.
+// The share is from 0 to 1.
 func (b Backoff) WithJitter(share float64) Backoff {
 	b.delays.RandomizationFactor = share
 	return b

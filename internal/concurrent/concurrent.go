@@ -45,8 +45,8 @@ func AskAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T 
 	return responses
 }
 
-// AskEnough asks all nodes at the same time, and returns how many have agreed. It cancels the other calls when enough
-// have, and waits until they have returned.
+// AskEnough asks all nodes at the same time, and returns how many have agreed. When enough nodes have agreed, it
+// cancels the remaining calls. It waits until all calls have returned.
 func AskEnough[ID any](ctx context.Context, nodes []ID, enough int, agrees func(context.Context, ID) bool) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -1,5 +1,5 @@
-// Package escape keeps text from clients from controlling a terminal or forging a line of a log. It is for whole
-// messages, parts of which may come from a library. Quote a single value with %q instead.
+// Package escape escapes text that clients have sent, so that it can't control a terminal or forge a line of a log. It
+// is for whole messages, parts of which may come from a library. Quote a single value with %q instead.
 package escape
 
 import (
@@ -12,8 +12,11 @@ import (
 
 // Line replaces line breaks and other unprintable characters with escapes of JSON, such as \u001b.
 // Invalid UTF-8 becomes U+FFFD.
-func Line(text string) string { return strings.ReplaceAll(lines(text), "\n", `\n`) }
+func Line(text string) string {
+	return strings.ReplaceAll(lines(text), "\n", `\n`)
+}
 
+// lines is like [Line], but keeps the line breaks.
 func lines(text string) string {
 	var escaped strings.Builder
 	for _, r := range text {

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// A logger writes burst lines in a burst, and then one in each interval.
+// A logger writes up to burst lines at once, and then one line in each interval.
 const (
 	burst    = 30
 	interval = time.Second
@@ -19,7 +19,11 @@ const (
 // New returns a logger that drops lines above the rate. The next line that it writes has their number in the attribute
 // "dropped". Lines at the level debug are not limited.
 func New(log *slog.Logger) *slog.Logger {
-	return slog.New(handler{log.Handler(), rate.NewLimiter(rate.Every(interval), burst), new(atomic.Int64)})
+	return slog.New(handler{
+		Handler: log.Handler(),
+		limiter: rate.NewLimiter(rate.Every(interval), burst),
+		dropped: new(atomic.Int64),
+	})
 }
 
 type handler struct {
@@ -44,9 +48,9 @@ func (h handler) Handle(ctx context.Context, r slog.Record) error {
 }
 
 func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return handler{h.Handler.WithAttrs(attrs), h.limiter, h.dropped}
+	return handler{Handler: h.Handler.WithAttrs(attrs), limiter: h.limiter, dropped: h.dropped}
 }
 
 func (h handler) WithGroup(name string) slog.Handler {
-	return handler{h.Handler.WithGroup(name), h.limiter, h.dropped}
+	return handler{Handler: h.Handler.WithGroup(name), limiter: h.limiter, dropped: h.dropped}
 }

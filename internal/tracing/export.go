@@ -3,7 +3,6 @@
 package tracing
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -31,13 +30,18 @@ const flushTime = 2 * time.Second
 // The caller must call stop, which exports the remaining spans for up to 2 s.
 //
 // The error names a variable with a bad value.
-// Call [LogErrors] first: the exporter reports there which other values it ignores.
-func Start(ctx context.Context, service string, attrs ...attribute.KeyValue) (provider trace.TracerProvider, stop func(), err error) {
+// Call [LogErrors] first: the exporter reports to that logger which other values it ignores.
+func Start(
+	ctx context.Context,
+	service string,
+	attrs ...attribute.KeyValue,
+) (provider trace.TracerProvider, stop func(), err error) {
 	e, err := Open(ctx)
 	if e == nil {
 		return nil, func() {}, err
 	}
-	provider = newProvider(slices.Concat([]attribute.KeyValue{semconv.ServiceName(service)}, attrs, e.attributes), e.batcher)
+	serviceName := []attribute.KeyValue{semconv.ServiceName(service)}
+	provider = newProvider(slices.Concat(serviceName, attrs, e.attributes), e.batcher)
 	return provider, func() { e.Close(ctx) }, nil
 }
 
@@ -60,11 +64,11 @@ func Open(ctx context.Context) (*Exporter, error) {
 		return nil, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: use key=value,key=value: %w", err)
 	}
 	// If its queue is full, the batcher drops spans. So a collector that is down delays no request.
-	return &Exporter{source.Attributes(), sdktrace.NewBatchSpanProcessor(exporter)}, nil
+	return &Exporter{attributes: source.Attributes(), batcher: sdktrace.NewBatchSpanProcessor(exporter)}, nil
 }
 
 // Provider returns a provider for one instance of a service, whatever OTEL_SERVICE_NAME says. Its spans go to the
-// exporter, and to the other processors. If there are neither, Provider returns nil.
+// exporter, and to the other processors. If e is nil and there are no other processors, Provider returns nil.
 func (e *Exporter) Provider(service, instance string, others ...sdktrace.SpanProcessor) trace.TracerProvider {
 	names := []attribute.KeyValue{semconv.ServiceName(service), semconv.ServiceInstanceID(instance)}
 	switch {
@@ -100,16 +104,25 @@ func newProvider(attributes []attribute.KeyValue, processors ...sdktrace.SpanPro
 // newExporter returns nil if traces are off.
 func newExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
 	_, endpoint := otlpSetting("ENDPOINT")
-	switch name := strings.ToLower(os.Getenv("OTEL_TRACES_EXPORTER")); {
-	case strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true"), name == "none", name == "" && endpoint == "":
+	name := strings.ToLower(os.Getenv("OTEL_TRACES_EXPORTER"))
+	disabled := strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true") || name == "none"
+	configured := name != "" || endpoint != ""
+	if disabled || !configured {
 		return nil, nil
-	case name != "" && name != "otlp":
+	}
+
+	if name != "" && name != "otlp" {
 		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER: %q is not supported: use otlp or none", name)
 	}
-	if err := cmp.Or(checkEndpoint(), checkSampler()); err != nil {
+	if err := checkEndpoint(); err != nil {
 		return nil, err
 	}
-	switch variable, protocol := otlpSetting("PROTOCOL"); protocol {
+	if err := checkSampler(); err != nil {
+		return nil, err
+	}
+
+	variable, protocol := otlpSetting("PROTOCOL")
+	switch protocol {
 	case "", "http/protobuf":
 		return otlptracehttp.New(ctx)
 	case "grpc":
@@ -132,14 +145,28 @@ func otlpSetting(name string) (variable, value string) {
 // repeat the value, because a URL may have a password.
 func checkEndpoint() error {
 	variable, endpoint := otlpSetting("ENDPOINT")
-	u, err := url.Parse(endpoint)
-	if endpoint == "" || (err == nil && (u.Scheme == "unix" || (u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")))) {
+	if endpoint == "" || isCollectorURL(endpoint) {
 		return nil
 	}
 	return fmt.Errorf("%s must be a URL with http:// or https://, such as http://localhost:4318", variable)
 }
 
-// checkSampler refuses values for which OpenTelemetry would record every trace.
+func isCollectorURL(endpoint string) bool {
+	u, err := url.Parse(endpoint)
+	if err != nil {
+		return false
+	}
+	switch u.Scheme {
+	case "http", "https":
+		return u.Host != ""
+	case "unix":
+		return true
+	default:
+		return false
+	}
+}
+
+// checkSampler refuses invalid settings of the sampler, because OpenTelemetry would fall back to recording every trace.
 func checkSampler() error {
 	name := strings.ToLower(strings.TrimSpace(os.Getenv("OTEL_TRACES_SAMPLER")))
 	base := strings.TrimPrefix(name, "parentbased_")
@@ -147,8 +174,12 @@ func checkSampler() error {
 		return fmt.Errorf("OTEL_TRACES_SAMPLER: %q is not supported: use always_on, always_off or traceidratio, "+
 			"with or without the prefix parentbased_", name)
 	}
-	if arg := strings.TrimSpace(os.Getenv("OTEL_TRACES_SAMPLER_ARG")); base == "traceidratio" && arg != "" {
-		if ratio, err := strconv.ParseFloat(arg, 64); err != nil || ratio < 0 || ratio > 1 {
+
+	arg := strings.TrimSpace(os.Getenv("OTEL_TRACES_SAMPLER_ARG"))
+	if base == "traceidratio" && arg != "" {
+		ratio, err := strconv.ParseFloat(arg, 64)
+		outOfRange := ratio < 0 || ratio > 1
+		if err != nil || outOfRange {
 			return fmt.Errorf("OTEL_TRACES_SAMPLER_ARG: %q is not a number from 0 to 1, such as 0.01", arg)
 		}
 	}

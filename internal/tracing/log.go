@@ -12,7 +12,9 @@ import (
 )
 
 // WithTraceID returns a logger that adds the attribute "trace_id" to each line whose context has a span.
-func WithTraceID(log *slog.Logger) *slog.Logger { return slog.New(traceIDHandler{log.Handler()}) }
+func WithTraceID(log *slog.Logger) *slog.Logger {
+	return slog.New(traceIDHandler{log.Handler()})
+}
 
 type traceIDHandler struct{ slog.Handler }
 
@@ -36,9 +38,12 @@ func (h traceIDHandler) WithGroup(name string) slog.Handler {
 // It applies to the whole process.
 func LogErrors(log *slog.Logger) {
 	log = ratelog.New(log)
-	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Error("tracing has failed", "error", err) }))
-	// OpenTelemetry reports bad settings to its logger.
-	// Its other lines have a level below info, and are too many for debug.
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
+		log.Error("tracing has failed", "error", err)
+	}))
+
+	// OpenTelemetry reports bad settings as errors to its own logger. All its other lines have a level below info. They
+	// are dropped, because they would flood the log at the level debug.
 	otel.SetLogger(logr.FromSlogHandler(errorsOnly{log.With("library", "opentelemetry").Handler()}))
 }
 
