@@ -246,7 +246,9 @@ func (g *registrations) replaceDocument(r *Registration, document registry.Insta
 	r.document = document
 	r.version = g.nextVersion()
 	r.retryAt = time.Time{}
-	r.outdated = cmp.Or(r.outdated, errNewDocument)
+	if r.outdated == nil {
+		r.outdated = errNewDocument
+	}
 	g.startHeartbeats(r)
 	concurrent.Notify(r.loop.wake)
 }

@@ -1,7 +1,6 @@
 package lb
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -203,7 +202,10 @@ func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
 	instances = s.policy.AccessRules().Callable(instances)
 	s.options.onInstances(s.name, instances, true)
 	s.setEndpoints(instances)
-	s.emptyErr = cmp.Or(emptyErr, fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name))
+	s.emptyErr = emptyErr
+	if emptyErr == nil {
+		s.emptyErr = fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name)
+	}
 	if len(instances) > 0 {
 		s.emptyErr = s.noHealthyInstances(selector{filter: s.options.compiledFilter})
 	}

@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -257,7 +256,10 @@ func prefetch(r *http.Response) {
 		data, err := io.ReadAll(io.LimitReader(b.ReadCloser, maxPrefetch))
 		rest := io.Reader(b.ReadCloser)
 		if len(data) < maxPrefetch {
-			rest = errorReader{cmp.Or(err, io.EOF)}
+			if err == nil {
+				err = io.EOF
+			}
+			rest = errorReader{err}
 		}
 		b.reader = io.MultiReader(bytes.NewReader(data), rest)
 	}()

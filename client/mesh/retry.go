@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -211,7 +210,10 @@ func (c *call) ended() error {
 	}
 	select {
 	case <-c.req.Cancel: //nolint:staticcheck // It is deprecated, but net/http still uses it.
-		return cmp.Or(c.ctx.Err(), context.Canceled)
+		if err := c.ctx.Err(); err != nil {
+			return err
+		}
+		return context.Canceled
 	default:
 		return c.ctx.Err()
 	}
