@@ -4,6 +4,6 @@
 // in memory, together with the node's open watches. To serve a query, a monitor merges the data of all nodes. None of
 // this is part of the replicated state.
 //
-// A monitor also keeps the callers that listeners with mutual TLS report (listeners.go), and the totals that rollouts
-// need (try_counters.go).
+// A monitor also keeps the callers that listeners with mutual TLS report (listener_reports.go), and the totals that
+// rollouts need (try_counters.go).
 package calls

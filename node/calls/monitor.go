@@ -1,7 +1,6 @@
 package calls
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -47,11 +45,6 @@ type Monitor struct {
 	watches map[*watch]struct{}
 }
 
-type watch struct {
-	name     string
-	services []string
-}
-
 // NewMonitor returns the monitor of a node.
 func NewMonitor(cluster Cluster) *Monitor {
 	return &Monitor{
@@ -66,23 +59,6 @@ func (m *Monitor) Report(client string, reports []api.CallReport, instances int)
 	if len(reports) > 0 { // Most heartbeats have none, and must not wait for a query.
 		m.calls.add(client, reports, instances)
 	}
-}
-
-// NextReport returns when a client should report again. Small registries get frequent reports, for plots with more
-// detail. The interval grows with the number of clients, so that they send about 20 reports per second until it is
-// [callreport.ReportInterval]. Clients that register no instance are noticed by their watches.
-func (m *Monitor) NextReport(instances int) time.Duration {
-	const perClient = time.Second / 20
-	nodes := len(m.cluster.NodeNames())
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	clients := max(instances, nodes*len(m.watches))
-	return min(max(time.Duration(clients)*perClient, callreport.MinReportInterval), callreport.ReportInterval)
-}
-
-// ShortestWindow returns the shortest window that has enough reports of each client. It is at most [callreport.Window].
-func (m *Monitor) ShortestWindow(instances int) time.Duration {
-	return (reportsPerWindow * m.NextReport(instances)).Round(time.Second)
 }
 
 // Calls returns the calls from and to a service that were reported to any node within a window, or all calls if the
@@ -102,47 +78,6 @@ func (m *Monitor) HandleCalls(s rpc.Server) {
 	callTryCounters.Handle(s, func(_ context.Context, q policyQuery) ([]api.TryCounter, error) { return m.calls.tryCounters(q), nil })
 	callListeners.Handle(s, func(_ context.Context, service string) ([]listenerRecord, error) { return m.listeners.of(service), nil })
 	callWatchers.Handle(s, func(_ context.Context, service string) (map[string]int, error) { return m.watchesOf(service), nil })
-}
-
-// AddWatch counts a watch of an application until remove is called. The services must be sorted. None means all.
-func (m *Monitor) AddWatch(name string, services []string) (remove func()) {
-	w := &watch{name, services}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.watches[w] = struct{}{}
-	return func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		delete(m.watches, w)
-	}
-}
-
-// watchesOf counts this node's watches of a service by name.
-func (m *Monitor) watchesOf(service string) map[string]int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	counts := map[string]int{}
-	for w := range m.watches {
-		if _, found := slices.BinarySearch(w.services, service); found || len(w.services) == 0 {
-			counts[w.name]++
-		}
-	}
-	return counts
-}
-
-// Watchers returns the open watches of a service on all nodes.
-func (m *Monitor) Watchers(ctx context.Context, service string) api.WatcherList {
-	responses, missing := askAll(ctx, m, callWatchers, service, func() (map[string]int, error) { return m.watchesOf(service), nil })
-	list := api.WatcherList{Watchers: []api.WatcherCount{}, MissingNodes: missing}
-	for node, counts := range responses {
-		for name, count := range counts {
-			list.Watchers = append(list.Watchers, api.WatcherCount{Name: name, Count: count, Node: node})
-		}
-	}
-	slices.SortFunc(list.Watchers, func(a, b api.WatcherCount) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Node, b.Node))
-	})
-	return list
 }
 
 // askAll returns the responses of the nodes by name, and the sorted names of the nodes that did not respond in time.

@@ -12,10 +12,6 @@ import (
 	"github.com/musterhq/muster/api/callreport"
 )
 
-// reportsPerWindow is how often a client reports within a window, at least. On average, the calls of half an interval
-// are not yet reported. So a rate is at most 10% too low.
-const reportsPerWindow = 5
-
 // total is the sum of a record within a window. It has ages instead of times, because the clocks of the nodes differ.
 type total struct {
 	key

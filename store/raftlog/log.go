@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"runtime"
 
 	"github.com/hashicorp/raft"
 
@@ -135,29 +134,4 @@ func (s *logStore) index(get func() (uint64, error)) (index uint64, err error) {
 		return 0, s.fatal.set(refuse(errCorrupt, "the Raft log %s: %s", s.path, err))
 	}
 	return index, nil
-}
-
-// failStopStore is the log and the stable store as Raft sees them.
-//
-// hashicorp/raft panics if it can't read an entry or write its term. The process would then exit with pages of stack
-// traces instead of one line that says what to do. failStopStore ends only the goroutine that called it. Raft does
-// nothing more in this node's name, and the process exits because the error was reported to [Config.OnFailure].
-type failStopStore struct {
-	raft.LogStore
-	raft.StableStore
-}
-
-func (s failStopStore) GetLog(index uint64, entry *raft.Log) error {
-	err := s.LogStore.GetLog(index, entry)
-	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
-		runtime.Goexit()
-	}
-	return err
-}
-
-func (s failStopStore) SetUint64(key []byte, value uint64) error {
-	if err := s.StableStore.SetUint64(key, value); err != nil {
-		runtime.Goexit()
-	}
-	return nil
 }

@@ -122,3 +122,36 @@ func (s *Store) checkEntries(log extent, snapshot uint64) error {
 	}
 	return s.log.DeleteRange(log.First, corrupted)
 }
+
+// The reasons why a node can't use the files in its data directory. They are wrapped with details and with what to do.
+var (
+	// errLogLost means that the log is missing, or older than the state machine's checkpoint.
+	errLogLost = errors.New("the Raft log was lost or replaced by an older copy")
+
+	// errCorrupt means that a file differs from what was written.
+	errCorrupt = errors.New("corrupted")
+
+	// errSnapshotMissing means that the log begins after the end of the newest snapshot.
+	errSnapshotMissing = errors.New("the snapshot before the first entry of the Raft log is missing")
+
+	// errWrongNode means that a file belongs to another node.
+	errWrongNode = errors.New("files of another node")
+
+	// ErrNewerFormat means that a newer version of muster wrote a file.
+	ErrNewerFormat = errors.New("newer file format")
+)
+
+// refuse returns an error for files that may lack votes or acknowledged writes of this node.
+func refuse(reason error, format string, args ...any) error {
+	return fmt.Errorf("%w: %s; this node may have forgotten votes and acknowledged writes: "+
+		"remove it from the cluster, empty its data directory and let it join again", reason, fmt.Sprintf(format, args...))
+}
+
+func refuseNewerFormat(path string, format int) error {
+	return fmt.Errorf("%w: %s has format %d, and this muster reads format %d: start a newer muster on this data directory",
+		ErrNewerFormat, path, format, fileFormat)
+}
+
+func refuseWithoutIdentity(dataDir string) error {
+	return refuse(errWrongNode, "%s has Raft files, but no node.json: restore node.json if you have a copy", dataDir)
+}

@@ -3,7 +3,6 @@ package raftlog
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -161,17 +160,6 @@ func (s *Store) StartRaft(config *raft.Config, fsm raft.BatchingFSM, transport r
 	return r, nil
 }
 
-// failStopMachine ends the node if the state machine can't restore a snapshot. Otherwise Raft would try an older
-// snapshot, or continue as if the newest one had been applied.
-type failStopMachine struct {
-	raft.BatchingFSM
-	fatal *fatalError
-}
-
-func (m failStopMachine) Restore(content io.ReadCloser) error {
-	return m.fatal.set(m.BatchingFSM.Restore(content))
-}
-
 // Sync writes the term and the vote again, to show that the disk works. It can be called while Raft runs.
 func (s *Store) Sync() error { return s.stable.update(func(*stableRecord) {}) }
 
@@ -199,66 +187,4 @@ func (s *Store) release() error {
 		return fmt.Errorf("close the Raft log: %w", err)
 	}
 	return nil
-}
-
-// The reasons why a node can't use the files in its data directory. They are wrapped with details and with what to do.
-var (
-	// errLogLost means that the log is missing, or older than the state machine's checkpoint.
-	errLogLost = errors.New("the Raft log was lost or replaced by an older copy")
-
-	// errCorrupt means that a file differs from what was written.
-	errCorrupt = errors.New("corrupted")
-
-	// errSnapshotMissing means that the log begins after the end of the newest snapshot.
-	errSnapshotMissing = errors.New("the snapshot before the first entry of the Raft log is missing")
-
-	// errWrongNode means that a file belongs to another node.
-	errWrongNode = errors.New("files of another node")
-
-	// ErrNewerFormat means that a newer version of muster wrote a file.
-	ErrNewerFormat = errors.New("newer file format")
-)
-
-// refuse returns an error for files that may lack votes or acknowledged writes of this node.
-func refuse(reason error, format string, args ...any) error {
-	return fmt.Errorf("%w: %s; this node may have forgotten votes and acknowledged writes: "+
-		"remove it from the cluster, empty its data directory and let it join again", reason, fmt.Sprintf(format, args...))
-}
-
-func refuseNewerFormat(path string, format int) error {
-	return fmt.Errorf("%w: %s has format %d, and this muster reads format %d: start a newer muster on this data directory",
-		ErrNewerFormat, path, format, fileFormat)
-}
-
-func refuseWithoutIdentity(dataDir string) error {
-	return refuse(errWrongNode, "%s has Raft files, but no node.json: restore node.json if you have a copy", dataDir)
-}
-
-// fatalError keeps the first error after which the storage must not be used. It is safe for concurrent use.
-type fatalError struct {
-	report func(error) // called once; must not block
-
-	mu  sync.Mutex
-	err error
-}
-
-// set reports err if it is the first error. It returns err.
-func (f *fatalError) set(err error) error {
-	if err == nil {
-		return nil
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.err == nil {
-		f.err = err
-		f.report(err)
-	}
-	return err
-}
-
-// get returns the first error, or nil.
-func (f *fatalError) get() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.err
 }

@@ -1,0 +1,53 @@
+package checkpoint
+
+import (
+	"errors"
+	"math"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/musterhq/muster/store/datadir"
+	"github.com/musterhq/muster/store/diskstall"
+)
+
+// needsCompaction also returns the bytes of the content.
+func (c *File) needsCompaction() (used int64, needed bool) {
+	var size int64
+	err := c.db.View(func(tx *bbolt.Tx) error {
+		size = tx.Size()
+		return nil
+	})
+	stats := c.db.Stats()
+	used = size - int64(stats.FreePageN+stats.PendingPageN)*int64(c.db.Info().PageSize)
+	return used, err == nil && size > c.compactSize && size > compactRatio*used
+}
+
+// compact copies the content to a new file, which then replaces the old one.
+func (c *File) compact() error {
+	path := c.path + compactSuffix
+	next := &File{}
+	err := next.open(path)
+	if err == nil {
+		err = withRecover(func() error { return bbolt.Compact(next.db, c.db, diskstall.PieceBytes) })
+		if errors.Is(err, ErrCorrupt) {
+			c.failed, next.failed = err, err
+		}
+	}
+	if err == nil {
+		err = os.Rename(path, c.path)
+	}
+	if err != nil {
+		err = errors.Join(err, next.release(), os.Remove(path))
+		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+			c.compactSize = math.MaxInt64 // Do not try again before the next start.
+			return nil
+		}
+		return err
+	}
+	old := *c
+	c.file, c.db = next.file, next.db
+	return errors.Join(datadir.Sync(filepath.Dir(c.path)), old.release())
+}

@@ -1,0 +1,65 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// BecomeOwner makes a process of root continue as the owner of the data directory. Otherwise the owner, who usually
+// runs the node, could not read the files that the process creates. If the directory does not exist, it gets the owner
+// of its parent. If it belongs to root and others may write there, as in volumes of containers, the owner of its files
+// counts.
+//
+// Root may lack the capability to change its user. It then stays root, unless the files are private to another user, or
+// that user has put a symbolic link there, through which root would overwrite any file.
+//
+// Only the effective user and group of the process change. Call it before other goroutines depend on them.
+func BecomeOwner(path string) error {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	var owner, lock unix.Stat_t
+	_ = unix.Lstat(filepath.Join(path, lockName), &lock) // Without the file, lock.Uid stays 0.
+	existing := path
+	err := unix.Stat(existing, &owner)
+	for errors.Is(err, fs.ErrNotExist) && existing != filepath.Dir(existing) {
+		existing = filepath.Dir(existing)
+		err = unix.Stat(existing, &owner)
+	}
+	if err != nil {
+		return accessError(&fs.PathError{Op: "stat", Path: existing, Err: err})
+	}
+	if owner.Uid == 0 && owner.Mode&(unix.S_IWGRP|unix.S_IWOTH) != 0 {
+		owner = lock
+	}
+	if owner.Uid == 0 {
+		return nil
+	}
+	// The group comes first, because only root may change it. The owner can read new files with any group.
+	group := os.Getegid()
+	_ = syscall.Setegid(int(owner.Gid))
+	if err = syscall.Seteuid(int(owner.Uid)); err == nil {
+		return nil
+	}
+	_ = syscall.Setegid(group)
+	if (lock.Uid != 0 && lock.Mode&unix.S_IWGRP == 0) || hasLinks(path) {
+		return fmt.Errorf("continue as the owner of the files in %s: %w; start muster as user %d, or with the capability CAP_SETUID",
+			path, err, owner.Uid)
+	}
+	return nil
+}
+
+// hasLinks reports whether there is a symbolic link in a directory or below it.
+func hasLinks(dir string) bool {
+	entries, _ := os.ReadDir(dir) // What root can't read, it can't follow.
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		return e.Type()&fs.ModeSymlink != 0 || (e.IsDir() && hasLinks(filepath.Join(dir, e.Name())))
+	})
+}
