@@ -16,12 +16,12 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
-// A listener sends all that it remembers with each report.
-// So a node keeps only the last one, and loses nothing by a restart.
+// Each report of a listener names all callers that the listener remembers. So a node keeps only the last report, and
+// gets everything again after a restart.
 
 const callListeners rpc.Method[string, []listenerRecord] = "traffic-listeners"
 
-// listenerReportAge is how long the report of a listener counts. One report may be lost.
+// listenerReportAge is how long the report of a listener stays valid. It is long enough for the next report to be lost.
 const listenerReportAge = 2*callreport.ReportInterval + 10*time.Second
 
 type listenerRecord struct {
@@ -50,8 +50,8 @@ type listenerStore struct {
 	cleaned time.Time
 }
 
-// ReportListener stores a report that has passed [callreport.ValidateListener]. If it does not fit into the size limit
-// for a registry with a number of instances, its instance counts as not reported.
+// ReportListener stores a report that has passed [callreport.ValidateListener]. The number of registered instances
+// determines the memory limit. A report that exceeds the limit is dropped, and its instance counts as not reported.
 func (m *Monitor) ReportListener(report api.ListenerReport, instances int) {
 	s := &m.listeners
 	s.mu.Lock()
@@ -64,7 +64,9 @@ func (m *Monitor) ReportListener(report api.ListenerReport, instances int) {
 			}
 		}
 	}
-	name, r := api.InstanceName{Service: report.Service, ID: report.ID}, &listenerRecord{ListenerReport: report, received: time.Now()}
+
+	name := api.InstanceName{Service: report.Service, ID: report.ID}
+	r := &listenerRecord{ListenerReport: report, received: time.Now()}
 	s.remove(name)
 	if s.bytes+r.size() <= memlimit.ListenerReports.Bytes(instances) {
 		s.records[name] = r
@@ -89,17 +91,25 @@ func (s *listenerStore) of(service string) (records []listenerRecord) {
 }
 
 // Access returns what the instances of a service have reported to any node, and what its rules mean for each caller.
-func (m *Monitor) Access(ctx context.Context, service string, rules *registry.Access, instances iter.Seq[*registry.Instance]) api.ServiceAccess {
-	responses, missing := askAll(ctx, m, callListeners, service, func() ([]listenerRecord, error) { return m.listeners.of(service), nil })
+func (m *Monitor) Access(
+	ctx context.Context, service string, rules *registry.Access, instances iter.Seq[*registry.Instance],
+) api.ServiceAccess {
+	local := func() ([]listenerRecord, error) { return m.listeners.of(service), nil }
+	responses, missing := askAll(ctx, m, callListeners, service, local)
 	newest := map[string]*listenerRecord{}
 	for _, r := range slices.Concat(slices.Collect(maps.Values(responses))...) {
 		if other := newest[r.ID]; other == nil || r.Age < other.Age {
 			newest[r.ID] = &r
 		}
 	}
+
 	access := api.ServiceAccess{
-		Service: service, Access: *cmp.Or(rules, &registry.Access{Allow: []string{}}),
-		Callers: []api.CallerAccess{}, WithoutIdentity: []string{}, NotReported: []string{}, MissingNodes: missing,
+		Service:         service,
+		Access:          *cmp.Or(rules, &registry.Access{Allow: []string{}}),
+		Callers:         []api.CallerAccess{},
+		WithoutIdentity: []string{},
+		NotReported:     []string{},
+		MissingNodes:    missing,
 	}
 	ages := map[api.SeenCaller]registry.Duration{}
 	for i := range instances {
@@ -118,6 +128,7 @@ func (m *Monitor) Access(ctx context.Context, service string, rules *registry.Ac
 			access.WithoutIdentity = append(access.WithoutIdentity, i.ID)
 		}
 	}
+
 	for c, age := range ages {
 		c.Age = age
 		access.Callers = append(access.Callers, api.CallerAccess{SeenCaller: c, Access: api.VerdictFor(rules, c.Name)})
@@ -128,10 +139,12 @@ func (m *Monitor) Access(ctx context.Context, service string, rules *registry.Ac
 	return access
 }
 
-// addAges keeps the lowest age of each caller. The keys have no age.
+// addAges adds the callers of the report to ages, and keeps the lowest age of each. The field Age of the keys is zero,
+// so that a caller has only one key.
 func (r *listenerRecord) addAges(ages map[api.SeenCaller]registry.Duration) {
 	for _, c := range r.Callers {
-		key, age := api.SeenCaller{Name: c.Name, Address: c.Address}, c.Age+registry.Duration(r.Age.Round(time.Second))
+		key := api.SeenCaller{Name: c.Name, Address: c.Address}
+		age := c.Age + registry.Duration(r.Age.Round(time.Second))
 		if other, seen := ages[key]; !seen || age < other {
 			ages[key] = age
 		}

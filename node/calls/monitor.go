@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// A request that is a string is the name of a service, or several names for a series.
+// The request of callWatchers is the name of a service. The request of callSeries is a list of such names, separated by
+// spaces.
 const (
 	callCalls    rpc.Method[query, []*total]        = "traffic-calls"
 	callSeries   rpc.Method[string, []pairSeries]   = "traffic-series"
@@ -28,7 +29,7 @@ const responseTimeout = 500 * time.Millisecond
 type Cluster interface {
 	RaftID() string
 
-	// NodeNames returns different names for all nodes by Raft ID, this one included.
+	// NodeNames returns a unique name for each node, including this one, by Raft ID.
 	NodeNames() map[string]string
 
 	rpc.Caller
@@ -48,24 +49,31 @@ type Monitor struct {
 // NewMonitor returns the monitor of a node.
 func NewMonitor(cluster Cluster) *Monitor {
 	return &Monitor{
-		cluster: cluster, calls: store{records: map[key]*record{}}, seriesQueue: semaphore.NewWeighted(1),
-		watches: map[*watch]struct{}{}, listeners: listenerStore{records: map[api.InstanceName]*listenerRecord{}},
+		cluster:     cluster,
+		calls:       store{records: map[key]*record{}},
+		listeners:   listenerStore{records: map[api.InstanceName]*listenerRecord{}},
+		seriesQueue: semaphore.NewWeighted(1),
+		watches:     map[*watch]struct{}{},
 	}
 }
 
 // Report stores reports of a client that have passed [callreport.Validate]. The number of registered instances
 // determines how many are kept.
 func (m *Monitor) Report(client string, reports []api.CallReport, instances int) {
-	if len(reports) > 0 { // Most heartbeats have none, and must not wait for a query.
+	// Most heartbeats carry no reports. They must not wait for the lock of the store, which a query may hold.
+	if len(reports) > 0 {
 		m.calls.add(client, reports, instances)
 	}
 }
 
 // Calls returns the calls from and to a service that were reported to any node within a window, or all calls if the
 // name is empty.
-func (m *Monitor) Calls(ctx context.Context, service string, window time.Duration, discoverable Discoverable) api.CallList {
-	q := query{service, window}
-	responses, missing := askAll(ctx, m, callCalls, q, func() ([]*total, error) { return m.calls.totals(q), nil })
+func (m *Monitor) Calls(
+	ctx context.Context, service string, window time.Duration, discoverable Discoverable,
+) api.CallList {
+	q := query{Service: service, Window: window}
+	local := func() ([]*total, error) { return m.calls.totals(q), nil }
+	responses, missing := askAll(ctx, m, callCalls, q, local)
 	list := summarize(q, slices.Concat(slices.Collect(maps.Values(responses))...), discoverable)
 	list.MissingNodes = missing
 	return list
@@ -73,11 +81,21 @@ func (m *Monitor) Calls(ctx context.Context, service string, window time.Duratio
 
 // HandleCalls sets the handlers for the calls of other nodes.
 func (m *Monitor) HandleCalls(s rpc.Server) {
-	callCalls.Handle(s, func(_ context.Context, q query) ([]*total, error) { return m.calls.totals(q), nil })
-	callSeries.Handle(s, func(_ context.Context, services string) ([]pairSeries, error) { return m.calls.seriesOf(services) })
-	callTryCounters.Handle(s, func(_ context.Context, q policyQuery) ([]api.TryCounter, error) { return m.calls.tryCounters(q), nil })
-	callListeners.Handle(s, func(_ context.Context, service string) ([]listenerRecord, error) { return m.listeners.of(service), nil })
-	callWatchers.Handle(s, func(_ context.Context, service string) (map[string]int, error) { return m.watchesOf(service), nil })
+	callCalls.Handle(s, func(_ context.Context, q query) ([]*total, error) {
+		return m.calls.totals(q), nil
+	})
+	callSeries.Handle(s, func(_ context.Context, services string) ([]pairSeries, error) {
+		return m.calls.seriesOf(services)
+	})
+	callTryCounters.Handle(s, func(_ context.Context, q policyQuery) ([]api.TryCounter, error) {
+		return m.calls.tryCounters(q), nil
+	})
+	callListeners.Handle(s, func(_ context.Context, service string) ([]listenerRecord, error) {
+		return m.listeners.of(service), nil
+	})
+	callWatchers.Handle(s, func(_ context.Context, service string) (map[string]int, error) {
+		return m.watchesOf(service), nil
+	})
 }
 
 // askAll returns the responses of the nodes by name, and the sorted names of the nodes that did not respond in time.
@@ -94,7 +112,8 @@ func askAll[R, T any](
 		return call.Call(ctx, m.cluster, raftID, request)
 	}
 
-	names, responses := m.cluster.NodeNames(), map[string]T{}
+	names := m.cluster.NodeNames()
+	responses := map[string]T{}
 	byID := concurrent.AskAll(slices.Collect(maps.Keys(names)), ask)
 	for raftID, name := range names {
 		if response, ok := byID[raftID]; ok {

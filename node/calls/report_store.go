@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	// A slot adds up the reports of a period. The first records of each kind get short slots, which take five times the
-	// memory.
-	shortSlot, longSlot = Step, time.Minute
+	// A slot adds up the reports of a period. Short slots give more detail, but take five times the memory. So a new
+	// record gets them only while its kind has fewer than maxShortSlotRecords records.
+	shortSlot           = Step
+	longSlot            = time.Minute
 	maxShortSlotRecords = 100
 
 	// The memory of a slot without its buckets, of a bucket, and of a record without its texts and slots; see package
@@ -39,14 +40,14 @@ const (
 
 // key identifies a record.
 type key struct {
-	Service string `json:"service"` // that was called
+	Service string `json:"service"` // the service that was called
 	Name    string `json:"name"`    // of the caller, the version or the instance
 
-	// Only calls have these.
+	// Only records of kindCalls have these fields.
 	Identity  string `json:"identity,omitempty"`
 	Encrypted bool   `json:"encrypted,omitempty"`
 
-	// Only tries have these.
+	// Only records of kindTries have these fields.
 	Result api.Result `json:"result,omitempty"`
 	Policy uint64     `json:"policy,omitempty"`
 	Pinned bool       `json:"pinned,omitempty"`
@@ -55,7 +56,7 @@ type key struct {
 	Kind kind `json:"kind"`
 }
 
-// sum is the sum of reports. Floats can't overflow.
+// sum is the sum of reports. Its numbers are floats, so they can't overflow.
 type sum struct {
 	Count     float64   `json:"count"`
 	Failed    float64   `json:"failed"`
@@ -71,20 +72,21 @@ func (s *sum) add(other *sum, share float64) {
 	s.Latencies.add(&other.Latencies, share)
 }
 
-// slot is the sum of the time from Begin to End.
+// slot is the sum of what was reported for the time from Begin to End.
 type slot struct {
 	sum
 	Begin time.Time `json:"begin"`
 	End   time.Time `json:"end"`
 }
 
-// parts divides the slot at the multiples of a length. It yields the multiple at or before each part, and the part. The
-// calls are shared in proportion to time, because a report does not say when they were made.
+// parts divides the slot at the multiples of a length. It yields each part, with the multiple at or before its
+// beginning. The calls are shared in proportion to time, because a report does not say when they were made.
 func (s *slot) parts(length time.Duration) iter.Seq2[time.Time, *slot] {
 	return func(yield func(time.Time, *slot) bool) {
 		for start := s.Begin.Truncate(length); start.Before(s.End); start = start.Add(length) {
 			part := slot{Begin: later(s.Begin, start), End: earlier(s.End, start.Add(length))}
-			part.add(&s.sum, float64(part.End.Sub(part.Begin))/float64(s.End.Sub(s.Begin)))
+			share := float64(part.End.Sub(part.Begin)) / float64(s.End.Sub(s.Begin))
+			part.add(&s.sum, share)
 			if !yield(start, &part) {
 				return
 			}
@@ -94,7 +96,8 @@ func (s *slot) parts(length time.Duration) iter.Seq2[time.Time, *slot] {
 
 func (s *slot) merge(other *slot) {
 	s.add(&other.sum, 1)
-	s.Begin, s.End = earlier(s.Begin, other.Begin), later(s.End, other.End)
+	s.Begin = earlier(s.Begin, other.Begin)
+	s.End = later(s.End, other.End)
 }
 
 func earlier(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
@@ -103,19 +106,20 @@ func later(a, b time.Time) time.Time   { return slices.MaxFunc([]time.Time{a, b}
 // record holds what was reported for one key, over time.
 type record struct {
 	key
-	client  string // has reported the key first, and is charged for it
+	client  string // the client that reported the key first; the record's memory counts for it
 	created time.Time
 
-	length time.Duration // Each slot lies between two multiples of it.
+	length time.Duration // Each slot lies between two consecutive multiples of this length.
 	slots  []*slot       // never empty
 
-	// The longest period of the recent reports, and when the next report of that client is overdue.
+	// period is the longest period of the recent reports. At the time overdue, the client that has sent that report
+	// should have sent the next one.
 	period  time.Duration
 	overdue time.Time
 
 	running *runningTotal // nil except for tries that follow the shares of a policy
 
-	// Only instances have these.
+	// Only records of kindInstance have these fields.
 	cause        string
 	failingUntil time.Time
 }
@@ -136,7 +140,8 @@ func (r *record) size() int {
 
 func (r *record) add(report *slot) {
 	if period := report.End.Sub(report.Begin); period >= r.period || report.End.After(r.overdue) {
-		r.period, r.overdue = period, report.End.Add(period+reportDelay)
+		r.period = period
+		r.overdue = report.End.Add(period + reportDelay)
 	}
 	for start, part := range report.parts(r.length) {
 		r.addPart(start, part)
@@ -153,7 +158,7 @@ func (r *record) addPart(start time.Time, part *slot) {
 	r.slots = append(r.slots, new(*part))
 }
 
-// store holds the reports that one node has received. The methods that lock it are safe for concurrent use.
+// store holds the reports that one node has received. The methods that lock mu are safe for concurrent use.
 type store struct {
 	mu      sync.Mutex
 	records map[key]*record
@@ -162,7 +167,7 @@ type store struct {
 	cleaned time.Time
 }
 
-// add stores valid reports of a client, within the size limit for a registry with a number of instances.
+// add stores valid reports of a client. The number of registered instances determines the memory limit.
 func (s *store) add(client string, reports []api.CallReport, instances int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,7 +175,8 @@ func (s *store) add(client string, reports []api.CallReport, instances int) {
 	for _, r := range reports {
 		s.addReport(client, r)
 		if limit := memlimit.CallReports.Bytes(instances); s.bytes > limit {
-			s.evict(limit - limit/8) // It frees more than is needed, because it has to sort all records.
+			// An eviction has to sort all records, so it frees more than is needed now.
+			s.evict(limit - limit/8)
 		}
 	}
 }
@@ -186,31 +192,48 @@ func (s *store) addReport(client string, report api.CallReport) {
 		s.bytes += r.size()
 		return r
 	}
-	add(key{Kind: kindCalls, Name: report.From, Identity: report.Identity, Encrypted: report.Encrypted}, sum{
-		Count: float64(report.Count), Failed: float64(report.Failed), Retries: float64(report.Retries), Latencies: histogramOf(report.Latencies),
+
+	caller := key{Kind: kindCalls, Name: report.From, Identity: report.Identity, Encrypted: report.Encrypted}
+	add(caller, sum{
+		Count:     float64(report.Count),
+		Failed:    float64(report.Failed),
+		Retries:   float64(report.Retries),
+		Latencies: histogramOf(report.Latencies),
 	})
+
 	for _, t := range report.Tries {
 		tries := sum{Count: float64(t.Count), Latencies: histogramOf(t.Latencies)}
 		if t.Result.Failed() {
 			tries.Failed = tries.Count
 		}
-		r := add(key{Kind: kindTries, Name: t.Version, Result: t.Result, Policy: t.Policy, Pinned: t.Pinned, Retry: t.Retry}, tries)
+		k := key{
+			Kind:   kindTries,
+			Name:   t.Version,
+			Result: t.Result,
+			Policy: t.Policy,
+			Pinned: t.Pinned,
+			Retry:  t.Retry,
+		}
+		r := add(k, tries)
 		if r.running != nil {
 			r.running.add(t)
 		}
 	}
+
 	for _, i := range report.Instances {
 		r := add(key{Kind: kindInstance, Name: i.ID}, sum{Failed: float64(i.FailedTries)})
 		if i.FailedTries > 0 || r.cause == "" {
 			r.cause = i.Cause
 		}
-		if i.Failing { // The next report repeats it. The interval of a client at most doubles.
+		if i.Failing {
+			// If the instance keeps failing, the next report says so again. That report comes within two periods,
+			// because the interval of a client at most doubles.
 			r.failingUntil = later(r.failingUntil, now.Add(2*period+reportDelay))
 		}
 	}
 }
 
-// recordOf returns the record of a key. It creates a missing one.
+// recordOf returns the record of a key. It creates the record if it is missing.
 func (s *store) recordOf(k key, client string) *record {
 	r := s.records[k]
 	if r == nil {
@@ -234,7 +257,7 @@ func (s *store) remove(r *record) {
 	s.bytes -= r.size()
 }
 
-// evict removes the newest record of the client that holds most, until at most maxBytes are left.
+// evict repeatedly removes the newest record of the client that holds the most memory, until at most maxBytes are left.
 func (s *store) evict(maxBytes int) {
 	records := slices.SortedFunc(maps.Values(s.records), func(a, b *record) int { return a.created.Compare(b.created) })
 	byClient := map[string]int{}
@@ -249,16 +272,19 @@ func (s *store) evict(maxBytes int) {
 	}
 }
 
-// clean removes expired slots, at most once per second. Slots are in the future if the clock was set back.
+// clean removes expired slots, at most once per second.
+// It also removes slots that end in the future, which exist after the clock was set back.
 func (s *store) clean() {
 	now := time.Now()
 	if now.Sub(s.cleaned) < time.Second {
 		return
 	}
 	s.cleaned = now
+
+	outsideWindow := func(old *slot) bool { return now.Sub(old.End) >= callreport.Window || old.End.After(now) }
 	for _, r := range s.records {
 		s.bytes -= r.size()
-		r.slots = slices.DeleteFunc(r.slots, func(old *slot) bool { return now.Sub(old.End) >= callreport.Window || old.End.After(now) })
+		r.slots = slices.DeleteFunc(r.slots, outsideWindow)
 		s.bytes += r.size()
 		if len(r.slots) == 0 {
 			s.remove(r)
@@ -280,14 +306,16 @@ func (s *store) totals(q query) (totals []*total) {
 	now := time.Now()
 	for _, r := range s.records {
 		isCaller := r.Kind == kindCalls && r.Name == q.Service
-		if q.Service != "" && r.Service != q.Service && !isCaller {
+		concernsService := r.Service == q.Service || isCaller
+		if q.Service != "" && !concernsService {
 			continue
 		}
 		t := &total{key: r.key, Newest: q.Window, Cause: r.cause, Failing: now.Before(r.failingUntil)}
 		for _, part := range r.slots {
 			if age := now.Sub(part.End); age < q.Window {
 				t.add(&part.sum, 1)
-				t.Oldest, t.Newest = max(t.Oldest, now.Sub(part.Begin)), min(t.Newest, age)
+				t.Oldest = max(t.Oldest, now.Sub(part.Begin))
+				t.Newest = min(t.Newest, age)
 			}
 		}
 		if t.Newest < q.Window {

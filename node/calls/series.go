@@ -27,7 +27,7 @@ const (
 	reportDelay = time.Second
 )
 
-// pairSeries is what one node knows about the calls of a pair over time.
+// pairSeries is what one node knows about the calls from one caller to one service, over time.
 type pairSeries struct {
 	key
 	Now     time.Time     `json:"now"`     // on the clock of that node
@@ -41,16 +41,27 @@ func (s *store) seriesOf(services string) (all []pairSeries, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.clean()
-	now, slots := time.Now(), 0
+
+	now := time.Now()
+	slots := 0
 	for _, stored := range s.records {
 		if stored.Kind != kindCalls || !slices.Contains(names, stored.Service) {
 			continue
 		}
-		if slots += len(stored.slots); slots > maxSeriesSlots {
-			return nil, errors.New("the services have too many callers for a series") // A part of them would give wrong figures.
+		slots += len(stored.slots)
+		if slots > maxSeriesSlots {
+			// A series with only some of the callers would have wrong figures.
+			return nil, errors.New("the services have too many callers for a series")
 		}
-		complete := now.Add(-min(stored.period, callreport.ReportInterval) - reportDelay).Truncate(stored.length)
-		p := pairSeries{key: stored.key, Now: now, Pending: now.Sub(complete), Slots: make([]slot, len(stored.slots))}
+
+		longestDelay := min(stored.period, callreport.ReportInterval) + reportDelay
+		completeUntil := now.Add(-longestDelay).Truncate(stored.length)
+		p := pairSeries{
+			key:     stored.key,
+			Now:     now,
+			Pending: now.Sub(completeUntil),
+			Slots:   make([]slot, len(stored.slots)),
+		}
 		for n, part := range stored.slots {
 			p.Slots[n] = *part
 			p.Slots[n].Latencies.Counts = slices.Clone(part.Latencies.Counts)
@@ -65,13 +76,17 @@ func (s *store) seriesOf(services string) (all []pairSeries, err error) {
 //
 // Queries run one at a time, because one can need far more memory than its client has reserved.
 // The error is that of ctx.
-func (m *Monitor) Series(ctx context.Context, services []string, include func(from, to string) bool) (api.CallSeries, error) {
+func (m *Monitor) Series(
+	ctx context.Context, services []string, include func(from, to string) bool,
+) (api.CallSeries, error) {
 	if err := m.seriesQueue.Acquire(ctx, 1); err != nil {
 		return api.CallSeries{}, err
 	}
 	defer m.seriesQueue.Release(1)
+
 	names := strings.Join(services, " ")
-	responses, missing := askAll(ctx, m, callSeries, names, func() ([]pairSeries, error) { return m.calls.seriesOf(names) })
+	local := func() ([]pairSeries, error) { return m.calls.seriesOf(names) }
+	responses, missing := askAll(ctx, m, callSeries, names, local)
 	byService := map[string][]pairSeries{}
 	for _, response := range responses {
 		for _, p := range response {
@@ -80,7 +95,12 @@ func (m *Monitor) Series(ctx context.Context, services []string, include func(fr
 			}
 		}
 	}
-	series := api.CallSeries{Step: registry.Duration(Step), Services: map[string][]api.CallPoint{}, MissingNodes: missing}
+
+	series := api.CallSeries{
+		Step:         registry.Duration(Step),
+		Services:     map[string][]api.CallPoint{},
+		MissingNodes: missing,
+	}
 	now := time.Now()
 	for _, service := range services {
 		series.Services[service] = points(byService[service], now)
@@ -95,11 +115,16 @@ func points(pairs []pairSeries, now time.Time) []api.CallPoint {
 	var pending time.Duration
 	for _, p := range pairs {
 		pending = max(pending, p.Pending)
-		offset := now.Sub(p.Now).Round(Step) // corrects a wrong clock, and keeps the slots within their steps
+		// The offset corrects a wrong clock of the node.
+		// It is a multiple of Step, so the slots stay within their steps.
+		offset := now.Sub(p.Now).Round(Step)
 		for _, s := range p.Slots {
-			s.Begin, s.End = s.Begin.Add(offset), s.End.Add(offset)
-			if length := s.End.Sub(s.Begin); length <= 0 || length > longSlot || s.Count <= 0 {
-				continue // No node sends this.
+			s.Begin = s.Begin.Add(offset)
+			s.End = s.End.Add(offset)
+			length := s.End.Sub(s.Begin)
+			validLength := length > 0 && length <= longSlot
+			if !validLength || s.Count <= 0 {
+				continue // A correct node never sends such a slot.
 			}
 			for start, part := range s.parts(Step) {
 				if step := steps[start.Unix()]; step != nil {
@@ -110,13 +135,18 @@ func points(pairs []pairSeries, now time.Time) []api.CallPoint {
 			}
 		}
 	}
+
 	list := []api.CallPoint{}
 	for _, unix := range slices.Sorted(maps.Keys(steps)) {
-		s, start := steps[unix], time.Unix(unix, 0).UTC()
+		s := steps[unix]
+		start := time.Unix(unix, 0).UTC()
 		if age := now.Sub(start.Add(Step)); age >= pending && age < callreport.Window {
 			list = append(list, api.CallPoint{
-				Time: start, Count: rounded(s.Count), Rate: rounded(s.Count / Step.Seconds()),
-				Failed: rounded(s.Failed / s.Count), P99: s.Latencies.p99(),
+				Time:   start,
+				Count:  rounded(s.Count),
+				Rate:   rounded(s.Count / Step.Seconds()),
+				Failed: rounded(s.Failed / s.Count),
+				P99:    s.Latencies.p99(),
 			})
 		}
 	}

@@ -19,7 +19,7 @@ type total struct {
 	Oldest time.Duration `json:"oldest"` // since the earliest period began
 	Newest time.Duration `json:"newest"` // since the last report arrived
 
-	// Only instances have these.
+	// Only totals of kindInstance have these fields.
 	Cause   string `json:"cause,omitempty"`
 	Failing bool   `json:"failing,omitempty"`
 }
@@ -30,7 +30,8 @@ func (t *total) merge(other *total) {
 		t.Cause = other.Cause
 	}
 	t.add(&other.sum, 1)
-	t.Oldest, t.Newest = max(t.Oldest, other.Oldest), min(t.Newest, other.Newest)
+	t.Oldest = max(t.Oldest, other.Oldest)
+	t.Newest = min(t.Newest, other.Newest)
 	t.Failing = t.Failing || other.Failing
 }
 
@@ -43,7 +44,10 @@ func (t *total) rate(window time.Duration) float64 {
 
 func (s *sum) stats(rate float64) api.CallStats {
 	return api.CallStats{
-		Rate: rounded(rate), Failed: rounded(s.Failed / s.Count), Retries: rounded(s.Retries / (s.Count + s.Retries)), P99: s.Latencies.p99(),
+		Rate:    rounded(rate),
+		Failed:  rounded(s.Failed / s.Count),
+		Retries: rounded(s.Retries / (s.Count + s.Retries)),
+		P99:     s.Latencies.p99(),
 	}
 }
 
@@ -53,7 +57,8 @@ func rounded(x float64) float64 {
 	return x
 }
 
-// whole rounds a count. The edge of a window can divide a report, and a part of one try counts as one.
+// whole rounds a count up, except for rounding errors. A count can have a fraction, because the edge of a window can
+// divide a report. A part of a try then counts as a whole try.
 func whole(count float64) uint64 { return uint64(math.Ceil(count - 1e-3)) }
 
 // Discoverable reports whether discovery returns an instance.
@@ -90,21 +95,29 @@ func summarize(q query, totals []*total, discoverable Discoverable) api.CallList
 			calls.add(&t.sum, 1)
 			rate += t.rate(q.Window)
 		}
-		if calls.Count > 0 && (q.Service == "" || q.Service == service) {
+
+		queried := q.Service == "" || q.Service == service
+		if queried && calls.Count > 0 {
 			list.Services = append(list.Services, api.ServiceCalls{
-				Service: service, CallStats: calls.stats(rate), Results: countResults(byKind[kindTries]),
-				Versions: summarizeVersions(byKind[kindTries]), Instances: summarizeInstances(byKind[kindInstance], discoverable),
+				Service:   service,
+				CallStats: calls.stats(rate),
+				Results:   countResults(byKind[kindTries]),
+				Versions:  summarizeVersions(byKind[kindTries]),
+				Instances: summarizeInstances(byKind[kindInstance], discoverable),
 			})
 		}
 	}
-	slices.SortFunc(list.Calls, func(a, b api.CallSummary) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
+	slices.SortFunc(list.Calls, func(a, b api.CallSummary) int {
+		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
+	})
 	return list
 }
 
 // summarizeCaller merges the totals of one caller and one service.
-// There are several while identities are being turned on.
+// A caller has several totals while identities are being turned on, because the identity is a part of the key.
 func summarizeCaller(parts []*total, window time.Duration) (api.CallSummary, *total) {
-	s, all := api.CallSummary{From: parts[0].Name, To: parts[0].Service}, &total{Newest: window}
+	s := api.CallSummary{From: parts[0].Name, To: parts[0].Service}
+	all := &total{Newest: window}
 	var encrypted float64
 	for _, t := range parts {
 		all.merge(t)
@@ -113,7 +126,8 @@ func summarizeCaller(parts []*total, window time.Duration) (api.CallSummary, *to
 		}
 		s.Identities = append(s.Identities, t.Identity)
 	}
-	s.CallStats, s.Encrypted = all.stats(all.rate(window)), rounded(encrypted/all.Count)
+	s.CallStats = all.stats(all.rate(window))
+	s.Encrypted = rounded(encrypted / all.Count)
 	return s, all
 }
 
@@ -125,8 +139,8 @@ func countResults(tries []*total) map[api.Result]uint64 {
 	return results
 }
 
-// maxVersions is how many versions a summary names. Those with the fewest tries are added up as
-// [callreport.OtherVersions].
+// maxVersions is how many versions a summary names. If there are more, the versions with the fewest tries are added up
+// as [callreport.OtherVersions].
 const maxVersions = 20
 
 func summarizeVersions(tries []*total) []api.VersionTries {
@@ -140,12 +154,15 @@ func summarizeVersions(tries []*total) []api.VersionTries {
 			all += t.Count
 		}
 	}
-	for n, version := range slices.SortedFunc(maps.Keys(counts), func(a, b string) int { return cmp.Compare(counts[b], counts[a]) }) {
+
+	mostTriesFirst := func(a, b string) int { return cmp.Compare(counts[b], counts[a]) }
+	for n, version := range slices.SortedFunc(maps.Keys(counts), mostTriesFirst) {
 		if n >= maxVersions && version != callreport.OtherVersions {
 			byVersion[callreport.OtherVersions] = append(byVersion[callreport.OtherVersions], byVersion[version]...)
 			delete(byVersion, version)
 		}
 	}
+
 	versions := []api.VersionTries{}
 	for _, version := range slices.Sorted(maps.Keys(byVersion)) {
 		v := api.VersionTries{Version: version, Results: countResults(byVersion[version])}
@@ -154,7 +171,9 @@ func summarizeVersions(tries []*total) []api.VersionTries {
 			s.add(&t.sum, 1)
 			v.Tries += whole(t.Count)
 		}
-		v.Share, v.Failed, v.P99 = rounded(s.Count/all), rounded(s.Failed/s.Count), s.Latencies.p99()
+		v.Share = rounded(s.Count / all)
+		v.Failed = rounded(s.Failed / s.Count)
+		v.P99 = s.Latencies.p99()
 		versions = append(versions, v)
 	}
 	return versions
@@ -163,8 +182,9 @@ func summarizeVersions(tries []*total) []api.VersionTries {
 func summarizeInstances(totals []*total, discoverable Discoverable) []api.InstanceFailures {
 	instances := []api.InstanceFailures{}
 	for _, t := range totals {
-		// An instance that has left gets no more tries, so for its callers the last ones stay failed.
-		i := api.InstanceFailures{ID: t.Name, FailedTries: whole(t.Failed), Cause: t.Cause, Failing: t.Failing && discoverable(t.Service, t.Name)}
+		// An instance that has left discovery gets no more tries, so its callers keep reporting it as failing.
+		failing := t.Failing && discoverable(t.Service, t.Name)
+		i := api.InstanceFailures{ID: t.Name, FailedTries: whole(t.Failed), Cause: t.Cause, Failing: failing}
 		if i.Failing || i.FailedTries > 0 {
 			instances = append(instances, i)
 		}

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/cluster/rpc"
 )
 
-// A rollout needs each try exactly once, for longer than a [callreport.Window]. So the records of tries also have
-// running totals, which it subtracts.
+// A rollout must count each try exactly once, and for longer than a [callreport.Window]. So the records of tries also
+// have running totals. The rollout reads them repeatedly, and subtracts the earlier values from the later ones.
 const callTryCounters rpc.Method[policyQuery, []api.TryCounter] = "traffic-try-counters"
 
 type policyQuery struct {
@@ -19,13 +19,20 @@ type policyQuery struct {
 	Policy  uint64 `json:"policy"`
 }
 
-// followsShares reports whether the shares of a policy have chosen the version of tries.
-func (k *key) followsShares() bool { return k.Policy != 0 && !k.Pinned && !k.Retry }
+// followsShares reports whether the tries with this key got their version from the shares of a policy.
+func (k *key) followsShares() bool {
+	if k.Pinned || k.Retry {
+		return false
+	}
+	return k.Policy != 0
+}
 
-// TryCounters returns the counters of all nodes for the policy of a service with a modify index.
+// TryCounters returns the counters of all nodes for one policy of a service.
+// The argument policy is the modify index of that policy.
 func (m *Monitor) TryCounters(ctx context.Context, service string, policy uint64) api.TryCounters {
-	q := policyQuery{service, policy}
-	responses, missing := askAll(ctx, m, callTryCounters, q, func() ([]api.TryCounter, error) { return m.calls.tryCounters(q), nil })
+	q := policyQuery{Service: service, Policy: policy}
+	local := func() ([]api.TryCounter, error) { return m.calls.tryCounters(q), nil }
+	responses, missing := askAll(ctx, m, callTryCounters, q, local)
 	all := api.TryCounters{Counters: []api.TryCounter{}, MissingNodes: missing}
 	for _, counters := range responses {
 		all.Counters = append(all.Counters, counters...)
@@ -37,9 +44,14 @@ func (s *store) tryCounters(q policyQuery) (counters []api.TryCounter) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range s.records {
-		if t := r.running; t != nil && r.Service == q.Service && r.Policy == q.Policy {
+		queried := r.Service == q.Service && r.Policy == q.Policy
+		if t := r.running; t != nil && queried {
 			counters = append(counters, api.TryCounter{
-				ID: fmt.Sprintf("%016x", t.id), Version: r.Name, Result: r.Result, Count: t.count, Latencies: callreport.BucketsOf(&t.latencies),
+				ID:        fmt.Sprintf("%016x", t.id),
+				Version:   r.Name,
+				Result:    r.Result,
+				Count:     t.count,
+				Latencies: callreport.BucketsOf(&t.latencies),
 			})
 		}
 	}

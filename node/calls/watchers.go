@@ -13,9 +13,10 @@ type watch struct {
 	services []string
 }
 
-// AddWatch counts a watch of an application until remove is called. The services must be sorted. None means all.
+// AddWatch counts a watch of an application until remove is called. The services must be sorted.
+// An empty list stands for all services.
 func (m *Monitor) AddWatch(name string, services []string) (remove func()) {
-	w := &watch{name, services}
+	w := &watch{name: name, services: services}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.watches[w] = struct{}{}
@@ -26,7 +27,7 @@ func (m *Monitor) AddWatch(name string, services []string) (remove func()) {
 	}
 }
 
-// watchesOf counts this node's watches of a service by name.
+// watchesOf counts this node's watches of a service, by the name of the application.
 func (m *Monitor) watchesOf(service string) map[string]int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -41,7 +42,8 @@ func (m *Monitor) watchesOf(service string) map[string]int {
 
 // Watchers returns the open watches of a service on all nodes.
 func (m *Monitor) Watchers(ctx context.Context, service string) api.WatcherList {
-	responses, missing := askAll(ctx, m, callWatchers, service, func() (map[string]int, error) { return m.watchesOf(service), nil })
+	local := func() (map[string]int, error) { return m.watchesOf(service), nil }
+	responses, missing := askAll(ctx, m, callWatchers, service, local)
 	list := api.WatcherList{Watchers: []api.WatcherCount{}, MissingNodes: missing}
 	for node, counts := range responses {
 		for name, count := range counts {

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// Retention is how long a lost watch is remembered. Its client may act on old data until then. Later it has either
-	// resumed the watch or knows that its data is old.
+	// Retention is how long a lost watch is remembered. Its client may act on old data until then. Later the client has
+	// either resumed the watch or knows that its data is old.
 	Retention = 30 * time.Second
 
 	// NodePrefix marks the names of nodes in [api.DrainResult]. No watch may have such a name.
@@ -31,7 +31,7 @@ const (
 	cleanInterval = time.Second
 
 	// ownerSeparator joins the owner and the name of a watch.
-	// So a client can't acknowledge for another client by using its name.
+	// Names include the owner so that a client can't acknowledge for another client by using the same name.
 	ownerSeparator = "\n"
 
 	// allServices stands for a watch of all services. No service has this name.
@@ -43,7 +43,7 @@ const (
 // safe for concurrent use.
 type Watchers struct {
 	started time.Time
-	waiting atomic.Int64 // drains
+	waiting atomic.Int64 // the number of drains that are waiting in [Watchers.progress]
 
 	mu       sync.Mutex
 	watches  map[string]*Watch          // open watches by ID
@@ -84,8 +84,8 @@ func NewWatchers(started time.Time) *Watchers {
 
 // Add adds a watch of some services, or of all if none is given. The client uses the same name on every node. Call Add
 // before reading the first state for the client, so that no drain misses the watch. The error is a
-// [registry.InvalidError] for a bad name. Only the owner can acknowledge or remove the watch; it is "" in an insecure
-// cluster.
+// [registry.InvalidError] for a bad name. Only the owner can acknowledge or remove the watch.
+// The owner is "" in an insecure cluster.
 func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) {
 	if err := validateName(name); err != nil {
 		return nil, err
@@ -97,13 +97,21 @@ func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) 
 		services = []string{allServices}
 	}
 	services = slices.Compact(slices.Sorted(slices.Values(services)))
-	w := &Watch{id: rand.Text(), owner: owner, name: name, services: services, watchers: ws, notify: make(chan struct{}, 1)}
+	w := &Watch{
+		id:       rand.Text(),
+		owner:    owner,
+		name:     name,
+		services: services,
+		watchers: ws,
+		notify:   make(chan struct{}, 1),
+	}
 
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	ws.clean()
 	ws.watches[w.id] = w
-	if ws.waiting.Load() > 0 { // The drain may have no further round in which it could ask.
+	if ws.waiting.Load() > 0 {
+		// A drain is waiting, and may have no further round in which it could ask this watch for an acknowledgement.
 		concurrent.Notify(w.notify)
 	}
 	for _, service := range services {
@@ -146,7 +154,8 @@ func (ws *Watchers) Acknowledge(owner, id string, index uint64) error {
 		return fmt.Errorf("%w; resume the watch on any node, and acknowledge with its new id", err)
 	}
 	if index > w.sent {
-		return fmt.Errorf("%w: the watch was sent everything up to index %d, but not %d", fault.ErrConflict, w.sent, index)
+		return fmt.Errorf("%w: the watch was sent everything up to index %d, but not %d",
+			fault.ErrConflict, w.sent, index)
 	}
 	if index > w.acknowledged {
 		w.acknowledged = index
@@ -177,7 +186,8 @@ func (ws *Watchers) find(owner, id string) (*Watch, error) {
 		return nil, fmt.Errorf("%w: it has ended, or the id is wrong", api.ErrWatchNotFound)
 	}
 	if w.owner != owner {
-		return nil, fmt.Errorf("%w: the watch belongs to another client; only its owner may acknowledge or end it", api.ErrForbidden)
+		return nil, fmt.Errorf("%w: the watch belongs to another client; only its owner may acknowledge or end it",
+			api.ErrForbidden)
 	}
 	return w, nil
 }
@@ -188,8 +198,8 @@ func (ws *Watchers) clean() {
 		return
 	}
 	ws.cleaned = time.Now()
-	for service, of := range ws.services {
-		maps.DeleteFunc(of.lost, func(_ string, lost lostWatch) bool { return lost.expired() })
+	for service, watches := range ws.services {
+		maps.DeleteFunc(watches.lost, func(_ string, lost lostWatch) bool { return lost.expired() })
 		ws.removeIfEmpty(service)
 	}
 }
@@ -197,7 +207,7 @@ func (ws *Watchers) clean() {
 func (l lostWatch) expired() bool { return time.Since(l.at) >= Retention }
 
 func (ws *Watchers) removeIfEmpty(service string) {
-	if of := ws.services[service]; len(of.open)+len(of.lost) == 0 {
+	if watches := ws.services[service]; len(watches.open)+len(watches.lost) == 0 {
 		delete(ws.services, service)
 	}
 }
@@ -214,8 +224,8 @@ func (w *Watch) Sent(index uint64) {
 }
 
 // Notify receives a value when a drain needs an acknowledgement. Send the client the newest state immediately, and a
-// bookmark that asks for one. Clients may acknowledge without being asked, but that costs a request for each change and
-// each client.
+// bookmark that asks for the acknowledgement. Clients may acknowledge without being asked, but that costs a request for
+// each change and each client.
 func (w *Watch) Notify() <-chan struct{} { return w.notify }
 
 // Close ends the watch because its connection was lost, and reports whether it is now remembered. It does nothing after
@@ -229,7 +239,10 @@ func (w *Watch) Close() (remembered bool) {
 	}
 	for _, service := range w.services {
 		lost := ws.services[service].lost[w.name]
-		ws.services[service].lost[w.name] = lostWatch{acknowledged: max(lost.acknowledged, w.acknowledged), at: time.Now()}
+		ws.services[service].lost[w.name] = lostWatch{
+			acknowledged: max(lost.acknowledged, w.acknowledged),
+			at:           time.Now(),
+		}
 	}
 	w.close()
 	return true
@@ -257,10 +270,17 @@ func (w *Watch) signal() {
 // watchProgress tells which watches of some services have acknowledged an index, on one node.
 // Names are sorted and unique.
 type watchProgress struct {
-	Acknowledged int      `json:"acknowledged"`      // number of watches that have acknowledged the index
-	Pending      []string `json:"pending,omitempty"` // names of the other open watches
-	Lost         []string `json:"lost,omitempty"`    // names of lost watches, unless a watch of that name has acknowledged
-	Found        []string `json:"found,omitempty"`   // names that other nodes have lost, and that have acknowledged here
+	// Acknowledged is the number of watches that have acknowledged the index.
+	Acknowledged int `json:"acknowledged"`
+
+	// Pending has the names of the open watches that have not acknowledged the index.
+	Pending []string `json:"pending,omitempty"`
+
+	// Lost has the names of lost watches, unless a watch of the same name has acknowledged the index.
+	Lost []string `json:"lost,omitempty"`
+
+	// Found has the names of watches that other nodes have lost, and that have acknowledged the index on this node.
+	Found []string `json:"found,omitempty"`
 
 	// JustStarted means that the node may not know of watches that were lost before it started.
 	JustStarted bool `json:"just_started,omitempty"`
@@ -269,21 +289,25 @@ type watchProgress struct {
 func (p watchProgress) complete() bool { return len(p.Pending)+len(p.Lost) == 0 && !p.JustStarted }
 
 // progress waits until all open watches of some services have acknowledged an index or have ended, or until ctx ends.
-// Then it returns the progress. The node must have applied the index. The names are those of watches that were lost on
-// other nodes.
-func (ws *Watchers) progress(ctx context.Context, services []string, index uint64, names []string) watchProgress {
+// Then it returns the progress. The node must have applied the index.
+// lostElsewhere has the names of watches that other nodes have lost.
+func (ws *Watchers) progress(
+	ctx context.Context, services []string, index uint64, lostElsewhere []string,
+) watchProgress {
 	ws.waiting.Add(1)
 	defer ws.waiting.Add(-1)
 	for _, w := range ws.request(services, index) {
 		w.wait(ctx, index)
 	}
+
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	p := watchProgress{JustStarted: time.Since(ws.started) < Retention}
-	acknowledged, pending, lost := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	acknowledged := map[string]bool{}
+	pending := map[string]bool{}
 	open := map[*Watch]struct{}{} // A watch of several services counts once.
-	for _, of := range ws.watching(services) {
-		maps.Copy(open, of.open)
+	for _, watches := range ws.watching(services) {
+		maps.Copy(open, watches.open)
 	}
 	for w := range open {
 		if w.acknowledged >= index {
@@ -293,8 +317,10 @@ func (ws *Watchers) progress(ctx context.Context, services []string, index uint6
 			pending[w.name] = true
 		}
 	}
-	for _, of := range ws.watching(services) {
-		for name, l := range of.lost {
+
+	lost := map[string]bool{}
+	for _, watches := range ws.watching(services) {
+		for name, l := range watches.lost {
 			switch {
 			case l.expired() || acknowledged[name]:
 			case l.acknowledged >= index:
@@ -306,8 +332,10 @@ func (ws *Watchers) progress(ctx context.Context, services []string, index uint6
 		}
 	}
 	maps.DeleteFunc(lost, func(name string, _ bool) bool { return acknowledged[name] })
-	p.Pending, p.Lost = slices.Sorted(maps.Keys(pending)), slices.Sorted(maps.Keys(lost))
-	for _, name := range names {
+
+	p.Pending = slices.Sorted(maps.Keys(pending))
+	p.Lost = slices.Sorted(maps.Keys(lost))
+	for _, name := range lostElsewhere {
 		if acknowledged[name] {
 			p.Found = append(p.Found, name)
 		}
@@ -315,11 +343,11 @@ func (ws *Watchers) progress(ctx context.Context, services []string, index uint6
 	return p
 }
 
-// watching returns the watches of some services and those of all services.
+// watching returns the watches that name one of the services, and the watches that cover all services.
 func (ws *Watchers) watching(services []string) (found []*serviceWatches) {
 	for _, service := range append([]string{allServices}, services...) {
-		if of := ws.services[service]; of != nil {
-			found = append(found, of)
+		if watches := ws.services[service]; watches != nil {
+			found = append(found, watches)
 		}
 	}
 	return found
@@ -330,8 +358,8 @@ func (ws *Watchers) watching(services []string) (found []*serviceWatches) {
 func (ws *Watchers) request(services []string, index uint64) (pending []*Watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	for _, of := range ws.watching(services) {
-		for w := range of.open {
+	for _, watches := range ws.watching(services) {
+		for w := range watches.open {
 			if w.acknowledged >= index {
 				continue
 			}

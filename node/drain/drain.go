@@ -26,7 +26,8 @@ import (
 const callProgress rpc.Method[progressRequest, watchProgress] = "drain-progress"
 
 const (
-	// maxWait limits how long a node waits for its watches before it responds. So an unreachable node is noticed.
+	// maxWait limits how long a node waits for its watches before it responds. With a longer wait, a drain could not
+	// tell an unreachable node from one that is still waiting.
 	maxWait = time.Second
 
 	// The pause between two rounds of requests grows from minPause to maxPause. The second round often completes the
@@ -72,28 +73,32 @@ type progressRequest struct {
 // nodeStatus is what a drain knows about one node.
 type nodeStatus struct {
 	name      string
-	responded bool // the last request
+	responded bool // to the last request
 	progress  watchProgress
 }
 
 func (s *nodeStatus) complete() bool { return s.responded && s.progress.complete() }
 
-// Drain waits until all acknowledging watches of some services, on all nodes, have acknowledged an index. It returns
-// the result after the timeout or when ctx ends, too.
+// Drain waits until all acknowledging watches of some services, on all nodes, have acknowledged an index. After the
+// timeout, or when ctx ends, it returns what was acknowledged so far.
 func (d *Drainer) Drain(ctx context.Context, services []string, index uint64, timeout time.Duration) api.DrainResult {
 	deadline := time.Now().Add(timeout)
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(responseTimeout))
 	defer cancel()
+
 	nodes := map[string]*nodeStatus{}
 	for id, name := range d.cluster.NodeNames() {
 		nodes[id] = &nodeStatus{name: name}
 	}
+
 	found := map[string]bool{} // names that have acknowledged the index on another node than the one that lost them
 	var missing []string       // names that were lost and not found yet
 	pauses := backoff.New(minPause, maxPause).WithJitter(0)
 	for {
 		left := max(0, time.Until(deadline))
-		d.askAll(ctx, nodes, progressRequest{Services: services, Index: index, Wait: min(left, maxWait), Names: missing})
+		request := progressRequest{Services: services, Index: index, Wait: min(left, maxWait), Names: missing}
+		d.askAll(ctx, nodes, request)
+
 		missing = nil
 		complete := true
 		for _, s := range nodes {
@@ -106,13 +111,19 @@ func (d *Drainer) Drain(ctx context.Context, services []string, index uint64, ti
 			missing = append(missing, s.progress.Lost...)
 			complete = complete && s.complete()
 		}
-		if complete || left == 0 || !concurrent.Sleep(ctx, min(pauses.Next(), time.Until(deadline))) {
+
+		if complete || left == 0 {
+			return result(nodes)
+		}
+		pause := min(pauses.Next(), time.Until(deadline))
+		if !concurrent.Sleep(ctx, pause) {
 			return result(nodes)
 		}
 	}
 }
 
-// askAll updates the status of all nodes that may have something new to tell.
+// askAll updates the status of all nodes whose progress may have changed, or that may have the watches that other nodes
+// have lost.
 func (d *Drainer) askAll(ctx context.Context, nodes map[string]*nodeStatus, r progressRequest) {
 	var calls sync.WaitGroup
 	for id, s := range nodes {
@@ -123,8 +134,11 @@ func (d *Drainer) askAll(ctx context.Context, nodes map[string]*nodeStatus, r pr
 			progress, err := d.ask(ctx, id, r)
 			switch {
 			case err == nil:
-				s.responded, s.progress = true, progress
-			case !errors.Is(ctx.Err(), context.Canceled): // Otherwise the caller gave up, which is not the node's fault.
+				s.responded = true
+				s.progress = progress
+			case errors.Is(ctx.Err(), context.Canceled):
+				// The caller gave up, which says nothing about the node.
+			default:
 				s.responded = false
 			}
 		})
@@ -149,7 +163,8 @@ func (d *Drainer) progress(ctx context.Context, r progressRequest) (watchProgres
 	}
 	p := d.watchers.progress(ctx, r.Services, r.Index, r.Names)
 	if d.cluster.FormedCluster() {
-		p.JustStarted = false // There were no watches before this process started.
+		// This process has run since the cluster was formed, so no watches were lost before it started.
+		p.JustStarted = false
 	}
 	return p, nil
 }
@@ -157,16 +172,20 @@ func (d *Drainer) progress(ctx context.Context, r progressRequest) (watchProgres
 // result returns the response to the client that deregistered the instance.
 func result(nodes map[string]*nodeStatus) api.DrainResult {
 	acknowledged := 0
-	clients, unsure := map[string]bool{}, map[string]bool{}
+	clients := map[string]bool{}
+	unsureNodes := map[string]bool{} // They may have watches that the drain does not know.
 	for _, s := range nodes {
 		acknowledged += s.progress.Acknowledged
 		if !s.responded || s.progress.JustStarted {
-			unsure[NodePrefix+s.name] = true
+			unsureNodes[NodePrefix+s.name] = true
 		}
 		for _, name := range slices.Concat(s.progress.Pending, s.progress.Lost) {
-			clients[name[strings.LastIndex(name, ownerSeparator)+1:]] = true
+			withoutOwner := name[strings.LastIndex(name, ownerSeparator)+1:]
+			clients[withoutOwner] = true
 		}
 	}
+
 	unconfirmed := append([]string{}, slices.Sorted(maps.Keys(clients))...)
-	return api.DrainResult{Confirmed: acknowledged, Unconfirmed: append(unconfirmed, slices.Sorted(maps.Keys(unsure))...)}
+	unconfirmed = append(unconfirmed, slices.Sorted(maps.Keys(unsureNodes))...)
+	return api.DrainResult{Confirmed: acknowledged, Unconfirmed: unconfirmed}
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// ConcurrencyLimit limits the work in progress, for each client and for all. Work first waits behind that of its own
-// client, and then in the queue of all clients. So a client with a long queue delays the others only by its own limit.
-// It is safe for concurrent use.
+// ConcurrencyLimit limits the work in progress, for each client and for all. Work first waits in the queue of its own
+// client, and then in the queue of all clients. So a client has at most its own limit in the shared queue, however much
+// work it sends. It is safe for concurrent use.
 type ConcurrencyLimit struct {
 	Name string // of the limit, for errors and metrics
 
@@ -29,12 +29,17 @@ type ConcurrencyLimit struct {
 
 type clientQueue struct {
 	*semaphore.Weighted
-	users int // in progress or waiting
+	users int // the calls of Do that are in progress or waiting
 }
 
 // NewConcurrencyLimit returns a concurrency limit with a name. The limits are sums of weights.
 func NewConcurrencyLimit(name string, perClient, all int) *ConcurrencyLimit {
-	return &ConcurrencyLimit{Name: name, perClient: perClient, all: semaphore.NewWeighted(int64(all)), clients: map[Client]*clientQueue{}}
+	return &ConcurrencyLimit{
+		Name:      name,
+		perClient: perClient,
+		all:       semaphore.NewWeighted(int64(all)),
+		clients:   map[Client]*clientQueue{},
+	}
 }
 
 // Refusals returns how often work has waited too long.
@@ -43,19 +48,26 @@ func (l *ConcurrencyLimit) Refusals() uint64 { return l.refusals.Load() }
 // Do waits in the queue and calls work. A weight above the limit of a client counts as that limit. After maxWait, the
 // error is [api.ErrRateLimited] if the work has waited for its own client, and otherwise [fault.ErrOverloaded]. A
 // maxWait of 0 waits until ctx ends.
-func (l *ConcurrencyLimit) Do(ctx context.Context, c Client, weight int, maxWait time.Duration, work func() error) error {
-	n, own := int64(min(weight, l.perClient)), l.join(c)
+func (l *ConcurrencyLimit) Do(
+	ctx context.Context, c Client, weight int, maxWait time.Duration, work func() error,
+) error {
+	n := int64(min(weight, l.perClient))
+	own := l.join(c)
 	defer l.leave(c, own)
+
 	var deadline time.Time
 	if maxWait > 0 {
 		deadline = time.Now().Add(maxWait)
 	}
 	if !acquire(ctx, own.Weighted, n, deadline) {
-		return l.refusal(ctx, api.ErrRateLimited, maxWait, "other requests of this client; send fewer at the same time")
+		return l.refusal(ctx, api.ErrRateLimited, maxWait,
+			"other requests of this client; send fewer at the same time")
 	}
 	defer own.Release(n)
+
 	if !acquire(ctx, l.all, n, deadline) {
-		return l.refusal(ctx, fault.ErrOverloaded, maxWait, "requests of other clients; retry later or ask another node")
+		return l.refusal(ctx, fault.ErrOverloaded, maxWait,
+			"requests of other clients; retry later or ask another node")
 	}
 	defer l.all.Release(n)
 	return work()
@@ -96,7 +108,8 @@ func (l *ConcurrencyLimit) join(c Client) *clientQueue {
 func (l *ConcurrencyLimit) leave(c Client, own *clientQueue) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if own.users--; own.users == 0 {
+	own.users--
+	if own.users == 0 {
 		delete(l.clients, c)
 	}
 }

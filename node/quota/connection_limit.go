@@ -16,31 +16,32 @@ import (
 )
 
 const (
-	// minIdle is how long a connection must be idle to be closed regardless of its client.
-	// A new one has no request yet.
+	// minIdle is how long a connection must be idle to be closed first, however few connections its address has.
+	// A shorter time would also close new connections, which are idle until their first request.
 	minIdle = 2 * time.Second
 
-	// One in closeOneIn connections is closed in one batch, because the choice must sort all of them.
+	// When there are too many connections, one in closeOneIn is closed. They are closed in batches, because each choice
+	// has to sort all connections.
 	closeOneIn = 64
 
 	// parsedSize is how many bytes of memory a received byte can take while the headers of a request are parsed.
 	parsedSize = 16
 
-	// freeHeader is how many bytes may arrive before a request without counting. It is enough for a TLS handshake and
-	// the usual headers.
+	// freeHeader is how many bytes may arrive before a request without counting in the memory quota. It is enough for a
+	// TLS handshake and the usual headers.
 	freeHeader = 3 << 10
 
-	// Clients count as reconnecting for reconnectTime when the open connections first reach a multiple of peakStep.
-	// That applies only in the startPeriod of a node, so that a flood of connections can't keep stopped instances
-	// healthy later.
+	// Clients count as reconnecting for reconnectTime when the number of open connections first reaches a multiple of
+	// peakStep. That applies only in the startPeriod of a node, so that a flood of connections can't keep stopped
+	// instances healthy later.
 	peakStep      = 256
 	reconnectTime = 30 * time.Second
 	startPeriod   = 2 * time.Minute
 )
 
-// Connections limits the open connections of a node. If there are too many, it closes those that have been idle for the
-// longest time, and then those of the address that has most. It also lets them wait for the CPUs in a [queue]. It is
-// safe for concurrent use.
+// Connections limits the open connections of a node. If there are too many, it closes the connections that have been
+// idle for the longest time, and then connections of the address that has the most. It also lets connections wait for
+// the CPUs in a [queue]. It is safe for concurrent use.
 type Connections struct {
 	limit   int
 	memory  *Memory
@@ -48,17 +49,17 @@ type Connections struct {
 	warning rate.Sometimes
 	closed  atomic.Uint64
 	started time.Time
-	notice  sync.Once // that clients are reconnecting
+	notice  sync.Once // logs that clients are reconnecting
 
 	node, handshakes *queue
 	lateHandshakes   atomic.Uint64
-	busiest          atomic.Pointer[address] // It had the most connections when it last opened one.
+	busiest          atomic.Pointer[address] // the address that had the most connections when it last opened one
 
 	mu        sync.Mutex
 	open      map[*Conn]struct{}
 	addresses map[string]*address
 	peak      int       // the most connections so far, rounded down to a multiple of peakStep
-	peakTime  time.Time // when it was reached
+	peakTime  time.Time // when the peak was reached
 }
 
 // address is the source of one or more connections.
@@ -72,9 +73,15 @@ type address struct {
 // Long headers count in the memory quota until [Conn.Admitted].
 func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 	return &Connections{
-		limit: limit, memory: memory, log: log, warning: rate.Sometimes{Interval: time.Minute},
-		open: map[*Conn]struct{}{}, addresses: map[string]*address{}, started: time.Now(),
-		node: newQueue(nodeSlots * runtime.GOMAXPROCS(0)), handshakes: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
+		limit:      limit,
+		memory:     memory,
+		log:        log,
+		warning:    rate.Sometimes{Interval: time.Minute},
+		started:    time.Now(),
+		node:       newQueue(nodeSlots * runtime.GOMAXPROCS(0)),
+		handshakes: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
+		open:       map[*Conn]struct{}{},
+		addresses:  map[string]*address{},
 	}
 }
 
@@ -84,9 +91,9 @@ func (cs *Connections) Refusals() uint64 { return cs.closed.Load() }
 // LateHandshakes returns how many TLS handshakes were refused because they had waited too long behind others.
 func (cs *Connections) LateHandshakes() uint64 { return cs.lateHandshakes.Load() }
 
-// Reconnecting reports whether the node has just started, and its open connections still grow. That happens when many
-// clients return after an outage. They can need longer than a TTL, so a missing heartbeat does not mean that an
-// instance has stopped.
+// Reconnecting reports whether the node has just started, and the number of its open connections still grows. That
+// happens when many clients return after an outage. They can need longer than a TTL, so a missing heartbeat does not
+// mean that an instance has stopped.
 func (cs *Connections) Reconnecting() bool {
 	if time.Since(cs.started) >= startPeriod {
 		return false
@@ -96,8 +103,8 @@ func (cs *Connections) Reconnecting() bool {
 	return time.Since(cs.peakTime) < reconnectTime
 }
 
-// Limit returns a listener whose connections count. Each is a [*Conn].
-func (cs *Connections) Limit(l net.Listener) net.Listener { return listener{l, cs} }
+// Limit returns a listener whose connections count against the limit. Each is a [*Conn].
+func (cs *Connections) Limit(l net.Listener) net.Listener { return listener{Listener: l, all: cs} }
 
 type listener struct {
 	net.Listener
@@ -109,9 +116,17 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ip, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
-	c := &Conn{Conn: conn, all: l.all, idle: true, since: time.Now(), header: l.all.memory.NewReservation(Client{Address: ip})}
+	c := &Conn{
+		Conn:   conn,
+		all:    l.all,
+		idle:   true,
+		since:  time.Now(),
+		header: l.all.memory.NewReservation(Client{Address: ip}),
+	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+
 	excess := l.all.add(c, ip)
 	for _, other := range excess {
 		_ = other.Close()
@@ -119,38 +134,44 @@ func (l listener) Accept() (net.Conn, error) {
 	if len(excess) > 0 {
 		l.all.closed.Add(uint64(len(excess)))
 		l.all.warning.Do(func() {
-			l.all.log.Warn("the API has too many connections and closes some: raise the limit of open files (ulimit -n) or the memory",
+			l.all.log.Warn("the API has too many connections and closes some: "+
+				"raise the limit of open files (ulimit -n) or the memory",
 				"limit", l.all.limit, "client", excess[len(excess)-1].address.ip)
 		})
 	}
+
 	if l.all.Reconnecting() {
 		l.all.notice.Do(func() {
-			l.all.log.Info("many clients are connecting: as the leader, this node waits longer for first heartbeats", "limit", startPeriod)
+			l.all.log.Info("many clients are connecting: as the leader, this node waits longer for first heartbeats",
+				"limit", startPeriod)
 		})
 	}
 	return c, nil
 }
 
-// add counts a connection, and returns those that must be closed.
+// add counts a connection, and returns the connections that must be closed.
 func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.addresses[ip] == nil {
-		cs.addresses[ip] = &address{ip, newQueue(runtime.GOMAXPROCS(0)), newQueue(1)}
+		cs.addresses[ip] = &address{ip: ip, queue: newQueue(runtime.GOMAXPROCS(0)), handshakes: newQueue(1)}
 	}
 	c.address = cs.addresses[ip]
-	if count, busiest := c.address.connections.Add(1), cs.busiest.Load(); busiest == nil || count > busiest.connections.Load() {
+	count := c.address.connections.Add(1)
+	if busiest := cs.busiest.Load(); busiest == nil || count > busiest.connections.Load() {
 		cs.busiest.Store(c.address)
 	}
+
 	cs.node.connections.Add(1)
 	cs.open[c] = struct{}{}
 	if len(cs.open) >= cs.peak+peakStep {
-		cs.peak, cs.peakTime = len(cs.open), time.Now()
+		cs.peak = len(cs.open)
+		cs.peakTime = time.Now()
 	}
 	if len(cs.open) <= cs.limit {
 		return nil
 	}
-	return cs.choose()
+	return cs.chooseExcess()
 }
 
 func (cs *Connections) remove(c *Conn) {
@@ -163,15 +184,16 @@ func (cs *Connections) remove(c *Conn) {
 	cs.node.connections.Store(int64(len(cs.open)))
 }
 
-// choose returns the connections to close. The caller holds the lock.
-func (cs *Connections) choose() (excess []*Conn) {
+// chooseExcess returns the connections to close. The caller holds the lock.
+func (cs *Connections) chooseExcess() (excess []*Conn) {
 	type candidate struct {
 		*Conn
 		idle time.Duration // 0 if a request is in progress
 		age  time.Duration // of that request
-		rank int           // how many connections its address has up to this one
+		rank int           // its position among the connections of its address; the highest ranks are closed
 	}
-	all, now := make([]candidate, 0, len(cs.open)), time.Now()
+	all := make([]candidate, 0, len(cs.open))
+	now := time.Now()
 	for c := range cs.open {
 		c.mu.Lock()
 		if c.idle {
@@ -181,23 +203,29 @@ func (cs *Connections) choose() (excess []*Conn) {
 		}
 		c.mu.Unlock()
 	}
+
 	// An address keeps its oldest requests, such as watches, and loses its oldest idle connections first.
-	slices.SortFunc(all, func(a, b candidate) int { return cmp.Or(cmp.Compare(a.idle, b.idle), cmp.Compare(b.age, a.age)) })
+	slices.SortFunc(all, func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(a.idle, b.idle), cmp.Compare(b.age, a.age))
+	})
 	counts := map[*address]int{}
 	for n := range all {
 		counts[all[n].address]++
-		if all[n].rank = counts[all[n].address]; all[n].idle >= minIdle {
+		all[n].rank = counts[all[n].address]
+		if all[n].idle >= minIdle {
 			all[n].rank = len(all) + 1
 		}
 	}
 	slices.SortStableFunc(all, func(a, b candidate) int { return cmp.Compare(a.rank, b.rank) })
-	for _, c := range all[cs.limit-cs.limit/closeOneIn:] {
+
+	keep := cs.limit - cs.limit/closeOneIn
+	for _, c := range all[keep:] {
 		excess = append(excess, c.Conn)
 	}
 	return excess
 }
 
-// Conn is a connection that counts. It is idle until the first call of [Conn.SetIdle].
+// Conn is a connection that counts against the limit. It is idle until the first call of [Conn.SetIdle].
 type Conn struct {
 	net.Conn
 	all     *Connections
@@ -211,7 +239,7 @@ type Conn struct {
 	mu       sync.Mutex
 	idle     bool
 	since    time.Time // of the last change of idle
-	received int       // bytes, while it is idle
+	received int       // bytes since the last call of SetIdle
 	header   Reservation
 }
 
@@ -224,8 +252,11 @@ func (c *Conn) Context() context.Context { return c.ctx }
 func (c *Conn) SetIdle(idle bool) {
 	c.used.Store(true)
 	c.mu.Lock()
-	pipelined := !idle && c.received == 0 // The request was in a buffer, so the goroutine has not waited for it.
-	c.idle, c.since, c.received = idle, time.Now(), 0
+	// A pipelined request was already in a buffer. No Read was needed for it, so it has not waited in the queues yet.
+	pipelined := !idle && c.received == 0
+	c.idle = idle
+	c.since = time.Now()
+	c.received = 0
 	if idle {
 		c.header.Release()
 	}
@@ -267,14 +298,15 @@ func (c *Conn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// count counts received bytes. After an error the connection must be closed.
+// count reserves memory for received bytes that belong to long headers. After an error the connection must be closed.
 func (c *Conn) count(bytes int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ctx.Err() != nil {
 		return net.ErrClosed
 	}
-	if c.received += bytes; !c.idle || c.received <= freeHeader {
+	c.received += bytes
+	if !c.idle || c.received <= freeHeader {
 		return nil
 	}
 	return c.header.Add(min(bytes, c.received-freeHeader) * parsedSize)

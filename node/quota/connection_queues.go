@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// Connections use the queue of their address, or that of the node, if it has more than this many. That costs CPU
-	// time, so cheaper work has a higher threshold.
+	// A connection waits in the queue of its address, or of the node, only if the address or the node has more than
+	// this many connections. Waiting costs CPU time, so cheaper work has a higher threshold.
 	fewConnections  = 32    // for a first request, and for large writes
 	someConnections = 256   // for later requests
 	manyConnections = 2_048 // for small writes, such as the events of all watches of a service
 
 	// nodeSlots is the size of the queue of the node, for each core. A slot admits one request while all other
-	// goroutines run once. That takes long under a flood, so few slots would delay the heartbeats of other clients.
-	// scripts/long.sh flood measures this.
+	// goroutines run once. That takes long under a flood, so with fewer slots the queue would delay the heartbeats of
+	// other clients. scripts/long.sh flood measures this.
 	nodeSlots = 32
 
 	// smallWrite is the size in bytes up to which a write is small.
@@ -31,7 +31,7 @@ const (
 	maxHandshakeWait = 2 * time.Second
 
 	// maxHandshakeDelay is how long the next handshake lets requests go first.
-	// So a busy node still accepts new clients.
+	// The delay is limited so that a busy node still accepts new clients.
 	maxHandshakeDelay = 5 * time.Millisecond
 )
 
@@ -45,7 +45,7 @@ const (
 // client can't fill the queues of the node. TLS handshakes have queues of their own, because each costs as much as
 // several requests.
 type queue struct {
-	connections atomic.Int64 // that are open
+	connections atomic.Int64 // the number of open connections
 	slots       chan struct{}
 }
 
@@ -71,20 +71,26 @@ func (q *queue) pass(ctx context.Context) {
 	}
 }
 
-// wait passes the queues of the address and of the node, each if it has more connections than a threshold.
+// wait lets the connection wait for the CPUs. If its address has more connections than a threshold, it passes the queue
+// of the address and the queue of the node. If only the node has that many, it passes the queue of the node.
 //
-// The connections of the busiest address do not count for other addresses.
-// Its own queue limits them, so its flood is no reason to wait.
+// The connections of the busiest address do not count for the node. The queue of that address already limits them, so
+// they are no reason for other addresses to wait.
 func (c *Conn) wait(threshold int64) {
 	if c.address.connections.Load() > threshold && c.address.acquire(c.ctx) {
 		c.all.node.pass(c.ctx)
 		c.address.release()
-	} else if c.all.node.connections.Load()-c.all.busiest.Load().connections.Load() > threshold {
+		return
+	}
+
+	withoutBusiest := c.all.node.connections.Load() - c.all.busiest.Load().connections.Load()
+	if withoutBusiest > threshold {
 		c.all.node.pass(c.ctx)
 	}
 }
 
-var errHandshakeWait = fmt.Errorf("%w: limit handshakes: the TLS handshake has waited %s behind others", fault.ErrOverloaded, maxHandshakeWait)
+var errHandshakeWait = fmt.Errorf("%w: limit handshakes: the TLS handshake has waited %s behind others",
+	fault.ErrOverloaded, maxHandshakeWait)
 
 // BeforeHandshake waits until the node may compute a TLS handshake.
 // After an error, the front end must close the connection.
@@ -105,6 +111,7 @@ func (c *Conn) BeforeHandshake() error {
 		c.all.lateHandshakes.Add(1)
 		return errHandshakeWait
 	}
+
 	delay, cancel := context.WithTimeout(c.ctx, maxHandshakeDelay)
 	defer cancel()
 	c.all.node.pass(delay)

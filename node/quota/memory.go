@@ -11,6 +11,13 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
+const (
+	// One reservation may exceed the client's half of a [Memory], and grow to largeReservationEighths/8 of the
+	// capacity. The other reservations of that client must then be at most 1/littleElseDivisor of the capacity.
+	largeReservationEighths = 7
+	littleElseDivisor       = 16
+)
+
 // Client identifies whose usage is counted in a [Memory] or a [ConcurrencyLimit].
 type Client struct {
 	Address    string
@@ -62,14 +69,14 @@ func (a *account) reserve(buffer any, bytes int) {
 		a.buffers = map[any]sharedBuffer{}
 	}
 	b := a.buffers[buffer]
-	a.buffers[buffer] = sharedBuffer{b.reservations + 1, b.bytes + bytes}
+	a.buffers[buffer] = sharedBuffer{reservations: b.reservations + 1, bytes: b.bytes + bytes}
 }
 
 func (a *account) release(r *Reservation) {
 	a.bytes -= r.bytes
 	for _, buffer := range r.buffers {
 		if b := a.buffers[buffer]; b.reservations > 1 {
-			a.buffers[buffer] = sharedBuffer{b.reservations - 1, b.bytes}
+			a.buffers[buffer] = sharedBuffer{reservations: b.reservations - 1, bytes: b.bytes}
 		} else {
 			a.bytes -= b.bytes
 			delete(a.buffers, buffer)
@@ -119,16 +126,19 @@ func (r *Reservation) AddShared(buffer any, bytes int) error {
 		r.exempt += bytes
 		return nil
 	}
+
 	capacity := m.capacity()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	client := m.clients[r.client]
-	wanted, free := client.bytes+client.cost(buffer, bytes), capacity-m.all.bytes-m.all.cost(buffer, bytes)
-	onlyLargeReservation := client.bytes-r.total <= capacity/16 && r.total+bytes <= capacity*7/8 && m.all.bytes-r.total <= capacity
-	if wanted > client.bytes && wanted > free && !onlyLargeReservation {
+	wanted := client.bytes + client.cost(buffer, bytes)
+	free := capacity - m.all.bytes - m.all.cost(buffer, bytes)
+	exceedsShare := wanted > client.bytes && wanted > free
+	if exceedsShare && !r.mayGrowLarge(client.bytes, bytes, capacity) {
 		m.refusals.Add(1)
 		return m.refusal(client.bytes, wanted, capacity)
 	}
+
 	client.reserve(buffer, bytes)
 	m.all.reserve(buffer, bytes)
 	m.clients[r.client] = client
@@ -141,14 +151,25 @@ func (r *Reservation) AddShared(buffer any, bytes int) error {
 	return nil
 }
 
+// mayGrowLarge reports whether the reservation may grow by bytes although its client then exceeds its share, because it
+// is the only large reservation of that client. The caller holds the lock of the [Memory].
+func (r *Reservation) mayGrowLarge(clientBytes, bytes, capacity int) bool {
+	if r.total+bytes > capacity*largeReservationEighths/8 {
+		return false
+	}
+	clientHasLittleElse := clientBytes-r.total <= capacity/littleElseDivisor
+	otherReservationsFit := r.memory.all.bytes-r.total <= capacity
+	return clientHasLittleElse && otherReservationsFit
+}
+
 func (m *Memory) refusal(reserved, wanted, capacity int) error {
 	size := func(bytes int) string { return humanize.IBytes(uint64(bytes)) }
 	if reserved == 0 && m.all.bytes > capacity {
-		return fmt.Errorf("%w: limit %s: other clients have reserved all %s of this node; retry later or ask another node",
-			fault.ErrOverloaded, m.Name, size(capacity))
+		return fmt.Errorf("%w: limit %s: other clients have reserved all %s of this node; "+
+			"retry later or ask another node", fault.ErrOverloaded, m.Name, size(capacity))
 	}
-	return fmt.Errorf("%w: limit %s: this client would reserve %s of %s on this node, and must leave as much for others; use less memory",
-		api.ErrRateLimited, m.Name, size(wanted), size(capacity))
+	return fmt.Errorf("%w: limit %s: this client would reserve %s of %s on this node, "+
+		"and must leave as much for others; use less memory", api.ErrRateLimited, m.Name, size(wanted), size(capacity))
 }
 
 // Release frees the reserved memory. The reservation can then be reused.

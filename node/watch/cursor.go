@@ -21,7 +21,7 @@ type Selection struct {
 	Services []string       // unless All is set; they may not exist yet
 	Query    registry.Query // selects instances; an empty status means [registry.StatusAny]
 
-	// Visible reports whether All includes a service. Nil means that it includes each.
+	// Visible reports whether All includes a service. If Visible is nil, All includes every service.
 	Visible func(service string) bool
 
 	// Reserve is called for each encoding that the events refer to, except for a [smallEvent]. Its error ends
@@ -38,7 +38,7 @@ type Cursor struct {
 	position uint64
 	synced   bool // the client has the selected instances as of the position
 	reset    bool // the client must discard what it has
-	started  bool // Advance was called
+	started  bool // Advance was called since the creation or the last Reset
 
 	onlyEncoded bool // during AdvanceIfCheap
 }
@@ -60,12 +60,19 @@ func New(s Selection) *Cursor {
 // higher than the index of the states that are passed to [Cursor.Advance].
 func Resume(s Selection, position uint64) *Cursor {
 	c := New(s)
-	c.position, c.synced, c.reset = position, true, false
+	c.position = position
+	c.synced = true
+	c.reset = false
 	return c
 }
 
 // Reset makes the client discard its data and start again, because its position belongs to another history.
-func (c *Cursor) Reset() { c.position, c.synced, c.reset, c.started = 0, false, true, false }
+func (c *Cursor) Reset() {
+	c.position = 0
+	c.synced = false
+	c.reset = true
+	c.started = false
+}
 
 // Position returns the index of the last state that the client has completely.
 func (c *Cursor) Position() uint64 { return c.position }
@@ -86,20 +93,29 @@ func (c *Cursor) Advance(ctx context.Context, state *catalog.State, age time.Dur
 	if err != nil {
 		return nil, err
 	}
-	started := c.started
-	c.position, c.synced, c.reset, c.started = max(c.position, state.Index()), true, false, true
+
+	firstCall := !c.started
+	c.position = max(c.position, state.Index())
+	c.synced = true
+	c.reset = false
+	c.started = true
+
 	switch last := len(events) - 1; {
-	case last < 0 && started:
-	case last < 0, events[last].Kind == api.EventReset: // A reset has no ID.
+	case last < 0 && !firstCall:
+		// Nothing has changed for the client.
+	case last < 0, events[last].Kind == api.EventReset:
+		// The client needs an event with an ID, and a reset never has one.
 		events = append(events, bookmark(c.position, age, false))
 	default:
-		events[last].Last, events[last].ID = true, c.position
+		events[last].Last = true
+		events[last].ID = c.position
 	}
 	return events, nil
 }
 
 const (
-	// fewServices is how many services a cursor looks up without regard to the cost.
+	// fewServices is the number of services up to which it is cheap to look up each of them. With more, a cursor first
+	// asks the state which of them have changed.
 	fewServices = 8
 
 	// smallEvent is the size up to which [Cursor.AdvanceIfCheap] does not pass an event to [Selection.Reserve].
@@ -112,7 +128,9 @@ var ErrNotCheap = errors.New("the events need more than a few lookups")
 // AdvanceIfCheap is like [Cursor.Advance] if the client watches a few services by name, and other clients have already
 // encoded their changes. That is the usual case when many clients watch a service. Otherwise it returns [ErrNotCheap].
 func (c *Cursor) AdvanceIfCheap(ctx context.Context, state *catalog.State, age time.Duration) ([]Event, error) {
-	if c.All || !c.synced || len(c.Services) > fewServices || c.Query.Filter != nil {
+	watchesFew := !c.All && len(c.Services) <= fewServices
+	needsCostlyWork := !c.synced || c.Query.Filter != nil // for snapshots, or for the filter
+	if !watchesFew || needsCostlyWork {
 		return nil, ErrNotCheap
 	}
 	c.onlyEncoded = true
@@ -120,8 +138,8 @@ func (c *Cursor) AdvanceIfCheap(ctx context.Context, state *catalog.State, age t
 	return c.Advance(ctx, state, age)
 }
 
-// Bookmark returns an event that moves the client to an index. Nothing that it watches may have changed since the last
-// state. With ack, the event asks the client for an acknowledgement.
+// Bookmark returns an event that moves the client to an index. Call it only if nothing that the client watches has
+// changed since the last state. With ack, the event asks the client for an acknowledgement.
 func (c *Cursor) Bookmark(index uint64, age time.Duration, ack bool) Event {
 	c.position = max(c.position, index)
 	return bookmark(c.position, age, ack)
@@ -129,17 +147,23 @@ func (c *Cursor) Bookmark(index uint64, age time.Duration, ack bool) Event {
 
 // events returns the events of Advance, without an ID.
 func (c *Cursor) events(ctx context.Context, state *catalog.State) (events []Event, err error) {
-	reset := c.reset || (c.All && c.synced && c.position < state.ChangeLogFloor())
+	reset := c.reset
+	if c.All && c.synced {
+		// The state can't tell which services have disappeared before its change log begins.
+		reset = reset || c.position < state.ChangeLogFloor()
+	}
 	if reset {
 		events = append(events, NewEvent(api.EventReset, api.Bookmark{Index: state.Index()}))
 	}
 	if !c.All {
 		return c.namedEvents(ctx, state, events)
 	}
+
 	var services iter.Seq[*catalog.Service]
 	eventOf := c.changes
 	if reset {
-		services, eventOf = state.Services(), c.snapshotIfAny
+		services = state.Services()
+		eventOf = c.snapshotIfAny
 	} else {
 		services = slices.Values(state.ChangedSince(c.position))
 	}
@@ -213,7 +237,9 @@ func (c *Cursor) snapshotIfAny(ctx context.Context, s *catalog.Service) (Event, 
 
 // snapshot returns all selected instances of a service or a tombstone.
 func (c *Cursor) snapshot(ctx context.Context, s *catalog.Service) (Event, error) {
-	return c.shared(s, api.EventSnapshot, 0, func() ([]byte, error) { return encodeInstances(ctx, s, c.Query) })
+	return c.shared(s, api.EventSnapshot, 0, func() ([]byte, error) {
+		return encodeInstances(ctx, s, c.Query)
+	})
 }
 
 // changes returns what changed in a service since the position: a delta, or a snapshot if the change log does not reach
@@ -231,8 +257,11 @@ func (c *Cursor) changes(ctx context.Context, s *catalog.Service) (Event, error)
 
 func (c *Cursor) delta(ctx context.Context, s *catalog.Service, from uint64) ([]byte, error) {
 	body := api.Delta{
-		Index: s.Index(), Service: s.Name(), Preserved: preservationOf(s),
-		Upserted: []*registry.Instance{}, Removed: []string{},
+		Index:     s.Index(),
+		Service:   s.Name(),
+		Preserved: preservationOf(s),
+		Upserted:  []*registry.Instance{},
+		Removed:   []string{},
 	}
 	diffs, _ := s.DiffSince(from)
 	for _, d := range diffs {
@@ -251,11 +280,18 @@ func (c *Cursor) delta(ctx context.Context, s *catalog.Service, from uint64) ([]
 	return encode(body), nil
 }
 
-// mayHave reports whether a client may have received an instance with these earlier versions. The change log does not
-// contain versions in which only an output changed, so a filter on outputs may have selected any of them. After the end
-// of ctx, the result is true, which is always safe.
+// mayHave reports whether the client may have received an instance, given the earlier versions of that instance. The
+// change log does not contain versions in which only the output of a check changed, so a filter on outputs may have
+// selected any instance. After the end of ctx, the result is true, which is always safe.
 func (c *Cursor) mayHave(ctx context.Context, versions []*registry.Instance) bool {
 	filtered := c.Query.Filter != nil
-	return (filtered && strings.Contains(c.Query.Filter.String(), "output")) ||
-		slices.ContainsFunc(versions, func(i *registry.Instance) bool { return (filtered && ctx.Err() != nil) || c.Query.Match(i) })
+	if filtered && strings.Contains(c.Query.Filter.String(), "output") {
+		return true
+	}
+	return slices.ContainsFunc(versions, func(i *registry.Instance) bool {
+		if filtered && ctx.Err() != nil {
+			return true
+		}
+		return c.Query.Match(i)
+	})
 }

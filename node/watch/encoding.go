@@ -29,7 +29,7 @@ func NewEvent(kind api.EventType, body any) Event { return Event{Kind: kind, Dat
 func encode(body any) []byte {
 	b, err := api.Encode(body)
 	if err != nil {
-		panic(fmt.Sprintf("watch: encode an event: %v", err)) // Strings and numbers can't fail.
+		panic(fmt.Sprintf("watch: encode an event: %v", err)) // Encoding strings and numbers can't fail.
 	}
 	return b
 }
@@ -39,7 +39,8 @@ func encode(body any) []byte {
 func bookmark(index uint64, age time.Duration, ack bool) Event {
 	rounded := registry.Duration(age.Truncate(time.Millisecond))
 	e := NewEvent(api.EventBookmark, api.Bookmark{Index: index, Age: &rounded, Ack: ack})
-	e.Last, e.ID = true, index
+	e.Last = true
+	e.ID = index
 	return e
 }
 
@@ -47,12 +48,16 @@ func bookmark(index uint64, age time.Duration, ack bool) Event {
 var everyInstance = hashOf(registry.Query{Status: registry.StatusAny})
 
 // shared returns an event whose data all clients with the same query share.
-func (c *Cursor) shared(s *catalog.Service, kind api.EventType, from uint64, encode func() ([]byte, error)) (Event, error) {
+func (c *Cursor) shared(
+	s *catalog.Service, kind api.EventType, from uint64, encode func() ([]byte, error),
+) (Event, error) {
 	if c.onlyEncoded {
 		encode = func() ([]byte, error) { return nil, ErrNotCheap }
 	}
-	// Most watches begin with the same snapshot at different times, so the service keeps it.
-	keep := kind == api.EventSnapshot && c.key == everyInstance && s.Len() > 0
+
+	// Most watches begin with the same snapshot at different times, so the service keeps that snapshot.
+	isFullSnapshot := kind == api.EventSnapshot && c.key == everyInstance
+	keep := isFullSnapshot && s.Len() > 0
 	e, err := s.EncodedAs(catalog.EncodingKey{Kind: string(kind), From: from, Query: c.key, Keep: keep}, encode)
 	if err != nil {
 		return Event{}, err
@@ -72,14 +77,18 @@ func Discover(ctx context.Context, s *catalog.Service, query registry.Query) (*c
 	})
 }
 
-// encodeInstances returns the form that discoveries and snapshot events have.
+// encodeInstances returns the JSON of the selected instances, which is the same for discoveries and snapshot events.
 func encodeInstances(ctx context.Context, s *catalog.Service, query registry.Query) ([]byte, error) {
 	instances, err := s.Select(ctx, query)
 	if err != nil {
 		return nil, err
 	}
 	return encode(api.DiscoverResponse{
-		Index: s.Index(), Service: s.Name(), Instances: instances, Preserved: preservationOf(s), Policy: s.Policy(),
+		Index:     s.Index(),
+		Service:   s.Name(),
+		Instances: instances,
+		Preserved: preservationOf(s),
+		Policy:    s.Policy(),
 	}), nil
 }
 
@@ -107,10 +116,15 @@ func hashOf(q registry.Query) [sha256.Size]byte {
 		Zone     string
 		Metadata map[string]string
 		Filter   string
-	}{q.Status, slices.Compact(slices.Sorted(slices.Values(q.Tags))), q.Zone, q.Metadata, ""}
+	}{
+		Status:   q.Status,
+		Tags:     slices.Compact(slices.Sorted(slices.Values(q.Tags))),
+		Zone:     q.Zone,
+		Metadata: q.Metadata,
+	}
 	if q.Filter != nil {
 		form.Filter = q.Filter.String()
 	}
-	text, _ := json.Marshal(form) // Strings can't fail, and JSON sorts the keys of maps.
+	text, _ := json.Marshal(form) // Encoding strings can't fail, and JSON sorts the keys of maps.
 	return sha256.Sum256(text)
 }

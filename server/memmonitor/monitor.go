@@ -21,12 +21,16 @@ import (
 )
 
 const (
-	// goShare is the part of the available memory that the Go runtime may use. The rest is for what it does not count:
-	// the binary itself, the pages of files that bbolt uses, sockets and page tables.
+	// goShare is the part of the available memory that the Go runtime may use. The rest is for what the runtime does
+	// not count: the binary itself, the pages of files that bbolt uses, sockets and page tables.
 	goShare = 0.85
 
 	// lowMemoryShare is the part of the limit above which the garbage collector slows the node down.
 	lowMemoryShare = 0.75
+
+	// Memory stays low until the usage is 1/recoveryDivisor below the threshold. Otherwise a usage near the threshold
+	// would start and end the warning all the time.
+	recoveryDivisor = 8
 
 	// Between two garbage collections, the heap grows by minGCPercent, but by minHeapGrowth bytes at least. With Go's
 	// default of 100%, a large node needs too much memory, and a small one collects too often.
@@ -47,8 +51,8 @@ type Monitor struct {
 	low   atomic.Bool
 }
 
-// New sets the memory limit of the Go runtime. It depends on the limit of the cgroup, or else on the memory of the
-// machine. The environment variable GOMEMLIMIT takes precedence.
+// New sets the memory limit of the Go runtime. The limit depends on the limit of the cgroup, or else on the memory of
+// the machine. The environment variable GOMEMLIMIT takes precedence.
 func New(log *slog.Logger) *Monitor {
 	available := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)
 	limit, err := memlimit.Set(memlimit.WithRatio(goShare), memlimit.WithProvider(available))
@@ -103,13 +107,20 @@ func gcPercent(used, limit uint64) int {
 }
 
 func (m *Monitor) update() {
-	used, threshold, wasLow := m.used(), uint64(float64(m.limit)*lowMemoryShare), m.low.Load()
-	low := used > threshold || (wasLow && used > threshold-threshold/8) // Otherwise it could change all the time.
+	used := m.used()
+	wasLow := m.low.Load()
+	threshold := uint64(float64(m.limit) * lowMemoryShare)
+	if wasLow {
+		threshold -= threshold / recoveryDivisor
+	}
+	low := used > threshold
 	m.low.Store(low)
+
 	log := m.log.With("used", humanize.IBytes(used), "limit", humanize.IBytes(m.limit))
 	switch {
 	case low && !wasLow:
-		log.Warn("this node has too little memory: it becomes slow and may be killed; give all nodes more, one after the other")
+		log.Warn("this node has too little memory: it becomes slow and may be killed; " +
+			"give all nodes more, one after the other")
 	case wasLow && !low:
 		log.Info("this node has enough memory again")
 	}
@@ -121,9 +132,11 @@ func (m *Monitor) Register(registry *prometheus.Registry) error {
 		return registry.Register(metric.Gauge(name, help, nil, value))
 	}
 	return errors.Join(
-		gauge("muster_memory_limit_bytes", "Memory that the Go runtime may use.", func() float64 { return float64(m.limit) }),
+		gauge("muster_memory_limit_bytes", "Memory that the Go runtime may use.",
+			func() float64 { return float64(m.limit) }),
 		gauge("muster_memory_used_bytes", "Memory in use at the last garbage collection.",
 			func() float64 { return float64(m.used()) }),
-		gauge("muster_memory_low", "1 if this node has too little memory.", func() float64 { return metric.Bool(m.low.Load()) }),
+		gauge("muster_memory_low", "1 if this node has too little memory.",
+			func() float64 { return metric.Bool(m.low.Load()) }),
 	)
 }
