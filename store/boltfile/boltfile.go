@@ -48,17 +48,20 @@ func (f *File) Open(path string, flag int, mode os.FileMode) (*os.File, error) {
 		return nil, err
 	}
 	f.file = file
+
 	switch err := unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
 	case errors.Is(err, unix.EWOULDBLOCK):
 		return nil, ErrInUse
 	case err != nil:
 		return nil, &fs.PathError{Op: "lock", Path: path, Err: err}
 	}
+
 	info, err := file.Stat()
 	if err != nil {
 		return nil, err
 	}
-	if f.created = info.Size() == 0; f.created {
+	f.created = info.Size() == 0
+	if f.created {
 		return file, nil
 	}
 	return file, checkFile(file, info.Size())
@@ -68,7 +71,7 @@ func (f *File) Open(path string, flag int, mode os.FileMode) (*os.File, error) {
 func (f *File) Created() bool { return f.created }
 
 // RemoveIfCreated removes a new file that could not be initialized, for example on a full disk.
-// It would look corrupted next time.
+// Otherwise the file would look corrupted at the next start.
 func (f *File) RemoveIfCreated() {
 	if f.created {
 		_ = os.Remove(f.file.Name()) // The caller reports the first error.

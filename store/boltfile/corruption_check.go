@@ -13,12 +13,13 @@ import (
 
 // The layout of bbolt's file format 2. Numbers have the byte order of the machine.
 //
-//	page     ID (8 bytes), kind (2), count (2), overflow (4), then the elements, then their keys and values without gaps
+//	page     ID (8 bytes), kind (2), count (2), overflow (4), then the elements, then their keys and values
+//	         without gaps
 //	branch   element: position of the key (4), length of the key (4), child page (8)
 //	leaf     element: flags (4), position of the key (4), length of the key (4), length of the value after it (4)
 //	bucket   value: root page (8), counter (8); if the root is 0, its only page follows
-//	meta     magic (4), version (4), page size (4), flags (4), root page (8), counter (8), free list page (8), number of
-//	         pages (8), transaction (8), FNV-1a of all that (8)
+//	meta     magic (4), version (4), page size (4), flags (4), root page (8), counter (8), free list page (8),
+//	         number of pages (8), transaction (8), FNV-1a of all that (8)
 const (
 	headerSize  = 16 // of a page
 	elementSize = 16
@@ -31,7 +32,15 @@ const (
 
 	bucketFlag = 0x01
 
-	noFreeList = 1<<64 - 1 // in place of its page, if the file has no free list
+	// noFreeList is stored in place of the page of the free list, if the file has no free list.
+	noFreeList = 1<<64 - 1
+
+	// longFreeList is stored in place of the count of a free list, if the count does not fit into the header. The count
+	// then comes first in the list.
+	longFreeList = 0xFFFF
+
+	metaPages   = 2 // at the start of the file
+	minPageSize = 1 << 10
 )
 
 // checkFile checks the structure of a bbolt file of the given size: every page has the right ID and is used once, keys
@@ -54,7 +63,9 @@ func check(file io.ReaderAt, size int64) error {
 		return fmt.Errorf("the file is truncated: it has %d of %d pages", pages, m.pages)
 	}
 	c := checker{file: file, pageSize: m.pageSize, used: make([]bool, m.pages)}
-	c.used[0], c.used[1] = true, true // the meta pages
+	for id := range metaPages {
+		c.used[id] = true
+	}
 	if err := c.tree(m.root, nil, nil); err != nil {
 		return err
 	}
@@ -96,7 +107,9 @@ func parseMeta(file io.ReaderAt, offset int) (meta, error) {
 	if _, err := file.ReadAt(b, int64(offset+headerSize)); err != nil && !errors.Is(err, io.EOF) {
 		return meta{}, err
 	}
-	content, checksum := b[:metaSize-8], binary.NativeEndian.Uint64(b[metaSize-8:])
+
+	content := b[:metaSize-8]
+	checksum := binary.NativeEndian.Uint64(b[metaSize-8:])
 	hash := fnv.New64a()
 	hash.Write(content)
 	m := meta{
@@ -106,7 +119,11 @@ func parseMeta(file io.ReaderAt, offset int) (meta, error) {
 		pages:       binary.NativeEndian.Uint64(b[40:]),
 		transaction: binary.NativeEndian.Uint64(b[48:]),
 	}
-	if number(b) != magic || number(b[4:]) != version || checksum != hash.Sum64() || m.pageSize < 1<<10 || m.pages < 2 {
+
+	knownFormat := number(b) == magic && number(b[4:]) == version
+	intact := knownFormat && checksum == hash.Sum64()
+	plausible := m.pageSize >= minPageSize && m.pages >= metaPages
+	if !intact || !plausible {
 		return meta{}, fmt.Errorf("the meta page at byte %d is corrupted", offset)
 	}
 	return m, nil
@@ -120,6 +137,14 @@ func (p page) kind() uint16     { return binary.NativeEndian.Uint16(p[8:]) }
 func (p page) count() int       { return int(binary.NativeEndian.Uint16(p[10:])) }
 func (p page) overflow() uint32 { return binary.NativeEndian.Uint32(p[12:]) }
 
+// isEmptyLeaf reports whether the page is a leaf that has only zeros after its header.
+func (p page) isEmptyLeaf() bool {
+	if p.kind() != leafPage {
+		return false
+	}
+	return !slices.ContainsFunc(p[headerSize:], func(b byte) bool { return b != 0 })
+}
+
 type element struct {
 	key, value []byte
 	bucket     bool   // in a leaf
@@ -132,18 +157,26 @@ func (p page) element(n, start int) (e element, end int, err error) {
 	if at+elementSize > len(p) {
 		return e, 0, fmt.Errorf("page %d: element %d is after the end", p.id(), n)
 	}
+
 	var position, keySize, valueSize int
 	if b := p[at:]; p.kind() == leafPage {
 		e.bucket = number(b)&bucketFlag != 0
-		position, keySize, valueSize = number(b[4:]), number(b[8:]), number(b[12:])
+		position = number(b[4:])
+		keySize = number(b[8:])
+		valueSize = number(b[12:])
 	} else {
-		position, keySize, e.child = number(b), number(b[4:]), binary.NativeEndian.Uint64(b[8:])
+		position = number(b)
+		keySize = number(b[4:])
+		e.child = binary.NativeEndian.Uint64(b[8:])
 	}
-	middle, end := start+keySize, start+keySize+valueSize
+
+	keyEnd := start + keySize
+	end = keyEnd + valueSize
 	if at+position != start || end > len(p) {
 		return e, 0, fmt.Errorf("page %d: the content of element %d is misplaced", p.id(), n)
 	}
-	e.key, e.value = p[start:middle], p[middle:end]
+	e.key = p[start:keyEnd]
+	e.value = p[keyEnd:end]
 	return e, end, nil
 }
 
@@ -155,7 +188,8 @@ type checker struct {
 	buffer   page   // for the next page
 }
 
-// use marks pages as used. It fails if one is used already, so a check always ends.
+// use marks pages as used. It fails if one is used already, so the check ends even if pages refer to each other in a
+// cycle.
 func (c *checker) use(id, count uint64) error {
 	if total := uint64(len(c.used)); id >= total || count > total-id {
 		return fmt.Errorf("%d pages from page %d are after the last page", count, id)
@@ -174,7 +208,8 @@ func (c *checker) read(id uint64) (page, error) {
 		return nil, err
 	}
 	p := c.buffer
-	if c.buffer = nil; p == nil {
+	c.buffer = nil
+	if p == nil {
 		p = make(page, c.pageSize)
 	}
 	if _, err := c.file.ReadAt(p, int64(id)*int64(c.pageSize)); err != nil {
@@ -215,9 +250,10 @@ func (c *checker) elements(p page, low, high []byte) (end int, err error) {
 	switch {
 	case !isBranch && p.kind() != leafPage:
 		return 0, fmt.Errorf("page %d has the kind %#x instead of branch or leaf", p.id(), p.kind())
-	case p.count() == 0 && (isBranch || slices.ContainsFunc(p[headerSize:], func(b byte) bool { return b != 0 })):
+	case p.count() == 0 && !p.isEmptyLeaf():
 		return 0, fmt.Errorf("page %d has no elements, but it is not an empty leaf", p.id())
 	}
+
 	end = headerSize + p.count()*elementSize
 	var child uint64 // not checked yet, because its highest key depends on the next element
 	for n := range p.count() {
@@ -226,7 +262,10 @@ func (c *checker) elements(p page, low, high []byte) (end int, err error) {
 			return 0, err
 		}
 		order := bytes.Compare(e.key, low)
-		if order < 0 || (order == 0 && n > 0) || (high != nil && bytes.Compare(e.key, high) >= 0) {
+		repeated := order == 0 && n > 0 // Only the first key may be equal to low.
+		tooLow := order < 0 || repeated
+		tooHigh := high != nil && bytes.Compare(e.key, high) >= 0
+		if tooLow || tooHigh {
 			return 0, fmt.Errorf("page %d: the key %q is out of order", p.id(), e.key)
 		}
 		switch {
@@ -238,7 +277,8 @@ func (c *checker) elements(p page, low, high []byte) (end int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		low, child = e.key, e.child
+		low = e.key
+		child = e.child
 	}
 	if isBranch {
 		err = c.tree(child, low, high)
@@ -280,9 +320,12 @@ func (c *checker) freeList(id uint64) error {
 	if p.kind() != freeListPage {
 		return fmt.Errorf("page %d has the kind %#x instead of free list", id, p.kind())
 	}
-	count, list := uint64(p.count()), p[headerSize:]
-	if count == 0xFFFF { // The count does not fit into the header and comes first in the list.
-		count, list = binary.NativeEndian.Uint64(list), list[8:]
+
+	count := uint64(p.count())
+	list := p[headerSize:]
+	if count == longFreeList {
+		count = binary.NativeEndian.Uint64(list)
+		list = list[8:]
 	}
 	if count > uint64(len(list)/8) {
 		return fmt.Errorf("the free list has %d pages, but its page ends before", count)

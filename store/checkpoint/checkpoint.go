@@ -39,9 +39,11 @@ const (
 	minCompactSize = 64 << 20
 	compactRatio   = 4
 
-	// mappedSize is the address space that is reserved for a file. Each time bbolt maps more, it copies all changes of
-	// the transaction. growthStep is by how much the file grows ahead of its content.
+	// mappedSize is the address space that is reserved for a file. It is large, because bbolt copies all changes of the
+	// transaction each time that it maps more.
 	mappedSize = 1 << 30
+
+	// growthStep is by how much the file grows ahead of its content.
 	growthStep = 32 << 10
 
 	compactSuffix = ".new" // of the compacted file, until it replaces the old one
@@ -89,7 +91,11 @@ func Open(path string) (*File, error) {
 
 func (c *File) open(path string) error {
 	return withRecover(func() (err error) {
-		options := &bbolt.Options{OpenFile: c.file.Open, FreelistType: bbolt.FreelistMapType, InitialMmapSize: mappedSize}
+		options := &bbolt.Options{
+			OpenFile:        c.file.Open,
+			FreelistType:    bbolt.FreelistMapType,
+			InitialMmapSize: mappedSize,
+		}
 		if c.db, err = bbolt.Open(path, 0o600, options); err == nil {
 			c.db.AllocSize = growthStep
 		}
@@ -128,12 +134,15 @@ func (c *File) release() error {
 // Load returns exactly the state that was saved last, or an empty state if there is none. It returns [ErrCorrupt] or
 // [ErrNewerFormat] if the content can't be used. The tables are passed to [store.NewState].
 func (c *File) Load(more ...store.Table) (store.State, error) {
-	s, header := store.NewState(more...), []byte(nil)
+	s := store.NewState(more...)
+	var header []byte
 	err := c.failed
 	if err == nil {
 		err = withRecover(func() error {
 			return c.db.View(func(tx *bbolt.Tx) (err error) {
-				if tx.ID() >= firstWrite { // Missing buckets could also be the result of corruption.
+				// The ID tells whether the file was ever written.
+				// Missing buckets don't, because corruption can remove them.
+				if tx.ID() >= firstWrite {
 					s, header, err = load(tx, s)
 				}
 				return err
@@ -143,7 +152,9 @@ func (c *File) Load(more ...store.Table) (store.State, error) {
 	if err != nil {
 		return store.State{}, fmt.Errorf("load the checkpoint %s: %w", c.path, err)
 	}
-	c.saved, c.header = describe(s), header
+
+	c.saved = describe(s)
+	c.header = header
 	c.unmapPages()
 	return s, nil
 }
@@ -151,8 +162,8 @@ func (c *File) Load(more ...store.Table) (store.State, error) {
 // Save replaces the content of the file. When it returns, the state is on disk. If it fails or is interrupted, the file
 // has the old or the new state, and Save can be called again.
 //
-// Save writes only what has changed. To find it quickly, the state should share memory with the previous one. Sometimes
-// Save also compacts the file, which takes longer.
+// Save writes only what has changed. To find the changes quickly, the state should share memory with the previous one.
+// Sometimes Save also compacts the file, which takes longer.
 func (c *File) Save(s store.State) error {
 	if err := c.save(s); err != nil {
 		return fmt.Errorf("save the checkpoint %s: %w", c.path, err)
@@ -173,6 +184,7 @@ func (c *File) save(s store.State) error {
 	if err != nil {
 		return err
 	}
+
 	var saved map[string]*savedTable
 	endWatch := func() {}
 	write := func(tx *bbolt.Tx) (err error) {
@@ -180,7 +192,8 @@ func (c *File) save(s store.State) error {
 		saved, err = c.write(tx, s, header)
 		// bbolt now writes the changed pages. It syncs them all together, so the time for that depends on their size.
 		stats := tx.Stats()
-		endWatch = c.Stalls.Begin(c.path, c.changedBytes+stats.GetNodeCount()*int64(c.db.Info().PageSize))
+		changedPageBytes := stats.GetNodeCount() * int64(c.db.Info().PageSize)
+		endWatch = c.Stalls.Begin(c.path, c.changedBytes+changedPageBytes)
 		return err
 	}
 	err = withRecover(func() error { return c.db.Update(write) })
@@ -191,7 +204,9 @@ func (c *File) save(s store.State) error {
 	if err != nil {
 		return err
 	}
-	c.saved, c.header = saved, header
+
+	c.saved = saved
+	c.header = header
 	c.unmapPages()
 	if used, needed := c.needsCompaction(); needed {
 		defer c.Stalls.Begin(c.path, used)()

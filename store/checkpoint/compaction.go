@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/store/diskstall"
 )
 
-// needsCompaction also returns the bytes of the content.
+// needsCompaction reports whether the file is large and mostly empty. It also returns the bytes of the content.
 func (c *File) needsCompaction() (used int64, needed bool) {
 	var size int64
 	err := c.db.View(func(tx *bbolt.Tx) error {
@@ -22,7 +22,8 @@ func (c *File) needsCompaction() (used int64, needed bool) {
 	})
 	stats := c.db.Stats()
 	used = size - int64(stats.FreePageN+stats.PendingPageN)*int64(c.db.Info().PageSize)
-	return used, err == nil && size > c.compactSize && size > compactRatio*used
+	wastesSpace := size > c.compactSize && size > compactRatio*used
+	return used, err == nil && wastesSpace
 }
 
 // compact copies the content to a new file, which then replaces the old one.
@@ -33,7 +34,8 @@ func (c *File) compact() error {
 	if err == nil {
 		err = withRecover(func() error { return bbolt.Compact(next.db, c.db, diskstall.PieceBytes) })
 		if errors.Is(err, ErrCorrupt) {
-			c.failed, next.failed = err, err
+			c.failed = err
+			next.failed = err
 		}
 	}
 	if err == nil {
@@ -47,7 +49,9 @@ func (c *File) compact() error {
 		}
 		return err
 	}
+
 	old := *c
-	c.file, c.db = next.file, next.db
+	c.file = next.file
+	c.db = next.db
 	return errors.Join(datadir.Sync(filepath.Dir(c.path)), old.release())
 }

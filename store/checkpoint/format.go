@@ -17,8 +17,8 @@ const (
 )
 
 // format is the version of the checkpoint's format. It is the same as fsm.CommandVersion, because a new version of the
-// commands stores data that older versions of muster would lose. Until the state includes such a command, a node can be
-// downgraded.
+// commands stores data that older versions of muster would lose. A node can be downgraded until it has applied a
+// command of the new version.
 const format = 1
 
 // header is JSON, so that all later versions can read it.
@@ -37,13 +37,13 @@ func decodeHeader(value []byte) (h header, err error) {
 		return h, fmt.Errorf("%w: header: %w", ErrCorrupt, err)
 	}
 	if h.MinReader > format {
-		return h, fmt.Errorf("%w: it needs a muster that reads format %d, and this one reads format %d: use a newer muster",
-			ErrNewerFormat, h.MinReader, format)
+		return h, fmt.Errorf("%w: it needs a muster that reads format %d, and this one reads format %d: "+
+			"use a newer muster", ErrNewerFormat, h.MinReader, format)
 	}
 	return h, nil
 }
 
-// load reads a state with the tables of an empty one.
+// load reads the state from the file. The argument empty is an empty state, which says what tables there are.
 func load(tx *bbolt.Tx, empty store.State) (s store.State, headerValue []byte, err error) {
 	meta := tx.Bucket([]byte(headerBucket))
 	if meta == nil {
@@ -54,10 +54,14 @@ func load(tx *bbolt.Tx, empty store.State) (s store.State, headerValue []byte, e
 	if err != nil {
 		return s, nil, err
 	}
-	loader, corrupt := empty.Loader(), ErrCorrupt
+
+	loader := empty.Loader()
+	corrupt := ErrCorrupt
 	for t := range empty.Tables() {
 		bucket := tx.Bucket([]byte(t.Name))
-		if bucket == nil { // The table may be newer than the file. If records are lost, the hash reveals it.
+		if bucket == nil {
+			// A missing bucket is not yet an error, because the table may be newer than the file. If records were lost,
+			// the hash reveals it, and the error then names the bucket.
 			corrupt = fmt.Errorf("%w: the bucket %q is missing", corrupt, t.Name)
 			continue
 		}

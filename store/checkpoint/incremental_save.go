@@ -28,16 +28,17 @@ func segments(content table.Content) iter.Seq2[savedSegment, table.Records] {
 	return func(yield func(savedSegment, table.Records) bool) {
 		last := table.Segment{Records: func(func(key, value []byte) bool) {}}
 		for next := range content.Segments() {
-			if next.Start != "" && !yield(savedSegment{last.Start, next.Start, last.Version}, last.Records) {
+			saved := savedSegment{start: last.Start, end: next.Start, version: last.Version}
+			if next.Start != "" && !yield(saved, last.Records) {
 				return
 			}
 			last = next
 		}
-		yield(savedSegment{last.Start, "", last.Version}, last.Records)
+		yield(savedSegment{start: last.Start, version: last.Version}, last.Records)
 	}
 }
 
-// describe identifies the tables of a state, by name.
+// describe returns what the buckets contain after a state was saved, by the name of the table.
 func describe(s store.State) map[string]*savedTable {
 	tables := map[string]*savedTable{}
 	for t, content := range s.Tables() {
@@ -57,7 +58,9 @@ func (c *File) write(tx *bbolt.Tx, next store.State, header []byte) (map[string]
 	if err != nil {
 		return nil, err
 	}
-	old, saved := c.saved, map[string]*savedTable{}
+
+	old := c.saved
+	saved := map[string]*savedTable{}
 	if !bytes.Equal(meta.Get([]byte(headerKey)), c.header) {
 		old = nil // The last save returned an error, but reached the disk. So all records must be compared.
 	}
@@ -73,6 +76,9 @@ func (c *File) write(tx *bbolt.Tx, next store.State, header []byte) (map[string]
 	return saved, meta.Put([]byte(headerKey), header)
 }
 
+// endsAfter reports whether a key lies before the end of the segment.
+func (s savedSegment) endsAfter(key []byte) bool { return s.end == "" || string(key) < s.end }
+
 // writeTable writes the segments that have changed. If old is nil, the content of the bucket is unknown.
 func (c *File) writeTable(bucket *bbolt.Bucket, old *savedTable, content table.Content) (*savedTable, error) {
 	var known []savedSegment
@@ -82,14 +88,16 @@ func (c *File) writeTable(bucket *bbolt.Bucket, old *savedTable, content table.C
 		}
 		known = old.segments
 	}
+
 	bucket.FillPercent = 0.9 // Most new keys come in order, so bbolt's default would leave half of each page empty.
-	saved := &savedTable{content.Hash(), make([]savedSegment, 0, len(known))}
+	saved := &savedTable{hash: content.Hash(), segments: make([]savedSegment, 0, len(known))}
 	for segment, records := range segments(content) {
 		saved.segments = append(saved.segments, segment)
 		for len(known) > 0 && known[0].start < segment.start {
 			known = known[1:]
 		}
-		if segment.version != nil && len(known) > 0 && known[0] == segment {
+		canCompare := segment.version != nil && len(known) > 0
+		if canCompare && known[0] == segment {
 			continue
 		}
 		if err := c.writeSegment(bucket, segment, records); err != nil {
@@ -114,15 +122,16 @@ func (c *File) writeSegment(bucket *bbolt.Bucket, segment savedSegment, records 
 		stored = codec.AppendChecksummed(stored[:0], value)
 		exists := bytes.Equal(oldKey, key)
 		if !exists || !bytes.Equal(oldValue, stored) {
-			changed = append(changed, record{bytes.Clone(key), bytes.Clone(stored)})
+			changed = append(changed, record{key: bytes.Clone(key), value: bytes.Clone(stored)})
 		}
 		if exists {
 			oldKey, oldValue = cursor.Next()
 		}
 	}
-	for ; oldKey != nil && (segment.end == "" || string(oldKey) < segment.end); oldKey, _ = cursor.Next() {
+	for ; oldKey != nil && segment.endsAfter(oldKey); oldKey, _ = cursor.Next() {
 		removed = append(removed, oldKey)
 	}
+
 	for _, key := range removed {
 		if err := bucket.Delete(key); err != nil {
 			return err

@@ -22,6 +22,10 @@ var ErrInUse = errors.New("in use by another muster")
 const (
 	lockName       = "lock" // holds the ID of the process that has locked it
 	quarantineName = "quarantine"
+
+	maxPIDBytes = 20 // enough for any process ID in the lock file
+
+	groupAndOtherPermissions = 0o077
 )
 
 // Dir is a data directory that this process has locked.
@@ -53,7 +57,7 @@ func acquire(lock *os.File, path string) error {
 	switch err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
 	case errors.Is(err, unix.EWOULDBLOCK):
 		holder := ""
-		if pid, err := io.ReadAll(io.LimitReader(lock, 20)); err == nil && len(pid) > 0 {
+		if pid, err := io.ReadAll(io.LimitReader(lock, maxPIDBytes)); err == nil && len(pid) > 0 {
 			holder = fmt.Sprintf(" (process %s)", strings.TrimSpace(string(pid)))
 		}
 		return fmt.Errorf("the data directory %s is %w%s: stop that process, or choose another directory",
@@ -61,6 +65,7 @@ func acquire(lock *os.File, path string) error {
 	case err != nil:
 		return accessError(&fs.PathError{Op: "lock", Path: lock.Name(), Err: err})
 	}
+
 	err := lock.Truncate(0)
 	if err == nil {
 		_, err = fmt.Fprintf(lock, "%d\n", os.Getpid())
@@ -83,7 +88,7 @@ func (d *Dir) Exposed() (mode fs.FileMode, exposed bool, err error) {
 		return 0, false, accessError(err)
 	}
 	mode = info.Mode().Perm()
-	return mode, mode&0o077 != 0, nil
+	return mode, mode&groupAndOtherPermissions != 0, nil
 }
 
 // Close unlocks the directory. All files in it must be closed.

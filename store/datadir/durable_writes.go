@@ -27,8 +27,8 @@ func Rename(from, to string) error {
 	return Sync(filepath.Dir(to))
 }
 
-// Sync makes the content of a file durable, or the entries of a directory after a file in it was created, renamed or
-// removed.
+// Sync makes the content of a file durable. For a directory, it makes the entries durable, which is needed after a file
+// in it was created, renamed or removed.
 func Sync(path string) error {
 	f, err := os.Open(path)
 	if err != nil {

@@ -13,18 +13,20 @@ import (
 )
 
 // BecomeOwner makes a process of root continue as the owner of the data directory. Otherwise the owner, who usually
-// runs the node, could not read the files that the process creates. If the directory does not exist, it gets the owner
-// of its parent. If it belongs to root and others may write there, as in volumes of containers, the owner of its files
-// counts.
+// runs the node, could not read the files that the process creates. If the directory does not exist, the process
+// continues as the owner of its nearest existing parent. If the directory belongs to root and others may write there,
+// as in volumes of containers, the process continues as the owner of the lock file.
 //
-// Root may lack the capability to change its user. It then stays root, unless the files are private to another user, or
-// that user has put a symbolic link there, through which root would overwrite any file.
+// Root may lack the capability to change its user. The process then stays root. BecomeOwner returns an error instead if
+// the files are private to another user, or if the directory contains a symbolic link, through which the owner could
+// make root overwrite any file.
 //
 // Only the effective user and group of the process change. Call it before other goroutines depend on them.
 func BecomeOwner(path string) error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
+
 	var owner, lock unix.Stat_t
 	_ = unix.Lstat(filepath.Join(path, lockName), &lock) // Without the file, lock.Uid stays 0.
 	existing := path
@@ -42,24 +44,31 @@ func BecomeOwner(path string) error {
 	if owner.Uid == 0 {
 		return nil
 	}
-	// The group comes first, because only root may change it. The owner can read new files with any group.
+
+	// The group is changed first, because only root may change it. A failure is ignored, because the owner can read new
+	// files whatever their group is.
 	group := os.Getegid()
 	_ = syscall.Setegid(int(owner.Gid))
 	if err = syscall.Seteuid(int(owner.Uid)); err == nil {
 		return nil
 	}
+
 	_ = syscall.Setegid(group)
-	if (lock.Uid != 0 && lock.Mode&unix.S_IWGRP == 0) || hasLinks(path) {
-		return fmt.Errorf("continue as the owner of the files in %s: %w; start muster as user %d, or with the capability CAP_SETUID",
-			path, err, owner.Uid)
+	privateToOtherUser := lock.Uid != 0 && lock.Mode&unix.S_IWGRP == 0
+	if privateToOtherUser || hasLinks(path) {
+		return fmt.Errorf("continue as the owner of the files in %s: %w; "+
+			"start muster as user %d, or with the capability CAP_SETUID", path, err, owner.Uid)
 	}
 	return nil
 }
 
 // hasLinks reports whether there is a symbolic link in a directory or below it.
 func hasLinks(dir string) bool {
-	entries, _ := os.ReadDir(dir) // What root can't read, it can't follow.
+	entries, _ := os.ReadDir(dir) // Root can't follow links in a directory that it can't read.
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
-		return e.Type()&fs.ModeSymlink != 0 || (e.IsDir() && hasLinks(filepath.Join(dir, e.Name())))
+		if e.Type()&fs.ModeSymlink != 0 {
+			return true
+		}
+		return e.IsDir() && hasLinks(filepath.Join(dir, e.Name()))
 	})
 }

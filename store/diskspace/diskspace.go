@@ -20,12 +20,15 @@ import (
 )
 
 const (
-	// interval is the time between measurements. It must be too short to fill the reserve.
+	// interval is the time between measurements. It must be so short that writes can't fill the reserve in between.
 	interval = time.Second
 
 	// The default reserve is the smaller of defaultReserve and 1/defaultShare of the file system.
 	defaultReserve = 256 << 20
 	defaultShare   = 20
+
+	// Low space ends when 1/recoveryDivisor more than the reserve is free; see [Usage.Low].
+	recoveryDivisor = 8
 )
 
 // Monitor measures the free space. Its methods are safe for concurrent use.
@@ -44,7 +47,7 @@ type Usage struct {
 	Reserve uint64
 
 	// Low is true from when Free falls below Reserve until it exceeds Reserve by an eighth. Otherwise small temporary
-	// files could change it all the time.
+	// files could switch Low on and off all the time.
 	Low bool
 }
 
@@ -79,12 +82,14 @@ func (m *Monitor) update() error {
 	if err != nil {
 		return err
 	}
+
 	wasLow := m.latest.Load().Low
 	u := &Usage{Free: free, Total: total, Reserve: m.reserve}
 	if u.Reserve == 0 {
 		u.Reserve = min(defaultReserve, total/defaultShare)
 	}
-	u.Low = free < u.Reserve || (wasLow && free < u.Reserve+u.Reserve/8)
+	stillLow := wasLow && free < u.Reserve+u.Reserve/recoveryDivisor
+	u.Low = free < u.Reserve || stillLow
 	m.latest.Store(u)
 
 	logger := m.logger.With("directory", m.dir, "free", mebibytes(free), "reserve", mebibytes(u.Reserve))

@@ -59,10 +59,14 @@ func (m *Monitor) Begin(path string, bytes int64) (end func()) {
 	if m == nil {
 		return func() {}
 	}
-	w, start, limit := new(write), time.Now(), m.limit*time.Duration(1+bytes/PieceBytes)
+
+	w := new(write)
+	start := time.Now()
+	limit := m.limit * time.Duration(1+bytes/PieceBytes)
 	timer := time.AfterFunc(limit, func() {
 		if m.add(w, fmt.Errorf("%w: a write to %s has not finished within %s", ErrStalled, path, limit)) {
-			m.logger.Error("the disk is stalled: this node is not ready until the write has finished", "file", path, "limit", limit)
+			m.logger.Error("the disk is stalled: this node is not ready until the write has finished",
+				"file", path, "limit", limit)
 		}
 	})
 	return func() {
@@ -77,7 +81,8 @@ func (m *Monitor) add(w *write, err error) (stalled bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !w.finished {
-		w.err, m.stalled = err, append(m.stalled, w)
+		w.err = err
+		m.stalled = append(m.stalled, w)
 	}
 	return !w.finished
 }

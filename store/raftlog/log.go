@@ -49,7 +49,8 @@ func verify(index uint64, entry *raft.Log) error {
 		return errors.New("the checksum is missing")
 	}
 	sum := binary.LittleEndian.Uint32(entry.Extensions[end:])
-	if entry.Extensions = entry.Extensions[:end]; end == 0 {
+	entry.Extensions = entry.Extensions[:end]
+	if end == 0 {
 		entry.Extensions = nil
 	}
 	switch {

@@ -23,7 +23,8 @@ type pacedLog struct {
 // GetLog implements [raft.LogStore].
 func (l *pacedLog) GetLog(index uint64, entry *raft.Log) error {
 	if r := l.raft.Load(); r != nil && l.read.Load() >= readAheadBytes {
-		for r.State() != raft.Shutdown && r.Stats()["fsm_pending"] != "0" { // Raft has no other way to tell.
+		// Only the statistics of Raft tell how many batches wait for the state machine.
+		for r.State() != raft.Shutdown && r.Stats()["fsm_pending"] != "0" {
 			time.Sleep(time.Millisecond)
 		}
 		l.read.Store(0)

@@ -27,14 +27,14 @@ const (
 	retainedSnapshots = 2
 
 	checksumName = "checksum"
-	metaName     = "meta.json" // of hashicorp/raft
-	contentName  = "state.bin" // of hashicorp/raft
-	tmpSuffix    = ".tmp"      // of the directory of an unfinished snapshot, by hashicorp/raft
+	metaName     = "meta.json" // written by hashicorp/raft
+	contentName  = "state.bin" // written by hashicorp/raft
+	tmpSuffix    = ".tmp"      // hashicorp/raft adds it to the directory of an unfinished snapshot
 )
 
 // snapshotStore stores snapshots in a [raft.FileSnapshotStore], and adds a file with a checksum to each.
 //
-// hashicorp/raft has a checksum for the content of a snapshot, but none for meta.json. This file has the index of the
+// hashicorp/raft has a checksum for the content of a snapshot, but none for meta.json. meta.json has the index of the
 // last entry and the servers of the cluster, so a flipped bit could make a node skip entries. The checksum file is
 // written last. A snapshot without it was not finished and is ignored.
 type snapshotStore struct {
@@ -61,7 +61,8 @@ func (c snapshotCorruption) Error() string { return string(c) }
 
 // openSnapshots opens the store, moves corrupted snapshots to the quarantine, and removes unfinished ones.
 func openSnapshots(dir string, c Config, fatal *fatalError) (*snapshotStore, error) {
-	files, err := raft.NewFileSnapshotStoreWithLogger(dir, math.MaxInt, c.RaftLogger) // reap removes old snapshots.
+	// The library is told to retain all snapshots, because [snapshotStore.reap] removes the old ones.
+	files, err := raft.NewFileSnapshotStoreWithLogger(dir, math.MaxInt, c.RaftLogger)
 	if err != nil {
 		return nil, fmt.Errorf("open the Raft snapshots in %s: %w", dir, err)
 	}
@@ -141,7 +142,8 @@ func (s *snapshotStore) verifyMeta(id string) error {
 	case c.Format > fileFormat:
 		return refuseNewerFormat(path, c.Format)
 	case c.RaftID != s.config.RaftID:
-		return refuse(errWrongNode, "the snapshot %s belongs to node %s, and this is node %s", id, c.RaftID, s.config.RaftID)
+		return refuse(errWrongNode, "the snapshot %s belongs to node %s, and this is node %s",
+			id, c.RaftID, s.config.RaftID)
 	}
 	meta, err := os.ReadFile(filepath.Join(s.path, id, metaName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -196,14 +198,15 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	meta, content, err := s.files.Open(id)
 	if _, ofFileSystem := errors.AsType[*fs.PathError](err); err != nil && !ofFileSystem {
 		s.corrupted.Store(true)
-		return nil, nil, fmt.Errorf("the snapshot is corrupted, so this node takes a new one; check the disk of %s: %w", s.path, err)
+		return nil, nil, fmt.Errorf("the snapshot is corrupted, so this node takes a new one; "+
+			"check the disk of %s: %w", s.path, err)
 	}
 	return meta, content, err
 }
 
-// NeedsSnapshot reports whether Raft has found the content of a snapshot corrupted, and no other has been written
-// since. A leader would try to send it again and again, and the follower would not catch up (hashicorp/raft 522). It
-// can be called while Raft runs.
+// NeedsSnapshot reports whether Raft has found the content of a snapshot corrupted, and no other snapshot has been
+// written since. Without a new snapshot, a leader would try to send the corrupted one again and again, and the follower
+// would not catch up (hashicorp/raft 522). NeedsSnapshot can be called while Raft runs.
 func (s *Store) NeedsSnapshot() bool { return s.snapshots.corrupted.Load() }
 
 // Create implements [raft.SnapshotStore].
@@ -261,7 +264,8 @@ func (s *snapshotStore) reap() error {
 // writeError makes an error fatal, unless the disk is only full. In that case the unfinished snapshot is removed, and
 // nothing depends on it.
 func (s *snapshotStore) writeError(err error) error {
-	if err == nil || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	diskFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	if err == nil || diskFull {
 		return err
 	}
 	return s.fatal.set(fmt.Errorf("write a Raft snapshot to %s: %w", s.path, err))
@@ -282,7 +286,8 @@ type snapshotSink struct {
 func (s *snapshotSink) Write(b []byte) (n int, err error) {
 	err = s.store.watch(func() error {
 		n, err = s.SnapshotSink.Write(b)
-		if s.unsynced += n; err != nil || s.unsynced < diskstall.PieceBytes {
+		s.unsynced += n
+		if err != nil || s.unsynced < diskstall.PieceBytes {
 			return err
 		}
 		s.unsynced = 0
@@ -347,7 +352,7 @@ func (s *Store) Spool(snapshot io.Reader, size int64) (io.ReadCloser, error) {
 		return nil, err
 	}
 	if err == nil {
-		_, err = io.CopyN(spoolWriter{file, s.snapshots}, snapshot, size)
+		_, err = io.CopyN(spoolWriter{file: file, store: s.snapshots}, snapshot, size)
 	}
 	if err == nil {
 		_, err = file.Seek(0, io.SeekStart)
@@ -358,8 +363,8 @@ func (s *Store) Spool(snapshot io.Reader, size int64) (io.ReadCloser, error) {
 	return file, nil
 }
 
-// spoolWriter watches the writes to a file. They are not synced, but a disk that hangs blocks them too, once the cache
-// is full.
+// spoolWriter watches the writes to a file. They are not synced, but a disk that hangs blocks them too, once the
+// kernel's cache is full.
 type spoolWriter struct {
 	file  *os.File
 	store *snapshotStore

@@ -50,7 +50,9 @@ func (s *Store) checkLog() error {
 		}
 		return s.stable.update(func(r *stableRecord) { *r = stableRecord{Format: fileFormat, RaftID: s.config.RaftID} })
 	}
-	path, record := s.stable.path, s.stable.record
+
+	path := s.stable.path
+	record := s.stable.record
 	switch {
 	case !found:
 		return refuse(errCorrupt, "the record of the term and vote in %s is missing", path)
@@ -84,22 +86,26 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 	case err != nil:
 		return false, err
 	case applied > max(log.Last, snapshot.Index):
-		return false, refuse(errLogLost, "the checkpoint includes entry %d, but the log has %s and the newest snapshot ends at %d",
+		return false, refuse(errLogLost,
+			"the checkpoint includes entry %d, but the log has %s and the newest snapshot ends at %d",
 			applied, log, snapshot.Index)
 	case log.First > snapshot.Index+1:
 		return false, refuse(errSnapshotMissing, "the log has %s, and the newest intact snapshot ends at %d",
 			log, snapshot.Index)
 	}
+
 	// To form a cluster, Raft writes the term 1 and then the first entry. If the second write has failed, the term
-	// would keep it from trying again. There is no election in that term, so the node may forget it.
-	if term, _ := s.stable.GetUint64([]byte(currentTermKey)); term == 1 && log.Last == 0 && snapshot.Index == 0 {
+	// would keep Raft from trying again. There is no election in that term, so the node may forget the term.
+	term, _ := s.stable.GetUint64([]byte(currentTermKey))
+	hasNoEntries := log.Last == 0 && snapshot.Index == 0
+	if term == 1 && hasNoEntries {
 		return true, s.stable.SetUint64([]byte(currentTermKey), 0)
 	}
 	return applied >= snapshot.Index, s.checkEntries(log, snapshot.Index)
 }
 
-// checkEntries verifies all entries of the log and counts their bytes. It deletes corrupted entries, and those before
-// them, if the snapshot includes them. Otherwise this node would fail as soon as a follower needs them.
+// checkEntries verifies all entries of the log and counts their bytes. It deletes corrupted entries, and all entries
+// before them, if the snapshot includes them. Otherwise this node would fail as soon as a follower needs them.
 func (s *Store) checkEntries(log extent, snapshot uint64) error {
 	var corrupted uint64
 	s.log.sizes.remove(0, log.Last)
@@ -144,12 +150,13 @@ var (
 // refuse returns an error for files that may lack votes or acknowledged writes of this node.
 func refuse(reason error, format string, args ...any) error {
 	return fmt.Errorf("%w: %s; this node may have forgotten votes and acknowledged writes: "+
-		"remove it from the cluster, empty its data directory and let it join again", reason, fmt.Sprintf(format, args...))
+		"remove it from the cluster, empty its data directory and let it join again",
+		reason, fmt.Sprintf(format, args...))
 }
 
 func refuseNewerFormat(path string, format int) error {
-	return fmt.Errorf("%w: %s has format %d, and this muster reads format %d: start a newer muster on this data directory",
-		ErrNewerFormat, path, format, fileFormat)
+	return fmt.Errorf("%w: %s has format %d, and this muster reads format %d: "+
+		"start a newer muster on this data directory", ErrNewerFormat, path, format, fileFormat)
 }
 
 func refuseWithoutIdentity(dataDir string) error {

@@ -54,8 +54,8 @@ type Store struct {
 }
 
 // Open opens the storage, or creates it for a new node. Corrupted snapshots are moved to the quarantine. If the files
-// can't be used, the error wraps one of this package or of the file system. The caller must hold the lock on the data
-// directory.
+// can't be used, the error wraps one of the reasons in startup_checks.go, or an error of the file system. The caller
+// must hold the lock on the data directory.
 func Open(c Config) (_ *Store, err error) {
 	dir := filepath.Join(c.DataDir, "raft")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -68,6 +68,7 @@ func Open(c Config) (_ *Store, err error) {
 			err = errors.Join(err, s.release())
 		}
 	}()
+
 	path := filepath.Join(dir, "raft.db")
 	if err := c.Stalls.Watch(path, func() error { return s.openBolt(path) }); err != nil {
 		return nil, err
@@ -89,12 +90,16 @@ func Open(c Config) (_ *Store, err error) {
 
 func (s *Store) openBolt(path string) error {
 	info, err := os.Stat(path)
-	if !s.config.New && (errors.Is(err, fs.ErrNotExist) || (err == nil && info.Size() == 0)) {
+	isEmpty := err == nil && info.Size() == 0
+	missingOrEmpty := errors.Is(err, fs.ErrNotExist) || isEmpty
+	if missingOrEmpty && !s.config.New {
 		return refuse(errLogLost, "%s is missing or empty", path)
 	}
 	err = boltfile.WithRecover(func() (err error) {
 		s.bolt, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
-			OpenFile: s.file.Open, FreelistType: bbolt.FreelistMapType, NoFreelistSync: true,
+			OpenFile:       s.file.Open,
+			FreelistType:   bbolt.FreelistMapType,
+			NoFreelistSync: true,
 		}})
 		return err
 	})
@@ -135,19 +140,23 @@ func (s *Store) Stable() raft.StableStore { return s.stable }
 func (s *Store) Snapshots() raft.SnapshotStore { return s.snapshots }
 
 // StartRaft starts Raft on this storage. Call [Store.Recover] first.
-func (s *Store) StartRaft(config *raft.Config, fsm raft.BatchingFSM, transport raft.Transport) (r *raft.Raft, err error) {
-	failStop := failStopStore{s.cached, s.stable}
+func (s *Store) StartRaft(
+	config *raft.Config, fsm raft.BatchingFSM, transport raft.Transport,
+) (r *raft.Raft, err error) {
+	failStop := failStopStore{LogStore: s.cached, StableStore: s.stable}
+	machine := failStopMachine{BatchingFSM: fsm, fatal: s.fatal}
 	paced := &pacedLog{LogStore: failStop}
 	done := make(chan struct{})
 	go func() { // failStopStore ends this goroutine if the storage fails.
 		defer close(done)
 		err = boltfile.WithRecover(func() error {
-			r, err = raft.NewRaft(config, failStopMachine{fsm, s.fatal}, paced, failStop, s.snapshots, transport)
+			r, err = raft.NewRaft(config, machine, paced, failStop, s.snapshots, transport)
 			paced.raft.Store(r)
 			return err
 		})
 	}()
 	<-done
+
 	if fatal := s.fatal.get(); fatal != nil {
 		err = fatal
 	}

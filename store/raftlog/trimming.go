@@ -35,7 +35,8 @@ func (s *logSizes) add(entries ...*raft.Log) {
 			s.segments = append(s.segments, segment{first: entry.Index})
 		}
 		newest := &s.segments[len(s.segments)-1]
-		newest.last, newest.bytes = entry.Index, newest.bytes+int64(len(entry.Data))+entryOverhead
+		newest.last = entry.Index
+		newest.bytes += int64(len(entry.Data)) + entryOverhead
 	}
 }
 
@@ -50,7 +51,7 @@ func (s *logSizes) remove(first, last uint64) {
 }
 
 // excess returns the index up to which the log must be deleted so that about keep bytes remain, or 0.
-// It is less than before.
+// The index is lower than the argument before.
 func (s *logSizes) excess(keep int64, before uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +64,8 @@ func (s *logSizes) excess(keep int64, before uint64) uint64 {
 	return 0
 }
 
-// LogBytes returns about how many bytes the entries after one index and up to another have. Call [Store.Recover] first.
+// LogBytes returns the approximate size of the entries with an index above after and up to upTo.
+// Call [Store.Recover] first.
 func (s *Store) LogBytes(after, upTo uint64) (bytes int64) {
 	s.log.sizes.mu.Lock()
 	defer s.log.sizes.mu.Unlock()
@@ -84,9 +86,9 @@ func (s *Store) NewestSnapshot() (index uint64, bytes int64) {
 	return 0, 0
 }
 
-// TrimLog deletes the oldest entries until about keep bytes remain, which must be more than 0. It keeps the last entry
-// of the newest snapshot and all later ones. It can be called while Raft runs. An error is also reported to
-// [Config.OnFailure].
+// TrimLog deletes the oldest entries until about keep bytes remain. The argument keep must be more than 0. TrimLog
+// keeps the last entry of the newest snapshot and all later ones. It can be called while Raft runs. An error is also
+// reported to [Config.OnFailure].
 func (s *Store) TrimLog(keep int64) error {
 	snapshot, _ := s.NewestSnapshot()
 	if last := s.log.sizes.excess(keep, snapshot); last > 0 {

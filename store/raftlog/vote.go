@@ -20,6 +20,9 @@ const (
 	voteCandidateKey = "LastVoteCand"
 )
 
+// uint64Bytes is the size of a value of [stableStore.SetUint64].
+const uint64Bytes = 8
+
 // stableKey is the only key that stableStore uses in bbolt.
 var stableKey = []byte("muster")
 
@@ -107,7 +110,8 @@ func (s *stableStore) Set(key, value []byte) error {
 		return s.fatal.set(errors.New("hashicorp/raft wrote the candidate of a vote before the term"))
 	}
 	return s.update(func(r *stableRecord) {
-		r.Values[voteTermKey], r.Values[voteCandidateKey] = s.voteTerm, value
+		r.Values[voteTermKey] = s.voteTerm
+		r.Values[voteCandidateKey] = value
 		s.voteTerm = nil
 	})
 }
@@ -116,7 +120,7 @@ func (s *stableStore) Set(key, value []byte) error {
 func (s *stableStore) SetUint64(key []byte, value uint64) error {
 	b := binary.BigEndian.AppendUint64(nil, value)
 	if string(key) == voteTermKey {
-		s.voteTerm = b // Set writes it. Raft calls both from one goroutine.
+		s.voteTerm = b // Set writes it with the candidate. Raft calls both methods from one goroutine.
 		return nil
 	}
 	return s.Set(key, b)
@@ -139,7 +143,7 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if len(value) != 8 {
+	if len(value) != uint64Bytes {
 		return 0, fmt.Errorf("the value of %q has %d bytes instead of 8", key, len(value))
 	}
 	return binary.BigEndian.Uint64(value), nil

@@ -11,6 +11,9 @@ import (
 // pageSize is the number of slots in a page of a ring.
 const pageSize = 256
 
+// maxMergedSlots is the number of slots up to which two neighboring pages are merged into one.
+const maxMergedSlots = pageSize / 2
+
 // Ring is a persistent list of numbered items. Items are added at the end and can be removed anywhere. Numbers start at
 // 0 and are never used again, so a number means the same item on all nodes.
 //
@@ -27,7 +30,7 @@ type Ring[T any] struct {
 // page holds consecutive items. Rings may share the last page and see different parts of it.
 // All other pages are immutable.
 type page[T any] struct {
-	filled int // used slots, by the longest ring that shares the page
+	filled int // the number of slots that the longest ring that shares the page uses
 	slots  [pageSize]slot[T]
 }
 
@@ -54,12 +57,13 @@ func (r Ring[T]) First() uint64 {
 func (r Ring[T]) Since(number uint64) iter.Seq2[uint64, *T] {
 	return func(yield func(uint64, *T) bool) {
 		k, n := r.find(number)
-		for ; k < len(r.pages); k, n = k+1, 0 {
+		for ; k < len(r.pages); k++ {
 			for _, s := range r.slots(k)[n:] {
 				if !yield(s.number, s.item) {
 					return
 				}
 			}
+			n = 0
 		}
 	}
 }
@@ -134,7 +138,7 @@ func (r Ring[T]) Add(item *T) Ring[T] {
 		r.pages[last] = own
 	}
 	p := r.pages[len(r.pages)-1]
-	p.slots[r.tail] = slot[T]{r.next, item}
+	p.slots[r.tail] = slot[T]{number: r.next, item: item}
 	r.tail++
 	p.filled = r.tail
 	r.count++
@@ -147,7 +151,8 @@ func (r Ring[T]) removeFirst() Ring[T] {
 	r.skip++
 	r.count--
 	if len(r.slots(0)) == 0 {
-		r.pages, r.skip = slices.Clone(r.pages[1:]), 0 // A slice would keep the page in memory.
+		r.pages = slices.Clone(r.pages[1:]) // Without the copy, the old array would keep the page in memory.
+		r.skip = 0
 	}
 	return r
 }
@@ -158,12 +163,17 @@ func (r Ring[T]) Remove(number uint64) Ring[T] {
 	if k == 0 && n == 0 {
 		return r.removeFirst()
 	}
+
 	r.count--
 	slots := r.slots(k)
 	r = r.replace(k, 1, slots[:n], slots[n+1:])
-	for _, left := range []int{k, k - 1} { // Merge pages that have become small with their neighbors.
+
+	// Merge pages that have become small with their neighbors.
+	for _, left := range []int{k, k - 1} {
 		if left >= 0 && left+1 < len(r.pages)-1 {
-			if a, b := r.slots(left), r.slots(left+1); len(a)+len(b) <= pageSize/2 {
+			a := r.slots(left)
+			b := r.slots(left + 1)
+			if len(a)+len(b) <= maxMergedSlots {
 				r = r.replace(left, 2, a, b)
 			}
 		}
@@ -171,12 +181,15 @@ func (r Ring[T]) Remove(number uint64) Ring[T] {
 	return r
 }
 
-// replace replaces n pages from page k with one page that has the given slots. Without slots it removes the pages,
-// except at the end: a page that is already shared as a full one must not become the last page, which Add would fill.
+// replace replaces n pages from page k with one page that has the slots of a and b. Without slots it only removes the
+// pages, except at the end: a page that is already shared as a full one must not become the last page, which Add would
+// fill.
 func (r Ring[T]) replace(k, n int, a, b []slot[T]) Ring[T] {
 	last := k+n == len(r.pages)
 	own := &page[T]{filled: len(a) + len(b)}
-	copy(own.slots[copy(own.slots[:], a):], b)
+	copied := copy(own.slots[:], a)
+	copy(own.slots[copied:], b)
+
 	pages := append(make([]*page[T], 0, len(r.pages)), r.pages[:k]...)
 	if own.filled > 0 || last {
 		pages = append(pages, own)
@@ -202,13 +215,15 @@ func (r Ring[T]) Pages(encode func([]byte, *T) []byte) iter.Seq[Segment] {
 			}
 			records := func(yield func(key, value []byte) bool) {
 				for _, s := range slots {
-					key, value = AppendNumber(key[:0], s.number), encode(value[:0], s.item)
+					key = AppendNumber(key[:0], s.number)
+					value = encode(value[:0], s.item)
 					if !yield(key, value) {
 						return
 					}
 				}
 			}
-			version := [2]*slot[T]{&slots[0], &slots[len(slots)-1]} // A used slot never changes.
+			// A used slot never changes, so the addresses of the first and the last slot identify the content.
+			version := [2]*slot[T]{&slots[0], &slots[len(slots)-1]}
 			if !yield(Segment{Start: string(AppendNumber(nil, slots[0].number)), Records: records, Version: version}) {
 				return
 			}
@@ -216,8 +231,8 @@ func (r Ring[T]) Pages(encode func([]byte, *T) []byte) iter.Seq[Segment] {
 	}
 }
 
-// SkipTo prepares the ring for the record with a key of [Ring.Pages], by making its number the next one. It returns an
-// error if the key is invalid, or if the ring has maxItems already.
+// SkipTo prepares the ring for loading a record of [Ring.Pages]: the number in the key becomes the next number. It
+// returns an error if the key is invalid, or if the ring has maxItems already.
 //
 // The records do not contain the next number. So a table must not remove its newest item: a node that has loaded the
 // records would use that number again.

@@ -23,7 +23,7 @@ type Content interface {
 	Segments() iter.Seq[Segment]
 }
 
-// Records yields keys and values. No key is empty. Both are valid only until the next record.
+// Records yields keys and values. No key is empty. A key and its value are valid only until the next record.
 type Records = iter.Seq2[[]byte, []byte]
 
 // Segment is a range of keys in a table. A checkpoint skips the segments that have not changed.
