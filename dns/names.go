@@ -48,7 +48,7 @@ func parseName(text, datacenter string, zones []string) name {
 
 	n := name{kind: kindUnknown, zone: zone}
 	kind, before := cutLast(labels)
-	if hasUnderscore(kind) {
+	if startsWithUnderscore(kind) {
 		// A name in the form of RFC 2782 may omit the label "service".
 		kind = kindService
 		before = labels
@@ -70,7 +70,7 @@ func parseName(text, datacenter string, zones []string) name {
 
 // parseServiceName parses the labels before "service", of which there is at least one.
 func parseServiceName(labels []string, zone string) name {
-	if len(labels) == 1 && hasUnderscore(labels[0]) {
+	if len(labels) == 1 && startsWithUnderscore(labels[0]) {
 		return name{kind: kindParent, zone: zone} // _tag is the parent of _name._tag.
 	}
 
@@ -93,10 +93,10 @@ func isRFC2782(labels []string) bool {
 	if len(labels) != 2 {
 		return false
 	}
-	return hasUnderscore(labels[0]) && hasUnderscore(labels[1])
+	return startsWithUnderscore(labels[0]) && startsWithUnderscore(labels[1])
 }
 
-func hasUnderscore(label string) bool { return strings.HasPrefix(label, "_") }
+func startsWithUnderscore(label string) bool { return strings.HasPrefix(label, "_") }
 
 func cutLast(labels []string) (last string, rest []string) {
 	if len(labels) == 0 {

@@ -27,9 +27,9 @@ type Conn struct {
 	net.Conn          // with TLS, or else the same as raw
 	raw      net.Conn // the socket
 
-	// closeNotify says whether Close sends the TLS alert close_notify, which other software expects. With muster/1, no
-	// alert is sent: if the peer closes its socket with the alert unread, its kernel sends a reset, which can cut off
-	// the peer's last response. crypto/tls does not require the alert.
+	// closeNotify says whether Close and CloseWrite send the TLS alert close_notify, which other software expects. With
+	// muster/1, no alert is sent: if the peer closes its socket with the alert unread, its kernel sends a reset, which
+	// can cut off the peer's last response. crypto/tls does not require the alert.
 	closeNotify atomic.Bool
 }
 

@@ -175,8 +175,11 @@ func (c *Incoming) Decline() {
 // Read implements [net.Conn].
 func (c *Incoming) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	firstDataAfterSilence := n > 0 && c.silent.Swap(false)
-	if firstDataAfterSilence && bytes.HasPrefix(p[:n], tlsStart) {
+	if n == 0 {
+		return n, err
+	}
+	wasSilent := c.silent.Swap(false)
+	if wasSilent && bytes.HasPrefix(p[:n], tlsStart) {
 		// The handshake has come too late, so the caller will connect again. If this connection were reported as a
 		// plain caller, it would keep 'muster enforce' from working for a day.
 		c.notACaller.Store(true)

@@ -115,7 +115,7 @@ func (id *Identity) Update(certificate *auth.ServiceCertificate, err error) *Sta
 	return next
 }
 
-// renewEarly requests a renewal now, if the rate limit allows it. It requests at most one for each state.
+// renewEarly requests a renewal now, if the rate limit allows it. It does nothing if one was already requested for s.
 // It reports whether a renewal was requested for s, so that a newer state will follow soon.
 func (id *Identity) renewEarly(s *State) bool {
 	if !s.renewing.Load() && id.earlyLimit.Allow() {

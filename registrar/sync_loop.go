@@ -185,8 +185,8 @@ func (l *Loop) update(entries []Entry, err error) {
 
 	l.list = newList(entries)
 	l.listedAt = time.Now()
-	hadNoList := old.states == nil || old.err != nil
-	if hadNoList || !maps.Equal(old.states, l.list.states) {
+	isFirstOrRecovered := old.states == nil || old.err != nil
+	if isFirstOrRecovered || !maps.Equal(old.states, l.list.states) {
 		concurrent.Notify(l.wake)
 	}
 }
@@ -216,13 +216,13 @@ func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 	// The second write runs even if the first fails: a registry that is full must still learn of instances that have
 	// stopped.
 	registerErr := l.write(ctx, owner, plan.Only(Register, Update))
-	deregisterErr := l.write(ctx, owner, plan.Only(Report, Deregister))
+	reportOrDeregisterErr := l.write(ctx, owner, plan.Only(Report, Deregister))
 	l.instances.Store(int64(len(l.confirmed)))
 	if registerErr != nil {
 		return registerErr
 	}
-	if deregisterErr != nil {
-		return deregisterErr
+	if reportOrDeregisterErr != nil {
+		return reportOrDeregisterErr
 	}
 
 	l.mu.Lock()

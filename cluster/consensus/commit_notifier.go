@@ -59,8 +59,8 @@ func (n *commitNotifier) notify(entry raft.Log) {
 		}
 		n.sending.Go(func() {
 			defer n.busy.Delete(id)
-			// The plain transport does not retry. No retry is needed, because Raft's next message has the commit index
-			// too.
+			// The plain transport does not retry. No retry is needed, because Raft itself sends the commit index with
+			// the next entry, or within 100 ms.
 			plain := n.node.transport.NetworkTransport
 			_ = plain.AppendEntries(id, m.RaftAddress(), request, new(raft.AppendEntriesResponse))
 		})

@@ -24,7 +24,7 @@ type leadership struct {
 	mu      sync.Mutex
 	leader  string        // the Raft id of the leader that this node follows
 	since   time.Time     // when leader changed
-	view    leaderView    // what this node has found out about that leader
+	view    leaderView    // how requests reach a leader, which can be another one; reset when leader changes
 	changed chan struct{} // closed when leader or the route changes
 }
 

@@ -181,7 +181,7 @@ func isPlainPacket(b []byte) bool {
 		return true
 	default:
 		if b[0] > checksumMessage {
-			return false
+			return false // No node sends a message of this kind.
 		}
 		decoder := codec.NewDecoderBytes(b[1:], &codec.MsgpackHandle{})
 		return decoder.Decode(&struct{}{}) == nil

@@ -29,7 +29,7 @@ const (
 // MaxInitialVoters is the largest number of voters that form a cluster.
 const MaxInitialVoters = 9
 
-// tryBootstrap forms a new cluster when enough voters have met that all expect the same number of voters. The voter
+// tryBootstrap forms a new cluster when N voters have met that were all started with --bootstrap-expect N. The voter
 // with the lowest Raft id forms the cluster, and the other voters wait. The nodes must be sorted by their Raft ids.
 //
 // Gossip is not enough for this decision, because each side of a network partition could form a cluster. So each voter

@@ -139,7 +139,7 @@ func (id *Identity) ClusterID() string {
 // canVote returns an error if the node must not vote to form a cluster: it has another cluster or vote, or it has seen
 // another cluster.
 func (r identityRecord) canVote(v bootstrapVote) error {
-	blockedBySeenCluster := len(r.SeenClusters) > 0 && !v.Forced
+	blockedBySeenCluster := r.Vote == nil && len(r.SeenClusters) > 0 && !v.Forced
 	switch {
 	case r.ClusterID == v.ClusterID:
 		return nil
@@ -147,7 +147,7 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 		return fault.Conflictf("the node is a member of cluster %s", r.ClusterID)
 	case r.Vote != nil && !r.Vote.equal(v):
 		return fault.Conflictf("the node has voted to form cluster %s", r.Vote.ClusterID)
-	case r.Vote == nil && blockedBySeenCluster:
+	case blockedBySeenCluster:
 		return fault.Conflictf("the node has seen cluster %s and forms no other beside it. %s",
 			strings.Join(r.SeenClusters, " and "), seenClusterAdvice)
 	}

@@ -111,8 +111,8 @@ func (v View) worstConnected(leader string) (worst string, faults []string) {
 	for _, voters := range []bool{true, false} {
 		for _, e := range v.Filter(func(e Entry) bool { return e.Voter == voters }) {
 			own := v.linkFaults(e)
-			losesTie := len(own) == len(faults) && e.RaftID != leader
-			if len(own) > len(faults) || losesTie {
+			blamedInTie := len(own) == len(faults) && e.RaftID != leader
+			if len(own) > len(faults) || blamedInTie {
 				worst = e.RaftID
 				faults = own
 			}

@@ -62,8 +62,8 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 	if err == nil && meantForThisNode {
 		err = p.config.Admit(p.open, parseProcess(from), "")
 	}
-	admitted := err == nil && meantForThisNode
-	if !admitted || ownCluster == "" {
+	refused := err != nil || !meantForThisNode || ownCluster == ""
+	if refused {
 		p.config.Log.Debug("a Raft connection was refused",
 			"from", conn.RemoteAddr(), "cluster", clusterID, "own_cluster", ownCluster,
 			"to", raftID, "own_id", p.config.RaftID, "error", err)

@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// responderDivisor exempts a service from the limit for timeouts if at least one in this many of its checked instances
-// has responded; see [Result.OthersRespond].
+// The limit for timeouts does not apply to a service if at least 1/responderDivisor of its checked instances have
+// responded; see [Result.OthersRespond].
 const responderDivisor = 3
 
 // ResponseQuery asks a node how many of the instances that it checks for a service have responded recently.

@@ -48,12 +48,12 @@ func (l *rateLimit) probe(
 		_, askedBefore := asked.LoadOrStore(to, true)
 		switch {
 		case busy.Load() != nil:
-		// The check is delayed already, so it takes no more tokens.
+			// The check is delayed already, so it takes no more tokens.
 		case askedBefore:
 			// A redirect can't wait, because the timeout of its check is running. The next checks wait longer instead.
 			l.tokens(to).Reserve()
 		case slices.Contains(granted, to):
-		// The check got its token while it waited.
+			// The check got its token while it waited.
 		case !l.tokens(to).Allow():
 			busy.Store(new(to))
 		}

@@ -122,7 +122,8 @@ func (l *Lessor) proposalDone(term uint64, ops []operation.Operation, rejected b
 		}
 		// An expiry applies only to a running lease. A revival and a deregistration apply only to an expired lease.
 		_, expiry := op.(operation.ExpireLease)
-		obsolete := expiry == lease.instance.expired
+		needsExpiredLease := !expiry
+		obsolete := lease.instance.expired != needsExpiredLease
 		if obsolete || !lease.proposed {
 			continue
 		}

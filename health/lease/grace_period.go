@@ -18,8 +18,8 @@ const (
 	// pingRetryInterval is the pause before a failed ping is retried within pingTimeout.
 	pingRetryInterval = 50 * time.Millisecond
 
-	// pausedPing is a duration that a ping reaches only if this process was paused.
-	pausedPing = 2 * pingTimeout
+	// If a ping takes pauseThreshold or longer, this process was paused.
+	pauseThreshold = 2 * pingTimeout
 )
 
 // nodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat that node forwarded
@@ -115,7 +115,7 @@ func (m *Manager) ping(ctx context.Context, node string) bool {
 		}
 
 		// If the ping took much longer than its timeout, this process was paused. Then the failure does not count.
-		paused := time.Since(start) >= pausedPing
+		paused := time.Since(start) >= pauseThreshold
 		if ctx.Err() != nil || !paused {
 			return false
 		}

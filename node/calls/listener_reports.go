@@ -21,7 +21,8 @@ import (
 
 const callListeners rpc.Method[string, []listenerRecord] = "traffic-listeners"
 
-// listenerReportAge is how long the report of a listener stays valid. It is long enough for the next report to be lost.
+// listenerReportAge is how long the report of a listener stays valid.
+// It spans two intervals, so one lost report does no harm.
 const listenerReportAge = 2*callreport.ReportInterval + 10*time.Second
 
 type listenerRecord struct {

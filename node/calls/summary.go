@@ -183,6 +183,7 @@ func summarizeInstances(totals []*total, discoverable Discoverable) []api.Instan
 	instances := []api.InstanceFailures{}
 	for _, t := range totals {
 		// An instance that has left discovery gets no more tries, so its callers keep reporting it as failing.
+		// Therefore only a discoverable instance counts as failing.
 		failing := t.Failing && discoverable(t.Service, t.Name)
 		i := api.InstanceFailures{ID: t.Name, FailedTries: whole(t.Failed), Cause: t.Cause, Failing: failing}
 		if i.Failing || i.FailedTries > 0 {

@@ -11,13 +11,6 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-const (
-	// One reservation may exceed the client's half of a [Memory], and grow to largeReservationEighths/8 of the
-	// capacity. The other reservations of that client must then be at most 1/littleElseDivisor of the capacity.
-	largeReservationEighths = 7
-	littleElseDivisor       = 16
-)
-
 // Client identifies whose usage is counted in a [Memory] or a [ConcurrencyLimit].
 type Client struct {
 	Address    string
@@ -154,10 +147,12 @@ func (r *Reservation) AddShared(buffer any, bytes int) error {
 // mayGrowLarge reports whether the reservation may grow by bytes although its client then exceeds its share, because it
 // is the only large reservation of that client. The caller holds the lock of the [Memory].
 func (r *Reservation) mayGrowLarge(clientBytes, bytes, capacity int) bool {
-	if r.total+bytes > capacity*largeReservationEighths/8 {
+	maxLarge := capacity * 7 / 8 // for this reservation
+	maxOthers := capacity / 16   // for the client's other reservations together
+	if r.total+bytes > maxLarge {
 		return false
 	}
-	clientHasLittleElse := clientBytes-r.total <= capacity/littleElseDivisor
+	clientHasLittleElse := clientBytes-r.total <= maxOthers
 	otherReservationsFit := r.memory.all.bytes-r.total <= capacity
 	return clientHasLittleElse && otherReservationsFit
 }

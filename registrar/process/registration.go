@@ -30,7 +30,7 @@ const (
 
 // Config says how [Run] registers the child. All functions are required. Run calls them one at a time, from several
 // goroutines, and never after it has returned. A function that gets a context must return when the context ends,
-// because Run waits for it before it stops the child.
+// because Run waits for it before it passes on SIGTERM or SIGINT, and before it returns.
 type Config struct {
 	Client    *client.Client // Run does not close it.
 	Instance  registry.Instance

@@ -51,12 +51,12 @@ func (s *logSizes) remove(first, last uint64) {
 }
 
 // excess returns the index up to which the log must be deleted so that about keep bytes remain, or 0.
-// The index is lower than the argument before.
-func (s *logSizes) excess(keep int64, before uint64) uint64 {
+// The index is below limit.
+func (s *logSizes) excess(keep int64, limit uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, g := range slices.Backward(s.segments) {
-		if keep <= 0 && g.last < before {
+		if keep <= 0 && g.last < limit {
 			return g.last
 		}
 		keep -= g.bytes

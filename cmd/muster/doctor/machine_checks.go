@@ -20,7 +20,7 @@ const (
 )
 
 // checkClocks compares the clock of each node with the median of all nodes. An even number of nodes has two medians.
-// The one closer to this machine's clock is used; otherwise this machine's clock has no effect.
+// This machine's clock only chooses between those two: the closer one is used.
 func (s *survey) checkClocks() (f findings) {
 	nodes := s.responding()
 	slices.SortFunc(nodes, func(a, b *node) int { return cmp.Compare(a.clockOffset, b.clockOffset) })

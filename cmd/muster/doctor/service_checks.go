@@ -18,7 +18,7 @@ const (
 	// forgottenAfter is how long a split must be unchanged to count as a forgotten release.
 	forgottenAfter = 24 * time.Hour
 
-	// allCalls is the sum of all shares of a split, in percent.
+	// allCalls is the share of all calls, in percent. It is the rest of a split in which no listed version has a share.
 	allCalls = 100
 )
 
