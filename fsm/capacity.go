@@ -40,6 +40,10 @@ func (m *Machine) CheckCapacity(command Command) error {
 		if !command.Delete && state.Size() >= m.capacity && state.Policy(command.Policy.Service) == nil {
 			return m.refuseAsFull(state, "delete other policies or instances, or give all nodes more memory")
 		}
+	case HostMaintenanceChange:
+		if advice := m.textExceeds(state, command.Reason); command.Enabled && advice != "" {
+			return m.refuseAsFull(state, advice)
+		}
 	case restoreStep:
 		// Each node has the chunks in memory beside the old and the new state.
 		// A backup of a full registry is smaller than its size.
@@ -60,17 +64,21 @@ func (m *Machine) refuseAsFull(state *catalog.State, advice string) error {
 
 // exceeds returns what a client can do if there is no room for an operation, or "".
 func (m *Machine) exceeds(state *catalog.State, op operation.Operation) (advice string) {
-	var text string
 	switch op := op.(type) {
 	case operation.Register:
 		if state.Size() >= m.capacity && state.Grows(&op.Instance) {
 			return "deregister instances, or give all nodes more memory"
 		}
 	case operation.ReportHealth:
-		text = op.Report.Output
+		return m.textExceeds(state, op.Report.Output)
 	case operation.SetMaintenance:
-		text = op.Maintenance.Reason
+		return m.textExceeds(state, op.Maintenance.Reason)
 	}
+	return ""
+}
+
+// textExceeds is like [Machine.exceeds] for an output or a reason.
+func (m *Machine) textExceeds(state *catalog.State, text string) (advice string) {
 	// Long strings have a quarter more, so that they still fit after registrations have filled the registry.
 	if len(text) > shortText && state.Size() >= m.capacity+m.capacity/4 {
 		return fmt.Sprintf("send an output or a reason of at most %d bytes", shortText)

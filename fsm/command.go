@@ -20,8 +20,8 @@ import (
 // these until all nodes support the version. So a cluster can be upgraded node by node.
 const CommandVersion = 1
 
-// Command is a change of the state that the log carries: a [Write], a [PolicyChange], a step of a restore, or a change
-// of the tokens.
+// Command is a change of the state that the log carries: a [Write], a [PolicyChange], a [HostMaintenanceChange], a
+// step of a restore, or a change of the tokens.
 type Command interface {
 	// Keys names what the command changes. Commands with a common key need different log entries. A command without
 	// keys needs an entry of its own.
@@ -55,11 +55,12 @@ type decoders map[byte]func(b []byte) (Command, error)
 // commandDecoders lists all kinds of commands. The kinds are stored in the log, so they must not change.
 func commandDecoders() decoders {
 	return decoders{
-		kindWrite:        decodeWrite,
-		kindRestoreStep:  decodeRestoreStep,
-		kindCreateToken:  decodeCreateToken,
-		kindRevokeToken:  decodeRevokeToken,
-		kindPolicyChange: decodePolicyChange,
+		kindWrite:                 decodeWrite,
+		kindRestoreStep:           decodeRestoreStep,
+		kindCreateToken:           decodeCreateToken,
+		kindRevokeToken:           decodeRevokeToken,
+		kindPolicyChange:          decodePolicyChange,
+		kindHostMaintenanceChange: decodeHostMaintenanceChange,
 	}
 }
 

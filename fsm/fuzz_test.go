@@ -113,6 +113,14 @@ func (r *scriptRun) step() {
 			w.Operations = append(w.Operations, r.operation())
 		}
 		r.propose(corrupted(r, w, 8).Encode())
+	case 15:
+		change := HostMaintenanceChange{
+			Key:     pick(r, "", "", "k1"),
+			Host:    pick(r, "10.0.0.1", "10.0.0.1", "x1"),
+			Enabled: pick(r, true, true, false),
+			Reason:  pick(r, "", "kernel"),
+		}
+		r.propose(corrupted(r, change, 4).Encode())
 	case 16:
 		change := PolicyChange{Key: pick(r, "", "", "k1"), Delete: r.choose(4) == 0, Policy: registry.Policy{
 			Service: pick(r, "a", "b"), Split: registry.Split{"1": float64(r.choose(3))},
@@ -162,14 +170,12 @@ func (r *scriptRun) instance() registry.Instance {
 			DeregisterAfter: registry.Duration(time.Second),
 			Status:          pick(r, registry.Healthy, registry.Unhealthy), Consul: &registry.ConsulCheck{},
 		}}
-		if kind == 0 && n&1 == 0 {
-			i.Checks[0].Name = consulhost.MaintenanceCheck
-		}
 	}
 	return i.Normalize()
 }
 
-// checkHosts checks that each instance agrees with the record of its host, and that the lookups find it.
+// checkHosts checks that each instance agrees with the record and the maintenance of its host, and that the lookups
+// find it.
 func (r *scriptRun) checkHosts() {
 	state, onHosts, hosts := r.leader.Catalog().State(), 0, map[string]bool{"x1": true}
 	for s := range state.Services() {
@@ -182,7 +188,8 @@ func (r *scriptRun) checkHosts() {
 				hosts[consulhost.Of(i)] = true
 			}
 			record := state.HostRecord(consulhost.Of(i))
-			want := consulhost.Apply(registry.Revision{}, i, state.HostRecord)
+			follow := operation.FollowHost{Record: record, MaintenanceFor: r.wantedMaintenance}
+			want, _ := follow.Next(i, registry.Revision{})
 			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status &&
 				want.Maintenance == i.Maintenance &&
 				(record != nil || i.Consul == nil || !consulhost.IsNamed(consulhost.Of(i)))
@@ -197,6 +204,19 @@ func (r *scriptRun) checkHosts() {
 	if onHosts != 0 {
 		r.Fatalf("the lookups by host lack %d instances", onHosts)
 	}
+}
+
+// wantedMaintenance returns the maintenance that an instance must have in the state of the leader.
+func (r *scriptRun) wantedMaintenance(i *registry.Instance) registry.Maintenance {
+	if i.Maintenance.Enabled && i.Maintenance.Host == "" {
+		return i.Maintenance
+	}
+	for _, host := range []string{consulhost.Of(i), i.Address} {
+		if m := r.leader.Catalog().State().HostMaintenance(host); m != nil {
+			return registry.Maintenance{Enabled: true, Reason: m.Reason, Host: host}
+		}
+	}
+	return registry.Maintenance{}
 }
 
 // operation returns an operation that fits the state, unless the script corrupts it.
@@ -352,6 +372,9 @@ func (r *scriptRun) restore() {
 			corrupted(r, &catalog.RetainedMaintenance{Service: i.Service, ID: i.ID, Until: 1 << 40}, 3))
 	}
 	state := stateWith(instances, retained)
+	for m := range r.leader.Catalog().State().HostMaintenances() {
+		state = withHostMaintenances(r, state, corrupted(r, *m, 3))
+	}
 	if r.choose(4) == 1 {
 		store.Set(&state, state.Tokens().Add(corrupted(r, numberedToken(1), 2)))
 	}
@@ -440,6 +463,7 @@ func FuzzDecodeCommand(f *testing.F) {
 	f.Add(CreateToken(numberedToken(30)).Encode())
 	f.Add(RevokeToken(numberedToken(30).ID()).Encode())
 	f.Add(restoreStep{id: "r", kind: stepChunk, data: []byte("x")}.Encode())
+	f.Add(startOfMaintenance("10.0.0.1", "kernel").Encode())
 	f.Add(PolicyChange{
 		Policy: registry.Policy{Service: "a", Split: registry.Split{"": 0, "2": 5}, Retries: new(0)},
 	}.Encode())

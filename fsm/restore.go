@@ -376,6 +376,14 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 			return backup, err
 		}
 	}
+	for m := range backup.Registry.HostMaintenances() {
+		restored := *m
+		restored.CreateIndex = e.index
+		restored.ModifyIndex = e.index
+		if err := txn.RestoreHostMaintenance(restored); err != nil {
+			return backup, err
+		}
+	}
 	err = keepEnforcedRules(state.Registry, txn, e.index)
 	backup.Registry = txn.Commit()
 	return backup, err

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/consulhost"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -21,6 +22,19 @@ type Host struct {
 
 	Member *MemberHost        // the node of the cluster that runs there, or nil
 	Record *registry.Instance // see package consulhost; nil if there is none
+
+	Maintenance *catalog.HostMaintenance // nil unless the host is in maintenance
+}
+
+// isStored reports whether the state has the host itself, and not only instances on it.
+func (h Host) isStored() bool { return h.Record != nil || h.Maintenance != nil }
+
+// hasChecks reports whether Consul's API shows checks of the host that a client has caused. A maintenance is one.
+func (h Host) hasChecks() bool {
+	if h.Maintenance != nil {
+		return true
+	}
+	return h.Record != nil && len(h.Record.Checks) > 0
 }
 
 // canonicalHost returns the key of a host with a name or an address.
@@ -52,10 +66,11 @@ func (v View) Hosts() Hosts {
 // decides what [Hosts.Of] returns for its instances.
 func (h Hosts) Version() uint64 { return h.members.version + h.view.state.HostOutputs() }
 
-// Of returns the host of an instance that the caller has read. Records apply only to instances of Consul's API.
+// Of returns the host of an instance that the caller has read. Only the host of an instance of Consul's API has its
+// record and its maintenance.
 func (h Hosts) Of(i *registry.Instance) Host {
 	if i.Consul == nil {
-		return h.describe(i.Address, nil)
+		return h.describe(Host{Key: i.Address})
 	}
 	return h.withKey(i.Consul.Host)
 }
@@ -66,17 +81,29 @@ func (h Hosts) withKey(key string) Host {
 		record = h.view.state.HostRecord(key)
 		h.records[key] = record
 	}
-	return h.describe(key, record)
+	return h.withRecord(key, record)
 }
 
-func (h Hosts) describe(key string, record *registry.Instance) Host {
-	host := Host{Key: key, Name: key, Address: key, Member: h.members.find(key), Record: record}
+func (h Hosts) withRecord(key string, record *registry.Instance) Host {
+	return h.describe(Host{Key: key, Record: record, Maintenance: h.view.state.HostMaintenance(key)})
+}
+
+// describe sets the name, the address and the member of a host.
+func (h Hosts) describe(host Host) Host {
+	host.Member = h.members.find(host.Key)
 	if host.Member != nil {
-		host.Name, host.Address = host.Member.ID, host.Member.Address
-	} else if record != nil {
-		if host.Address = record.Address; h.members.named(key) != nil {
-			host.Name += "." // see [Hosts.Named]
-		}
+		host.Name = host.Member.ID
+		host.Address = host.Member.Address
+		return host
+	}
+
+	host.Name = host.Key
+	if host.isStored() && h.members.named(host.Key) != nil {
+		host.Name += "." // see [Hosts.Named]
+	}
+	host.Address = host.Key
+	if host.Record != nil {
+		host.Address = host.Record.Address
 	}
 	return host
 }
@@ -98,10 +125,11 @@ func (l *memberList) keyOf(caller Caller) string {
 	}
 }
 
-// HostOf is like [Hosts.OfCaller], but also works before the node has caught up. The host has no record.
+// HostOf is like [Hosts.OfCaller], but also works before the node has caught up. The host has no record and no
+// maintenance.
 func (n *Node) HostOf(caller Caller) (Host, error) {
 	members := n.members()
-	return Hosts{members: members}.describe(members.keyOf(caller), nil), n.authorizeAny(caller)
+	return Hosts{members: members}.describe(Host{Key: members.keyOf(caller)}), n.authorizeAny(caller)
 }
 
 // Named returns the host with a name in any case.
@@ -111,7 +139,8 @@ func (n *Node) HostOf(caller Caller) (Host, error) {
 // A host that had the name before the member joined has a dot at its end from then on.
 func (h Hosts) Named(name string) Host {
 	host := h.withKey(canonicalHost(name))
-	if m := h.members.named(host.Key); m != nil && (host.Record == nil || !strings.HasSuffix(name, ".")) {
+	meansEarlierHost := host.isStored() && strings.HasSuffix(name, ".")
+	if m := h.members.named(host.Key); m != nil && !meansEarlierHost {
 		return h.withKey(m.HostKey)
 	}
 	return host
@@ -121,22 +150,26 @@ func (h Hosts) Named(name string) Host {
 // read all hosts, or a readable instance of Consul's API on the host. A native instance is not enough, because it can
 // have any address.
 func (h Hosts) Visible(host Host) (_ Host, exists bool) {
-	if ((host.Member != nil || host.Record != nil) && h.maySeeAll()) || (host.Member != nil && h.view.mayRead(MembersService)) {
+	isListed := host.Member != nil || host.isStored()
+	if isListed && h.maySeeAll() {
+		return host, true
+	}
+	if host.Member != nil && h.view.mayRead(MembersService) {
 		return host, true
 	}
 	for range h.Instances(host) {
 		return host, true
 	}
-	return h.describe(host.Key, nil), false
+	return h.describe(Host{Key: host.Key}), false
 }
 
 func (h Hosts) maySeeAll() bool {
 	return h.view.node.allows(h.view.caller, auth.Read, registry.HostService)
 }
 
-// MembersAndRecords returns the members and the hosts with a record, if the caller may read all hosts.
+// Listed returns the members and the hosts with a record or a maintenance, if the caller may read all hosts.
 // Other hosts exist through instances.
-func (h Hosts) MembersAndRecords() (hosts []Host) {
+func (h Hosts) Listed() (hosts []Host) {
 	if !h.maySeeAll() {
 		return nil
 	}
@@ -146,8 +179,13 @@ func (h Hosts) MembersAndRecords() (hosts []Host) {
 	if records := h.view.state.Service(registry.HostService); records != nil {
 		for record := range records.Instances() {
 			if h.members.find(consulhost.Of(record)) == nil {
-				hosts = append(hosts, h.describe(consulhost.Of(record), record))
+				hosts = append(hosts, h.withRecord(consulhost.Of(record), record))
 			}
+		}
+	}
+	for m := range h.view.state.HostMaintenances() {
+		if host := h.withKey(m.Host); host.Member == nil && host.Record == nil {
+			hosts = append(hosts, host)
 		}
 	}
 	return hosts
@@ -190,7 +228,10 @@ func (h Hosts) instanceOf(m *MemberHost) *registry.Instance {
 		Service: MembersService, Address: m.Address, Port: PortOf(m.Peer), Weight: 1, CreateIndex: 1,
 		Consul: &registry.Consul{Host: m.HostKey, ID: MembersService, WarningWeight: 1},
 	}
-	return consulhost.Apply(registry.Revision{Index: 1}, i, h.view.state.HostRecord)
+	state := h.view.state
+	follow := operation.FollowHost{Record: state.HostRecord(m.HostKey), MaintenanceFor: state.MaintenanceFor}
+	i, _ = follow.Next(i, registry.Revision{Index: 1}) // can't fail
+	return i
 }
 
 // WeightOf returns the weight of an instance. In Consul's API, it has another one while it or its host has a warning.

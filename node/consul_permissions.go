@@ -40,8 +40,8 @@ func (e *Edit) authorize(d *draft, changes bool) error {
 	}
 }
 
-// isMachine reports whether applications can register from a host. Other hosts are only names in the catalog.
-func (h Host) isMachine() bool { return h.Member != nil || !consulhost.IsNamed(h.Key) }
+// IsMachine reports whether applications can register from a host. Other hosts are only names in the catalog.
+func (h Host) IsMachine() bool { return h.Member != nil || !consulhost.IsNamed(h.Key) }
 
 // authorizeRecord checks a change of a host. Checks, and the record of a machine, also apply to instances that others
 // register later. So they need the permission for all hosts. A client that may write all services on a named host may
@@ -50,7 +50,9 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 	v, old := e.Hosts.view, cmp.Or(d.old, d.next)
 	mayWriteHosts := v.node.allows(v.caller, auth.Write, registry.HostService)
 	onlyReads := v.caller.token == nil || len(v.caller.token.Permissions.Write) == 0
-	if !mayWriteHosts && (onlyReads || host.isMachine() || len(old.Checks)+len(d.putChecks) > 0) {
+	hasChecks := host.hasChecks() || len(d.putChecks) > 0
+	appliesToOthers := host.IsMachine() || hasChecks
+	if !mayWriteHosts && (onlyReads || appliesToOthers) {
 		return v.authorizeFound(auth.Write, registry.HostService)
 	}
 	if mayWriteHosts && (d.next == nil || d.next.Address == old.Address) {
@@ -68,11 +70,12 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 // the applications there. It also makes its host visible, which must reveal nothing: the caller sees the host already,
 // or the call itself sets the host's address and metadata, and the host has no checks.
 func (e *Edit) authorizeNewInstance(host Host) error {
-	if host.isMachine() {
+	if host.IsMachine() {
 		return e.Hosts.view.authorizeFound(auth.Write, registry.HostService)
 	}
 	described := slices.ContainsFunc(e.drafts, func(d *draft) bool { return d.next != nil && d.next.Service == registry.HostService })
-	if _, visible := e.Hosts.Visible(host); visible || host.Record == nil || (described && len(host.Record.Checks) == 0) {
+	revealsNothing := !host.isStored() || (described && !host.hasChecks())
+	if _, visible := e.Hosts.Visible(host); visible || revealsNothing {
 		return nil
 	}
 	return e.Hosts.view.authorizeFound(auth.Read, registry.HostService)

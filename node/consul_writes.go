@@ -27,6 +27,14 @@ type Edit struct {
 
 	drafts  []*draft
 	updates []operation.Operation // of instances without a draft
+
+	hostMaintenance *hostMaintenanceDraft // nil unless the call starts or ends one
+}
+
+// hostMaintenanceDraft is the next maintenance of a host.
+type hostMaintenanceDraft struct {
+	host string
+	next registry.Maintenance
 }
 
 // draft is the next version of an instance.
@@ -90,6 +98,33 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 		}
 	}
 	ops = append(ops, e.updates...)
+	if e.hostMaintenance != nil {
+		return n.writeWithHostMaintenance(ctx, e.Hosts.view, ops, *e.hostMaintenance)
+	}
+	return n.writeInChunks(ctx, caller, ops)
+}
+
+// writeWithHostMaintenance commits operations and the maintenance of their host. The maintenance needs a log entry of
+// its own. It starts before the operations and ends after them, so that no instance is in discovery in between.
+func (n *Node) writeWithHostMaintenance(
+	ctx context.Context, view View, ops []operation.Operation, m hostMaintenanceDraft,
+) error {
+	if err := n.authorize(view.caller, auth.Write, registry.HostService); err != nil {
+		return err
+	}
+	if m.next.Enabled {
+		if err := n.commitHostMaintenance(ctx, view, m.host, m.next); err != nil {
+			return err
+		}
+		return n.writeInChunks(ctx, view.caller, ops)
+	}
+	if err := n.writeInChunks(ctx, view.caller, ops); err != nil {
+		return err
+	}
+	return n.commitHostMaintenance(ctx, view, m.host, m.next)
+}
+
+func (n *Node) writeInChunks(ctx context.Context, caller Caller, ops []operation.Operation) error {
 	for some := range slices.Chunk(ops, api.MaxOperations) { // Only the removal of a large host needs several writes.
 		if err := n.writeAndApply(ctx, caller, some...); err != nil {
 			return err
@@ -188,6 +223,20 @@ func (e *Edit) SetMaintenance(i *registry.Instance, m registry.Maintenance) {
 	e.updates = append(e.updates, operation.SetMaintenance{Service: i.Service, ID: i.ID, Maintenance: m})
 }
 
+// StartHostMaintenance starts the maintenance of a host, or changes its reason. An edit can change the maintenance of
+// only one host.
+func (e *Edit) StartHostMaintenance(host Host, reason string) {
+	next := registry.Maintenance{Enabled: true, Reason: reason}
+	e.hostMaintenance = &hostMaintenanceDraft{host: host.Key, next: next}
+}
+
+// EndHostMaintenance ends the maintenance of a host, if it has one.
+func (e *Edit) EndHostMaintenance(host Host) {
+	if host.Maintenance != nil {
+		e.hostMaintenance = &hostMaintenanceDraft{host: host.Key}
+	}
+}
+
 // Instance returns the instance with one of Consul's IDs on a host as this edit has it, or nil.
 func (e *Edit) Instance(host Host, id string) *registry.Instance {
 	for _, d := range e.drafts {
@@ -261,12 +310,13 @@ func (e *Edit) SetRecord(host Host, address string, metadata map[string]string, 
 	return host, nil
 }
 
-// RemoveHost removes the record of a host, and its instances of Consul's API.
+// RemoveHost removes the record of a host and its instances of Consul's API, and ends its maintenance.
 func (e *Edit) RemoveHost(host Host) {
 	for i := range e.Hosts.view.state.OnHost(host.Key) {
 		e.drafts = append(e.drafts, &draft{old: i})
 	}
 	e.drafts = append(e.drafts, &draft{old: host.Record})
+	e.EndHostMaintenance(host)
 }
 
 // ReportCheck reports the status of the TTL check that the caller means with one of Consul's IDs; see

@@ -42,7 +42,7 @@ func (v View) Service(name string) (*catalog.Service, error) {
 	return service, nil
 }
 
-// ChangeIndex returns an index after which no service or member has changed.
+// ChangeIndex returns an index after which no service, member or maintenance of a host has changed.
 // Unlike [View.Index], it ignores writes that watchers do not see.
 func (v View) ChangeIndex() uint64 { return max(v.state.ChangeIndex(), v.membersIndex()) }
 

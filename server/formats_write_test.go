@@ -199,6 +199,8 @@ func (n *testNode) changeInstances(service string) {
 	n.request(201, "PUT /v1/services/"+strings.ToUpper(service)+"/instances/covered",
 		`{"address": "127.0.0.20", "port": 20}`)
 	n.request(200, "PUT /v1/hosts/127.0.0.20/maintenance", `{"enabled": true, "reason": "`+service+`"}`)
+	n.request(200, "PUT /v1/hosts/127.0.0.21/maintenance", `{"enabled": true}`)
+	n.request(200, "PUT /v1/hosts/127.0.0.21/maintenance", `{"enabled": false}`)
 
 	n.request(404, "POST /v1/batch",
 		`{"operations": [{"register": {"service": "refused", "address": "127.0.0.5", "port": 6}},
@@ -263,6 +265,9 @@ func (n *testNode) changeHosts(service string) {
 		`{`+host+`, "Service": {"Service": "`+service+`", "Port": 15, "Tags": ["t", "t"]}}`)
 	n.request(200, "PUT /v1/catalog/register",
 		`{`+host+`, "Check": {"Name": "disk", "Status": "critical", "Output": "full"}}`)
+	for _, reason := range []string{"started", "changed"} { // The record gets two different indexes.
+		n.request(200, "PUT /v1/hosts/host-"+service+"/maintenance", `{"enabled": true, "reason": "`+reason+`"}`)
+	}
 }
 
 func (n *testNode) instance(service, id string) *registry.Instance {

@@ -24,8 +24,8 @@ type State struct {
 	Term      uint64 // of this entry
 	Commands  int    // the highest version of the commands that led to this state
 
-	// Registry holds the tables of instances, services, maintenances and policies, which one transaction changes
-	// together.
+	// Registry holds the tables of instances, services, maintenances, policies and hosts in maintenance, which one
+	// transaction changes together.
 	Registry *catalog.State
 
 	tables   []Table

@@ -18,6 +18,7 @@ func tables() []Table {
 		NewTable[RestoreStaging](Schema{Kind: 'C', Name: "restore", OnRestore: Clear}),
 		NewTable[Tokens](Schema{Kind: 'A', Name: "tokens", InBackup: true, OnRestore: Keep}), // An operator may choose otherwise.
 		registryTable('P', "policies", catalog.PolicyTable, (*catalog.Loader).AddPolicy),
+		registryTable('O', "host_maintenances", catalog.HostMaintenanceTable, (*catalog.Loader).AddHostMaintenance),
 	}
 }
 

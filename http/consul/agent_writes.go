@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // serviceRequest is what the agent's and the catalog's registration of an instance have in common.
@@ -125,20 +125,26 @@ func deregisterService(c *call) (Response, error) {
 	})
 }
 
-// maintenance returns the maintenance in the parameters. Its reason is shortened to what Muster accepts.
+// maintenance returns the maintenance in the parameters.
 func (c *call) maintenance() (m registry.Maintenance, err error) {
 	if c.params.Get("enable") == "" {
 		return m, badRequest("Missing value for enable")
 	}
-	reason := cmp.Or(c.params.Get("reason"), "Maintenance mode is enabled, and no reason was given")
-	m.Reason = strings.Map(func(r rune) rune {
+	m.Reason = asReason(cmp.Or(c.params.Get("reason"), "Maintenance mode is enabled, and no reason was given"))
+	m.Enabled, err = c.flag("enable")
+	return m, err
+}
+
+// asReason shortens a text and replaces its control characters, so that Muster accepts it as the reason for a
+// maintenance.
+func asReason(text string) string {
+	text = strings.ToValidUTF8(text[:min(len(text), registry.MaxReasonBytes)], "")
+	return strings.Map(func(r rune) rune {
 		if unicode.IsGraphic(r) {
 			return r
 		}
 		return ' '
-	}, strings.ToValidUTF8(reason[:min(len(reason), registry.MaxReasonBytes)], ""))
-	m.Enabled, err = c.flag("enable")
-	return m, err
+	}, text)
 }
 
 func setServiceMaintenance(c *call) (Response, error) {
@@ -150,19 +156,6 @@ func setServiceMaintenance(c *call) (Response, error) {
 		e.SetMaintenance(i, m)
 		return nil
 	})
-}
-
-// hostDrain is how long the maintenance of a host waits for its callers.
-// It is short, because Consul's clients expect no wait.
-const hostDrain = 3 * time.Second
-
-// setHostMaintenance starts or ends the maintenance of the caller's host.
-func setHostMaintenance(c *call) (Response, error) {
-	m, err := c.maintenance()
-	if err == nil {
-		_, err = c.node.SetHostMaintenance(c.request.Context(), c.caller, "", m, hostDrain)
-	}
-	return Response{Status: http.StatusOK}, err
 }
 
 // registerCheck adds a check to an instance, or to the caller's host.
@@ -179,7 +172,7 @@ func registerCheck(c *call) (Response, error) {
 	}
 	add := func(e *node.Edit, i *registry.Instance) error {
 		check, err := r.check(c, cmp.Or(r.ID, r.CheckID, r.Name), i, e.Hosts.Of(i))
-		e.PutCheck(i, check)
+		putCheck(e, i, check)
 		return err
 	}
 	if r.ServiceID != "" {
@@ -189,6 +182,9 @@ func registerCheck(c *call) (Response, error) {
 }
 
 func deregisterCheck(c *call) (Response, error) {
+	if c.argument == consulhost.MaintenanceCheck {
+		return deregisterMaintenanceCheck(c)
+	}
 	return c.edit(func(e *node.Edit) error {
 		i, err := e.Hosts.AgentCheck(c.argument)
 		if err != nil || i == nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // catalogRequest describes a host that has no agent in Consul, such as a hosted database, with one of its instances and
@@ -95,10 +96,13 @@ var uuid = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // describe creates or updates the host.
 func (r *catalogRequest) describe(e *node.Edit, host node.Host) (node.Host, error) {
-	switch _, visible := e.Hosts.Visible(host); {
+	// A host that is only a name can be visible because of its maintenance, but its instances need a record.
+	_, visible := e.Hosts.Visible(host)
+	exists := host.Record != nil || (visible && host.IsMachine())
+	switch {
 	case r.ID != "" && !uuid.MatchString(r.ID):
 		return host, badRequest("Bad node ID: %.100q is not a UUID", r.ID)
-	case r.SkipNodeUpdate && (visible || host.Record != nil):
+	case r.SkipNodeUpdate && exists:
 		return host, nil
 	case r.Address == "" && !r.SkipNodeUpdate:
 		return host, badRequest("Must provide address if SkipNodeUpdate is not set")
@@ -130,7 +134,7 @@ func (r *catalogCheck) addTo(e *node.Edit, host node.Host, hostName string) erro
 	}
 	details := r.checkDetails
 	details.Type = cmp.Or(details.Type, details.Definition.checkType())
-	e.PutCheck(owner, registry.Check{
+	putCheck(e, owner, registry.Check{
 		Name: id, Type: registry.CheckTTL, Status: status, Output: r.Output,
 		Consul: &registry.ConsulCheck{Name: r.Name, Notes: r.Notes, Details: encodeDetails(details)},
 	})
@@ -165,6 +169,8 @@ func deregisterFromCatalog(c *call) (Response, error) {
 			if i := e.Instance(host, r.ServiceID); i != nil {
 				e.Deregister(i)
 			}
+		case r.CheckID == consulhost.MaintenanceCheck:
+			e.EndHostMaintenance(host)
 		case r.CheckID != "":
 			e.RemoveCheck(host, r.CheckID)
 		default:

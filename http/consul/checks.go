@@ -138,6 +138,9 @@ func registeredChecks(host node.Host) (checks []wireCheck) {
 			checks = append(checks, showCheck(common, &record.Checks[n]))
 		}
 	}
+	if host.Maintenance != nil {
+		checks = append(checks, showHostMaintenance(host))
+	}
 	return checks
 }
 

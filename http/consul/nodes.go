@@ -107,7 +107,7 @@ func (c *call) hasNodeMeta(host node.Host) bool {
 // allHosts returns the hosts that have the metadata which the call asks for. It reads all instances.
 func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 	all := map[string]node.Host{}
-	for _, host := range hosts.MembersAndRecords() {
+	for _, host := range hosts.Listed() {
 		all[host.Key] = host
 	}
 	for i := range l.from(hosts.AllInstances()) {

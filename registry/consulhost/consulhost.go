@@ -23,7 +23,7 @@ const RecordConsulID = "host"
 // They say something about other instances, so no instance may register them.
 const (
 	AgentCheck              = "serfHealth"
-	MaintenanceCheck        = "_node_maintenance"     // A record has it while its host is in maintenance. Its notes are the reason.
+	MaintenanceCheck        = "_node_maintenance"     // shown for a host in maintenance, but never stored
 	ServiceMaintenanceCheck = "_service_maintenance:" // followed by the ID of the instance
 )
 
@@ -74,47 +74,24 @@ func IsNamed(host string) bool {
 	return err != nil
 }
 
-// MaintenanceOf returns the maintenance that a record, which may be nil, gives to the instances of its host.
-func MaintenanceOf(record *registry.Instance) (m registry.Maintenance) {
-	if record == nil {
-		return m
+// Apply changes an instance so that it follows the record of its host, which may be nil. An instance of Consul's API
+// gets the address of its host, and fails while a check of the host does not pass.
+func Apply(i, record *registry.Instance) {
+	i.HostFailure = ""
+	if record == nil || i.Consul == nil {
+		return
 	}
-	if c := record.Check(MaintenanceCheck); c != nil && c.Consul != nil {
-		if m = (registry.Maintenance{Enabled: true, Reason: c.Consul.Notes, Host: Of(record)}); m.Validate() != nil {
-			m.Reason = "" // A client of the catalog can register this check with any notes.
-		}
+	if i.Consul.Address == "" {
+		i.Address = record.Address
 	}
-	return m
-}
 
-// Records returns the record of a host, or nil.
-type Records func(host string) *registry.Instance
-
-// Apply returns a new version of an instance that follows the records of hosts. An instance of Consul's API gets the
-// address, the status and the maintenance of its host. Every instance gets the maintenance of the host at its address.
-// Its own maintenance stays.
-func Apply(at registry.Revision, old *registry.Instance, records Records) *registry.Instance {
-	next, record := *old, records(Of(old))
-	next.HostFailure = ""
-	if record != nil && old.Consul != nil {
-		if old.Consul.Address == "" {
-			next.Address = record.Address
-		}
-		fails := func(c registry.Check) bool {
-			return c.Name != MaintenanceCheck && (c.Status == registry.Unhealthy || c.Status == registry.Unknown)
-		}
-		if n := slices.IndexFunc(record.Checks, fails); n >= 0 {
-			name := record.Checks[n].Name
-			next.HostFailure = "the check " + strings.ToValidUTF8(name[:min(len(name), 64)], "") + " of the host does not pass"
-		}
+	fails := func(c registry.Check) bool { return c.Status == registry.Unhealthy || c.Status == registry.Unknown }
+	if n := slices.IndexFunc(record.Checks, fails); n >= 0 {
+		const maxNameBytes = 64
+		name := record.Checks[n].Name
+		name = strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
+		i.HostFailure = "the check " + name + " of the host does not pass"
 	}
-	if !old.Maintenance.Enabled || old.Maintenance.Host != "" {
-		if next.Maintenance = MaintenanceOf(record); !next.Maintenance.Enabled && next.Address != Of(old) {
-			next.Maintenance = MaintenanceOf(records(next.Address))
-		}
-	}
-	at.MarkModified(old, &next)
-	return &next
 }
 
 // ValidateID returns a [registry.InvalidError] if the service or an ID in an instance of Consul's API does not fit its
@@ -125,13 +102,20 @@ func ValidateID(i *registry.Instance) error {
 		return &registry.InvalidError{Field: "service", Reason: fmt.Sprintf("%q is reserved for the hosts of Consul's API", i.Service)}
 	case c != nil && i.ID != IDOf(i):
 		return &registry.InvalidError{Field: "id", Reason: fmt.Sprintf("must be %q, not %q", IDOf(i), i.ID)}
+	case c != nil && i.Check(MaintenanceCheck) != nil:
+		return errReservedCheck(MaintenanceCheck)
 	case c != nil && i.Service != registry.HostService:
 		for _, check := range i.Checks {
 			id, isMaintenance := strings.CutPrefix(check.Name, ServiceMaintenanceCheck)
-			if check.Name == AgentCheck || check.Name == MaintenanceCheck || (isMaintenance && id != c.ID) {
-				return &registry.InvalidError{Field: "checks", Reason: fmt.Sprintf("must not have the reserved ID %.100q", check.Name)}
+			ofOtherInstance := isMaintenance && id != c.ID
+			if check.Name == AgentCheck || ofOtherInstance {
+				return errReservedCheck(check.Name)
 			}
 		}
 	}
 	return nil
+}
+
+func errReservedCheck(id string) error {
+	return &registry.InvalidError{Field: "checks", Reason: fmt.Sprintf("must not have the reserved ID %.100q", id)}
 }

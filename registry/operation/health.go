@@ -4,7 +4,6 @@ import (
 	"cmp"
 
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // ReportHealth reports the health of an instance or the result of one of its checks. Watchers do not see a change of
@@ -67,22 +66,4 @@ func (u UpdateCheck) Next(old *registry.Instance, at registry.Revision) (*regist
 		return old, nil
 	}
 	return at.ReportHealth(old, u.Check, u.Report, u.Preserved)
-}
-
-// FollowHost updates an instance after the record of its host has changed; see package consulhost. The log does not
-// carry it: the catalog applies it together with the change of the record.
-type FollowHost struct {
-	Service, ID string
-	Records     consulhost.Records
-}
-
-// Target returns the instance on the host.
-func (f FollowHost) Target() (service, id string) { return f.Service, f.ID }
-
-// Validate always fails, because the log must not contain this operation.
-func (f FollowHost) Validate() error { return invalid("operation", "follows from a change of a host") }
-
-// Next implements [Operation].
-func (f FollowHost) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
-	return consulhost.Apply(at, old, f.Records), nil
 }

@@ -32,8 +32,11 @@ func (c *Catalog) State() *State { return c.state.Load() }
 // Publish replaces the State. Then it notifies the subscribers of the changed services and the goroutines that wait for
 // its index. The index must not decrease.
 func (c *Catalog) Publish(next *State, changed []string) {
-	c.state.Store(next)
-	c.subscriptions.notify(changed)
+	previous := c.state.Swap(next)
+	// The maintenance of a host can change without any service. Subscribers of all services are notified then too.
+	if len(changed) > 0 || next.ChangeIndex() > previous.ChangeIndex() {
+		c.subscriptions.notify(changed)
+	}
 	c.waiters.notify(next.Index())
 }
 
@@ -124,7 +127,7 @@ type Subscription struct {
 // change is missed. The caller must close the subscription.
 func (c *Catalog) Subscribe(services ...string) *Subscription { return c.subscriptions.add(services) }
 
-// SubscribeAll returns a subscription to all services, including future ones.
+// SubscribeAll returns a subscription to all services, including future ones, and to the maintenances of hosts.
 func (c *Catalog) SubscribeAll() *Subscription { return c.subscriptions.add([]string{allServices}) }
 
 // C returns the channel of the notifications. It holds one at most, for any number of changes: read [Catalog.State] to
@@ -170,9 +173,6 @@ func (s *subscriptions) remove(sub *Subscription) {
 }
 
 func (s *subscriptions) notify(changed []string) {
-	if len(changed) == 0 {
-		return
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.notifyService(allServices)

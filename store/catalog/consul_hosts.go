@@ -1,11 +1,8 @@
 package catalog
 
 import (
-	"cmp"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/consulhost"
@@ -14,7 +11,7 @@ import (
 
 // The instances of Consul's API depend on the record of their host; see package consulhost. A change of the record that
 // watchers would see changes them at the same index. So all APIs show the same status, and the index of a service
-// covers its hosts. The maintenance of a host also changes all other instances at its address.
+// covers its hosts.
 
 // HostRecord returns the record of a host, or nil.
 func (s *State) HostRecord(host string) *registry.Instance {
@@ -77,17 +74,26 @@ func (t *Txn) hostChangedSince(index uint64, c operation.Change) bool {
 	return slices.ContainsFunc(t.onHost(host), func(i *registry.Instance) bool { return i.CreateIndex > index })
 }
 
-// hostRecord implements [consulhost.Records].
+// hostRecord is like [State.HostRecord] for the current version in the transaction.
 func (t *Txn) hostRecord(host string) *registry.Instance {
 	return t.Instance(registry.HostService, consulhost.RecordID(host))
 }
 
-// onItsHost returns the new version of a visible change, with what it gets from the records of hosts.
+// onItsHost returns the new version of a visible change, with what it gets from the record and the maintenance of its
+// host.
 func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Instance {
-	if c.New == nil || c.New.Service == registry.HostService || t.current(registry.HostService) == nil {
+	if c.New == nil || c.New.Service == registry.HostService {
 		return c.New
 	}
-	next := consulhost.Apply(at, c.New, t.hostRecord)
+	if t.current(registry.HostService) == nil && t.next.hostMaintenances.Len() == 0 {
+		return c.New
+	}
+
+	follow := operation.FollowHost{MaintenanceFor: t.next.MaintenanceFor}
+	if c.New.Consul != nil {
+		follow.Record = t.hostRecord(c.New.Consul.Host)
+	}
+	next, _ := follow.Next(c.New, at) // can't fail
 	if old := c.Old; old != nil && old.Status == next.Status && old.Maintenance.Enabled == next.Maintenance.Enabled {
 		next.StatusSince = old.StatusSince // The operation alone may have given it another status.
 	}
@@ -106,19 +112,13 @@ func (t *Txn) followHost(c operation.Change, at registry.Revision) {
 		}
 		return
 	}
-	host := record.Consul.Host
-	records := func(of string) *registry.Instance {
-		if of == host {
-			return c.New // Do not decode it for each instance.
+	for _, old := range t.onHost(record.Consul.Host) {
+		op := operation.FollowHost{
+			Service:        old.Service,
+			ID:             old.ID,
+			Record:         c.New,
+			MaintenanceFor: t.next.MaintenanceFor,
 		}
-		return t.hostRecord(of)
-	}
-	affected := t.onHost
-	if consulhost.MaintenanceOf(c.Old) != consulhost.MaintenanceOf(c.New) {
-		affected = t.OnMachine
-	}
-	for _, old := range affected(host) {
-		op := operation.FollowHost{Service: old.Service, ID: old.ID, Records: records}
 		next, _ := op.Next(old, at) // can't fail
 		t.applyChange(operation.Change{Old: old, New: next, Op: op}, at.Index)
 	}
@@ -132,39 +132,22 @@ func (t *Txn) onHost(host string) (instances []*registry.Instance) {
 	return instances
 }
 
-// OnMachine returns the instances of Consul's API on a host, and all others that have the host as their address, sorted
-// by service. It searches the whole registry: only a maintenance needs it, and a lookup by address would cost memory
-// for each instance.
-func (t *Txn) OnMachine(host string) (instances []*registry.Instance) {
-	names := slices.AppendSeq(t.base.services.Keys(), maps.Keys(t.services))
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		for r := range values(t.current(name).instances) {
-			if name == registry.HostService || !strings.Contains(string(r), host) { // The encoding contains every string as it is.
-				continue
-			}
-			if i := r.decode(); i.Address == host || consulhost.Of(i) == host {
-				instances = append(instances, i)
-			}
-		}
-	}
-	return instances
-}
-
 // IndirectChanges returns how many other instances an operation may change, because it changes the record of their
-// host. For a maintenance, all instances count, because all are searched.
+// host.
 func (s *State) IndirectChanges(op operation.Operation) (count int) {
 	service, id := op.Target()
 	if service != registry.HostService {
 		return 0
 	}
-	old, _ := s.Instance(service, id)
-	if next, err := op.Next(old, registry.Revision{}); err == nil && consulhost.MaintenanceOf(old) != consulhost.MaintenanceOf(next) {
-		return s.Len()
-	} else if record := cmp.Or(old, next); record != nil {
-		for range find(s.lookups, byHost, consulhost.Of(record)) {
-			count++
-		}
+	record, _ := s.Instance(service, id)
+	if register, registers := op.(operation.Register); registers {
+		record = &register.Instance
+	}
+	if record == nil {
+		return 0
+	}
+	for range find(s.lookups, byHost, consulhost.Of(record)) {
+		count++
 	}
 	return count
 }

@@ -36,10 +36,13 @@ func (t *Txn) resize(s *Service, by int) {
 	t.next.largest = min(max(t.next.largest, s.size), t.next.size)
 }
 
-// Size returns the estimated memory of the instances, services and policies in bytes. It does not include the change
-// log. A policy counts with its maximum size, so that even a full registry has room for a rollback.
+// Size returns the estimated memory of the instances, services, policies and hosts in maintenance, in bytes. It does
+// not include the change log. A policy counts with its maximum size, so that even a full registry has room for a
+// rollback.
 func (s *State) Size() int {
-	return s.size + serviceBytes*s.services.Len() + registry.MaxPolicyBytes*s.policies.Len()
+	services := serviceBytes * s.services.Len()
+	policies := registry.MaxPolicyBytes * s.policies.Len()
+	return s.size + services + policies + s.hostMaintenancesSize
 }
 
 // LargestService returns a size in bytes that no service exceeds.

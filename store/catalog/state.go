@@ -29,20 +29,26 @@ type State struct {
 	retained    []*RetainedMaintenance
 	policies    *tree[*registry.Policy] // by service
 	hashes      tableHashes
+
+	hostMaintenances     *tree[*HostMaintenance] // by host
+	hostMaintenancesSize int                     // see [State.Size]
 }
 
 // NewState returns an empty State at index 0.
 func NewState() *State {
 	return &State{
-		services: newTree[*Service](), policies: newTree[*registry.Policy](), lookups: newTree[struct{}](),
-		log: stateLog{tombstones: newTree[*Service]()},
+		services:         newTree[*Service](),
+		policies:         newTree[*registry.Policy](),
+		hostMaintenances: newTree[*HostMaintenance](),
+		lookups:          newTree[struct{}](),
+		log:              stateLog{tombstones: newTree[*Service]()},
 	}
 }
 
 // Index returns the index of the last log entry that was applied, even if the entry changed nothing.
 func (s *State) Index() uint64 { return s.index }
 
-// ChangeIndex returns an index after which no service has changed.
+// ChangeIndex returns an index after which no service and no maintenance of a host has changed.
 // It is that of the last change, unless the state was loaded since.
 func (s *State) ChangeIndex() uint64 { return max(s.changed, s.log.floor) }
 

@@ -19,18 +19,19 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// tableHashes has the hashes of the four tables in a [State].
-type tableHashes struct{ instances, services, maintenances, policies codec.Hash }
+// tableHashes has the hashes of the tables in a [State].
+type tableHashes struct{ instances, services, maintenances, policies, hostMaintenances codec.Hash }
 
 func (h *tableHashes) sum() codec.Hash {
 	sum := h.instances
 	sum.AddAll(h.services)
 	sum.AddAll(h.maintenances)
 	sum.AddAll(h.policies)
+	sum.AddAll(h.hostMaintenances)
 	return sum
 }
 
-// HashChange returns what the transaction has added so far to the hashes of the four tables.
+// HashChange returns what the transaction has added so far to the hashes of the tables.
 func (t *Txn) HashChange() codec.Hash {
 	change := t.next.hashes.sum()
 	change.RemoveAll(t.base.hashes.sum())
@@ -125,7 +126,7 @@ func (t maintenanceTable) Segments() iter.Seq[table.Segment] {
 	})
 }
 
-// Loader checks the records of the four tables and builds a [State]. The records of each table must be sorted by key,
+// Loader checks the records of the tables and builds a [State]. The records of each table must be sorted by key,
 // and the instances must come before the services.
 type Loader struct {
 	// If Visit is set, it gets the instances and may keep and change them.

@@ -60,7 +60,7 @@ func Explain(change operation.Change) (cause Cause) {
 		cause.Rule, cause.Cause = RuleLeaseRevived, op.Cause
 	case operation.DeregisterExpired:
 		cause.Rule, cause.Check, cause.Cause = RuleLeaseReaped, op.Check, op.Cause
-	case operation.FollowHost:
+	case operation.FollowHost, operation.FollowHostMaintenance:
 		cause.Rule, cause.Evidence = RuleHost, change.New.HostFailure
 		if m := change.New.Maintenance; m != change.Old.Maintenance {
 			host := cmp.Or(m.Host, change.Old.Maintenance.Host)
