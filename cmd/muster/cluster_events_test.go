@@ -48,7 +48,8 @@ func TestDescribeEvent(t *testing.T) {
 		"is unreachable: refused":               {Type: "node_unreachable", Reason: "refused"},
 		"last responded at 2026-09-21 02:50:31": {Type: "node_unreachable", LastSeen: at},
 	} {
-		if got := describeEvent(event); !strings.Contains(got, want) {
+		addr := serveJSON(t, api.ClusterEventList{Events: []api.ClusterEvent{event}})
+		if got := run(t, addr, "cluster events").wantSuccess().stdout; !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
@@ -74,6 +73,12 @@ n3    unknown   nonvoter  -        0        -             -                     
 `)
 }
 
+// showCluster returns what muster cluster prints for a response.
+func showCluster(t *testing.T, c api.Cluster) string {
+	t.Helper()
+	return run(t, serveJSON(t, c), "cluster").wantSuccess().stdout
+}
+
 func TestClusterShowsRaftIDsIfNamesAreAmbiguous(t *testing.T) {
 	for _, test := range []struct {
 		nodes []api.Node
@@ -83,7 +88,7 @@ func TestClusterShowsRaftIDsIfNamesAreAmbiguous(t *testing.T) {
 		{[]api.Node{{ID: "n1", RaftID: "R1"}, {ID: "n1", RaftID: "R2"}}, true},
 		{[]api.Node{{ID: "n1", RaftID: "R1"}, {ID: "R1", RaftID: "R2"}}, true},
 	} {
-		table := showCluster(apiclient.Response[api.Cluster]{Body: api.Cluster{ID: "C1", Nodes: test.nodes}})
+		table := showCluster(t, api.Cluster{ID: "C1", Nodes: test.nodes})
 		if got := strings.Contains(table, "RAFT ID") && strings.Contains(table, "R2"); got != test.want {
 			t.Errorf("the table shows Raft ids: %t, want %t\n%s", got, test.want, table)
 		}
@@ -98,10 +103,8 @@ func TestClusterInit(t *testing.T) {
 
 // A node without a cluster has no leader and no other nodes to show.
 func TestClusterOfANodeThatWaitsForOne(t *testing.T) {
-	response := apiclient.Response[api.Cluster]{
-		Body: api.Cluster{Writes: api.Writes{Reason: "1 of the 3 expected voters have met"}},
-	}
-	if got := showCluster(response); got != response.Body.Writes.Reason+"\n" {
+	const reason = "1 of the 3 expected voters have met"
+	if got := showCluster(t, api.Cluster{Writes: api.Writes{Reason: reason}}); got != reason+"\n" {
 		t.Errorf("got %q, want only the reason", got)
 	}
 }
@@ -163,7 +166,7 @@ func TestClusterSummary(t *testing.T) {
 		},
 		{
 			api.Cluster{
-				ID: "C1", Writes: api.Writes{Reason: "no leader can be reached: start n3"}, LeaderSince: since,
+				Writes: api.Writes{Reason: "no leader can be reached: start n3"}, LeaderSince: since,
 				Nodes: []api.Node{down},
 			},
 			"This node has had no leader since 2026-09-21 02:50:31. Writes fail: no leader can be " +
@@ -176,7 +179,9 @@ func TestClusterSummary(t *testing.T) {
 			"Writes through this node fail: n1 can't be reached.",
 		},
 	} {
-		if diff := cmp.Diff(test.want, clusterSummary(test.cluster)); diff != "" {
+		test.cluster.ID = "C1"
+		summary, _, _ := strings.Cut(showCluster(t, test.cluster), "\n\n")
+		if diff := cmp.Diff(test.want, summary); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
 		}
 	}

@@ -27,7 +27,7 @@ func TestCompletion(t *testing.T) {
 		"discover --addr http://h:1:1:1": "",
 		"cluster remove":                 "n1 n2 n3",
 	} {
-		eventually(t, func() error { // On a busy machine, the node may miss completionTimeout.
+		eventually(t, func() error { // On a busy machine, the node may miss the timeout of completion.
 			// 4 means: don't complete file names
 			words, _, _ := strings.Cut(run(t, addr, "__complete "+line, "").stdout, ":4\n")
 			if got := strings.Join(strings.Fields(words), " "); got != want {
@@ -47,19 +47,18 @@ func TestCompletion(t *testing.T) {
 func TestCompletionTimesOut(t *testing.T) {
 	run(t, "http://"+listen(t).Addr().String(), "__complete discover", "").want(exitOK, ":4\n")
 	synctest.Test(t, func(t *testing.T) {
-		p := program{environ: environment("127.0.0.1:1")}
-		cmd := p.root(new(bool))
+		p, cmd := program{environ: environment("127.0.0.1:1")}.setUp()
 		cmd.SetContext(t.Context())
 		if err := cmd.ParseFlags(nil); err != nil {
 			t.Fatal(err)
 		}
 		start := time.Now()
-		p.complete(cmd, func(ctx context.Context, _ *apiclient.Client) []string {
+		p.Complete(cmd, func(ctx context.Context, _ *apiclient.Client) []string {
 			<-ctx.Done()
 			return nil
 		})
-		if took := time.Since(start); took != completionTimeout {
-			t.Errorf("the completion took %s, want %s", took, completionTimeout)
+		if took, want := time.Since(start), 300*time.Millisecond; took != want {
+			t.Errorf("the completion took %s, want %s", took, want)
 		}
 	})
 }

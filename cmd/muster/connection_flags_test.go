@@ -85,16 +85,16 @@ func TestCredentialIsOneSetting(t *testing.T) {
 				continue
 			case strings.HasPrefix(setting, "--"):
 				flags = append(flags, setting)
-			case strings.HasPrefix(setting, envPrefix):
+			case strings.HasPrefix(setting, "MUSTER_"):
 				environ = append(environ, setting)
 			default:
 				file = append(file, setting)
 			}
 			want = cmp.Or(want, setting[len(setting)-1:])
 		}
-		p := program{stdout: io.Discard, stderr: t.Output(), environ: func() []string { return environ }}
-		p.run(t.Context(), append(flags, "version", "--config", writeConfig(t, file...)))
-		c := p.connection.credentials
+		p, root := program{stdout: io.Discard, stderr: t.Output(), environ: func() []string { return environ }}.setUp()
+		p.Run(t.Context(), root, append(flags, "version", "--config", writeConfig(t, file...)))
+		c := p.Connection.Credentials
 		if got := cmp.Or(c.TokenFile+string(c.Token), c.TLSDir); got != want {
 			t.Errorf("%q, %q, %q: got the credential %q, want %q", flags, environ, file, got, want)
 		}

@@ -12,13 +12,14 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
 )
 
 func TestDevRunsCluster(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	c := startCLI(t, program{environ: os.Environ, startNode: startNode}, "dev --http-port 0")
+	c := startCLI(t, program{environ: os.Environ, startNode: nodeadmin.StartNode}, "dev --http-port 0")
 	c.stdout.waitFor(t, "Ctrl-C")
 	var addresses, examples []string
 	for line := range strings.Lines(strings.ReplaceAll(c.stdout.String(), "\\\n", "")) {

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/musterhq/muster/cmd/muster/cli"
 )
 
 func TestDiscover(t *testing.T) {
@@ -64,7 +66,7 @@ func TestFormatsMatchResponse(t *testing.T) {
 		"maintenance payments p1 on":                                         instance,
 	} {
 		t.Run(line, func(t *testing.T) {
-			for _, format := range []string{formatJSON, formatYAML} {
+			for _, format := range []string{cli.FormatJSON, cli.FormatYAML} {
 				got := run(t, addr, line+" -o "+format).wantSuccess().stdout
 				response, err := nethttp.Get(addr + path)
 				if err != nil {
@@ -75,7 +77,7 @@ func TestFormatsMatchResponse(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if diff := cmp.Diff(decode(t, formatJSON, string(want)), decode(t, format, got)); diff != "" {
+				if diff := cmp.Diff(decode(t, cli.FormatJSON, string(want)), decode(t, format, got)); diff != "" {
 					t.Errorf("%s (-response +output):\n%s", format, diff)
 				}
 			}

@@ -1,7 +1,9 @@
 // Command muster runs nodes of the registry (server, dev) and is the command line client for a cluster (register,
 // discover and others).
 //
-// main.go builds the tree of commands. settings.go decides which flags can come from the environment or a file, and
-// config_file.go reads that file. connection_flags.go has what all client commands share. This package has the flags
-// and the output of the commands. A feature with logic of its own has a subdirectory.
+// main.go has the tree of commands. Each group of the help is a package with the flags and the output of its commands,
+// and the package cli has what all commands share.
+//
+// The tests that run command lines are in this package, for all groups, because each further test binary that links
+// the server takes several seconds to build.
 package main

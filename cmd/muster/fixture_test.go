@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	nethttp "net/http"
 	"net/http/httptest"
@@ -15,8 +16,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
@@ -24,6 +29,62 @@ import (
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 )
+
+// The exit statuses. Scripts depend on these numbers.
+const (
+	exitOK          = 0
+	exitFailed      = 1
+	exitUsage       = 2
+	exitNotFound    = 3
+	exitUnreachable = 4
+	exitNoLeader    = 5
+	exitConflict    = 6
+	exitDenied      = 7
+	exitTimeout     = 8
+)
+
+// program is what a test gives the command line instead of the streams, the environment and the nodes of the process.
+type program struct {
+	stdout, stderr io.Writer
+	environ        func() []string
+	startNode      nodeadmin.StartFunc
+}
+
+// setUp returns a new run of the command line, and its tree of commands.
+func (p program) setUp() (*cli.Program, *cobra.Command) {
+	state := &cli.Program{Stdout: p.stdout, Stderr: p.stderr, Environ: p.environ}
+	if state.Environ == nil {
+		state.Environ = func() []string { return nil }
+	}
+	return state, newRoot(state, p.startNode)
+}
+
+func (p program) run(ctx context.Context, args []string) int {
+	state, root := p.setUp()
+	return state.Run(ctx, root, args)
+}
+
+// newTree returns a new tree of commands with an environment.
+func newTree(environ ...string) *cobra.Command {
+	_, root := program{environ: func() []string { return environ }}.setUp()
+	return root
+}
+
+// newCommand returns the command with a path such as "muster server" in a new tree.
+func newCommand(t *testing.T, path string, environ ...string) *cobra.Command {
+	t.Helper()
+	cmd, _, err := newTree(environ...).Find(strings.Fields(path)[1:])
+	must(t, err)
+	return cmd
+}
+
+// prepare parses flags, loads the settings and checks the values, but does not start the command.
+func prepare(cmd *cobra.Command, flags ...string) error {
+	if err := cmd.ParseFlags(flags); err != nil {
+		return err
+	}
+	return cmd.Root().PersistentPreRunE(cmd, nil)
+}
 
 // result is what a finished command has printed, and its exit status.
 type result struct {
@@ -43,9 +104,6 @@ func runCLI(t *testing.T, p program, line string, more ...string) result {
 	t.Helper()
 	var stdout, stderr buffer
 	p.stdout, p.stderr = &stdout, &stderr
-	if p.environ == nil {
-		p.environ = func() []string { return nil }
-	}
 	status := p.run(t.Context(), append(strings.Fields(line), more...))
 	return result{t, status, stdout.String(), stderr.String()}
 }
@@ -229,6 +287,17 @@ func serveHandler(t *testing.T, handle nethttp.HandlerFunc) string {
 	return s.URL
 }
 
+// serveJSON responds to every request with a body.
+func serveJSON(t *testing.T, body any) string {
+	t.Helper()
+	return serveHandler(t, func(w nethttp.ResponseWriter, _ *nethttp.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if err := json.NewEncoder(w).Encode(body); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // serveProblem responds to every request with a problem.
 func serveProblem(t *testing.T, p *api.Problem) string {
 	t.Helper()
@@ -307,12 +376,12 @@ func (n *stubServer) wantCloseCalls(t *testing.T, want int) {
 	}
 }
 
-// startStubs returns a startFunc that starts these nodes in order, and fails after the last. It sends each
+// startStubs returns a nodeadmin.StartFunc that starts these nodes in order, and fails after the last. It sends each
 // configuration to the channel.
-func startStubs(nodes ...*stubServer) (startFunc, <-chan server.Config) {
+func startStubs(nodes ...*stubServer) (nodeadmin.StartFunc, <-chan server.Config) {
 	configs := make(chan server.Config, len(nodes))
 	started := 0
-	return func(_ context.Context, c server.Config) (runningServer, error) {
+	return func(_ context.Context, c server.Config) (nodeadmin.RunningServer, error) {
 		if started == len(nodes) {
 			return nil, errors.New("too many nodes")
 		}

@@ -6,30 +6,30 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
 
-// forEachZeroFlag calls check for each flag of each command that can be parsed from 0. The flag has this value,
-// and is the only one in its set.
-func forEachZeroFlag(check func(name string, f *pflag.Flag, set *pflag.FlagSet)) {
-	root := new(program).root(new(bool))
-	for _, cmd := range append(commandsBelow(root), root) {
-		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-			set := pflag.NewFlagSet("", pflag.ContinueOnError)
-			set.AddFlag(f)
-			if set.Set(f.Name, "0") == nil {
-				check(cmd.CommandPath()+" --"+f.Name, f, set)
+// forEachZeroFlag calls check for each flag of each command that can be parsed from 0. The command is in a new tree,
+// and only this flag is set.
+func forEachZeroFlag(t *testing.T, check func(cmd *cobra.Command, f *pflag.Flag)) {
+	root := newTree()
+	for _, listed := range append(commandsBelow(root), root) {
+		listed.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			cmd := newCommand(t, listed.CommandPath())
+			if cmd.ParseFlags([]string{"--" + f.Name + "=0"}) == nil {
+				check(cmd, cmd.Flag(f.Name))
 			}
 		})
 	}
 }
 
 func TestRefuseZerosIgnoresHelp(t *testing.T) {
-	forEachZeroFlag(func(name string, f *pflag.Flag, set *pflag.FlagSet) {
-		want := fmt.Sprint(refuseZeros(set))
+	forEachZeroFlag(t, func(cmd *cobra.Command, f *pflag.Flag) {
+		want := fmt.Sprint(prepare(cmd))
 		for _, f.Usage = range []string{"", "limit (default 5)", "limit; 0 means none"} {
-			if got := fmt.Sprint(refuseZeros(set)); got != want {
-				t.Errorf("%s with the help %q: got %s, want %s", name, f.Usage, got, want)
+			if got := fmt.Sprint(prepare(cmd)); got != want {
+				t.Errorf("%s --%s with the help %q: got %s, want %s", cmd.CommandPath(), f.Name, f.Usage, got, want)
 			}
 		}
 	})
@@ -37,34 +37,46 @@ func TestRefuseZerosIgnoresHelp(t *testing.T) {
 
 // This test finds annotations that were forgotten.
 func TestZerosWorkAsHelpSays(t *testing.T) {
-	forEachZeroFlag(func(name string, f *pflag.Flag, set *pflag.FlagSet) {
-		if refuseZeros(set) != nil && strings.Contains(f.Usage, "; 0 ") {
-			t.Errorf("%s refuses 0, but its help explains 0: want the annotation zeroAllowedFlag", name)
+	forEachZeroFlag(t, func(cmd *cobra.Command, f *pflag.Flag) {
+		if prepare(cmd) != nil && strings.Contains(f.Usage, "; 0 ") {
+			t.Errorf("%s --%s refuses 0, but its help explains 0: want cli.AllowZero", cmd.CommandPath(), f.Name)
 		}
 	})
 }
 
 func TestAllFlagsAreStrict(t *testing.T) {
-	root := new(program).root(new(bool))
+	root := newTree()
 	for _, cmd := range append(commandsBelow(root), root) {
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			refused := []string{"", " "}
 			switch kind := f.Value.Type(); {
 			case strings.Contains(kind, "int"):
 				refused = append(refused, "0x10", "0o7", "0b1", "1_000", "1e3", "18446744073709551616")
-				if err := setFlag(f, "010"); err != nil || f.Value.String() != "10" {
+				if err := f.Value.Set("010"); err != nil || f.Value.String() != "10" {
 					t.Errorf("%s --%s 010: got %s and %v, want 10", cmd.CommandPath(), f.Name, f.Value, err)
 				}
 			case strings.HasSuffix(kind, "Slice"), kind == "network":
 				refused = append(refused, "::1,", ",::1", "::1,,::2", "::1\n::2", "::1 ::2", `"::1"`)
 			}
 			for _, text := range refused {
-				if cmd.ParseFlags([]string{"--" + f.Name + "=" + text}) == nil || setFlag(f, text) == nil ||
-					setFlag(f, []string{text}) == nil {
+				if cmd.ParseFlags([]string{"--" + f.Name + "=" + text}) == nil {
 					t.Errorf("%s --%s accepts %q, want an error", cmd.CommandPath(), f.Name, text)
+				}
+				if slices.Contains(listedSettings(cmd), f.Name) {
+					wantRefusedInFile(t, cmd.CommandPath(), fmt.Sprintf("%s: %q", f.Name, text))
+					wantRefusedInFile(t, cmd.CommandPath(), fmt.Sprintf("%s: [%q]", f.Name, text))
 				}
 			}
 		})
+	}
+}
+
+// wantRefusedInFile expects that a command refuses a line of the configuration file.
+func wantRefusedInFile(t *testing.T, path, line string) {
+	t.Helper()
+	err := prepare(newCommand(t, path), "--config", writeConfig(t, line))
+	if err == nil || !strings.Contains(err.Error(), ", line 1: ") {
+		t.Errorf("%s with %s in its file: got %v, want an error about that line", path, line, err)
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/grpcresolver"
 	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
@@ -49,7 +50,7 @@ func startSecureMeshWith(t *testing.T, pki string) secureMesh {
 	must(t, err)
 	m := secureMesh{
 		t, pki, s.HTTPAddr(), " --tls-dir " + pki + "/operator",
-		sync.OnceFunc(func() { _ = closeNode(t.Context(), s) }),
+		sync.OnceFunc(func() { _ = nodeadmin.CloseNode(t.Context(), s) }),
 	}
 	t.Cleanup(m.stopNode)
 	eventually(t, s.Ready)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
 )
@@ -69,10 +70,10 @@ func startSecureNode(t *testing.T) prometheus.Gatherer {
 	t.Helper()
 	var config server.Config
 	urls := make(chan string, 1)
-	p := program{environ: os.Environ, startNode: func(ctx context.Context, c server.Config) (runningServer, error) {
+	p := program{environ: os.Environ, startNode: func(ctx context.Context, c server.Config) (nodeadmin.RunningServer, error) {
 		defer close(urls)
 		config, config.BootstrapDelay = c, 0
-		n, err := startNode(ctx, config)
+		n, err := nodeadmin.StartNode(ctx, config)
 		if err == nil {
 			urls <- n.URL()
 		}

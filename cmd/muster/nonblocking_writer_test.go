@@ -11,8 +11,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth/audit"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/cmd/muster/nonblocking"
 	"github.com/musterhq/muster/server"
 )
@@ -37,7 +41,7 @@ func (w *stalledWriter) Write(text []byte) (int, error) {
 func TestDetachedWriterDropsLinesOfSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := newStalledWriter()
-		d := nonblocking.NewWriter(file, reportLostLines)
+		d := nonblocking.NewWriter(file, cli.ReportLostLines)
 		line := strings.Repeat("x", 1023) + "\n"
 		start := time.Now()
 		for range 2000 {
@@ -55,7 +59,7 @@ func TestDetachedWriterDropsLinesOfSlowReader(t *testing.T) {
 		got := file.String()
 		written := strings.Count(got, line)
 		if written < 1024 || !strings.HasSuffix(got,
-			"muster: "+countOf(2000-written, "line")+" of output could not be written\nnext\n") {
+			"muster: "+cli.CountOf(2000-written, "line")+" of output could not be written\nnext\n") {
 			t.Errorf(
 				"%d lines were written, and then %q, want at least 1024, the number of lost lines, and the next line",
 				written, got[written*len(line):])
@@ -66,9 +70,7 @@ func TestDetachedWriterDropsLinesOfSlowReader(t *testing.T) {
 func TestDetachedWriterContinuesWithNewReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := &failingWriter{err: errors.New("broken pipe")}
-		log := logFlags{}
-		log.format.value = "json"
-		d := nonblocking.NewWriter(file, log.reportLost)
+		d := nonblocking.NewWriter(file, logFlags(t, "json").ReportLost)
 		for range 3 {
 			if _, err := io.WriteString(d, "lost\n"); err != nil {
 				t.Fatal(err)
@@ -82,6 +84,16 @@ func TestDetachedWriterContinuesWithNewReader(t *testing.T) {
 			t.Errorf("got %q, want the next line and a report of 3 lost lines", got)
 		}
 	})
+}
+
+// logFlags returns the flags of a log in a format.
+func logFlags(t *testing.T, format string) *cli.LogFlags {
+	t.Helper()
+	var log cli.LogFlags
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	log.AddTo(flags, "info")
+	must(t, flags.Set("log-format", format))
+	return &log
 }
 
 type failingWriter struct {
@@ -113,7 +125,7 @@ func TestCommandsStopWithStalledOutput(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		p := program{
 			stdout: output, stderr: output, environ: environment(addr),
-			startNode: func(_ context.Context, c server.Config) (runningServer, error) {
+			startNode: func(_ context.Context, c server.Config) (nodeadmin.RunningServer, error) {
 				c.Logger.Error("something to log")
 				return newStubServer(), nil
 			},
@@ -144,8 +156,7 @@ func TestFullOutputStillTakesAuditLines(t *testing.T) {
 			for range 2 { // The reader stalls at the first write, and the second fills the buffer.
 				_, _ = w.Write(make([]byte, 1<<20))
 			}
-			flags := logFlags{format: choice{value: format}}
-			log := slog.New(flags.newHandler(w))
+			log := logFlags(t, format).NewLogger(w)
 			log.Info("dropped", "path", " audit=true")
 			audit.Log(log, slog.LevelInfo, fault.ErrNoLeader, "failed")
 			audit.Log(log, slog.LevelInfo, fault.Unknown(fault.ErrTimeout), "kept")

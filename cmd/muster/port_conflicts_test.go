@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/cmd/muster/ports"
 )
 
 func TestCheckPorts(t *testing.T) {
@@ -27,7 +29,8 @@ func TestCheckPorts(t *testing.T) {
 		{"tcp", "192.0.2.1:7300", "192.0.2.1:7300 is not an address of this machine: choose one with --gossip-addr"},
 		{"tcp", "no..host:1", "--gossip-addr: "},
 	} {
-		err := checkPorts(t.Context(), listenAddress{test.address, "--gossip-addr", []string{test.network}})
+		address := ports.Address{Address: test.address, Flag: "--gossip-addr", Networks: []string{test.network}}
+		err := ports.CheckFree(t.Context(), address)
 		if err == nil || !strings.HasPrefix(err.Error(), test.want) {
 			t.Errorf("%s %s: got %v, want %s", test.network, test.address, err, test.want)
 		}

@@ -12,6 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/cmd/muster/cli"
 )
 
 var update = flag.Bool("update", false, "write docs/reference/cli.md")
@@ -40,7 +42,7 @@ func TestReferenceIsUpToDate(t *testing.T) {
 
 // reference returns the page about all commands.
 func reference() string {
-	root := new(program).root(new(bool))
+	root := newTree()
 	root.InitDefaultCompletionCmd()
 	var page strings.Builder
 	fmt.Fprintf(&page, "# The command line\n\n<!-- Generated from the help texts in cmd/muster by: %s -->\n\n",
@@ -72,7 +74,7 @@ func commandsBelow(parent *cobra.Command) (all []*cobra.Command) {
 				cmd.Use = "completion bash|fish|powershell|zsh"
 				cmd.Long = cmd.Short + ". 'muster completion SHELL --help' says how to install it."
 				all = append(all, cmd)
-			case cmd.HasSubCommands() && cmd.ValidateArgs([]string{"any"}) == nil: // see [commandGroup]
+			case cmd.HasSubCommands() && cmd.ValidateArgs([]string{"any"}) == nil: // see [cli.CommandGroup]
 				all = append(all, commandsBelow(cmd)...)
 			default:
 				all = slices.Concat(all, []*cobra.Command{cmd}, commandsBelow(cmd))
@@ -106,7 +108,7 @@ func section(cmd *cobra.Command) string {
 func commonFlags(cmd *cobra.Command) string {
 	var taken, refused []string
 	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
-		if takesFlag(cmd, f) {
+		if cli.TakesFlag(cmd, f) {
 			taken = append(taken, "`--"+f.Name+"`")
 		} else {
 			refused = append(refused, f.Name)

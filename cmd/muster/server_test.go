@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/server"
 )
 
@@ -46,13 +47,13 @@ func TestServerStartError(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	var stderr buffer
 	p := program{environ: os.Environ, stdout: &stderr, stderr: &stderr}
-	p.startNode = func(context.Context, server.Config) (runningServer, error) {
+	p.startNode = func(context.Context, server.Config) (nodeadmin.RunningServer, error) {
 		return nil, errors.New("state.db is in use")
 	}
 	runCLI(t, p, serverLine(t)).wantError(exitFailed, "muster: state.db is in use\n")
 
 	// A signal during the start is not an error.
-	p.startNode = func(ctx context.Context, _ server.Config) (runningServer, error) {
+	p.startNode = func(ctx context.Context, _ server.Config) (nodeadmin.RunningServer, error) {
 		interrupt()
 		return nil, ctx.Err()
 	}

@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/server"
 )
@@ -28,7 +30,7 @@ func serverConfig(t *testing.T, environ []string, flags string) (server.Config, 
 	p := program{
 		stdout: &stdout, stderr: &stderr,
 		environ: func() []string { return environ },
-		startNode: func(_ context.Context, c server.Config) (runningServer, error) {
+		startNode: func(_ context.Context, c server.Config) (nodeadmin.RunningServer, error) {
 			config = c
 			cancel()
 			return newStubServer(), nil
@@ -238,7 +240,7 @@ func TestVariablesDoNotChangeSingleRequests(t *testing.T) {
 }
 
 // The flags that can come from the environment or a file. Add a flag only if its command keeps running, and if it does
-// not confirm, force or remove anything; see [addSettings].
+// not confirm, force or remove anything; see [cli.AddSettings].
 const commonSettings = "addr ca-file format timeout tls-dir token-file"
 
 var settingsOfCommands = map[string]string{
@@ -254,27 +256,33 @@ var settingsOfCommands = map[string]string{
 	"muster sync docker": "address allowed-host host-name log-format log-level metrics-addr",
 }
 
+// listedSettings returns the settings among the flags that a command defines itself.
+func listedSettings(cmd *cobra.Command) []string {
+	if !cmd.HasParent() {
+		return strings.Fields(commonSettings)
+	}
+	return strings.Fields(settingsOfCommands[cmd.CommandPath()])
+}
+
 func TestOnlyListedFlagsComeFromTheEnvironmentOrAFile(t *testing.T) {
-	root := new(program).root(new(bool))
+	root := newTree()
 	forEachCommand(root, func(cmd *cobra.Command) {
 		check := func(f *pflag.Flag, want bool) {
-			if got := isLoaded(t, cmd, f.Name, variableName(f.Name)+"=1"); got != want {
+			variable := "MUSTER_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+			if got := isLoaded(t, cmd, f.Name, variable+"=1"); got != want {
 				t.Errorf("%s takes --%s from the environment: %t, want %t", cmd.CommandPath(), f.Name, got, want)
 			}
 			if got := isLoaded(t, cmd, f.Name, "MUSTER_CONFIG="+writeConfig(t, f.Name+": 1")); got && !want {
 				t.Errorf("%s takes --%s from a file, want it only on the command line", cmd.CommandPath(), f.Name)
 			}
 		}
-		listed := strings.Fields(settingsOfCommands[cmd.CommandPath()])
-		if cmd == root {
-			listed = strings.Fields(commonSettings)
-		}
+		listed := listedSettings(cmd)
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 			check(f, slices.Contains(listed, f.Name))
 		})
 		cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
 			isListed := slices.Contains(strings.Fields(commonSettings), f.Name)
-			check(f, isListed && takesFlag(cmd, f))
+			check(f, isListed && cli.TakesFlag(cmd, f))
 		})
 	})
 }
@@ -291,11 +299,8 @@ func forEachCommand(cmd *cobra.Command, visit func(*cobra.Command)) {
 // The value need not be valid.
 func isLoaded(t *testing.T, like *cobra.Command, flag, variable string) bool {
 	t.Helper()
-	p := &program{environ: func() []string { return []string{variable} }}
-	cmd, _, err := p.root(new(bool)).Find(strings.Fields(like.CommandPath())[1:])
-	must(t, err)
-	must(t, cmd.ParseFlags(nil))
-	_ = p.loadSettings(cmd)
+	cmd := newCommand(t, like.CommandPath(), variable)
+	_ = prepare(cmd)
 	return cmd.Flags().Changed(flag)
 }
 
@@ -322,23 +327,6 @@ func TestServerFlags(t *testing.T) {
 	}
 	if !strings.Contains(help, `(default "127.0.0.1:7300")`) {
 		t.Error("--http-addr has another default than documented")
-	}
-}
-
-func TestByteSizeFlag(t *testing.T) {
-	for text, want := range map[string]byteSize{
-		"0": 0, "268435456": 256 << 20, "64KiB": 64 << 10, "256MiB": 256 << 20, "2 GiB": 2 << 30, "1TiB": 1 << 40,
-		"16777215TiB": 16777215 << 40,
-	} {
-		var got byteSize
-		if err := got.Set(text); err != nil || got != want {
-			t.Errorf("%q: got %d, %v; want %d", text, got, err, want)
-		}
-	}
-	for _, text := range []string{"", "MiB", "-1", "5%", "16777216TiB", "1MiBs", "1,5GiB", "0x10"} {
-		if err := new(byteSize).Set(text); err == nil {
-			t.Errorf("%q is accepted, want an error", text)
-		}
 	}
 }
 

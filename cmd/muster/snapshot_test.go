@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/fsm"
 )
 
@@ -103,7 +104,7 @@ func TestSnapshotInspectAndVerify(t *testing.T) {
 	}
 
 	text := run(t, addr, "snapshot inspect -o json "+path).wantSuccess().stdout
-	summary := decode(t, formatJSON, text).(map[string]any)
+	summary := decode(t, cli.FormatJSON, text).(map[string]any)
 	if hash, _ := summary["sha256"].(string); len(hash) != 64 || summary["cluster_id"] != "C1" {
 		t.Errorf("got %s, want a SHA-256 and the cluster C1", text)
 	}

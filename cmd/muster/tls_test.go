@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
 )
@@ -90,7 +91,7 @@ func TestSecureCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeNode(t.Context(), s)
+	defer nodeadmin.CloseNode(t.Context(), s)
 	eventually(t, s.Ready)
 	const operator, shop = " --tls-dir pki/operator", " --ca-file pki/ca.crt --token-file shop.token"
 	addr := s.HTTPAddr()
@@ -163,7 +164,7 @@ func TestSecureCluster(t *testing.T) {
 
 func TestDevSecure(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	c := startCLI(t, program{environ: os.Environ, startNode: startNode}, "dev --http-port 0 --secure")
+	c := startCLI(t, program{environ: os.Environ, startNode: nodeadmin.StartNode}, "dev --http-port 0 --secure")
 	c.stdout.waitFor(t, "Ctrl-C")
 	var environment []string
 	examples := regexp.MustCompile(`(?m)^  (export|muster) (.*)$`).FindAllStringSubmatch(c.stdout.String(), -1)

@@ -1,0 +1,47 @@
+package cli
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// ExactArgs requires exactly these arguments. None may be empty, and those called SERVICE and ID must be valid names.
+func ExactArgs(names ...string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) < len(names) {
+			return Usagef("%s is missing: %s", strings.Join(names[len(args):], " and "), UsageLine(cmd))
+		}
+		if len(args) > len(names) {
+			return Usagef("unexpected argument %q: %s", args[len(names)], UsageLine(cmd))
+		}
+		for i, arg := range args {
+			if (names[i] == "SERVICE" || names[i] == "ID") && !registry.ValidName(arg) {
+				return InvalidName(names[i], arg)
+			}
+			if arg == "" {
+				return Usagef("%s %w", names[i], errEmpty)
+			}
+		}
+		return nil
+	}
+}
+
+// OptionalArgs is like [ExactArgs], but allows fewer arguments.
+func OptionalArgs(names ...string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		return ExactArgs(names[:min(len(args), len(names))]...)(cmd, args)
+	}
+}
+
+func UsageLine(cmd *cobra.Command) string { return cmd.Parent().CommandPath() + " " + cmd.Use }
+
+func InvalidName(argument, value string) error {
+	return Usagef("%s: %q is not a valid name: use 1 to %d characters of A-Z a-z 0-9 . _ : - /, not starting with a dot",
+		argument, value, registry.MaxNameBytes)
+}
+
+// ReportableStatuses are the statuses that clients can report.
+var ReportableStatuses = []string{string(registry.Healthy), string(registry.Unhealthy), string(registry.Unknown)}

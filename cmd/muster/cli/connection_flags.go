@@ -1,0 +1,113 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/apiclient"
+)
+
+// ConnectionFlags are the flags of all commands that use a cluster.
+type ConnectionFlags struct {
+	Addr    []string
+	Format  Choice
+	Timeout time.Duration
+
+	Credentials apiclient.Credentials
+}
+
+const DefaultAddr = "127.0.0.1:7300"
+
+func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
+	c.Format = Choice{Value: FormatTable, Allowed: []string{FormatTable, FormatJSON, FormatYAML}}
+	flags.StringSliceVar(&c.Addr, "addr", []string{DefaultAddr},
+		"addresses of nodes or load balancers, tried in this order; HTTPS with --ca-file or --tls-dir")
+	flags.VarP(&c.Format, "format", "o", "output format")
+	flags.DurationVar(&c.Timeout, "timeout", 30*time.Second, "time limit for the request, including retries")
+	flags.StringVar(&c.Credentials.TokenFile, "token-file", "", "file with a token for a secure cluster; or set "+apiclient.EnvToken)
+	flags.StringVar(&c.Credentials.CAFile, "ca-file", "", "CA certificate of a secure cluster (ca.crt)")
+	flags.StringVar(&c.Credentials.TLSDir, "tls-dir", "", "directory with the certificate of an operator, and ca.crt")
+}
+
+// client returns a client for single requests.
+func (c *ConnectionFlags) Client() (*apiclient.Client, error) {
+	client, err := apiclient.NewWith(apiclient.Options{Addresses: c.Addr, Credentials: c.Credentials})
+	if err != nil {
+		return nil, c.Explain(err)
+	}
+	return client, nil
+}
+
+// sdkClient returns a client with the nodes and credentials of the flags, and the other settings of config.
+func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error) {
+	config.Addrs, config.InOrder = c.Addr, true
+	config.Token, config.TokenFile = string(c.Credentials.Token), c.Credentials.TokenFile
+	config.CAFile, config.TLSDir = c.Credentials.CAFile, c.Credentials.TLSDir
+	sdk, err := client.New(config)
+	if err != nil {
+		return nil, c.Explain(err)
+	}
+	return sdk, nil
+}
+
+// AccessCheckTimeout limits how long a registry that does not respond delays the first message of a command.
+const AccessCheckTimeout = time.Second
+
+// checkAccess returns an error if the token or the TLS settings are wrong, or if they do not allow the registration of
+// the services. A registry that is down is no error. The check continues after ctx has ended, so that even a short run
+// reports the cause.
+func (c *ConnectionFlags) CheckAccess(ctx context.Context, services ...string) error {
+	client, err := apiclient.NewWith(apiclient.Options{Addresses: c.Addr, Credentials: c.Credentials, Hedge: true})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), AccessCheckTimeout)
+	defer cancel()
+	me, err := apiclient.Do(ctx, client, apiclient.GetMe())
+	if _, wrongTLS := errors.AsType[*apiclient.TLSError](err); wrongTLS || errors.Is(err, api.ErrUnauthorized) {
+		return err
+	}
+	for _, service := range services {
+		if refusal := me.Body.Require(auth.Write, service); err == nil && refusal != nil {
+			return refusal
+		}
+	}
+	return nil
+}
+
+// explain returns the error for settings that a client has refused.
+func (c *ConnectionFlags) Explain(err error) error {
+	for _, address := range c.Addr {
+		if _, err := apiclient.ParseAddress(address); err != nil {
+			return Usagef("--addr: %w", err)
+		}
+	}
+	return UsageError(err)
+}
+
+// chooseCredential treats the token, its file and the certificate as one setting. The first source that has one of them
+// decides: the flags, the environment, or else the file. A token from a later source must go, because it would be used
+// instead of a certificate. A TLS directory stays for its CA.
+//
+// The token itself has no flag, which the process list would show.
+func (p *Program) chooseCredential(fromFlags apiclient.Credentials) {
+	fromEnvironment := apiclient.Credentials{
+		Token: auth.Secret(p.Getenv(apiclient.EnvToken)), TokenFile: p.Getenv(apiclient.EnvTokenFile), TLSDir: p.Getenv(apiclient.EnvTLSDir),
+	}
+	for _, source := range []apiclient.Credentials{fromFlags, fromEnvironment} {
+		if source.TokenFile != "" {
+			return // It is the value of the flag already.
+		}
+		if source.Token != "" || source.TLSDir != "" {
+			p.Connection.Credentials.Token, p.Connection.Credentials.TokenFile = source.Token, ""
+			return
+		}
+	}
+}

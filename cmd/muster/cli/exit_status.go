@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/registrar/process"
+	"github.com/musterhq/muster/registry"
+)
+
+// The exit statuses. Scripts depend on them, so they never change.
+const (
+	ExitOK          = 0
+	ExitFailed      = 1
+	ExitUsage       = 2
+	ExitNotFound    = 3
+	ExitUnreachable = 4
+	ExitNoLeader    = 5
+	ExitConflict    = 6
+	ExitDenied      = 7
+	ExitTimeout     = 8
+)
+
+// usageError is an error in the command line or the settings.
+type usageError struct{ err error }
+
+func (e *usageError) Error() string { return e.err.Error() }
+
+func (e *usageError) Unwrap() error { return e.err }
+
+// UsageError marks an error as wrong usage, which has the exit status [ExitUsage].
+func UsageError(err error) error { return &usageError{err} }
+
+func Usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
+
+func ExitStatus(err error) int {
+	if _, ok := errors.AsType[*usageError](err); ok {
+		return ExitUsage
+	}
+	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok {
+		return ExitUnreachable
+	}
+	if start, ok := errors.AsType[*process.StartError](err); ok {
+		return start.Status()
+	}
+	for _, row := range []struct {
+		status int
+		errs   []error
+	}{
+		{ExitUsage, []error{registry.ErrInvalid}},
+		{ExitNotFound, []error{
+			registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound, fault.ErrNodeNotFound,
+			registry.ErrPolicyNotFound, api.ErrPathNotFound, api.ErrWatchNotFound, api.ErrTokenNotFound,
+		}},
+		{ExitNoLeader, []error{fault.ErrNoLeader}},
+		{ExitConflict, []error{fault.ErrConflict, fault.ErrNodeTooOld, registry.ErrPreconditionFailed, registry.ErrSuperseded}},
+		{ExitDenied, []error{api.ErrUnauthorized, api.ErrForbidden}},
+		{ExitTimeout, []error{fault.ErrTimeout, fault.ErrIndexNotReached, context.DeadlineExceeded}},
+	} {
+		for _, target := range row.errs {
+			if errors.Is(err, target) {
+				return row.status
+			}
+		}
+	}
+	return ExitFailed
+}
+
+// ErrorMessage returns the message for users, with a hint what to do if it is not obvious.
+func ErrorMessage(err error) string {
+	if problem, ok := errors.AsType[*api.Problem](err); ok && problem.Code != "" && problem.Detail != "" {
+		return problem.Detail
+	}
+	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
+	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok && !wrongTLS {
+		return err.Error() + ": " + unreachableAdvice(packagedSettings, listeningAddresses())
+	}
+	return strings.TrimSpace(err.Error())
+}

@@ -1,0 +1,170 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+)
+
+// Choice is a flag that allows only certain values.
+type Choice struct {
+	Value   string // the default until Set
+	Allowed []string
+}
+
+func (c *Choice) Set(text string) error {
+	if !slices.Contains(c.Allowed, text) {
+		return fmt.Errorf("must be %s", JoinOr(c.Allowed))
+	}
+	c.Value = text
+	return nil
+}
+
+func (c *Choice) Type() string { return strings.Join(c.Allowed, "|") }
+
+func (c *Choice) String() string { return c.Value }
+
+// ByteSize is a flag for a number of bytes, with or without a unit.
+type ByteSize uint64
+
+func (b *ByteSize) Set(text string) error {
+	n, err := humanize.ParseBytes(text)
+	if err != nil || strings.Contains(text, ",") { // ParseBytes reads 1,5GiB as 15GiB.
+		return errors.New("must be a number of bytes, such as 268435456 or 256MiB")
+	}
+	*b = ByteSize(n)
+	return nil
+}
+
+func (b *ByteSize) Type() string { return "bytes" }
+
+func (b *ByteSize) String() string {
+	if *b == 0 {
+		return "" // no default in the help
+	}
+	return fmt.Sprint(uint64(*b))
+}
+
+// KeyValues is a flag that can be repeated, each time with one key and value.
+type KeyValues map[string]string
+
+func (kv KeyValues) Set(text string) error {
+	key, value, ok := strings.Cut(text, "=")
+	if !ok || key == "" {
+		return errors.New("must have the form key=value")
+	}
+	return kv.add(key, value)
+}
+
+func (kv KeyValues) add(key, value string) error {
+	if earlier, ok := kv[key]; ok && earlier != value {
+		return fmt.Errorf("the key %s already has the value %q", key, earlier)
+	}
+	kv[key] = value
+	return nil
+}
+
+func (kv KeyValues) Type() string { return "key=value" }
+
+func (kv KeyValues) String() string {
+	list := make([]string, 0, len(kv))
+	for _, key := range slices.Sorted(maps.Keys(kv)) {
+		list = append(list, key+"="+kv[key])
+	}
+	return strings.Join(list, ",")
+}
+
+// DomainNames is a flag for a list of domain names. It keeps them in lower case, without a final dot.
+type DomainNames []string
+
+// maxDomainBytes leaves room for the names that DNS forms below a domain.
+const maxDomainBytes = 200
+
+var validDomain = regexp.MustCompile(`^[\w-]{1,63}(\.[\w-]{1,63})*\.?$`)
+
+func (d *DomainNames) Set(text string) error {
+	if len(text) > maxDomainBytes || !validDomain.MatchString(text) {
+		return fmt.Errorf("must be a name such as muster.example.com, without a port or *, and at most %d bytes long", maxDomainBytes)
+	}
+	*d = append(*d, strings.ToLower(strings.TrimSuffix(text, ".")))
+	return nil
+}
+
+func (d *DomainNames) Type() string { return "stringSlice" }
+
+func (d *DomainNames) String() string { return strings.Join(*d, ",") }
+
+// The help of flags that several commands have.
+const (
+	AllowedHostHelp = "domain `name` that requests without TLS may have in the header Host; can be repeated"
+	DNSDomainHelp   = "further `domain` that DNS answers for, besides muster and consul; can be repeated"
+)
+
+// Networks is a flag for a list of networks. An address stands for a network with only this address.
+type Networks []netip.Prefix
+
+func (n *Networks) Set(text string) error {
+	network, err := parseNetwork(text)
+	if err != nil {
+		return err
+	}
+	*n = append(*n, network)
+	return nil
+}
+
+func (n *Networks) Type() string { return "network" }
+
+func (n *Networks) String() string {
+	list := make([]string, len(*n))
+	for i, network := range *n {
+		list[i] = network.String()
+	}
+	return strings.Join(list, ",")
+}
+
+func parseNetwork(text string) (netip.Prefix, error) {
+	if address, err := netip.ParseAddr(text); err == nil && address.Zone() == "" {
+		return netip.PrefixFrom(address, address.BitLen()), nil
+	}
+	network, err := netip.ParsePrefix(text)
+	if err != nil {
+		return netip.Prefix{}, fmt.Errorf("%q is neither a network such as 10.0.0.0/8 or fd00::/8, nor an address", text)
+	}
+	if network.Masked() != network {
+		return netip.Prefix{}, fmt.Errorf("%s is an address with a prefix length: use %s for the network, or %s for the address",
+			text, network.Masked(), network.Addr())
+	}
+	return network, nil
+}
+
+// Lifetime is a flag for a positive duration that may also be given in days.
+type Lifetime time.Duration
+
+func (l *Lifetime) Set(text string) error {
+	d, err := time.ParseDuration(text)
+	if days, daysErr := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); daysErr == nil && strings.HasSuffix(text, "d") {
+		d, err = time.Duration(days)*24*time.Hour, nil
+	}
+	if err != nil || d <= 0 {
+		return errors.New("must be a positive number of days, hours, minutes or seconds, such as 90d or 12h")
+	}
+	*l = Lifetime(d)
+	return nil
+}
+
+func (l *Lifetime) String() string {
+	if *l == 0 {
+		return "" // no default in the help
+	}
+	return time.Duration(*l).String()
+}
+
+func (*Lifetime) Type() string { return "duration" }

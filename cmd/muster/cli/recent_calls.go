@@ -1,0 +1,38 @@
+package cli
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/escape"
+)
+
+// RecentCalls returns the calls to one service or to all, for the table of another command. It adds a hint about
+// failures. An error is only a hint too, because the table is useful without the calls.
+func (p *Program) RecentCalls(ctx context.Context, service string) []api.ServiceCalls {
+	if p.Connection.Format.Value != FormatTable {
+		return nil
+	}
+	list, err := Fetch(ctx, &p.Connection, apiclient.ListCalls(service, callreport.RecentWindow))
+	if err != nil {
+		p.Hintf("the calls could not be read: %s", ErrorMessage(err))
+	}
+	p.HintMissingReports(list)
+	failing := slices.DeleteFunc(slices.Clone(list.Services), func(s api.ServiceCalls) bool { return s.Problem() == "" })
+	if len(failing) == 1 {
+		p.Hintf("%s: %s; see 'muster calls %[1]s'", failing[0].Service, escape.Line(failing[0].Problem()))
+	} else if len(failing) > 1 {
+		p.Hintf("%d services have failing calls or instances; see 'muster calls'", len(failing))
+	}
+	return list.Services
+}
+
+func (p *Program) HintMissingReports(list api.CallList) {
+	if len(list.MissingNodes) > 0 {
+		p.Hintf("calls may be missing: no response from %s", strings.Join(list.MissingNodes, ", "))
+	}
+}

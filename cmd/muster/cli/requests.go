@@ -1,0 +1,52 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/client/apiclient"
+)
+
+// WithClient calls use with a client.
+func (p *Program) WithClient(use func(*apiclient.Client) error) error {
+	client, err := p.Connection.Client()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return use(client)
+}
+
+// Fetch sends a request and returns the body of the response.
+func Fetch[T any](ctx context.Context, c *ConnectionFlags, call apiclient.Call[T]) (body T, _ error) {
+	client, err := c.Client()
+	if err != nil {
+		return body, err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	response, err := apiclient.Do(ctx, client, call)
+	return response.Body, err
+}
+
+// ShowFunc formats a response for people, as text or as a table.
+type ShowFunc[T any] func(response apiclient.Response[T]) string
+
+// Send sends a request and prints the response.
+func Send[T any](ctx context.Context, p *Program, call apiclient.Call[T], show ShowFunc[T]) error {
+	return p.WithClient(func(client *apiclient.Client) error {
+		ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
+		defer cancel()
+		response, err := apiclient.Do(ctx, client, call)
+		if err != nil {
+			return err
+		}
+		return p.Print(response.Body, show(response))
+	})
+}
+
+func AddConsistentFlag(flags *pflag.FlagSet, value *bool) {
+	flags.BoolVar(value, "consistent", false, "include every write that was acknowledged before (linearizable read)")
+}

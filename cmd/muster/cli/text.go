@@ -1,0 +1,82 @@
+package cli
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/registry"
+)
+
+// CountOf returns "1 node" or "3 nodes".
+func CountOf(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+func AddressOf(i *registry.Instance) string { return net.JoinHostPort(i.Address, strconv.Itoa(i.Port)) }
+
+func StatusOf(i *registry.Instance) string {
+	if i.Maintenance.Enabled {
+		return string(i.Status) + ",maintenance"
+	}
+	return string(i.Status)
+}
+
+// LocalTime formats a time in the local time zone, with the date unless it is today.
+func LocalTime(t time.Time) string {
+	t = t.Local()
+	if t.Format(time.DateOnly) == time.Now().Format(time.DateOnly) {
+		return t.Format(time.TimeOnly)
+	}
+	return t.Format(time.DateTime)
+}
+
+// SingleLine removes line breaks and control characters, because the text may be the output of a health check.
+func SingleLine(text string) string {
+	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !strconv.IsPrint(r) }), " ")
+}
+
+// JoinOr returns "a, b or c".
+func JoinOr(words []string) string {
+	last := len(words) - 1
+	if last < 1 {
+		return strings.Join(words, "")
+	}
+	return strings.Join(words[:last], ", ") + " or " + words[last]
+}
+
+// Figure rounds a positive number to an integer, or below 10 to two significant digits.
+func Figure(x float64) string {
+	if x >= 10 {
+		return strconv.FormatFloat(x, 'f', 0, 64)
+	}
+	return strconv.FormatFloat(x, 'g', 2, 64)
+}
+
+func ShowLatency(d registry.Duration) string {
+	if d == 0 {
+		return ""
+	}
+	return d.String()
+}
+
+// ShowDrain describes the result of a drain, which may be nil.
+func ShowDrain(result *api.DrainResult) string {
+	if result == nil {
+		return ""
+	}
+	summary := fmt.Sprintf("acknowledged by %d, not acknowledged by %d", result.Confirmed, len(result.Unconfirmed))
+	text := strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
+	if slices.ContainsFunc(result.Unconfirmed, func(name string) bool { return strings.HasPrefix(name, drain.NodePrefix) }) {
+		text += "a node in this list is unreachable or has just started, so its clients are unknown\n"
+	}
+	return text
+}

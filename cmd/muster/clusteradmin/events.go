@@ -1,0 +1,112 @@
+package clusteradmin
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+)
+
+func clusterEvents(p *cli.Program) *cobra.Command {
+	var since, until string
+	var limit uint
+	cmd := &cobra.Command{
+		Use:   "events",
+		Short: "Show elections, starts, stops and failures of nodes",
+		Long: `List what happened to the cluster, the latest first: elections, starts and stops of nodes with their versions, nodes that
+were unreachable, joined or were removed. The node that responds lists what it has seen since its own start, so ask one that
+has kept running. The times are local.`,
+		Example: `  muster cluster events --since 12h
+  muster cluster events --since 22:00 --until 06:00
+  muster cluster events --since 2026-09-21T02:50:00Z`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			from, to := cli.TimeRange(since, until, time.Now())
+			return cli.Send(cmd.Context(), p, apiclient.GetClusterEvents(from, to, limit), showClusterEvents)
+		},
+	}
+	cmd.Flags().StringVar(&since, "since", "", "only events after this time; see 'muster why --help' for its forms")
+	cmd.Flags().StringVar(&until, "until", "", "only events up to this time")
+	cmd.Flags().UintVar(&limit, "limit", 0, "maximum number of events; 0 shows all that are kept")
+	cli.AllowZero(cmd.Flags(), "limit")
+	return cmd
+}
+
+func showClusterEvents(response apiclient.Response[api.ClusterEventList]) string {
+	elections, starts, crashes := 0, 0, 0
+	var rows [][]string
+	for _, e := range response.Body.Events {
+		switch e.Type {
+		case api.EventElected:
+			elections++
+		case api.EventStarted:
+			starts++
+			if e.Cause == api.CauseAfterCrash {
+				crashes++
+			}
+		}
+		rows = append(rows, []string{e.Time.Local().Format(time.RFC3339), e.Node, describeEvent(e)})
+	}
+	summary := fmt.Sprintf("%s, %s of nodes, %d after a crash\n\n",
+		cli.CountOf(elections, "election"), cli.CountOf(starts, "start"), crashes)
+	return summary + cli.Table([]string{"TIME", "NODE", "EVENT"}, rows)
+}
+
+// describeEvent describes an event without its time and node.
+func describeEvent(e api.ClusterEvent) string {
+	switch e.Type {
+	case api.EventElected:
+		text := fmt.Sprintf("became the leader in term %d", e.Term)
+		switch {
+		case e.Cause == api.CauseTransferred:
+			return withReason(fmt.Sprintf("%s: %s transferred leadership", text, e.PreviousLeader), e.Reason)
+		case e.PreviousLeader == e.Node && e.Node != "":
+			return text + ", after it had lost the leadership"
+		case e.Cause == api.CauseLost:
+			return fmt.Sprintf("%s: the leader %s was lost", text, e.PreviousLeader)
+		}
+		return text
+	case api.EventStarted:
+		text := "started with version " + e.Version
+		if e.PreviousVersion != "" && e.PreviousVersion != e.Version {
+			text += " instead of " + e.PreviousVersion
+		}
+		switch e.Cause {
+		case api.CauseAfterStop:
+			return fmt.Sprintf("%s; it was stopped at %s", text, cli.LocalTime(e.LastSeen))
+		case api.CauseAfterCrash:
+			return fmt.Sprintf("%s; it had announced no stop, and last responded at %s", text, cli.LocalTime(e.LastSeen))
+		}
+		return text
+	case api.EventStopped:
+		return "stopped; version " + e.Version
+	case api.EventUnreachable:
+		if e.LastSeen.IsZero() {
+			return withReason("is unreachable", e.Reason)
+		}
+		return withReason("is unreachable; it last responded at "+cli.LocalTime(e.LastSeen), e.Reason)
+	case api.EventReachable:
+		return "is reachable again"
+	case api.EventJoined:
+		return "joined the cluster"
+	case api.EventBecameVoter:
+		return "became a voter"
+	case api.EventLostVote:
+		return "lost its vote, because it was unreachable"
+	case api.EventRemoved:
+		return "was removed"
+	default: // from a newer server
+		return withReason(e.Type, e.Reason)
+	}
+}
+
+func withReason(text, reason string) string {
+	if reason == "" {
+		return text
+	}
+	return text + ": " + cli.SingleLine(reason)
+}

@@ -1,0 +1,307 @@
+package clusteradmin
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/store/datadir"
+)
+
+// sameFile reports whether two writers write to the same file, pipe or device.
+func sameFile(a, b io.Writer) bool {
+	stat := func(w io.Writer) (info fs.FileInfo) {
+		if file, ok := w.(*os.File); ok {
+			info, _ = file.Stat()
+		}
+		return info
+	}
+	return a == b || os.SameFile(stat(a), stat(b))
+}
+
+func Snapshot(p *cli.Program) *cobra.Command {
+	return cli.CommandGroup("snapshot", "Save, restore and inspect snapshots of the registry",
+		snapshotSave(p), snapshotRestore(p), snapshotInspect(p), snapshotVerify(p))
+}
+
+func snapshotSave(p *cli.Program) *cobra.Command {
+	var stale bool
+	cmd := &cobra.Command{
+		Use:   "save FILE",
+		Short: "Save the state of the registry to a file",
+		Long: `Save the state of the registry to a file, or write it to standard output if FILE is -.
+
+The snapshot includes every write that was acknowledged before, which needs a leader. With --stale, the first node that responds
+sends the state that it has. The snapshot is verified during the download, and a regular file is only replaced by a complete one.
+Symbolic links are followed. Pipes and devices receive the data as it arrives, so check the exit status. --timeout limits how
+long the node may send nothing.`,
+		Example: `  muster snapshot save backup.snapshot
+  muster snapshot save - | ssh backup-host 'cat > backup.snapshot'
+  muster snapshot save --stale --addr 10.0.0.1:7300 survivor.snapshot`,
+		Args: cli.ExactArgs("FILE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return p.WithClient(func(c *apiclient.Client) error {
+				return saveSnapshot(cmd.Context(), p, args[0], downloadSnapshot(cmd.Context(), p, c, stale, args[0]))
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&stale, "stale", false, "save the state of one node, which needs no leader but may miss writes")
+	return cmd
+}
+
+// downloadFunc writes a snapshot and verifies it.
+type downloadFunc func(to io.Writer) (fsm.Summary, error)
+
+func downloadSnapshot(ctx context.Context, p *cli.Program, client *apiclient.Client, stale bool, path string) downloadFunc {
+	return func(to io.Writer) (summary fsm.Summary, err error) {
+		err = apiclient.SaveSnapshot(ctx, client, stale, p.Connection.Timeout, func(snapshot io.Reader) (err error) {
+			if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
+				return fmt.Errorf("save the snapshot to %s: %w", path, err)
+			}
+			return nil
+		})
+		return summary, err
+	}
+}
+
+// saveSnapshot replaces a regular file, and writes into everything else.
+func saveSnapshot(ctx context.Context, p *cli.Program, path string, download downloadFunc) error {
+	if path == "-" {
+		return streamSnapshot(ctx, p, "standard output", p.Stdout, download)
+	}
+	target, err := cli.ResolveFile(path)
+	if err != nil {
+		return err
+	}
+	switch info, err := os.Stat(path); {
+	case err == nil && info.IsDir():
+		return cli.Usagef("%s is a directory; add the name of a file", path)
+	case target.Descriptor < 0 && (errors.Is(err, fs.ErrNotExist) || (err == nil && info.Mode().IsRegular())):
+		summary, err := replaceSnapshotFile(target.Path, download)
+		if err != nil {
+			return err
+		}
+		return printSaved(p, summary, path)
+	}
+	stream, err := cli.Interruptible(ctx, func() (*os.File, error) { return target.Open(os.O_WRONLY) })
+	if err != nil {
+		return err
+	}
+	return errors.Join(streamSnapshot(ctx, p, path, stream, download), stream.Close())
+}
+
+func streamSnapshot(ctx context.Context, p *cli.Program, name string, stream io.Writer, download downloadFunc) error {
+	if cli.IsTerminal(stream) {
+		return cli.Usagef("%s is a terminal, which would corrupt the snapshot; use a file or a pipe, and no -t with docker or kubectl", name)
+	}
+	summary, err := cli.Interruptible(ctx, func() (fsm.Summary, error) { return download(stream) })
+	if err != nil {
+		return err
+	}
+	for _, messages := range []io.Writer{p.Stdout, p.Stderr} {
+		if !sameFile(messages, stream) { // A message after the snapshot would make it invalid.
+			p.Stdout = messages
+			return printSaved(p, summary, name)
+		}
+	}
+	return nil
+}
+
+func printSaved(p *cli.Program, summary fsm.Summary, name string) error {
+	return p.Print(summary, fmt.Sprintf("saved %s to %s\n", describeSnapshot(summary), name))
+}
+
+// replaceSnapshotFile writes a snapshot to a temporary file, and renames it after the snapshot was verified.
+func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error) {
+	temporary := path + ".part"
+	_ = os.Remove(temporary) // It may be left from an interrupted save, or be a link or a file of another user.
+	file, err := os.OpenFile(temporary, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return fsm.Summary{}, fmt.Errorf("save the snapshot to %s: %w", path, err)
+	}
+	summary, err := download(file)
+	if err == nil {
+		err = file.Sync()
+	}
+	written, _ := file.Stat()
+	err = errors.Join(err, file.Close())
+	if current, _ := os.Lstat(temporary); err == nil && !os.SameFile(written, current) {
+		return fsm.Summary{}, fmt.Errorf("another command saves a snapshot to %s at the same time: use different files", path)
+	}
+	if err == nil {
+		err = os.Rename(temporary, path)
+	}
+	if err != nil {
+		return fsm.Summary{}, errors.Join(err, os.Remove(temporary))
+	}
+	dir, _ := filepath.Split(path) // filepath.Dir would remove "..", which is wrong after a link.
+	return summary, datadir.Sync(dir + ".")
+}
+
+func snapshotRestore(p *cli.Program) *cobra.Command {
+	tokens := cli.Choice{Allowed: []string{api.KeepTokens, api.RestoreTokens}}
+	cmd := &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Replace the state of the registry with a snapshot",
+		Long: `Replace the state of the registry with a snapshot, which can also come from another cluster.
+
+All nodes change to the new state at the same index, and watches receive the difference. The command does not ask for
+confirmation and can't be undone, so save a snapshot first. FILE may be a pipe, or - for standard input. The snapshot is verified
+before anything is sent, so one from a pipe is kept in memory. --timeout limits how long the upload may make no progress.
+
+The cluster keeps its tokens. If it has none and the snapshot has some, choose with --tokens: those of the snapshot may have been
+revoked since.`,
+		Example: `  muster snapshot save before.snapshot
+  muster snapshot restore backup.snapshot
+  gunzip < backup.snapshot.gz | muster snapshot restore -`,
+		Args: cli.ExactArgs("FILE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return p.WithClient(func(c *apiclient.Client) error {
+				return restoreSnapshot(p, cmd, c, tokens.Value, args[0])
+			})
+		},
+	}
+	cmd.Flags().Var(&tokens, "tokens", "for a cluster without tokens: stay without, or restore those of the snapshot")
+	return cmd
+}
+
+func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Client, tokens, path string) error {
+	file, err := openSnapshot(cmd.Context(), path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }()
+	// Each node that is tried needs the snapshot from its start, and a pipe can be read only once. The copy is in
+	// memory, because a container may have no directory for temporary files.
+	var kept bytes.Buffer
+	limited := &io.LimitedReader{R: file, N: fsm.MaxSnapshotSize + 1}
+	var source io.Reader = limited
+	start, seekErr := file.Seek(0, io.SeekCurrent)
+	if seekErr != nil {
+		source = io.TeeReader(source, &kept)
+	}
+	summary, err := verifySnapshot(cmd.Context(), path, source)
+	if cmd.Context().Err() == nil && limited.N == 0 {
+		err = fmt.Errorf("%s has more than the %s that can be restored", cli.InputName(path), humanize.IBytes(fsm.MaxSnapshotSize))
+	}
+	if err != nil {
+		return fmt.Errorf("%w; nothing was changed", err)
+	}
+	var snapshot io.ReaderAt = io.NewSectionReader(file, start, summary.Bytes)
+	if seekErr != nil {
+		snapshot = bytes.NewReader(kept.Bytes())
+	}
+	response, err := apiclient.RestoreSnapshot(cmd.Context(), client, tokens, p.Connection.Timeout, snapshot, summary.Bytes)
+	if err != nil {
+		return err
+	}
+	r := response.Body
+	return p.Print(r, fmt.Sprintf("restored %s of %s from %s (index %d)\n",
+		cli.CountOf(r.Instances, "instance"), cli.CountOf(r.Services, "service"), cli.InputName(path), r.Index))
+}
+
+func snapshotInspect(p *cli.Program) *cobra.Command {
+	return &cobra.Command{
+		Use:     "inspect FILE",
+		Short:   "Show the content of a snapshot file",
+		Long:    `Show the content of a snapshot file, or of standard input if FILE is -.`,
+		Example: `  muster snapshot inspect backup.snapshot -o json`,
+		Args:    cli.ExactArgs("FILE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return inspectSnapshot(p, cmd, args[0], showSummary)
+		},
+	}
+}
+
+func snapshotVerify(p *cli.Program) *cobra.Command {
+	return &cobra.Command{
+		Use:   "verify FILE",
+		Short: "Verify the checksums of a snapshot file",
+		Long: `Verify the checksums of a snapshot file, or of standard input if FILE is -. If it is corrupted or incomplete, the
+exit status is 1.`,
+		Example: `  muster snapshot verify backup.snapshot && rm older.snapshot`,
+		Args:    cli.ExactArgs("FILE"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return inspectSnapshot(p, cmd, args[0], func(s fsm.Summary) string {
+				return cli.InputName(args[0]) + " is valid: " + describeSnapshot(s) + "\n"
+			})
+		},
+	}
+}
+
+// inspectSnapshot verifies a snapshot file and prints its summary.
+func inspectSnapshot(p *cli.Program, cmd *cobra.Command, path string, show func(fsm.Summary) string) error {
+	file, err := openSnapshot(cmd.Context(), path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }()
+	summary, err := verifySnapshot(cmd.Context(), path, file)
+	if err != nil {
+		return err
+	}
+	return p.Print(summary, show(summary))
+}
+
+func openSnapshot(ctx context.Context, path string) (*os.File, error) {
+	file, err := cli.Interruptible(ctx, func() (*os.File, error) { return cli.OpenInput(path) })
+	if err == nil && cli.IsTerminal(file) {
+		_ = file.Close()
+		return nil, cli.Usagef("%s is a terminal; use a file or a pipe, and no -t with docker or kubectl", cli.InputName(path))
+	}
+	return file, err
+}
+
+func verifySnapshot(ctx context.Context, path string, snapshot io.Reader) (fsm.Summary, error) {
+	summary, err := cli.Interruptible(ctx, func() (fsm.Summary, error) { return fsm.Inspect(snapshot) })
+	if _, readFailed := errors.AsType[*fs.PathError](err); err != nil && !readFailed {
+		err = fmt.Errorf("%s is not a valid snapshot: %w", cli.InputName(path), err)
+	}
+	return summary, err
+}
+
+func describeSnapshot(s fsm.Summary) string {
+	return fmt.Sprintf("%s of %s at index %d of cluster %s, %s",
+		cli.CountOf(s.Instances, "instance"), cli.CountOf(len(s.Services), "service"), s.Index, s.ClusterID,
+		humanize.IBytes(uint64(s.Bytes)))
+}
+
+func showSummary(s fsm.Summary) string {
+	var text strings.Builder
+	for _, line := range [][2]string{
+		{"format", strconv.Itoa(s.Format)},
+		{"cluster", s.ClusterID},
+		{"index", strconv.FormatUint(s.Index, 10)},
+		{"term", strconv.FormatUint(s.Term, 10)},
+		{"instances", strconv.Itoa(s.Instances)},
+		{"services", strconv.Itoa(len(s.Services))},
+		{"tokens", strconv.Itoa(s.Tokens)},
+		{"size", humanize.IBytes(uint64(s.Bytes))},
+		{"state hash", s.StateHash},
+		{"SHA-256", s.SHA256.String()},
+	} {
+		fmt.Fprintf(&text, "%-11s %s\n", line[0], line[1])
+	}
+	if len(s.Services) == 0 {
+		return text.String()
+	}
+	var rows [][]string
+	for _, service := range s.Services {
+		rows = append(rows, []string{service.Name, strconv.Itoa(service.Instances), strconv.FormatUint(service.Index, 10)})
+	}
+	return text.String() + "\n" + cli.Table([]string{"SERVICE", "INSTANCES", "INDEX"}, rows)
+}

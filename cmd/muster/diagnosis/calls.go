@@ -1,0 +1,164 @@
+package diagnosis
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registry"
+)
+
+// callsInterval is the time between two updates of 'muster calls --watch'.
+const callsInterval = 2 * time.Second
+
+func Calls(p *cli.Program) *cobra.Command {
+	var watch bool
+	var window time.Duration
+	cmd := &cobra.Command{
+		Use:   "calls [SERVICE]",
+		Short: "Show which calls fail, and why",
+		Long: `List the calls between all services, the worst first, and the instances that fail. With a service, show its callers, the
+services that it calls, and its versions.
+
+A call has one or more tries. FAILED counts the calls that failed after all retries. RETRIES is the share of tries that were retries.
+A try fails with the status 5xx or 429, with a refused or broken connection, or with a timeout.
+
+The figures come from applications that call through the Go SDK or 'muster proxy'. They report every 5 seconds, or less often in a
+large registry.`,
+		Example: `  muster calls
+  muster calls payments --watch
+  muster calls -o json | jq '.services[] | select(.failed > 0)'`,
+		Args:              cli.OptionalArgs("SERVICE"),
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			service := registry.FoldName(strings.Join(args, ""))
+			call := apiclient.ListCalls(service, window)
+			if watch {
+				return watchCalls(cmd.Context(), p, call, service)
+			}
+			return cli.Send(cmd.Context(), p, call, func(r apiclient.Response[api.CallList]) string { return showCalls(p, r.Body, service) })
+		},
+	}
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "update every 2 seconds; -o json prints one line each time")
+	cmd.Flags().DurationVar(&window, "window", callreport.RecentWindow, "time that the figures cover, at most 5m")
+	return cmd
+}
+
+// watchCalls prints the calls until ctx ends. After the first response, it continues if a request fails.
+func watchCalls(ctx context.Context, p *cli.Program, call apiclient.Call[api.CallList], service string) error {
+	client, err := p.Connection.Client()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, stop := cli.UntilClosed(ctx, p.Stdout)
+	defer stop()
+	for first := true; first || concurrent.Sleep(ctx, callsInterval); first = false {
+		limited, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
+		response, err := apiclient.Do(limited, client, call)
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err == nil:
+			err = updateCalls(p, response.Body, service)
+		case !first && !errors.Is(err, api.ErrUnauthorized):
+			_, err = fmt.Fprintf(p.Stderr, "muster: %s; trying again\n", cli.ErrorMessage(err))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func updateCalls(p *cli.Program, list api.CallList, service string) error {
+	if p.Connection.Format.Value != cli.FormatTable {
+		return p.EncodeItem(list)
+	}
+	separator := "\n"
+	if cli.IsTerminal(p.Stdout) {
+		separator = "\x1b[H\x1b[2J" // clears the screen
+	}
+	return p.Print(list, separator+cli.LocalTime(time.Now())+"\n"+showCalls(p, list, service))
+}
+
+func showCalls(p *cli.Program, list api.CallList, service string) string {
+	p.HintMissingReports(list)
+	window, _ := time.ParseDuration(list.Window)
+	if len(list.Calls) == 0 && len(list.Services) == 0 {
+		p.Hintf("no calls were reported in the last %s; only the Go SDK and 'muster proxy' report them", registry.Duration(window))
+	}
+	var summary, versions string
+	if service != "" && len(list.Services) > 0 {
+		s := list.Services[0]
+		summary = fmt.Sprintf("%s in the last %s: %s calls/s, %s failed. %s of the tries were retries.\n",
+			service, registry.Duration(window), cli.Figure(s.Rate), api.Percent(s.Failed), api.Percent(s.Retries))
+		versions = showVersions(s)
+	}
+	sections := []string{summary, showPairs(list.Calls), versions, showFailures(list.Services)}
+	return strings.Join(slices.DeleteFunc(sections, func(text string) bool { return text == "" }), "\n")
+}
+
+func worstFirst(a, b api.CallStats) int {
+	return cmp.Or(cmp.Compare(b.Failed, a.Failed), cmp.Compare(b.Retries, a.Retries), cmp.Compare(b.P99, a.P99))
+}
+
+func showPairs(calls []api.CallSummary) string {
+	var rows [][]string
+	for _, c := range slices.SortedStableFunc(slices.Values(calls), func(a, b api.CallSummary) int { return worstFirst(a.CallStats, b.CallStats) }) {
+		rows = append(rows, []string{c.From, c.To, cli.Figure(c.Rate), api.Percent(c.Failed), api.Percent(c.Retries), cli.ShowLatency(c.P99)})
+	}
+	return cli.NarrowTable([]string{"CALLER", "SERVICE", "CALLS/S", "FAILED", "RETRIES", "P99"}, rows, "CALLER", "SERVICE")
+}
+
+func showVersions(s api.ServiceCalls) string {
+	var rows [][]string
+	for _, v := range s.Versions {
+		var results []string
+		for _, result := range api.Results {
+			if count := v.Results[result]; count > 0 && result != api.ResultSuccess {
+				results = append(results, fmt.Sprintf("%s: %d", result, count))
+			}
+		}
+		rows = append(rows, []string{
+			v.Version, strconv.FormatUint(v.Tries, 10), api.Percent(v.Share), api.Percent(v.Failed), cli.ShowLatency(v.P99), strings.Join(results, ", "),
+		})
+	}
+	if len(rows) == 0 {
+		return ""
+	}
+	return cli.NarrowTable([]string{"VERSION", "TRIES", "SHARE", "FAILED", "P99", "ERRORS"}, rows, "VERSION", "ERRORS")
+}
+
+// showFailures lists the instances that fail most, and the calls that found none.
+func showFailures(services []api.ServiceCalls) string {
+	var rows [][]string
+	for _, s := range slices.SortedStableFunc(slices.Values(services), func(a, b api.ServiceCalls) int { return worstFirst(a.CallStats, b.CallStats) }) {
+		if count := s.Results[api.ResultNoInstance]; count > 0 {
+			rows = append(rows, []string{s.Service, "", strconv.FormatUint(count, 10), "no instance was available"})
+		}
+		for _, i := range s.Instances {
+			if i.Failing {
+				i.Cause += " (still failing)"
+			}
+			rows = append(rows, []string{s.Service, i.ID, strconv.FormatUint(i.FailedTries, 10), i.Cause})
+		}
+	}
+	if len(rows) == 0 {
+		return ""
+	}
+	return cli.NarrowTable([]string{"SERVICE", "INSTANCE", "FAILED TRIES", "LAST CAUSE"}, rows, "SERVICE", "INSTANCE", "LAST CAUSE")
+}

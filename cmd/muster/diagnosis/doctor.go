@@ -1,0 +1,76 @@
+package diagnosis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/cmd/muster/doctor"
+)
+
+func Doctor(p *cli.Program) *cobra.Command {
+	return &cobra.Command{
+		Use:   "doctor",
+		Short: "Check all nodes, and say what to do about each problem",
+		Long: `Check all nodes: reachability, quorum, health, replication lag, versions, the ports between the nodes, certificates, tokens,
+clocks, free disk space, disk sync time, and the calls, weights and split of each service. The address of one node or of a load balancer is
+enough, and the cluster needs no leader. In a secure cluster, it needs the permissions of an operator.
+
+The exit status is 1 if a check fails, and 4 if no node responds. Warnings do not change it.`,
+		Example: `  muster doctor --addr http://10.0.0.1:7300
+  muster doctor -o json | jq '.results[] | select(.status == "failed")'`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error { return runDoctor(cmd.Context(), p) },
+	}
+}
+
+func runDoctor(ctx context.Context, p *cli.Program) error {
+	client, err := p.Connection.Client()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
+	defer cancel()
+	report, err := doctor.Run(ctx, client, p.Connection.Addr)
+	switch {
+	case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return fmt.Errorf("the checks did not finish within %s; raise --timeout: %w", p.Connection.Timeout, err)
+	case err != nil:
+		return err
+	}
+	err = p.Print(report, showReport(report))
+	if err == nil && report.Status == doctor.Failed {
+		err = fmt.Errorf("found %s", cli.CountOf(report.Count(doctor.Failed), "failure"))
+	}
+	return err
+}
+
+func showReport(report doctor.Report) string {
+	const row = "  %-7s  %-12s  %s\n"
+	var b strings.Builder
+	for i, r := range report.Results {
+		if i == 0 || r.Group != report.Results[i-1].Group {
+			fmt.Fprintf(&b, "\n%s%s\n", strings.ToUpper(r.Group[:1]), r.Group[1:])
+		}
+		check := strings.ReplaceAll(r.Check, "_", " ")
+		if r.Advice == "" {
+			fmt.Fprintf(&b, row, r.Status, check, r.Message)
+			continue
+		}
+		fmt.Fprintf(&b, row, strings.ToUpper(string(r.Status)), check, r.Message)
+		fmt.Fprintf(&b, row, "", "", "-> "+r.Advice)
+	}
+	b.WriteString("\n")
+	if report.Status == doctor.OK {
+		b.WriteString("All checks passed.\n")
+	}
+	if report.Status == doctor.Warning {
+		fmt.Fprintf(&b, "No check failed; %s.\n", cli.CountOf(report.Count(doctor.Warning), "warning"))
+	}
+	return strings.TrimPrefix(b.String(), "\n")
+}

@@ -1,0 +1,130 @@
+package discovery
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registry"
+)
+
+// queryFlags select instances.
+type queryFlags struct {
+	tags       []string
+	zone       string
+	metadata   cli.KeyValues
+	filter     string
+	status     cli.Choice
+	consistent bool
+}
+
+func newQueryFlags() queryFlags {
+	statuses := append(slices.Clone(cli.ReportableStatuses), string(registry.StatusAny))
+	return queryFlags{metadata: cli.KeyValues{}, status: cli.Choice{Allowed: statuses}}
+}
+
+func (q *queryFlags) addTo(flags *pflag.FlagSet) {
+	flags.StringArrayVar(&q.tags, "tag", nil, "only instances with this `tag`; can be repeated to require several")
+	flags.StringVar(&q.zone, "zone", "", "only instances in this zone")
+	flags.Var(q.metadata, "meta", "only instances with this metadata; can be repeated to require several")
+	flags.StringVar(&q.filter, "filter", "",
+		`only instances that match an expression, for example '"v2" in tags and zone != "eu-1a"'`)
+}
+
+func (q *queryFlags) query() apiclient.Query {
+	return apiclient.Query{
+		Tags: q.tags, Zone: q.zone, Metadata: q.metadata, Filter: q.filter,
+		Status: registry.Status(q.status.Value), Linearizable: q.consistent,
+	}
+}
+
+func Services(p *cli.Program) *cobra.Command {
+	q := newQueryFlags()
+	cmd := &cobra.Command{
+		Use:   "services",
+		Short: "List all services",
+		Long: `List all services with the numbers of their instances. With a filter, only the instances that match are counted.
+
+If calls were reported in the last minute, the table also has their rate and the share that failed. Filters do not apply to these.
+'muster calls' has the causes, and prints the figures as JSON.`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return cli.Send(cmd.Context(), p, apiclient.ListServices(q.query()), func(r apiclient.Response[api.ServiceList]) string {
+				return showServices(p, r.Body.Services, p.RecentCalls(cmd.Context(), ""))
+			})
+		},
+	}
+	q.addTo(cmd.Flags())
+	cli.AddConsistentFlag(cmd.Flags(), &q.consistent)
+	return cmd
+}
+
+func showServices(p *cli.Program, services []api.ServiceSummary, calls []api.ServiceCalls) string {
+	header := []string{"SERVICE", "INSTANCES", "HEALTHY"}
+	if len(calls) > 0 {
+		header = append(header, "CALLS/S", "FAILED")
+	}
+	byService := map[string]api.ServiceCalls{}
+	for _, c := range calls {
+		byService[c.Service] = c
+	}
+	var rows [][]string
+	for _, s := range services {
+		row := []string{s.Name, strconv.Itoa(s.Instances), strconv.Itoa(s.Healthy)}
+		if c, called := byService[registry.FoldName(s.Name)]; called {
+			row = append(row, cli.Figure(c.Rate), api.Percent(c.Failed))
+		} else if len(calls) > 0 {
+			row = append(row, "", "")
+		}
+		rows = append(rows, append(row, strings.Join(s.Tags, ",")))
+	}
+	return cli.NarrowTable(append(header, "TAGS"), rows, "TAGS")
+}
+
+func Discover(p *cli.Program) *cobra.Command {
+	q := newQueryFlags()
+	cmd := &cobra.Command{
+		Use:   "discover SERVICE",
+		Short: "List the instances of a service",
+		Long: `List the instances of a service that are healthy and not in maintenance. --status chooses another status, and
+--status=any lists all instances, with the reason why they get no calls.
+
+To fit into 120 columns, the table shortens tags and reasons, but never an ID or an address. -o json has the full texts.`,
+		Example: `  muster discover payments
+  muster discover payments --tag v2 --zone eu-1a
+  muster discover payments --status any --filter 'metadata.version == "2.3.1"'`,
+		Args:              cli.ExactArgs("SERVICE"),
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return cli.Send(cmd.Context(), p, apiclient.Discover(args[0], q.query()), func(r apiclient.Response[api.DiscoverResponse]) string {
+				return showInstances(p, r)
+			})
+		},
+	}
+	cmd.Flags().Var(&q.status, "status", "status of the instances (default healthy and not in maintenance)")
+	q.addTo(cmd.Flags())
+	cli.AddConsistentFlag(cmd.Flags(), &q.consistent)
+	return cmd
+}
+
+func showInstances(p *cli.Program, response apiclient.Response[api.DiscoverResponse]) string {
+	header := []string{"ID", "ADDRESS", "ZONE", "WEIGHT", "STATUS", "TAGS"}
+	if slices.ContainsFunc(response.Body.Instances, func(i *registry.Instance) bool { return !i.Discoverable() }) {
+		header = append(header, "REASON")
+	}
+	var rows [][]string
+	for _, i := range response.Body.Instances {
+		row := []string{i.ID, cli.AddressOf(i), i.Zone, strconv.Itoa(i.Weight), cli.StatusOf(i), strings.Join(i.Tags, ","), i.Problem()}
+		rows = append(rows, row[:len(header)])
+	}
+	if len(rows) == 0 {
+		p.Hintf("%s has no matching instance; '--status any' shows all, and why they are unhealthy", response.Body.Service)
+	}
+	return cli.NarrowTable(header, rows, "TAGS", "REASON") // Other commands need the whole ID.
+}

@@ -1,0 +1,166 @@
+package discovery
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/strictjson"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/node/rollout"
+	"github.com/musterhq/muster/registry"
+)
+
+func Policy(p *cli.Program) *cobra.Command {
+	var file string
+	var remove bool
+	cmd := &cobra.Command{
+		Use:   "policy [SERVICE [-f FILE | --delete]]",
+		Short: "Show or set the timeouts, retries and shares for the calls to a service",
+		Long: `Show the policy of a service, replace it with a file in YAML or JSON, or delete it. Without a service, list all policies.
+The Go SDK and 'muster proxy' follow the policy. A change waits up to 5 seconds until they have confirmed it.
+
+All fields are optional:
+
+  split: {"2.4": 5}            # percent of the calls for each version; see 'muster split'
+  sticky: {header: X-User}     # or {cookie: session}; calls with the same value go to the same version
+  pin_header: Muster-Version   # its value names the version for a call
+  timeout: 5s                  # until the response headers, with all tries
+  try_timeout: 2s
+  retries: 1
+  routes: [{prefix: /prices/, idempotent: true, timeout: 1s}]
+  access: {allow: [shop], enforce: true}   # see 'muster allow'
+
+Only an operator changes or deletes access. A file without it keeps the rules.`,
+		Example: `  muster policy payments > policy.yaml
+  muster policy payments -f policy.yaml`,
+		Args:              cli.OptionalArgs("SERVICE"),
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch ctx := cmd.Context(); {
+			case file != "" && remove:
+				return cli.Usagef("use either --file or --delete")
+			case len(args) == 0 && (file != "" || remove):
+				return cli.ExactArgs("SERVICE")(cmd, args)
+			case len(args) == 0:
+				return cli.Send(ctx, p, apiclient.ListPolicies(), showPolicies)
+			case file != "":
+				return replacePolicy(ctx, p, args[0], file)
+			case remove:
+				return deletePolicy(ctx, p, args[0])
+			default:
+				return cli.Send(ctx, p, apiclient.GetPolicy(args[0], apiclient.Query{Linearizable: true}), showPolicy)
+			}
+		},
+	}
+	cmd.Flags().StringVarP(&file, "file", "f", "", "replace the whole policy with this file; - is the standard input")
+	cmd.Flags().BoolVar(&remove, "delete", false, "delete the policy")
+	return cmd
+}
+
+// showPolicy returns the policy as a file for --file.
+func showPolicy(r apiclient.Response[registry.Policy]) string {
+	var text strings.Builder
+	policy := r.Body.Normalize()
+	policy.Service = ""
+	_ = cli.Encode(&text, cli.FormatYAML, policy) // It was JSON before.
+	return text.String()
+}
+
+func showPolicies(r apiclient.Response[api.PolicyList]) string {
+	var rows [][]string
+	for _, policy := range r.Body.Policies {
+		retries := ""
+		if policy.Retries != nil {
+			retries = strconv.Itoa(*policy.Retries)
+		}
+		rows = append(rows, []string{
+			policy.Service, cli.ShowLatency(policy.Timeout), cli.ShowLatency(policy.TryTimeout), retries, strconv.Itoa(len(policy.Routes)), policy.Split.String(),
+		})
+	}
+	return cli.Table([]string{"SERVICE", "TIMEOUT", "TRY TIMEOUT", "RETRIES", "ROUTES", "SPLIT"}, rows)
+}
+
+func replacePolicy(ctx context.Context, p *cli.Program, service, file string) error {
+	body, err := cli.Interruptible(ctx, func() (json.RawMessage, error) { return readPolicyFile(file) })
+	if err != nil {
+		return cli.Usagef("--file %s: %w", file, err)
+	}
+	return p.WithService(ctx, service, func(s rollout.Service) error {
+		return cli.Send(ctx, p, apiclient.ReplacePolicy(s.Policy, body, rollout.Drain), func(r apiclient.Response[api.PolicyResponse]) string {
+			hintReplacedSplit(p, s, r.Body.Split)
+			p.HintIneffectiveShares(s, r.Body.Split)
+			hintAccess(p, s.Policy.Access, body, r.Body.Access)
+			return fmt.Sprintf("the policy of %s is set (index %d)\n%s", service, r.Index, cli.ShowDrain(r.Body.DrainResult))
+		})
+	})
+}
+
+func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
+	return p.WithService(ctx, service, func(s rollout.Service) error {
+		return cli.Send(ctx, p, apiclient.DeletePolicy(s.Policy, rollout.Drain), func(r apiclient.Response[api.DeregisterResponse]) string {
+			hintReplacedSplit(p, s, nil)
+			if s.Policy.Access != nil {
+				hintDeletedAccess(ctx, p, s.Policy.Access)
+			}
+			return fmt.Sprintf("the policy of %s is deleted (index %d)\n%s", service, r.Index, cli.ShowDrain(r.Body.DrainResult))
+		})
+	})
+}
+
+func hintReplacedSplit(p *cli.Program, before rollout.Service, now registry.Split) {
+	switch old := before.Policy.Split; {
+	case len(old) > 0 && len(now) == 0:
+		p.Hintf("warning: the split %s is removed, so all versions get calls", old)
+	case len(old) > 0 && !maps.Equal(old, now): // The file may be from before a rollback.
+		p.Hintf("warning: the split has changed from %s to %s", old, now)
+	}
+}
+
+// hintAccess warns if a file has changed the access rules, or could not.
+func hintAccess(p *cli.Program, old *registry.Access, file json.RawMessage, now *registry.Access) {
+	var sent registry.Policy
+	_ = json.Unmarshal(file, &sent) // The node has accepted it.
+	switch {
+	case old.String() != now.String():
+		p.Hintf("warning: the access rules have changed from %q to %q", old, now)
+	case sent.Access != nil && sent.Normalize().Access.String() != now.String():
+		p.Hintf("warning: the access rules stay as they are, because only an operator can change them")
+	}
+}
+
+func hintDeletedAccess(ctx context.Context, p *cli.Program, old *registry.Access) {
+	if me, err := cli.Fetch(ctx, &p.Connection, apiclient.GetMe()); err == nil && !me.Permissions.Operator {
+		p.Hintf("the access rules stay, because only an operator can delete them")
+	} else {
+		p.Hintf("warning: the access rules (%s) are removed, so everybody can call the service", old)
+	}
+}
+
+// readPolicyFile converts a file to JSON. The node checks the fields.
+func readPolicyFile(file string) (json.RawMessage, error) {
+	text, err := cli.ReadInput(file)
+	if err != nil {
+		return nil, err
+	}
+	var document yaml.Node
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	if err := decoder.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if len(document.Content) == 0 || document.Content[0].Kind != yaml.MappingNode || !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF) {
+		return nil, errors.New("it must have one document with fields, such as 'timeout: 5s'")
+	}
+	return strictjson.FromYAML(&document)
+}

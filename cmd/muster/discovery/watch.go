@@ -1,0 +1,91 @@
+package discovery
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registry"
+)
+
+func Watch(p *cli.Program) *cobra.Command {
+	q := newQueryFlags()
+	var all bool
+	cmd := &cobra.Command{
+		Use:   "watch SERVICE...",
+		Short: "Print changes of services as they happen",
+		Long: `Print the instances of services with any status, and then their changes, until the command is interrupted. The
+services need not exist yet. If the connection to the node is lost, the watch continues on another node
+without missing a change.
+
+-o json prints the events of the API, one per line; see docs/reference/api.md.`,
+		Example: `  muster watch payments orders
+  muster watch --all -o json`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case all && len(args) > 0:
+				return cli.Usagef("--all can't be combined with services: omit %q or --all", args[0])
+			case !all && len(args) == 0:
+				return cli.Usagef("SERVICE is missing: %s, or --all", cli.UsageLine(cmd))
+			}
+			for _, name := range args {
+				if !registry.ValidName(name) {
+					return cli.InvalidName("SERVICE", name)
+				}
+			}
+			return nil
+		},
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+			isArg := func(name string) bool { return slices.Contains(args, name) }
+			return slices.DeleteFunc(p.Complete(cmd, cli.ServiceNames), isArg), cli.NoFileCompletion
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			request := apiclient.WatchRequest{Services: args, All: all, Query: q.query()}
+			return p.WithClient(func(c *apiclient.Client) error { return printChanges(cmd.Context(), p, c, request) })
+		},
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "watch all services, including new ones")
+	cmd.Flags().Var(&q.status, "status", "status of the instances (default any)")
+	q.addTo(cmd.Flags())
+	return cmd
+}
+
+// printChanges prints the events of a watch until ctx ends.
+func printChanges(ctx context.Context, p *cli.Program, client *apiclient.Client, request apiclient.WatchRequest) error {
+	ctx, stop := cli.UntilClosed(ctx, p.Stdout)
+	defer stop()
+	watching, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timeout := time.AfterFunc(p.Connection.Timeout, func() {
+		cancel(fmt.Errorf("%w: no node has responded within %s", fault.ErrTimeout, p.Connection.Timeout))
+	})
+	defer timeout.Stop()
+
+	printEvent := func(e api.Event) error { return p.EncodeItem(e) }
+	if p.Connection.Format.Value == cli.FormatTable {
+		printEvent = newWatchTable(p.Stdout, p.Stderr, request.Services).add
+	}
+	reportInterruption := func(i apiclient.Interruption) {
+		fmt.Fprintf(p.Stderr, "muster: %s; continuing on %s\n", cli.ErrorMessage(i.Err), i.Next)
+	}
+	for event, err := range apiclient.Watch(watching, client, request, reportInterruption) {
+		if err != nil {
+			return err
+		}
+		timeout.Stop()
+		if err := printEvent(event); err != nil {
+			return err
+		}
+	}
+	if ctx.Err() != nil {
+		return nil // Interrupting the command or closing its output is the normal way to end it.
+	}
+	return context.Cause(watching)
+}

@@ -1,0 +1,187 @@
+package nodeadmin
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/cmd/muster/cli"
+)
+
+func TLS(p *cli.Program) *cobra.Command {
+	cmd := cli.CommandGroup("tls", "Make the certificates and keys of a secure cluster", tlsInit(p), tlsIssue(p))
+	for _, sub := range cmd.Commands() {
+		cli.LimitCommonFlags(sub)
+	}
+	return cmd
+}
+
+// tlsFlags are the flags of the commands that issue certificates.
+type tlsFlags struct {
+	dir, cluster     string
+	nodes, operators []string
+	expires          time.Duration
+}
+
+func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringVar(&f.dir, "dir", "pki", "directory of the CA")
+	flags.StringArrayVar(&f.nodes, "node", nil,
+		"a node and the host names or IP addresses at which clients reach it: `NAME=HOST,...`; can be repeated")
+	flags.StringVar(&f.cluster, "cluster", "", "name of the cluster in the certificates (default "+defaultCluster+")")
+	flags.Var((*cli.Lifetime)(&f.expires), "expires", "how long the certificates last (default 365d for nodes, 90d for operators)")
+}
+
+// subjects validates the flags, and returns who gets a certificate.
+func (f *tlsFlags) subjects() (subjects []auth.Subject, _ error) {
+	if f.cluster != "" {
+		if err := auth.ValidateCluster(f.cluster); err != nil {
+			return nil, cli.Usagef("--cluster: %w", err)
+		}
+	}
+	for _, node := range f.nodes {
+		name, hosts, hasHosts := strings.Cut(node, "=")
+		s := auth.Subject{Role: auth.RoleNode, Name: name, Validity: f.expires}
+		if hasHosts {
+			s.Hosts = strings.Split(hosts, ",")
+		}
+		subjects = append(subjects, s)
+	}
+	for _, name := range f.operators {
+		subjects = append(subjects, auth.Subject{Role: auth.RoleOperator, Name: name, Validity: f.expires})
+	}
+	for n, s := range subjects {
+		if err := s.Validate(); err != nil {
+			return nil, cli.Usagef("--%s: %w", s.Role, err)
+		}
+		if slices.ContainsFunc(subjects[:n], func(other auth.Subject) bool { return other.Name == s.Name }) {
+			return nil, cli.Usagef("two certificates would have the directory %s: choose another name", s.Name)
+		}
+	}
+	return subjects, nil
+}
+
+func tlsInit(p *cli.Program) *cobra.Command {
+	f := tlsFlags{operators: []string{"operator"}}
+	cmd := &cobra.Command{
+		Use:   "init --node NAME=HOST,... [--node ...]",
+		Short: "Make a CA, and a TLS directory for each node and for the operator",
+		Long: `Make a certificate authority (CA), a TLS directory for each node, and one for the operator. It overwrites nothing.
+
+Copy each node's TLS directory to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep ca.key away from the
+nodes, because it can issue an operator's certificate. A node without hosts gets a certificate for the loopback interface.`,
+		Example: `  muster tls init --dir pki --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3,muster.internal`,
+		Args:    cli.ExactArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			if len(f.nodes) == 0 {
+				return cli.Usagef("--node is missing: give each node with its address, such as --node n1=10.0.0.1")
+			}
+			subjects, err := f.subjects()
+			if err != nil {
+				return err
+			}
+			err = auth.Init(f.dir, f.cluster, subjects...)
+			if errors.Is(err, fs.ErrExist) {
+				return fmt.Errorf("%w; nothing was changed: use 'muster tls issue' for more certificates, or another --dir", err)
+			}
+			if err != nil {
+				return err
+			}
+			return describeDirectories(p, f.dir, subjects)
+		},
+	}
+	f.addTo(cmd, auth.DefaultCluster)
+	return cmd
+}
+
+// describeDirectories says what 'muster tls init' has written, and what to do with it.
+func describeDirectories(p *cli.Program, dir string, subjects []auth.Subject) error {
+	rows := [][]string{
+		{filepath.Join(dir, auth.CAFile), "for all clients: --ca-file", ""},
+		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it away from the nodes", ""},
+	}
+	for _, s := range subjects {
+		use := "--tls-dir of the command line; has all permissions"
+		if s.Role == auth.RoleNode {
+			use = "--tls-dir of node " + s.Name
+		}
+		pair, err := auth.OpenKeyPair(filepath.Join(dir, s.Name))
+		if err != nil {
+			return err
+		}
+		rows = append(rows, []string{filepath.Join(dir, s.Name) + "/", use, namesIn(pair.Get().Leaf)})
+	}
+	_, err := fmt.Fprint(p.Stdout, cli.Table([]string{"WRITTEN", "USE", "NAMES"}, rows))
+	return err
+}
+
+// namesIn lists the hosts in a certificate, and its identity.
+func namesIn(c *x509.Certificate) string {
+	names := slices.Clone(c.DNSNames)
+	for _, ip := range c.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return strings.Join(append(names, c.URIs[0].String()), ", ")
+}
+
+func tlsIssue(p *cli.Program) *cobra.Command {
+	var f tlsFlags
+	var services bool
+	cmd := &cobra.Command{
+		Use:   "issue (--node NAME[=HOST,...] | --operator NAME | --services)",
+		Short: "Issue a further certificate, or renew one",
+		Long: `Issue a certificate with a new key, in the directory with the name of the node or the operator.
+
+The directory also gets the present ca.crt from --dir, and that of a node gets gossip.keys, services.crt and services.key. A node without
+hosts keeps those that it had. Nothing is written if the node could not start with the files. A running node uses them within a second.
+The old certificate stays valid until it expires.
+
+--services copies only services.crt and services.key from --dir into the directories of all nodes there. A rotation needs that.`,
+		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
+  muster tls issue --dir pki --node n1 --node n2 --node n3
+  muster tls issue --dir pki --operator anna --expires 24h`,
+		Args: cli.ExactArgs(),
+		RunE: func(*cobra.Command, []string) error {
+			subjects, err := f.subjects()
+			if err != nil {
+				return err
+			}
+			if len(subjects) == 0 && !services {
+				return cli.Usagef("--node, --operator or --services is missing")
+			}
+			ca, err := auth.OpenCA(f.dir, f.cluster)
+			if err != nil {
+				return fmt.Errorf("%w; --dir must be a directory that 'muster tls init' has made", err)
+			}
+			if services {
+				dirs, err := ca.CopyServicesCA()
+				if err != nil {
+					return err
+				}
+				fmt.Fprintf(p.Stdout, "services.crt and services.key are in %s; copy both to each node\n", strings.Join(append([]string{f.dir}, dirs...), ", "))
+			}
+			for _, s := range subjects {
+				certificate, err := ca.Issue(s)
+				if err != nil {
+					return err
+				}
+				fmt.Fprintf(p.Stdout, "issued %s for %s, valid until %s\n",
+					filepath.Join(f.dir, s.Name, auth.CertificateFile), namesIn(certificate), cli.LocalTime(certificate.NotAfter))
+			}
+			return nil
+		},
+	}
+	f.addTo(cmd, "that of the CA")
+	cmd.Flags().StringArrayVar(&f.operators, "operator", nil, "`NAME` of an operator; can be repeated")
+	cmd.Flags().BoolVar(&services, "services", false, "copy the services' CA to the directories of all nodes")
+	return cmd
+}

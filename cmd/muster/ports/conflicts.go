@@ -1,0 +1,107 @@
+package ports
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/musterhq/muster/cmd/muster/cli"
+)
+
+// Address is an address that this process will listen on.
+type Address struct {
+	Address  string   // "" if the port is turned off
+	Flag     string   // that sets the address
+	Networks []string // tcp, udp
+}
+
+// CheckFree returns a helpful error for the first address that a node can't listen on.
+func CheckFree(ctx context.Context, addresses ...Address) error {
+	for _, a := range addresses {
+		if a.Address == "" {
+			continue
+		}
+		for _, network := range a.Networks {
+			if err := tryListen(ctx, network, a.Address); err != nil {
+				return a.Explain(err)
+			}
+		}
+	}
+	return nil
+}
+
+// CheckLocal is [CheckFree] for a node that may be running.
+// It finds the addresses of other machines, and those that are given twice.
+func CheckLocal(ctx context.Context, addresses []Address) error {
+	flags := map[string]string{}
+	for _, a := range addresses {
+		if a.Address == "" {
+			continue
+		}
+		host, port, _ := net.SplitHostPort(a.Address)
+		if other := flags[a.Address]; other != "" && port != "0" {
+			return cli.Usagef("%s and %s are both %s: choose another port for one of them", other, a.Flag, a.Address)
+		}
+		flags[a.Address] = a.Flag
+		if err := tryListen(ctx, "udp", net.JoinHostPort(host, "0")); err != nil {
+			return a.Explain(err)
+		}
+	}
+	return nil
+}
+
+func tryListen(ctx context.Context, network, address string) error {
+	var config net.ListenConfig
+	var listener io.Closer
+	var err error
+	if network == "udp" {
+		listener, err = config.ListenPacket(ctx, network, address)
+	} else {
+		listener, err = config.Listen(ctx, network, address)
+	}
+	if err != nil {
+		return err
+	}
+	return listener.Close()
+}
+
+func (a Address) Explain(err error) error {
+	switch {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return fmt.Errorf("%s already listens on %s: stop it, or choose another port with %s", portOwner(a.Address), a.Address, a.Flag)
+	case errors.Is(err, syscall.EADDRNOTAVAIL):
+		return fmt.Errorf("%s is not an address of this machine: choose one with %s", a.Address, a.Flag)
+	case errors.Is(err, syscall.EACCES):
+		return fmt.Errorf("this user is not allowed to listen on %s: choose a port above 1023 with %s", a.Address, a.Flag)
+	default:
+		return fmt.Errorf("%s: %w", a.Flag, err)
+	}
+}
+
+// portOwner returns the name and pid of the process that uses the port of an address, or "another process" if it is
+// unknown. Only root can find the processes of other users.
+func portOwner(address string) string {
+	_, port, _ := net.SplitHostPort(address)
+	var sockets []string // as they appear among the file descriptors of a process
+	for _, socket := range cli.LocalSockets() {
+		if strconv.FormatUint(socket.LocalPort, 10) == port {
+			sockets = append(sockets, fmt.Sprintf("socket:[%d]", socket.Inode))
+		}
+	}
+	processes, _ := procfs.AllProcs()
+	for _, p := range processes {
+		targets, _ := p.FileDescriptorTargets()
+		if slices.ContainsFunc(targets, func(target string) bool { return slices.Contains(sockets, target) }) {
+			name, _ := p.Comm()
+			return fmt.Sprintf("%s (pid %d)", name, p.PID)
+		}
+	}
+	return "another process"
+}

@@ -1,0 +1,32 @@
+package ports
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// ServeHTTP serves requests until stop is called.
+func ServeHTTP(ctx context.Context, listener net.Listener, handler http.Handler) (stop func()) {
+	s := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
+	wait := concurrent.Start(ctx, func(context.Context) { _ = s.Serve(listener) })
+	return func() {
+		_ = s.Close()
+		wait()
+	}
+}
+
+func ListenTCP(ctx context.Context, address, flag string) (*net.TCPListener, error) {
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		return nil, cli.Usagef("%s must be a host with a port, such as 127.0.0.1:7380, not %q", flag, address)
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+	if err != nil {
+		return nil, Address{Address: address, Flag: flag}.Explain(err)
+	}
+	return listener.(*net.TCPListener), nil
+}

@@ -1,0 +1,48 @@
+package registration
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registry"
+)
+
+func Health(p *cli.Program) *cobra.Command {
+	var report api.HealthReport
+	cmd := &cobra.Command{
+		Use:   "health SERVICE ID healthy|unhealthy|unknown",
+		Short: "Report the status of an instance or of one of its checks",
+		Long: `Report the status of an instance. It stays until the next report, and the instance has the worst status of its report, its
+lease and its checks. With --check, report the status of a check instead. That lasts until the check has another result.`,
+		Example: `  muster health payments payments-1 unhealthy --output "out of memory"
+  muster health payments payments-1 healthy --check http`,
+		Args:              cli.ExactArgs("SERVICE", "ID", strings.Join(cli.ReportableStatuses, "|")),
+		ValidArgsFunction: p.CompleteInstance(cli.ReportableStatuses...),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			status := cli.Choice{Allowed: cli.ReportableStatuses}
+			if err := status.Set(args[2]); err != nil {
+				return cli.Usagef("invalid status %q: %w", args[2], err)
+			}
+			report.Status = registry.Status(args[2])
+			return cli.Send(cmd.Context(), p, apiclient.ReportHealth(args[0], args[1], report), showStatus)
+		},
+	}
+	cmd.Flags().StringVar(&report.Output, "output", "", "reason for the status")
+	cmd.Flags().StringVar(&report.Check, "check", "", "check to report (default the instance itself)")
+	return cmd
+}
+
+func showStatus(response apiclient.Response[registry.Instance]) string {
+	i := response.Body
+	status := cmp.Or(cli.StatusOf(&i), "neither in maintenance nor registered")
+	if host := i.Maintenance.Host; host != "" {
+		status += " with its host " + host
+	}
+	return fmt.Sprintf("%s %s is now %s (index %d)\n", i.Spelling(), i.ID, status, response.Index)
+}

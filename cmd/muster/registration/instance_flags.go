@@ -1,0 +1,110 @@
+package registration
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registry"
+)
+
+// registrationFlags describe an instance, for the commands register and run.
+type registrationFlags struct {
+	instance registry.Instance
+	metadata cli.KeyValues
+
+	ttl, deregisterAfter time.Duration
+
+	checkHTTP, checkHTTPS string
+	skipVerify            bool
+	checkTCP, checkGRPC   bool
+	interval              time.Duration
+}
+
+func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
+	flags.StringVar(&r.instance.Address, "address", "",
+		"IP address or host name for clients (default the one from which this machine reaches the nodes)")
+	flags.IntVar(&r.instance.Port, "port", 0, "port for clients (required)")
+	flags.StringVar(&r.instance.ID, "id", "", "id of the instance, unique in the service (default ADDRESS:PORT)")
+	flags.StringArrayVar(&r.instance.Tags, "tag", nil, "one `tag` of the instance, which may contain commas; can be repeated")
+	flags.Var(r.metadata, "meta", "metadata of the instance; can be repeated")
+	flags.StringVar(&r.instance.Zone, "zone", "", "zone of the instance")
+	flags.IntVar(&r.instance.Weight, "weight", 0, "share of the traffic, 1 to 65535 (default 100)")
+	flags.DurationVar(&r.ttl, "ttl", 0,
+		"lease: the instance becomes unhealthy without a heartbeat for this long (default no lease)")
+	flags.DurationVar(&r.deregisterAfter, "deregister-after", 0,
+		"deregister the instance this long after its lease has expired (default never)")
+	flags.StringVar(&r.checkHTTP, "check-http", "", "health check with an HTTP request for this path, for example /health")
+	flags.StringVar(&r.checkHTTPS, "check-https", "", "health check with an HTTPS request for this path, for example /health")
+	flags.BoolVar(&r.skipVerify, "check-tls-skip-verify", false, "accept any certificate in the HTTPS check")
+	flags.BoolVar(&r.checkTCP, "check-tcp", false, "health check with a TCP connection")
+	flags.BoolVar(&r.checkGRPC, "check-grpc", false, "health check with the gRPC health service")
+	flags.DurationVar(&r.interval, "interval", 0, "time between two health checks (default 10s)")
+	cli.AllowZero(flags, "port") // build reports it as missing.
+	cli.ExplainZero(flags, "weight", "to take an instance out of the traffic, use 'muster maintenance'")
+}
+
+// build returns the instance that the flags describe.
+// It has no address if the flag is missing; see [setAddress].
+func (r *registrationFlags) build(service string) (registry.Instance, error) {
+	i := r.instance
+	i.Service = service
+	i.Metadata = r.metadata
+	interval := registry.Duration(r.interval)
+	if r.checkHTTP != "" {
+		i.Checks = append(i.Checks, registry.Check{Type: registry.CheckHTTP, Path: r.checkHTTP, Interval: interval})
+	}
+	if r.checkHTTPS != "" {
+		i.Checks = append(i.Checks, registry.Check{
+			Name: "https", Type: registry.CheckHTTP, Path: r.checkHTTPS, Interval: interval, TLS: true, TLSSkipVerify: r.skipVerify,
+		})
+	}
+	if r.checkTCP {
+		i.Checks = append(i.Checks, registry.Check{Type: registry.CheckTCP, Interval: interval})
+	}
+	if r.checkGRPC {
+		i.Checks = append(i.Checks, registry.Check{Type: registry.CheckGRPC, Interval: interval})
+	}
+	if r.ttl != 0 {
+		i.Lease = &registry.Lease{TTL: registry.Duration(r.ttl), DeregisterAfter: registry.Duration(r.deregisterAfter)}
+	}
+	switch {
+	case r.ttl == 0 && r.deregisterAfter != 0:
+		return i, cli.Usagef("--deregister-after requires --ttl")
+	case i.Port == 0:
+		return i, cli.Usagef("--port is missing: the port for clients")
+	case i.ID != "" && !registry.ValidName(i.ID):
+		return i, cli.InvalidName("--id", i.ID)
+	case r.skipVerify && r.checkHTTPS == "":
+		return i, cli.Usagef("--check-tls-skip-verify requires --check-https")
+	case len(i.Checks) == 0 && r.interval != 0:
+		return i, cli.Usagef("--interval requires --check-http, --check-https, --check-tcp or --check-grpc")
+	}
+	complete := i
+	complete.Address = cmp.Or(i.Address, "localhost") // only to validate the other flags
+	complete = complete.Normalize()
+	return i, complete.Validate()
+}
+
+// setAddress sets an empty address to the default of --address. That may need a response from a node.
+func setAddress(ctx context.Context, p *cli.Program, address *string) error {
+	if *address != "" {
+		return nil
+	}
+	sdk, err := p.Connection.SDKClient(client.Config{})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = sdk.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
+	defer cancel()
+	if *address, err = sdk.LocalAddress(ctx); err != nil {
+		return fmt.Errorf("--address is missing, and its default can't be determined: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package registration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registry"
+)
+
+// keepUntilSignal keeps an instance registered until ctx ends.
+func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Instance) error {
+	if err := setAddress(ctx, p, &instance.Address); err != nil {
+		return err
+	}
+	sdk, err := p.Connection.SDKClient(client.Config{})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = sdk.Close() }()
+	p.DetachOutput(cli.ReportLostLines)
+	registration, err := sdk.Register(ctx, instance, client.InBackground())
+	if err != nil {
+		return cli.UsageError(err)
+	}
+	r := keptRegistration{registration, p.Stderr}
+	limited, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
+	status, err := r.firstResult(limited)
+	cancel()
+	if err != nil {
+		return errors.Join(err, r.deregister(ctx)) // The registration may have succeeded without a response.
+	}
+	response := apiclient.Response[registry.Instance]{Body: r.Instance(), Created: status.Created, Index: status.Index}
+	if err := p.Print(response.Body, showRegistration(response)); err != nil {
+		return errors.Join(err, r.deregister(ctx))
+	}
+	r.reportProblems(ctx, false)
+	if err := r.deregister(ctx); err != nil {
+		return err
+	}
+	if status := r.Status(); status.State == client.Superseded {
+		if ctx.Err() != nil {
+			return nil // The user has stopped the command, and there is nothing to deregister.
+		}
+		return fmt.Errorf("%s %s: %w", response.Body.Spelling(), response.Body.ID, status.Err)
+	}
+	fmt.Fprintf(p.Stderr, "muster: deregistered %s %s\n", response.Body.Spelling(), response.Body.ID)
+	return nil
+}
+
+// keptRegistration is a registration whose problems are reported to the user.
+type keptRegistration struct {
+	*client.Registration
+	stderr io.Writer
+}
+
+// firstResult waits for the result of the first try.
+func (r keptRegistration) firstResult(ctx context.Context) (client.Status, error) {
+	for status := range r.Changes(ctx) {
+		if status.State != client.Registering {
+			return status, status.Err
+		}
+	}
+	return client.Status{}, context.Cause(ctx)
+}
+
+// awaitSuccess reports whether the instance was registered before ctx ended.
+// Until then, it reports one error for each change of the state.
+func (r keptRegistration) awaitSuccess(ctx context.Context, report func(error)) bool {
+	var last client.State
+	for status := range r.Changes(ctx) {
+		if !status.LastHeartbeat.IsZero() {
+			return true
+		}
+		if status.Err != nil && status.State != last {
+			report(status.Err)
+		}
+		last = status.State
+	}
+	return false
+}
+
+// reportProblems prints when the registration fails, recovers or had to be repeated, until ctx ends. Unless outlast
+// is set, it also returns when the registration is superseded.
+func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
+	i := r.Instance()
+	failing, reregistered := false, 0
+	for status := range r.Changes(ctx) {
+		if status.Reregistered > reregistered {
+			fmt.Fprintf(r.stderr, "muster: registered %s %s again (index %d): %s\n", i.Spelling(), i.ID, status.Index, status.Reason)
+		}
+		switch {
+		case status.State == client.Superseded && !outlast:
+			return // The caller reports it.
+		case status.State == client.Superseded:
+			fmt.Fprintf(r.stderr, "muster: %s; the application continues without a registration until that process is gone\n", status.Err)
+		case status.Err != nil && !failing:
+			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n", i.Spelling(), i.ID, cli.ErrorMessage(status.Err))
+		case status.Err == nil && failing:
+			fmt.Fprintf(r.stderr, "muster: %s %s is registered again, and heartbeats succeed\n", i.Spelling(), i.ID)
+		}
+		failing, reregistered = status.Err != nil, status.Reregistered
+	}
+}
+
+// deregister deregisters the instance, even if ctx has ended. If it fails, the lease expires.
+func (r keptRegistration) deregister(ctx context.Context) error {
+	return r.Close(context.WithoutCancel(ctx))
+}

@@ -1,0 +1,132 @@
+package registration
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registry"
+)
+
+func registerOnce(ctx context.Context, p *cli.Program, instance registry.Instance) error {
+	if err := setAddress(ctx, p, &instance.Address); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout) // for the read and the write together
+	defer cancel()
+	old, err := replacedInstance(ctx, p, instance)
+	if err != nil {
+		return err
+	}
+	if owner := old.Metadata[registrar.OwnerKey]; owner != "" && old.Lease != nil {
+		// The instance must stay with its sync. Otherwise it would still be healthy after its container has stopped.
+		instance.Metadata[registrar.OwnerKey], instance.Lease = owner, old.Lease
+	}
+	return cli.Send(ctx, p, apiclient.Register(instance), func(response apiclient.Response[registry.Instance]) string {
+		hintKeptInstance(p, &old, &response.Body)
+		return showRegistration(response)
+	})
+}
+
+// replacedInstance returns the instance that a registration will replace, or the zero instance.
+func replacedInstance(ctx context.Context, p *cli.Program, instance registry.Instance) (registry.Instance, error) {
+	old, err := cli.Fetch(ctx, &p.Connection, apiclient.GetInstance(instance.Service, instance.Normalize().ID))
+	// A token that may not read may not write either. The error of the write names the missing permission.
+	if status := cli.ExitStatus(err); status == cli.ExitNotFound || status == cli.ExitDenied {
+		return registry.Instance{}, nil
+	}
+	return old, err
+}
+
+// hintKeptInstance warns if a registration has changed an instance that something else keeps up to date.
+func hintKeptInstance(p *cli.Program, old, now *registry.Instance) {
+	switch owner := old.Metadata[registrar.OwnerKey]; {
+	case old.Incarnation == now.Incarnation:
+	case owner != "" && owner != now.Metadata[registrar.OwnerKey]:
+		p.Hintf("warning: the instance has belonged to %s, which no longer updates or deregisters it; to give it back, deregister it", owner)
+	case old.RegistrationID != "" && old.Lease != nil && !old.Expired:
+		p.Hintf("warning: a running process keeps this instance registered, so this change will be undone soon; " +
+			"change the settings of that process, or use 'muster maintenance'")
+	}
+}
+
+func Register(p *cli.Program) *cobra.Command {
+	r := registrationFlags{metadata: cli.KeyValues{}}
+	var keep bool
+	cmd := &cobra.Command{
+		Use:   "register SERVICE --port PORT",
+		Short: "Register or replace an instance",
+		Long: `Register or replace an instance.
+
+With --ttl, the instance needs heartbeats, or it becomes unhealthy. With --keep, this command keeps running: it sends the
+heartbeats, registers the instance again if the registry has lost it, and deregisters it on exit. If a newer process
+registers the same id, the command leaves the instance to it and exits with status 6.`,
+		Example: `  muster register payments --port 8080
+  muster register payments --address 10.0.0.7 --port 8080 --id payments-1 --tag v2 --meta version=2.3.1 --check-http /health
+  muster register payments --address 10.0.0.7 --port 8080 --ttl 15s --keep`,
+		Args:              cli.ExactArgs("SERVICE"),
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			instance, err := r.build(args[0])
+			switch {
+			case err != nil:
+				return err
+			case keep && instance.Lease == nil:
+				return cli.Usagef("--keep requires --ttl")
+			case keep:
+				return keepUntilSignal(cmd.Context(), p, instance)
+			}
+			return registerOnce(cmd.Context(), p, instance)
+		},
+	}
+	r.addTo(cmd.Flags())
+	cmd.Flags().BoolVar(&r.instance.Identity, "identity", false, "the application itself accepts mutual TLS, with the certificate of the service")
+	cmd.Flags().BoolVar(&keep, "keep", false, "keep running, send heartbeats, and deregister the instance on exit")
+	return cmd
+}
+
+func showRegistration(response apiclient.Response[registry.Instance]) string {
+	i := response.Body
+	action := "updated"
+	if response.Created {
+		action = "registered"
+	}
+	return fmt.Sprintf("%s %s %s at %s: %s (index %d)\n",
+		action, i.Spelling(), i.ID, cli.AddressOf(&i), cli.StatusOf(&i), response.Index)
+}
+
+func Deregister(p *cli.Program) *cobra.Command {
+	var drain time.Duration
+	cmd := &cobra.Command{
+		Use:   "deregister SERVICE ID",
+		Short: "Deregister an instance",
+		Long: `Deregister an instance.
+
+With --drain, the command then waits until all clients that acknowledge changes of the service know that the instance is
+gone. After that, the instance can be stopped without failed calls. The command lists clients that did not acknowledge in
+time. An entry node:NAME is a node whose clients are unknown, because it could not be reached or has just started.`,
+		Example: `  muster deregister payments payments-1
+  muster deregister payments payments-1 --drain 5s && kill $PID`,
+		Args:              cli.ExactArgs("SERVICE", "ID"),
+		ValidArgsFunction: p.CompleteInstance(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("drain") && (drain <= 0 || drain > api.MaxDrain) {
+				return cli.Usagef("--drain must be more than 0s and at most %s, not %s", api.MaxDrain, drain)
+			}
+			p.Connection.Timeout += drain
+			return cli.Send(cmd.Context(), p, apiclient.Deregister(args[0], args[1], drain),
+				func(response apiclient.Response[api.DeregisterResponse]) string {
+					return fmt.Sprintf("deregistered %s %s (index %d)\n", args[0], args[1], response.Body.Index) + cli.ShowDrain(response.Body.DrainResult)
+				})
+		},
+	}
+	cmd.Flags().DurationVar(&drain, "drain", 0, "time to wait for clients that acknowledge changes")
+	cli.AllowZero(cmd.Flags(), "drain") // RunE refuses it with the valid range.
+	return cmd
+}

@@ -1,0 +1,4 @@
+// Package release has the commands that move calls to a new version: split and rollout.
+//
+// This package is part of the command line. It is not a stable API.
+package release

@@ -1,0 +1,134 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/node/rollout"
+	"github.com/musterhq/muster/registry"
+)
+
+func Split(p *cli.Program) *cobra.Command {
+	var remove bool
+	cmd := &cobra.Command{
+		Use:   "split SERVICE [VERSION=PERCENT... | --clear]",
+		Short: "Show or set the share of the calls that each version gets",
+		Long: `Give versions of a service their shares of the calls, in steps of 0.01 percent. The version of an instance is its metadata
+'version'. All versions without a share of their own share the rest. Other shares and the other fields of the policy stay as they are.
+The command waits up to 5 seconds until the callers have confirmed the change.
+
+A version without healthy instances passes its share on. A version with 0 gets no calls, unless no other one is healthy.
+
+Without shares, the command shows them, with the calls of the last minute.`,
+		Example: `  muster split payments 2.4=0     # before 2.4 starts
+  muster split payments 2.4=10
+  muster split payments
+  muster split payments --clear`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			return cli.ExactArgs("SERVICE")(cmd, args[:min(len(args), 1)])
+		},
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			shares, err := parseShares(args[1:])
+			if err != nil {
+				return err
+			}
+			return p.WithService(cmd.Context(), args[0], func(s rollout.Service) error {
+				switch {
+				case remove:
+					s.Policy.Split = nil
+				case len(shares) == 0:
+					return showSplit(cmd.Context(), p, s)
+				}
+				return addShares(cmd.Context(), p, s, shares)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&remove, "clear", false, "remove all shares, except those in the arguments")
+	return cmd
+}
+
+func parseShares(args []string) (registry.Split, error) {
+	shares := registry.Split{}
+	for _, arg := range args {
+		equals := strings.LastIndexByte(arg, '=')
+		share, ok := parsePercent(arg[equals+1:])
+		if equals < 0 || !ok {
+			return nil, cli.Usagef("invalid argument %q: use VERSION=PERCENT, such as 2.4=10, with 0 to 100 in steps of 0.01", arg)
+		}
+		version := arg[:equals]
+		if _, twice := shares[version]; twice {
+			return nil, cli.Usagef("version %q has two shares", version)
+		}
+		shares[version] = share
+	}
+	return shares, nil
+}
+
+var validPercent = regexp.MustCompile(`^\d+(\.\d\d?)?%?$`)
+
+func parsePercent(text string) (percent float64, ok bool) {
+	percent, _ = strconv.ParseFloat(strings.TrimSuffix(text, "%"), 64)
+	return percent, validPercent.MatchString(text) && percent <= 100
+}
+
+func addShares(ctx context.Context, p *cli.Program, s rollout.Service, shares registry.Split) error {
+	next := s.Policy
+	next.Split = registry.Split{}
+	maps.Copy(next.Split, s.Policy.Split)
+	maps.Copy(next.Split, shares)
+	if err := new(next.Normalize()).Validate(); err != nil {
+		return fmt.Errorf("%w; the shares would be %s; add --clear to remove the earlier ones", err, escape.Line(next.Split.String()))
+	}
+	return cli.Send(ctx, p, apiclient.SetPolicy(next, rollout.Drain), func(r apiclient.Response[api.PolicyResponse]) string {
+		for _, version := range slices.Sorted(maps.Keys(shares)) {
+			if _, registered := s.Healthy[version]; !registered && shares[version] == 0 {
+				p.Hintf("no instance has the version %q yet; the registered versions are %q", version, slices.Sorted(maps.Keys(s.Healthy)))
+			}
+		}
+		p.HintIneffectiveShares(s, next.Split)
+		return fmt.Sprintf("the split of %s is %s (index %d)\n%s",
+			next.Service, cmp.Or(next.Split.String(), "removed"), r.Index, cli.ShowDrain(r.Body.DrainResult))
+	})
+}
+
+// showSplit lists the versions that have a share or instances.
+func showSplit(ctx context.Context, p *cli.Program, s rollout.Service) error {
+	split := s.Policy.Split
+	if len(s.Healthy) == 0 && s.Policy.ModifyIndex == 0 {
+		return fmt.Errorf("%w: %q has neither instances nor a policy", registry.ErrServiceNotFound, s.Policy.Service)
+	}
+	measured := map[string][]string{}
+	for _, calls := range p.RecentCalls(ctx, s.Policy.Service) {
+		for _, v := range calls.Versions {
+			measured[v.Version] = []string{strconv.FormatUint(v.Tries, 10), api.Percent(v.Share), api.Percent(v.Failed), cli.ShowLatency(v.P99)}
+		}
+	}
+	header := []string{"VERSION", "SHARE", "HEALTHY", "TRIES", "MEASURED", "FAILED", "P99"}
+	versions := slices.AppendSeq(slices.Collect(maps.Keys(split)), maps.Keys(s.Healthy))
+	slices.Sort(versions)
+	var rows [][]string
+	for _, version := range slices.Compact(versions) {
+		share := fmt.Sprintf("%g%%", split.Share(version))
+		if _, listed := split[version]; !listed {
+			share = "rest:" + share
+		}
+		row := make([]string, len(header))
+		copy(row, append([]string{cmp.Or(version, `""`), share, strconv.Itoa(s.Healthy[version])}, measured[version]...))
+		rows = append(rows, row)
+	}
+	p.HintIneffectiveShares(s, split)
+	return p.Print(s.Policy, cli.NarrowTable(header, rows, "VERSION"))
+}

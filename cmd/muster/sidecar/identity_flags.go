@@ -1,0 +1,106 @@
+package sidecar
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/mtls"
+	"github.com/musterhq/muster/mtls/workloadapi"
+	"github.com/musterhq/muster/proxy"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/server"
+)
+
+// IdentityFlags are the flags for mutual TLS that the commands proxy and run share.
+type IdentityFlags struct {
+	Name        string // "" for no identity
+	Dir, socket string
+}
+
+func (f *IdentityFlags) AddTo(flags *pflag.FlagSet) {
+	flags.StringVar(&f.Dir, "identity-dir", "", "directory in which tls.crt, tls.key and ca.crt are kept current, for other processes and for restarts")
+	flags.StringVar(&f.socket, "identity-socket", "", "`path` of a Unix socket that serves the certificate with SPIFFE's Workload API")
+}
+
+// validate checks the flags, and the listeners of the proxy. Without a proxy, c is the zero value.
+func (f *IdentityFlags) Validate(c proxy.Config) (err error) {
+	if f.Name == "" && f.Dir+f.socket != "" {
+		return cli.Usagef("--identity-dir and --identity-socket need --identity")
+	}
+	if f.Name == "" {
+		return nil
+	}
+	f.Name = registry.FoldName(f.Name)
+	if err := registry.ValidateIdentity("--identity", f.Name); err != nil {
+		return cli.UsageError(err)
+	}
+	for _, l := range callerListeners(c) {
+		if !server.IsLoopback(l.Addr().String()) {
+			return cli.Usagef("with --identity, the proxy must listen only on loopback: everybody who reaches %s could call as %s", l.Addr(), f.Name)
+		}
+	}
+	if f.socket != "" {
+		f.socket, err = filepath.Abs(f.socket)
+	}
+	return err
+}
+
+// variables returns what an application needs in its environment.
+func (f *IdentityFlags) Variables() []string {
+	if f.socket == "" {
+		return nil
+	}
+	return []string{"SPIFFE_ENDPOINT_SOCKET=" + (&url.URL{Scheme: "unix", Path: f.socket}).String()}
+}
+
+// start waits for the first certificate, and starts the Workload API. The caller must call stop.
+func (f *IdentityFlags) Start(ctx context.Context, sdk *client.Client) (stop func(), err error) {
+	id := mtls.IdentityOf(sdk)
+	if id != nil {
+		err = f.awaitCertificate(ctx, id)
+	}
+	if err != nil || f.socket == "" {
+		return func() {}, err
+	}
+	if stop, err = workloadapi.Start(ctx, id, f.socket); err != nil {
+		return nil, fmt.Errorf("--identity-socket: %w; choose a short path that is free, in a directory that exists", err)
+	}
+	return stop, nil
+}
+
+// awaitCertificate returns an error if the cluster refuses a certificate. If no node responds, it waits only with
+// --identity-dir, because an application may need the files to start.
+func (f *IdentityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity) error {
+	for {
+		waiting, cancel := context.WithTimeout(ctx, cli.AccessCheckTimeout)
+		err := id.Await(waiting)
+		cancel()
+		_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
+		switch {
+		case wrongTLS || errors.Is(err, api.ErrForbidden) || errors.Is(err, api.ErrUnauthorized) || errors.Is(err, fault.ErrConflict):
+			return err
+		case f.Dir == "":
+			return nil
+		case err == nil:
+			if saved, _ := auth.LoadServiceCertificate(f.Dir, f.Name); saved == nil && id.State().Err != nil {
+				return fmt.Errorf("--identity-dir: %w", id.State().Err)
+			}
+			return nil
+		case !concurrent.Sleep(ctx, 100*time.Millisecond):
+			return err
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package trial
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/cmd/muster/demo"
+	"github.com/musterhq/muster/cmd/muster/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/ports"
+	"github.com/musterhq/muster/internal/tracing"
+)
+
+const (
+	demoNodes = 3
+
+	// demoStartTimeout limits the start of the demo, which normally takes about five seconds.
+	demoStartTimeout = time.Minute
+)
+
+func Demo(p *cli.Program) *cobra.Command {
+	var port int
+	var allowedHosts cli.DomainNames
+	cmd := &cobra.Command{
+		Use:   "demo",
+		Short: "Run a cluster with sample services, and kill its leader",
+		Long: `Run three server processes and eight sample services of a shop on the loopback interface.
+The services call each other through the SDK. A live line shows the calls. All data is deleted at exit.
+
+Keys, which are also read from a pipe:
+  k  kill the leader with SIGKILL; it restarts after 10 s
+  p  pause an instance of payments
+  f  make an instance of payments fail with status 500, while its health check passes
+  r  repair the paused and the failing instance, and restart a killed node immediately
+  g  roll out a good version of payments
+  b  roll out a bad version, which fails a fifth of its calls, and watch the rollback
+  t  print a recent trace, by preference one with a retry
+  q  quit
+
+With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export their traces.`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			nodes, err := chooseDemoPorts(cmd.Context(), p, port, allowedHosts)
+			if err != nil {
+				return err
+			}
+			tracing.LogErrors(slog.New(slog.NewTextHandler(p.Stderr, nil)))
+			exporter, err := tracing.Open(cmd.Context())
+			if err != nil {
+				return cli.UsageError(err)
+			}
+			defer exporter.Close(cmd.Context())
+			fmt.Fprintln(p.Stdout, "Starting three nodes and the sample services ...")
+			return nodeadmin.IgnoreIfDone(cmd.Context(), runDemo(cmd.Context(), p, nodes, exporter))
+		},
+	}
+	cmd.Flags().IntVar(&port, "http-port", 0,
+		"HTTP port of the first node (default 7300, or 7400, 7500 and so on if ports are in use)")
+	cmd.Flags().Var(&allowedHosts, "allowed-host", cli.AllowedHostHelp)
+	return cli.LimitCommonFlags(cmd)
+}
+
+// chooseDemoPorts returns nodes with the ports of muster dev. If port is 0, it looks for free ports.
+func chooseDemoPorts(ctx context.Context, p *cli.Program, port int, allowedHosts []string) (nodes []*demo.Node, err error) {
+	const first, last, step = 7300, 9900, 100
+	d := devCommand{nodes: demoNodes, httpPort: port}
+	if port == 0 {
+		d.httpPort = first
+		for d.httpPort < last && ports.CheckFree(ctx, d.listenAddresses()...) != nil {
+			d.httpPort += step
+		}
+		if d.httpPort != first {
+			fmt.Fprintf(p.Stderr, "The default ports from %d are in use. The demo uses ports from %d.\n", first, d.httpPort)
+		}
+	}
+	if err := d.validate(); err != nil {
+		return nil, err
+	}
+	for i := range d.nodes {
+		n := &demo.Node{Name: nodeName(i), AllowedHosts: allowedHosts}
+		n.HTTP, n.Peer, n.Gossip, n.DNS = d.addresses(i)
+		nodes = append(nodes, n)
+	}
+	return nodes, ports.CheckFree(ctx, d.listenAddresses()...)
+}
+
+// runDemo runs the nodes and the sample services until the user quits or ctx ends.
+func runDemo(ctx context.Context, p *cli.Program, nodes []*demo.Node, exporter *tracing.Exporter) (err error) {
+	startCtx, cancel := context.WithTimeout(ctx, demoStartTimeout)
+	defer cancel()
+	cluster, err := demo.StartCluster(startCtx, nodes)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, cluster.Close()) }()
+	samples, err := demo.StartSamples(startCtx, cluster.URLs(), exporter)
+	if err != nil {
+		return err
+	}
+	defer samples.Close(ctx)
+	return demo.RunLive(ctx, cluster, samples, p.Stdout)
+}
