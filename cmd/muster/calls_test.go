@@ -27,9 +27,12 @@ func TestCalls(t *testing.T) {
 	run(t, addr, "register Payments --address 127.0.0.1 --port 8080 --id p2").wantSuccess()
 	run(t, addr, "register web --address 127.0.0.1 --port 8081").wantSuccess()
 	reportCalls(t, addr, `{"from": "admin", "to": "users", "period": "10s", "count": 1},
-		{"from": "payments", "to": "bank", "period": "10s", "count": 20, "failed": 20, "tries": [{"result": "no_instance", "count": 20}]},
-		{"from": "orders", "to": "payments", "period": "10s", "count": 900, "retries": 100, "latencies": [{"up_to": "12ms", "count": 900}],
-			"tries": [{"version": "2.3", "result": "success", "count": 900}, {"version": "2.4", "result": "5xx", "count": 100}],
+		{"from": "payments", "to": "bank", "period": "10s", "count": 20, "failed": 20,
+			"tries": [{"result": "no_instance", "count": 20}]},
+		{"from": "orders", "to": "payments", "period": "10s", "count": 900, "retries": 100,
+			"latencies": [{"up_to": "12ms", "count": 900}],
+			"tries": [{"version": "2.3", "result": "success", "count": 900},
+				{"version": "2.4", "result": "5xx", "count": 100}],
 			"instances": [{"id": "p2", "failed_tries": 100, "cause": "status 503", "failing": true}]}`)
 	run(t, addr, "calls").want(exitOK, `
 CALLER    SERVICE   CALLS/S  FAILED  RETRIES  P99

@@ -66,11 +66,15 @@ The cluster works, but does not survive the failure of a node: it has 2 voters, 
 
 cluster C1, leader n1, term 3, commit index 42
 
-NODE  STATE     ROLE      HEALTH   APPLIED  LAST CONTACT  HTTP                  PEER           GOSSIP         ZONE   VERSION
-n1    leader    voter     healthy  42       0s            http://10.0.0.1:7300  10.0.0.1:7301  10.0.0.1:7302  eu-1a  v1.2.3
-n2    follower  voter     healthy  41       8ms           http://10.0.0.2:7300  10.0.0.2:7301  10.0.0.2:7302  -      v1.2.3
-n3    unknown   nonvoter  -        0        -             -                     10.0.0.3:7301  -              -      -
-`)
+`+
+		"NODE  STATE     ROLE      HEALTH   APPLIED  LAST CONTACT  "+
+		"HTTP                  PEER           GOSSIP         ZONE   VERSION\n"+
+		"n1    leader    voter     healthy  42       0s            "+
+		"http://10.0.0.1:7300  10.0.0.1:7301  10.0.0.1:7302  eu-1a  v1.2.3\n"+
+		"n2    follower  voter     healthy  41       8ms           "+
+		"http://10.0.0.2:7300  10.0.0.2:7301  10.0.0.2:7302  -      v1.2.3\n"+
+		"n3    unknown   nonvoter  -        0        -             "+
+		"-                     10.0.0.3:7301  -              -      -\n")
 }
 
 // showCluster returns what muster cluster prints for a response.

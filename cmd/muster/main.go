@@ -23,12 +23,16 @@ import (
 )
 
 func main() {
-	runtime.MemProfileRate = 0 // Its table takes almost 1 MiB. --pprof-addr turns it on.
+	// The table of the memory profile takes almost 1 MiB. --pprof-addr turns the profile on again.
+	runtime.MemProfileRate = 0
+
 	p := &cli.Program{Stdout: os.Stdout, Stderr: os.Stderr, Environ: os.Environ}
 	root := newRoot(p, nodeadmin.StartNode)
 	status := p.Run(untilSignal(context.Background()), root, os.Args[1:])
 	if p.ChildSignal != 0 {
-		process.Raise(p.ChildSignal) // For systemd, SIGTERM is a clean stop, but the status 143 is a failure.
+		// muster run ends by the same signal as its child. For systemd, SIGTERM is a clean stop, but the exit status
+		// 143 is a failure.
+		process.Raise(p.ChildSignal)
 	}
 	os.Exit(status)
 }
@@ -37,7 +41,7 @@ func main() {
 // process immediately. A second SIGHUP does not, because a terminal that is closed may send several.
 func untilSignal(ctx context.Context) context.Context {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it.
+	if !signal.Ignored(syscall.SIGHUP) { // Under nohup, SIGHUP must stay ignored.
 		ctx, _ = signal.NotifyContext(ctx, syscall.SIGHUP)
 	}
 	context.AfterFunc(ctx, stop)
@@ -46,16 +50,16 @@ func untilSignal(ctx context.Context) context.Context {
 
 // The help of muster itself begins with the introduction, and ends with the common rules.
 const (
-	introduction = `Muster lets services find and call each other while their instances start, stop and fail. It is a service registry,
-and a service mesh with canary releases and mutual TLS, in one program.
+	introduction = `Muster lets services find and call each other while their instances start, stop and fail. It is a
+service registry, and a service mesh with canary releases and mutual TLS, in one program.
 
 To try it, run 'muster demo'. That starts a cluster with sample services and a dashboard on this machine.
 'muster dev' starts an empty cluster for your own services.`
 
-	commonRules = `Settings can also come from the environment (--http-addr as MUSTER_HTTP_ADDR) or from a YAML file (--config). Settings are the
-flags that all commands have in common, and the flags of server, proxy, run and sync, except --check, --dry-run and --remove.
-All other flags work only on the command line. Flags override the environment, and the environment overrides the file.
-An empty value is wrong usage, but an empty variable counts as unset.
+	commonRules = `Settings can also come from the environment (--http-addr as MUSTER_HTTP_ADDR) or from a YAML file
+(--config). Settings are the flags that all commands have in common, and the flags of server, proxy, run and sync,
+except --check, --dry-run and --remove. All other flags work only on the command line. Flags override the environment,
+and the environment overrides the file. An empty value is wrong usage, but an empty variable counts as unset.
 
 Exit status:
   0  success        3  not found            6  conflict or failed precondition

@@ -70,7 +70,8 @@ func startSecureNode(t *testing.T) prometheus.Gatherer {
 	t.Helper()
 	var config server.Config
 	urls := make(chan string, 1)
-	p := program{environ: os.Environ, startNode: func(ctx context.Context, c server.Config) (nodeadmin.RunningServer, error) {
+	p := program{environ: os.Environ}
+	p.startNode = func(ctx context.Context, c server.Config) (nodeadmin.RunningServer, error) {
 		defer close(urls)
 		config, config.BootstrapDelay = c, 0
 		n, err := nodeadmin.StartNode(ctx, config)
@@ -78,7 +79,7 @@ func startSecureNode(t *testing.T) prometheus.Gatherer {
 			urls <- n.URL()
 		}
 		return n, err
-	}}
+	}
 	dir := testutil.NewPKI(t) + "/n1"
 	command := startCLI(t, p, serverLine(t), "--tls-dir", dir)
 	t.Cleanup(func() { command.stop(exitOK) })

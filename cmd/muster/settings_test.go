@@ -89,7 +89,8 @@ func TestSettingsOfAllTypes(t *testing.T) {
 		"file": {nil, "--config " + writeConfig(t, "data-dir: d", "join:", "  - a:1", "  - b:2", "bootstrap-expect: 3",
 			"allow-stale-start: true", "node-meta:", "  rack: a1", "  row: 07", "zone:", "disk-reserve: 64 KiB",
 			"check-allow:", "  - 10.1.0.0/16", "  - 169.254.7.7", "  - fd00::/8")},
-		"file with strings": {[]string{"MUSTER_CONFIG=" + writeConfig(t, "data-dir: d", "join: a:1,b:2", "bootstrap-expect: '3'",
+		"file with strings": {[]string{"MUSTER_CONFIG=" + writeConfig(t,
+			"data-dir: d", "join: a:1,b:2", "bootstrap-expect: '3'",
 			"allow-stale-start: 1", "node-meta: rack=a1,row=07", "disk-reserve: 65536",
 			"check-allow: 10.1.0.0/16,169.254.7.7,fd00::/8")}, ""},
 	} {
@@ -244,15 +245,16 @@ func TestVariablesDoNotChangeSingleRequests(t *testing.T) {
 const commonSettings = "addr ca-file format timeout tls-dir token-file"
 
 var settingsOfCommands = map[string]string{
-	"muster server": `advertise-gossip advertise-http advertise-peer allow-stale-start allowed-host bootstrap-expect check-allow
-		check-deny data-dir datacenter dead-after disk-reserve dns-addr dns-domain dns-ttl gossip-addr http-addr insecure join
-		log-format log-level node-id node-meta nonvoter peer-addr pprof-addr public raft-multiplier
-		service-cert-ttl snapshot-threshold tls-dir trailing-logs trusted-proxy zone`,
-	"muster proxy": `allowed-host cache-file caller identity identity-dir identity-socket listen log-format log-level metrics-addr
-		pprof-addr stop-timeout strategy tcp try-timeout zone`,
-	"muster run": `address allowed-host check-grpc check-http check-https check-tcp check-tls-skip-verify deregister-after drain
-		forward id identity identity-dir identity-socket interval meta port pprof-addr proxy proxy-cache-file proxy-listen
-		proxy-metrics-addr proxy-strategy proxy-tcp proxy-try-timeout tag ttl watch-port weight zone`,
+	"muster server": `advertise-gossip advertise-http advertise-peer allow-stale-start allowed-host bootstrap-expect
+		check-allow check-deny data-dir datacenter dead-after disk-reserve dns-addr dns-domain dns-ttl gossip-addr
+		http-addr insecure join log-format log-level node-id node-meta nonvoter peer-addr pprof-addr public
+		raft-multiplier service-cert-ttl snapshot-threshold tls-dir trailing-logs trusted-proxy zone`,
+	"muster proxy": `allowed-host cache-file caller identity identity-dir identity-socket listen log-format
+		log-level metrics-addr pprof-addr stop-timeout strategy tcp try-timeout zone`,
+	"muster run": `address allowed-host check-grpc check-http check-https check-tcp check-tls-skip-verify
+		deregister-after drain forward id identity identity-dir identity-socket interval meta port pprof-addr proxy
+		proxy-cache-file proxy-listen proxy-metrics-addr proxy-strategy proxy-tcp proxy-try-timeout tag ttl
+		watch-port weight zone`,
 	"muster sync docker": "address allowed-host host-name log-format log-level metrics-addr",
 }
 

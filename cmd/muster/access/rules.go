@@ -19,20 +19,21 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// Allow returns the command 'muster allow'.
 func Allow(p *cli.Program) *cobra.Command {
 	var remove bool
 	cmd := &cobra.Command{
 		Use:   "allow SERVICE CALLER...",
 		Short: "Say who may call a service",
-		Long: `Add callers to those that may call a service, or remove them. A caller is an identity, or a prefix followed by *.
-Only an operator may do that.
+		Long: `Add callers to those that may call a service, or remove them. A caller is an identity, or a prefix
+followed by *. Only an operator may do that.
 
 Nobody is refused before 'muster enforce SERVICE on'. After that, a caller that is removed loses its open connections.`,
 		Example: `  muster allow payments shop 'billing*'
   muster allow payments shop --remove`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) < 2 {
-				return cli.ExactArgs("SERVICE", "CALLER")(cmd, args)
+			if required := []string{"SERVICE", "CALLER"}; len(args) < len(required) {
+				return cli.ExactArgs(required...)(cmd, args)
 			}
 			return cli.ExactArgs("SERVICE")(cmd, args[:1])
 		},
@@ -52,7 +53,7 @@ Nobody is refused before 'muster enforce SERVICE on'. After that, a caller that 
 	return cmd
 }
 
-// removeCallers warns if the result may not be what the user expects.
+// removeCallers removes callers from the rules. It warns if a caller was not in the list, or is still allowed.
 func removeCallers(p *cli.Program, rules *registry.Access, callers []string) {
 	for _, caller := range callers {
 		if n := slices.Index(rules.Allow, registry.FoldName(caller)); n >= 0 {
@@ -68,16 +69,18 @@ func removeCallers(p *cli.Program, rules *registry.Access, callers []string) {
 	}
 }
 
+// Enforce returns the command 'muster enforce'.
 func Enforce(p *cli.Program) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "enforce SERVICE on|off",
 		Short: "Refuse the callers of a service that are not allowed",
-		Long: `With on, the instances of a service accept only the callers of 'muster allow', and callers skip instances without an identity.
-Only an operator may do that. The command waits up to 5 seconds until instances and callers have confirmed the change.
+		Long: `With on, the instances of a service accept only the callers of 'muster allow', and callers skip
+instances without an identity. Only an operator may do that. The command waits up to 5 seconds until instances and
+callers have confirmed the change.
 
-Unless it is forced, on fails if a healthy instance has no identity or has not reported its callers, or if a caller of the last 24 hours
-would be refused. 'muster access' shows all that.`,
+Unless it is forced, on fails if a healthy instance has no identity or has not reported its callers, or if a caller of
+the last 24 hours would be refused. 'muster access' shows all that.`,
 		Example:           `  muster enforce payments on`,
 		Args:              cli.ExactArgs("SERVICE", "on|off"),
 		ValidArgsFunction: p.CompleteService,
@@ -87,9 +90,9 @@ would be refused. 'muster access' shows all that.`,
 				return cli.Usagef("the last argument must be on or off, not %q", args[1])
 			}
 			return changeAccess(cmd.Context(), p, args[0], func(rules *registry.Access) error {
-				wasOn := rules.Enforce
+				turnsOn := on && !rules.Enforce
 				rules.Enforce = on
-				if !on || wasOn || force {
+				if !turnsOn || force {
 					return nil
 				}
 				return checkEnforceable(cmd.Context(), p, args[0])
@@ -116,10 +119,12 @@ func checkEnforceable(ctx context.Context, p *cli.Program, service string) error
 		problems = append(problems, "these callers would be refused: "+firstFew(refused))
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("%w: nothing was changed, because %s; see 'muster access %s', or use --force", fault.ErrConflict, strings.Join(problems, "; "), service)
+		return fmt.Errorf("%w: nothing was changed, because %s; see 'muster access %s', or use --force",
+			fault.ErrConflict, strings.Join(problems, "; "), service)
 	}
 	if period := time.Duration(access.Period); period > 0 && period < api.CallerRetention {
-		p.Hintf("warning: only the callers of the last %s are known; one that calls less often may be refused", access.Period)
+		p.Hintf("warning: only the callers of the last %s are known; one that calls less often may be refused",
+			access.Period)
 	}
 	return nil
 }
@@ -138,7 +143,8 @@ func warnIfNotFollowed(ctx context.Context, p *cli.Program, service string) {
 func instanceProblems(a *api.ServiceAccess) []string {
 	problems := unknownCallers(a)
 	if len(a.Expired) > 0 {
-		problems = append(problems, "these instances have lost the registry, and keep their old rules if they still run: "+firstFew(a.Expired))
+		const problem = "these instances have lost the registry, and keep their old rules if they still run: "
+		problems = append(problems, problem+firstFew(a.Expired))
 	}
 	return problems
 }
@@ -146,10 +152,13 @@ func instanceProblems(a *api.ServiceAccess) []string {
 // unknownCallers says why the list of callers may be incomplete.
 func unknownCallers(a *api.ServiceAccess) (problems []string) {
 	if len(a.WithoutIdentity) > 0 {
-		problems = append(problems, "these instances have no identity, and accept everybody: "+firstFew(a.WithoutIdentity))
+		const problem = "these instances have no identity, and accept everybody: "
+		problems = append(problems, problem+firstFew(a.WithoutIdentity))
 	}
 	if len(a.NotReported) > 0 {
-		problems = append(problems, "these instances have not reported their callers (they are new, or do TLS themselves and follow no rules): "+firstFew(a.NotReported))
+		const problem = "these instances have not reported their callers " +
+			"(they are new, or do TLS themselves and follow no rules): "
+		problems = append(problems, problem+firstFew(a.NotReported))
 	}
 	return problems
 }
@@ -168,7 +177,7 @@ func changeAccess(ctx context.Context, p *cli.Program, service string, change fu
 	if err != nil {
 		return err
 	}
-	if !me.Permissions.Operator { // The node would keep the rules as they are.
+	if !me.Permissions.Operator { // The node would accept the policy, but ignore the change of the rules.
 		return me.Require(auth.Operator, "")
 	}
 	return p.WithService(ctx, service, func(s rollout.Service) error {
@@ -177,7 +186,8 @@ func changeAccess(ctx context.Context, p *cli.Program, service string, change fu
 		if err := change(next.Access); err != nil {
 			return err
 		}
-		return cli.Send(ctx, p, apiclient.SetPolicy(*next, rollout.Drain), func(r apiclient.Response[api.PolicyResponse]) string {
+		call := apiclient.SetPolicy(*next, rollout.Drain)
+		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 			if len(s.Healthy) == 0 {
 				p.Hintf("warning: %s has no instances", service)
 			}
@@ -200,14 +210,17 @@ func showRules(service string, rules *registry.Access) string {
 	return fmt.Sprintf("%s allows %s. This is not enforced, so everybody can call it.\n", service, allowed)
 }
 
+// Access returns the command 'muster access'.
 func Access(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "access SERVICE",
 		Short: "Show who has connected to a service, and who would be refused",
-		Long: `Show who has connected to the instances of a service in the last 24 hours, and what the access rules mean for each caller.
-A caller without an identity is shown by its address. It needs the permission to write the service.
+		Long: `Show who has connected to the instances of a service in the last 24 hours, and what the access rules
+mean for each caller. A caller without an identity is shown by its address. It needs the permission to write the
+service.
 
-Only instances with an identity know their callers. They report a new one within seconds, and forget all when they restart.`,
+Only instances with an identity know their callers. They report a new one within seconds, and forget all when they
+restart.`,
 		Example:           `  muster access payments`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
@@ -225,10 +238,14 @@ func showAccess(r apiclient.Response[api.ServiceAccess]) string {
 		if c.Name == "" {
 			connection = "plain"
 		}
-		rows = append(rows, []string{cmp.Or(c.Name, c.Address), connection, c.Age.String() + " ago", strings.ReplaceAll(string(c.Access), "_", " ")})
+		verdict := strings.ReplaceAll(string(c.Access), "_", " ")
+		rows = append(rows, []string{cmp.Or(c.Name, c.Address), connection, c.Age.String() + " ago", verdict})
 	}
+
 	var text strings.Builder
-	text.WriteString(showRules(a.Service, &a.Access) + "\n" + cli.Table([]string{"CALLER", "CONNECTION", "LAST SEEN", "ACCESS"}, rows) + "\n")
+	text.WriteString(showRules(a.Service, &a.Access) + "\n")
+	text.WriteString(cli.Table([]string{"CALLER", "CONNECTION", "LAST SEEN", "ACCESS"}, rows) + "\n")
+
 	problems := instanceProblems(a)
 	if len(a.MissingNodes) > 0 {
 		problems = append(problems, "these nodes did not respond: "+firstFew(a.MissingNodes))

@@ -13,8 +13,10 @@ import (
 	"github.com/musterhq/muster/cmd/muster/cli"
 )
 
+// Token returns the command 'muster token'.
 func Token(p *cli.Program) *cobra.Command {
-	return cli.CommandGroup("token", "Create, list and revoke the tokens of a secure cluster", tokenCreate(p), tokenList(p), tokenRevoke(p))
+	return cli.CommandGroup("token", "Create, list and revoke the tokens of a secure cluster",
+		tokenCreate(p), tokenList(p), tokenRevoke(p))
 }
 
 func tokenCreate(p *cli.Program) *cobra.Command {
@@ -22,19 +24,27 @@ func tokenCreate(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a token, and print its secret once",
-		Long: `Create a token, and print its id and its secret. The cluster keeps only a hash, so the secret can't be shown again.
+		Long: `Create a token, and print its id and its secret. The cluster keeps only a hash, so the secret can't be
+shown again.
 
-NAME identifies the client in the history and in logs. To rotate a token, create another with the same name, write it to the token
-file of the client, and revoke the old one.`,
-		Example: `  muster token create shop --write shop --read 'pay*' --tls-dir pki/operator -o json | jq -r .secret > shop.token
+NAME identifies the client in the history and in logs. To rotate a token, create another with the same name, write it
+to the token file of the client, and revoke the old one.`,
+		Example: `  muster token create shop --write shop --read 'pay*' --tls-dir pki/operator -o json \
+      | jq -r .secret > shop.token
   muster token create prometheus --metrics --read '*' --expires 30d --tls-dir pki/operator`,
 		Args: cli.ExactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]
-			return cli.Send(cmd.Context(), p, apiclient.CreateToken(r), func(response apiclient.Response[api.CreatedToken]) string {
+			call := apiclient.CreateToken(r)
+			return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.CreatedToken]) string {
 				t := response.Body
 				p.Hintf("keep the secret now: it can't be shown again")
-				return fmt.Sprintf("id           %s\nname         %s\npermissions  %s\nexpires      %s\nsecret       %s\n",
+				const format = "id           %s\n" +
+					"name         %s\n" +
+					"permissions  %s\n" +
+					"expires      %s\n" +
+					"secret       %s\n"
+				return fmt.Sprintf(format,
 					t.ID, t.Name, showPermissions(t.Permissions), showExpiry(t.ExpiresAt), t.Secret)
 			})
 		},
@@ -43,12 +53,15 @@ file of the client, and revoke the old one.`,
 	flags.SortFlags = false
 	flags.StringSliceVar((*[]string)(&r.Permissions.Read), "read", nil,
 		"`service` that the token may read, or a prefix with *; can be repeated")
-	flags.StringSliceVar((*[]string)(&r.Permissions.Write), "write", nil, "`service` that the token may read and change, like --read")
-	flags.StringSliceVar((*[]string)(&r.Permissions.Identity), "identity", nil, "`service` whose certificates the token may get, like --read")
+	flags.StringSliceVar((*[]string)(&r.Permissions.Write), "write", nil,
+		"`service` that the token may read and change, like --read")
+	flags.StringSliceVar((*[]string)(&r.Permissions.Identity), "identity", nil,
+		"`service` whose certificates the token may get, like --read")
 	flags.BoolVar(&r.Permissions.Checks, "checks", false, "allow instances with health checks that the nodes run")
 	flags.BoolVar(&r.Permissions.Metrics, "metrics", false, "allow reading the metrics and the events of the cluster")
 	flags.BoolVar(&r.Permissions.Operator, "operator", false, "allow everything")
-	flags.Var((*cli.Lifetime)(&r.ExpiresIn), "expires", "how long the token lasts, such as 30d (default until it is revoked)")
+	flags.Var((*cli.Lifetime)(&r.ExpiresIn), "expires",
+		"how long the token lasts, such as 30d (default until it is revoked)")
 	return cmd
 }
 
@@ -58,11 +71,13 @@ func tokenList(p *cli.Program) *cobra.Command {
 		Short: "List the tokens with their permissions",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return cli.Send(cmd.Context(), p, apiclient.ListTokens(), func(response apiclient.Response[api.TokenList]) string {
+			call := apiclient.ListTokens()
+			return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.TokenList]) string {
 				var rows [][]string
 				for _, t := range response.Body.Tokens {
-					permissions := showPermissions(t.Permissions)
-					rows = append(rows, []string{t.ID, t.Name, cli.LocalTime(t.CreatedAt), showExpiry(t.ExpiresAt), permissions})
+					created := cli.LocalTime(t.CreatedAt)
+					expires := showExpiry(t.ExpiresAt)
+					rows = append(rows, []string{t.ID, t.Name, created, expires, showPermissions(t.Permissions)})
 				}
 				return cli.Table([]string{"ID", "NAME", "CREATED", "EXPIRES", "PERMISSIONS"}, rows)
 			})
@@ -74,14 +89,16 @@ func tokenRevoke(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke ID",
 		Short: "Revoke a token, and end its watches",
-		Long: `Revoke the token with an id from 'muster token list'. Each node that reaches the leader refuses it within a second, and ends
-its watches and long polls. Its instances stay registered until their leases expire.`,
+		Long: `Revoke the token with an id from 'muster token list'. Each node that reaches the leader refuses it
+within a second, and ends its watches and long polls. Its instances stay registered until their leases expire.`,
 		Args: cli.ExactArgs("ID"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !auth.ValidID(args[0]) { // It may be the secret, which must not appear in a URL or an error.
+			// An invalid argument may be the secret, which must not appear in a URL or an error.
+			if !auth.ValidID(args[0]) {
 				return cli.Usagef("ID must be the 16 hexadecimal digits that 'muster token list' shows")
 			}
-			return cli.Send(cmd.Context(), p, apiclient.RevokeToken(args[0]), func(response apiclient.Response[api.Token]) string {
+			call := apiclient.RevokeToken(args[0])
+			return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.Token]) string {
 				return fmt.Sprintf("revoked the token %s of %s\n", response.Body.ID, response.Body.Name)
 			})
 		},

@@ -18,7 +18,8 @@ func ExactArgs(names ...string) cobra.PositionalArgs {
 			return Usagef("unexpected argument %q: %s", args[len(names)], UsageLine(cmd))
 		}
 		for i, arg := range args {
-			if (names[i] == "SERVICE" || names[i] == "ID") && !registry.ValidName(arg) {
+			isName := names[i] == "SERVICE" || names[i] == "ID"
+			if isName && !registry.ValidName(arg) {
 				return InvalidName(names[i], arg)
 			}
 			if arg == "" {
@@ -36,11 +37,16 @@ func OptionalArgs(names ...string) cobra.PositionalArgs {
 	}
 }
 
-func UsageLine(cmd *cobra.Command) string { return cmd.Parent().CommandPath() + " " + cmd.Use }
+// UsageLine returns the command with its arguments, such as "muster discover SERVICE", for an error message.
+func UsageLine(cmd *cobra.Command) string {
+	return cmd.Parent().CommandPath() + " " + cmd.Use
+}
 
+// InvalidName returns the usage error for an argument or a flag whose value [registry.ValidName] refuses.
 func InvalidName(argument, value string) error {
-	return Usagef("%s: %q is not a valid name: use 1 to %d characters of A-Z a-z 0-9 . _ : - /, not starting with a dot",
-		argument, value, registry.MaxNameBytes)
+	const characters = "A-Z a-z 0-9 . _ : - /"
+	return Usagef("%s: %q is not a valid name: use 1 to %d characters of %s, not starting with a dot",
+		argument, value, registry.MaxNameBytes, characters)
 }
 
 // ReportableStatuses are the statuses that clients can report.

@@ -27,7 +27,8 @@ func LimitCommonFlags(cmd *cobra.Command, names ...string) *cobra.Command {
 // TakesFlag reports whether a command takes one of its own or its inherited flags.
 func TakesFlag(cmd *cobra.Command, f *pflag.Flag) bool {
 	names, isLimited := cmd.Annotations[commonFlagsAnnotation]
-	isCommon := f == cmd.Root().PersistentFlags().Lookup(f.Name) // A server has a --tls-dir of its own.
+	// The name is not enough to recognize a common flag: muster server has a --tls-dir of its own.
+	isCommon := f == cmd.Root().PersistentFlags().Lookup(f.Name)
 	if isLimited && isCommon {
 		return slices.Contains(strings.Fields(names), f.Name)
 	}

@@ -13,6 +13,7 @@ import (
 // completionTimeout limits how long shell completion waits for the cluster.
 const completionTimeout = 300 * time.Millisecond
 
+// NoFileCompletion tells the shell not to offer the names of files.
 const NoFileCompletion = cobra.ShellCompDirectiveNoFileComp
 
 // CompleteService completes the argument SERVICE.
@@ -31,7 +32,8 @@ func (p *Program) CompleteInstance(words ...string) cobra.CompletionFunc {
 			return p.CompleteService(cmd, args, prefix)
 		case 1:
 			return p.Complete(cmd, func(ctx context.Context, client *apiclient.Client) (ids []string) {
-				response, _ := apiclient.Do(ctx, client, apiclient.Discover(args[0], apiclient.Query{Status: registry.StatusAny}))
+				call := apiclient.Discover(args[0], apiclient.Query{Status: registry.StatusAny})
+				response, _ := apiclient.Do(ctx, client, call)
 				for _, i := range response.Body.Instances {
 					ids = append(ids, i.ID)
 				}
@@ -60,6 +62,7 @@ func (p *Program) Complete(cmd *cobra.Command, find func(context.Context, *apicl
 	return find(ctx, client)
 }
 
+// ServiceNames returns the names of all services, or none after an error. It is an argument for [Program.Complete].
 func ServiceNames(ctx context.Context, client *apiclient.Client) (names []string) {
 	response, _ := apiclient.Do(ctx, client, apiclient.ListServices(apiclient.Query{}))
 	for _, s := range response.Body.Services {

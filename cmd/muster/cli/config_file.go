@@ -120,8 +120,10 @@ func configValue(n *yaml.Node) (any, error) {
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 
 // selectKeys returns an error if a key is unknown. All commands accept the settings of a server and the common flags,
-// so that one file is enough for a machine. If the file comes from MUSTER_CONFIG, the settings of the server do not
-// apply to other commands: its pprof-addr is not for 'muster proxy'.
+// so that one file is enough for a machine.
+//
+// If the file comes from MUSTER_CONFIG, selectKeys removes the settings of the server for all other commands. For
+// example, the pprof-addr in that file is meant for the server, and not for 'muster proxy'.
 func (c *configFile) selectKeys(cmd *cobra.Command) error {
 	server := serverCommand(cmd)
 	isCommon := func(key string) bool {
@@ -130,10 +132,12 @@ func (c *configFile) selectKeys(cmd *cobra.Command) error {
 	isKnown := func(key string) bool {
 		return isSetting(cmd, key) || isSetting(server, key) || isCommon(key)
 	}
+	ignoresServerSettings := c.shared && cmd != server
+
 	for _, key := range c.keys {
 		if isKnown(key) {
 			isForServer := isSetting(server, key) && !isCommon(key)
-			if isForServer && c.shared && cmd != server {
+			if isForServer && ignoresServerSettings {
 				delete(c.values, key)
 			}
 			continue
@@ -145,7 +149,8 @@ func (c *configFile) selectKeys(cmd *cobra.Command) error {
 		if isKnown(similar) {
 			return Usagef("%s: unknown key, did you mean %s?", c.position(key), similar)
 		}
-		return Usagef("%s: unknown key; the keys are the long names of settings; 'muster --help' says which flags those are", c.position(key))
+		return Usagef("%s: unknown key; the keys are the long names of settings; "+
+			"'muster --help' says which flags those are", c.position(key))
 	}
 	return nil
 }
@@ -155,6 +160,6 @@ func (c *configFile) position(key string) string {
 }
 
 func serverCommand(cmd *cobra.Command) *cobra.Command {
-	server, _, _ := cmd.Root().Find([]string{"server"}) // It always exists.
+	server, _, _ := cmd.Root().Find([]string{"server"}) // The command always exists.
 	return server
 }

@@ -15,13 +15,14 @@ import (
 
 // ConnectionFlags are the flags of all commands that use a cluster.
 type ConnectionFlags struct {
-	Addr    []string
-	Format  Choice
-	Timeout time.Duration
+	Addr    []string      // of nodes or load balancers
+	Format  Choice        // of the output
+	Timeout time.Duration // for a request, including retries
 
 	Credentials apiclient.Credentials
 }
 
+// DefaultAddr is the default of --addr.
 const DefaultAddr = "127.0.0.1:7300"
 
 func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
@@ -30,12 +31,13 @@ func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
 		"addresses of nodes or load balancers, tried in this order; HTTPS with --ca-file or --tls-dir")
 	flags.VarP(&c.Format, "format", "o", "output format")
 	flags.DurationVar(&c.Timeout, "timeout", 30*time.Second, "time limit for the request, including retries")
-	flags.StringVar(&c.Credentials.TokenFile, "token-file", "", "file with a token for a secure cluster; or set "+apiclient.EnvToken)
+	flags.StringVar(&c.Credentials.TokenFile, "token-file", "",
+		"file with a token for a secure cluster; or set "+apiclient.EnvToken)
 	flags.StringVar(&c.Credentials.CAFile, "ca-file", "", "CA certificate of a secure cluster (ca.crt)")
 	flags.StringVar(&c.Credentials.TLSDir, "tls-dir", "", "directory with the certificate of an operator, and ca.crt")
 }
 
-// client returns a client for single requests.
+// Client returns a client for single requests. The caller must close it.
 func (c *ConnectionFlags) Client() (*apiclient.Client, error) {
 	client, err := apiclient.NewWith(apiclient.Options{Addresses: c.Addr, Credentials: c.Credentials})
 	if err != nil {
@@ -44,11 +46,15 @@ func (c *ConnectionFlags) Client() (*apiclient.Client, error) {
 	return client, nil
 }
 
-// sdkClient returns a client with the nodes and credentials of the flags, and the other settings of config.
+// SDKClient returns a client with the nodes and credentials of the flags, and the other settings of config.
+// The caller must close it.
 func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error) {
-	config.Addrs, config.InOrder = c.Addr, true
-	config.Token, config.TokenFile = string(c.Credentials.Token), c.Credentials.TokenFile
-	config.CAFile, config.TLSDir = c.Credentials.CAFile, c.Credentials.TLSDir
+	config.Addrs = c.Addr
+	config.InOrder = true
+	config.Token = string(c.Credentials.Token)
+	config.TokenFile = c.Credentials.TokenFile
+	config.CAFile = c.Credentials.CAFile
+	config.TLSDir = c.Credentials.TLSDir
 	sdk, err := client.New(config)
 	if err != nil {
 		return nil, c.Explain(err)
@@ -59,7 +65,7 @@ func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error
 // AccessCheckTimeout limits how long a registry that does not respond delays the first message of a command.
 const AccessCheckTimeout = time.Second
 
-// checkAccess returns an error if the token or the TLS settings are wrong, or if they do not allow the registration of
+// CheckAccess returns an error if the token or the TLS settings are wrong, or if they do not allow the registration of
 // the services. A registry that is down is no error. The check continues after ctx has ended, so that even a short run
 // reports the cause.
 func (c *ConnectionFlags) CheckAccess(ctx context.Context, services ...string) error {
@@ -82,7 +88,7 @@ func (c *ConnectionFlags) CheckAccess(ctx context.Context, services ...string) e
 	return nil
 }
 
-// explain returns the error for settings that a client has refused.
+// Explain returns the usage error for flags from which no client could be created. It names --addr if that is wrong.
 func (c *ConnectionFlags) Explain(err error) error {
 	for _, address := range c.Addr {
 		if _, err := apiclient.ParseAddress(address); err != nil {
@@ -92,21 +98,25 @@ func (c *ConnectionFlags) Explain(err error) error {
 	return UsageError(err)
 }
 
-// chooseCredential treats the token, its file and the certificate as one setting. The first source that has one of them
-// decides: the flags, the environment, or else the file. A token from a later source must go, because it would be used
-// instead of a certificate. A TLS directory stays for its CA.
+// chooseCredential treats the token, the token file and the TLS directory as one setting. The first source that has one
+// of them decides: the flags, the environment, or else the configuration file. A token from a later source is removed,
+// because the client would use it instead of the certificate. A TLS directory from a later source stays, because the
+// client needs its CA.
 //
-// The token itself has no flag, which the process list would show.
+// The token itself has no flag, because the process list would show it.
 func (p *Program) chooseCredential(fromFlags apiclient.Credentials) {
 	fromEnvironment := apiclient.Credentials{
-		Token: auth.Secret(p.Getenv(apiclient.EnvToken)), TokenFile: p.Getenv(apiclient.EnvTokenFile), TLSDir: p.Getenv(apiclient.EnvTLSDir),
+		Token:     auth.Secret(p.Getenv(apiclient.EnvToken)),
+		TokenFile: p.Getenv(apiclient.EnvTokenFile),
+		TLSDir:    p.Getenv(apiclient.EnvTLSDir),
 	}
 	for _, source := range []apiclient.Credentials{fromFlags, fromEnvironment} {
 		if source.TokenFile != "" {
-			return // It is the value of the flag already.
+			return // --token-file has this value already.
 		}
 		if source.Token != "" || source.TLSDir != "" {
-			p.Connection.Credentials.Token, p.Connection.Credentials.TokenFile = source.Token, ""
+			p.Connection.Credentials.Token = source.Token
+			p.Connection.Credentials.TokenFile = ""
 			return
 		}
 	}

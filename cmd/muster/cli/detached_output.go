@@ -16,10 +16,11 @@ import (
 )
 
 // DetachOutput lets a command continue when the reader of its output is slow or gone, for example while journald
-// restarts. It is for commands whose purpose is not their output. The others exit quietly with their reader, as usual.
+// restarts. It is for commands whose purpose is not their output. All other commands exit quietly when their reader is
+// gone, as is usual on Unix.
 func (p *Program) DetachOutput(reportLost nonblocking.LossReport) {
 	// By default, a write to a closed pipe terminates the process.
-	// If the signal were ignored, child processes would ignore it, too.
+	// The signal is caught instead of ignored: if it were ignored, child processes would ignore it, too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	p.Stdout = nonblocking.NewWriter(p.Stdout, reportLost)
 	p.Stderr = nonblocking.NewWriter(p.Stderr, reportLost)
@@ -34,6 +35,7 @@ func (p *Program) flushOutput() {
 	}
 }
 
+// ReportLostLines is a [nonblocking.LossReport] for commands that print plain text.
 func ReportLostLines(w io.Writer, lines int) {
 	fmt.Fprintf(w, "muster: %s of output could not be written\n", CountOf(lines, "line"))
 }

@@ -36,8 +36,12 @@ func (e *usageError) Unwrap() error { return e.err }
 // UsageError marks an error as wrong usage, which has the exit status [ExitUsage].
 func UsageError(err error) error { return &usageError{err} }
 
-func Usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
+// Usagef is like [fmt.Errorf], and marks the error as wrong usage.
+func Usagef(format string, args ...any) error {
+	return &usageError{fmt.Errorf(format, args...)}
+}
 
+// ExitStatus returns the exit status for an error, which must not be nil.
 func ExitStatus(err error) int {
 	if _, ok := errors.AsType[*usageError](err); ok {
 		return ExitUsage
@@ -58,7 +62,9 @@ func ExitStatus(err error) int {
 			registry.ErrPolicyNotFound, api.ErrPathNotFound, api.ErrWatchNotFound, api.ErrTokenNotFound,
 		}},
 		{ExitNoLeader, []error{fault.ErrNoLeader}},
-		{ExitConflict, []error{fault.ErrConflict, fault.ErrNodeTooOld, registry.ErrPreconditionFailed, registry.ErrSuperseded}},
+		{ExitConflict, []error{
+			fault.ErrConflict, fault.ErrNodeTooOld, registry.ErrPreconditionFailed, registry.ErrSuperseded,
+		}},
 		{ExitDenied, []error{api.ErrUnauthorized, api.ErrForbidden}},
 		{ExitTimeout, []error{fault.ErrTimeout, fault.ErrIndexNotReached, context.DeadlineExceeded}},
 	} {
@@ -73,8 +79,10 @@ func ExitStatus(err error) int {
 
 // ErrorMessage returns the message for users, with a hint what to do if it is not obvious.
 func ErrorMessage(err error) string {
-	if problem, ok := errors.AsType[*api.Problem](err); ok && problem.Code != "" && problem.Detail != "" {
-		return problem.Detail
+	if problem, ok := errors.AsType[*api.Problem](err); ok {
+		if problem.Code != "" && problem.Detail != "" {
+			return problem.Detail
+		}
 	}
 	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
 	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok && !wrongTLS {

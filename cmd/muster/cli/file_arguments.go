@@ -18,9 +18,12 @@ const maxLinks = 40
 
 // FileArgument is what an argument FILE stands for, after its symbolic links were followed.
 type FileArgument struct {
-	name       string // as the user wrote it
-	Path       string // at the end of the links; need not exist
-	Descriptor int    // that this process has inherited, as for /dev/stdout and /dev/fd/3; negative for other files
+	name string // as the user wrote it
+	Path string // at the end of the links; need not exist
+
+	// Descriptor is the inherited file descriptor that a path such as /dev/stdout or /dev/fd/3 names.
+	// It is negative for other files.
+	Descriptor int
 }
 
 // ResolveFile follows the symbolic links of an argument, also to a file that does not exist yet.
@@ -28,27 +31,33 @@ func ResolveFile(argument string) (FileArgument, error) {
 	path := argument
 	for range maxLinks {
 		dir, name := filepath.Split(path)
-		if n, err := strconv.Atoi(name); err == nil && (dir == "/dev/fd/" || dir == "/proc/self/fd/") {
-			return FileArgument{argument, path, n}, nil
+		listsDescriptors := dir == "/dev/fd/" || dir == "/proc/self/fd/"
+		if n, err := strconv.Atoi(name); err == nil && listsDescriptors {
+			return FileArgument{name: argument, Path: path, Descriptor: n}, nil
 		}
+
 		target, err := os.Readlink(path)
 		if err != nil {
-			return FileArgument{argument, path, -1}, nil //nolint:nilerr // It is no link. Opening it reports other problems.
+			//nolint:nilerr // The path is no link. Opening it reports other problems.
+			return FileArgument{name: argument, Path: path, Descriptor: -1}, nil
 		}
-		if path = target; !filepath.IsAbs(target) {
+		path = target
+		if !filepath.IsAbs(target) {
 			path = dir + target // filepath.Join would remove "..", which is wrong if dir is a link.
 		}
 	}
 	return FileArgument{}, &fs.PathError{Op: "open", Path: argument, Err: syscall.ELOOP}
 }
 
-// open opens an existing file. It duplicates a descriptor: opening its path again would lose the position and the
-// append mode, and fails for sockets and for the pipes of other users. Opening a named pipe waits for its other end.
+// Open opens an existing file, with a flag of [os.OpenFile]. Opening a named pipe waits for its other end.
+//
+// Open duplicates an inherited descriptor. Opening its path again would lose the position and the append mode, and
+// fails for sockets and for the pipes of other users.
 func (f FileArgument) Open(flag int) (*os.File, error) {
 	if f.Descriptor < 0 {
 		return os.OpenFile(f.name, flag, 0)
 	}
-	// The descriptors that this process has opened itself are closed on exec. The caller can't mean those.
+	// A descriptor with FD_CLOEXEC was opened by this process itself, so the user can't mean it.
 	if flags, err := unix.FcntlInt(uintptr(f.Descriptor), unix.F_GETFD, 0); err != nil || flags&unix.FD_CLOEXEC != 0 {
 		return nil, &fs.PathError{Op: "open", Path: f.name, Err: syscall.EBADF}
 	}
@@ -81,6 +90,7 @@ func ReadInput(argument string) ([]byte, error) {
 	return io.ReadAll(file)
 }
 
+// InputName returns the name of an argument FILE for messages.
 func InputName(path string) string {
 	if path == "-" {
 		return "standard input"
@@ -88,6 +98,7 @@ func InputName(path string) string {
 	return path
 }
 
+// IsTerminal reports whether a reader or a writer is a terminal.
 func IsTerminal(stream any) bool {
 	file, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(file.Fd()))

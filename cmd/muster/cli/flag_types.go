@@ -20,6 +20,7 @@ type Choice struct {
 	Allowed []string
 }
 
+// Set implements pflag.Value.
 func (c *Choice) Set(text string) error {
 	if !slices.Contains(c.Allowed, text) {
 		return fmt.Errorf("must be %s", JoinOr(c.Allowed))
@@ -28,13 +29,16 @@ func (c *Choice) Set(text string) error {
 	return nil
 }
 
+// Type implements pflag.Value.
 func (c *Choice) Type() string { return strings.Join(c.Allowed, "|") }
 
+// String implements pflag.Value.
 func (c *Choice) String() string { return c.Value }
 
 // ByteSize is a flag for a number of bytes, with or without a unit.
 type ByteSize uint64
 
+// Set implements pflag.Value.
 func (b *ByteSize) Set(text string) error {
 	n, err := humanize.ParseBytes(text)
 	if err != nil || strings.Contains(text, ",") { // ParseBytes reads 1,5GiB as 15GiB.
@@ -44,8 +48,10 @@ func (b *ByteSize) Set(text string) error {
 	return nil
 }
 
+// Type implements pflag.Value.
 func (b *ByteSize) Type() string { return "bytes" }
 
+// String implements pflag.Value.
 func (b *ByteSize) String() string {
 	if *b == 0 {
 		return "" // no default in the help
@@ -56,6 +62,7 @@ func (b *ByteSize) String() string {
 // KeyValues is a flag that can be repeated, each time with one key and value.
 type KeyValues map[string]string
 
+// Set implements pflag.Value.
 func (kv KeyValues) Set(text string) error {
 	key, value, ok := strings.Cut(text, "=")
 	if !ok || key == "" {
@@ -72,8 +79,10 @@ func (kv KeyValues) add(key, value string) error {
 	return nil
 }
 
+// Type implements pflag.Value.
 func (kv KeyValues) Type() string { return "key=value" }
 
+// String implements pflag.Value.
 func (kv KeyValues) String() string {
 	list := make([]string, 0, len(kv))
 	for _, key := range slices.Sorted(maps.Keys(kv)) {
@@ -90,16 +99,20 @@ const maxDomainBytes = 200
 
 var validDomain = regexp.MustCompile(`^[\w-]{1,63}(\.[\w-]{1,63})*\.?$`)
 
+// Set implements pflag.Value.
 func (d *DomainNames) Set(text string) error {
 	if len(text) > maxDomainBytes || !validDomain.MatchString(text) {
-		return fmt.Errorf("must be a name such as muster.example.com, without a port or *, and at most %d bytes long", maxDomainBytes)
+		return fmt.Errorf("must be a name such as muster.example.com, without a port or *, and at most %d bytes long",
+			maxDomainBytes)
 	}
 	*d = append(*d, strings.ToLower(strings.TrimSuffix(text, ".")))
 	return nil
 }
 
+// Type implements pflag.Value.
 func (d *DomainNames) Type() string { return "stringSlice" }
 
+// String implements pflag.Value.
 func (d *DomainNames) String() string { return strings.Join(*d, ",") }
 
 // The help of flags that several commands have.
@@ -111,6 +124,7 @@ const (
 // Networks is a flag for a list of networks. An address stands for a network with only this address.
 type Networks []netip.Prefix
 
+// Set implements pflag.Value.
 func (n *Networks) Set(text string) error {
 	network, err := parseNetwork(text)
 	if err != nil {
@@ -120,8 +134,10 @@ func (n *Networks) Set(text string) error {
 	return nil
 }
 
+// Type implements pflag.Value.
 func (n *Networks) Type() string { return "network" }
 
+// String implements pflag.Value.
 func (n *Networks) String() string {
 	list := make([]string, len(*n))
 	for i, network := range *n {
@@ -136,10 +152,12 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	}
 	network, err := netip.ParsePrefix(text)
 	if err != nil {
-		return netip.Prefix{}, fmt.Errorf("%q is neither a network such as 10.0.0.0/8 or fd00::/8, nor an address", text)
+		return netip.Prefix{}, fmt.Errorf("%q is neither a network such as 10.0.0.0/8 or fd00::/8, nor an address",
+			text)
 	}
 	if network.Masked() != network {
-		return netip.Prefix{}, fmt.Errorf("%s is an address with a prefix length: use %s for the network, or %s for the address",
+		return netip.Prefix{}, fmt.Errorf("%s is an address with a prefix length: "+
+			"use %s for the network, or %s for the address",
 			text, network.Masked(), network.Addr())
 	}
 	return network, nil
@@ -148,10 +166,13 @@ func parseNetwork(text string) (netip.Prefix, error) {
 // Lifetime is a flag for a positive duration that may also be given in days.
 type Lifetime time.Duration
 
+// Set implements pflag.Value.
 func (l *Lifetime) Set(text string) error {
 	d, err := time.ParseDuration(text)
-	if days, daysErr := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); daysErr == nil && strings.HasSuffix(text, "d") {
-		d, err = time.Duration(days)*24*time.Hour, nil
+	number, inDays := strings.CutSuffix(text, "d")
+	if days, daysErr := strconv.ParseUint(number, 10, 16); inDays && daysErr == nil {
+		d = time.Duration(days) * 24 * time.Hour
+		err = nil
 	}
 	if err != nil || d <= 0 {
 		return errors.New("must be a positive number of days, hours, minutes or seconds, such as 90d or 12h")
@@ -160,6 +181,7 @@ func (l *Lifetime) Set(text string) error {
 	return nil
 }
 
+// String implements pflag.Value.
 func (l *Lifetime) String() string {
 	if *l == 0 {
 		return "" // no default in the help
@@ -167,4 +189,5 @@ func (l *Lifetime) String() string {
 	return time.Duration(*l).String()
 }
 
+// Type implements pflag.Value.
 func (*Lifetime) Type() string { return "duration" }

@@ -17,6 +17,7 @@ type LogFlags struct {
 	minLevel slog.LevelVar
 }
 
+// AddTo adds --log-level with a default level, and --log-format.
 func (l *LogFlags) AddTo(flags *pflag.FlagSet, level string) {
 	l.level = Choice{Value: level, Allowed: []string{"debug", "info", "warn", "error"}}
 	l.format = Choice{Value: "text", Allowed: []string{"text", "json"}}
@@ -24,6 +25,7 @@ func (l *LogFlags) AddTo(flags *pflag.FlagSet, level string) {
 	flags.Var(&l.format, "log-format", "format of the log")
 }
 
+// NewLogger returns a logger with the level and the format of the flags.
 func (l *LogFlags) NewLogger(w io.Writer) *slog.Logger {
 	if err := l.minLevel.UnmarshalText([]byte(l.level.Value)); err != nil {
 		panic(err) // The flag allows only valid levels.
@@ -39,13 +41,13 @@ func (l *LogFlags) newHandler(w io.Writer) slog.Handler {
 	return slog.NewTextHandler(w, options)
 }
 
-// reportLost is a [nonblocking.LossReport] in the format of the log.
-// The lost lines may have been errors, so it is one, too.
+// ReportLost is a [nonblocking.LossReport] in the format of the log.
+// The report has the level error, because the lost lines may have been errors.
 func (l *LogFlags) ReportLost(w io.Writer, lines int) {
 	slog.New(l.newHandler(w)).Error("some lines of the log could not be written", "lines", lines)
 }
 
-// muteErrors stops logging errors if the level is error. Lower levels still log everything.
+// MuteErrors turns the log off if --log-level is error. With a lower level, it changes nothing.
 func (l *LogFlags) MuteErrors() {
 	if l.minLevel.Level() == slog.LevelError {
 		l.minLevel.Set(slog.LevelError + 1)

@@ -20,7 +20,8 @@ const (
 	FormatYAML  = "yaml"
 )
 
-// Print prints text for people. If the format is JSON or YAML, it prints the value instead.
+// Print prints text for people, and then the hints that were added since the last call. If the format is JSON or YAML,
+// it prints only the value.
 func (p *Program) Print(value any, text string) error {
 	if format := p.Connection.Format.Value; format != FormatTable {
 		return Encode(p.Stdout, format, value)
@@ -105,11 +106,13 @@ func setBlockStyle(n *yaml.Node) {
 }
 
 // needsQuotes reports whether a reader might take a string for something else. The encoder knows only YAML 1.2, but
-// YAML 1.1 has more special values, such as no, 1:30 and =. Only a few of them start with a letter.
+// YAML 1.1 has more special values, such as no, 1:30 and =. The switch lists those that start with a letter.
 func needsQuotes(text string) bool {
 	switch strings.ToLower(text) {
 	case "y", "n", "yes", "no", "on", "off", "true", "false", "null":
 		return true
 	}
-	return strings.IndexFunc(text, unicode.IsLetter) != 0 || strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) })
+	startsWithLetter := strings.IndexFunc(text, unicode.IsLetter) == 0
+	isUnprintable := func(r rune) bool { return !unicode.IsPrint(r) }
+	return !startsWithLetter || strings.ContainsFunc(text, isUnprintable)
 }

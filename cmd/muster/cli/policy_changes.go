@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// WithService reads a service and calls use. It begins again if use fails because somebody else has changed the policy
-// since.
+// WithService reads a service and calls use. If use fails because somebody else has changed the policy in between,
+// WithService reads the service again and repeats the call. It extends the timeout of requests by [rollout.Drain].
 func (p *Program) WithService(ctx context.Context, name string, use func(rollout.Service) error) error {
 	client, err := p.Connection.Client()
 	if err != nil {
@@ -39,7 +39,8 @@ func (p *Program) HintIneffectiveShares(s rollout.Service, split registry.Split)
 			p.Hintf("warning: version %q has no healthy instance, so the others get its share", version)
 		}
 	}
-	var withShare, withoutShare, unlisted int
+
+	var withShare, withoutShare, unlisted int // numbers of healthy instances
 	for version, healthy := range s.Healthy {
 		if split.Share(version) == 0 {
 			withoutShare += healthy
@@ -50,9 +51,12 @@ func (p *Program) HintIneffectiveShares(s rollout.Service, split registry.Split)
 			unlisted += healthy
 		}
 	}
+	restHasNoInstance := unlisted == 0 && split.Rest() > 0
 	if withShare == 0 && withoutShare > 0 {
-		p.Hintf("warning: the versions with a share of 0 still get calls, because no other one is healthy; --clear removes earlier shares")
-	} else if withShare > 0 && unlisted == 0 && split.Rest() > 0 {
-		p.Hintf("warning: no healthy instance is left for the other %g%%, so the versions above 0 get all calls", split.Rest())
+		p.Hintf("warning: the versions with a share of 0 still get calls, because no other one is healthy; " +
+			"--clear removes earlier shares")
+	} else if withShare > 0 && restHasNoInstance {
+		p.Hintf("warning: no healthy instance is left for the other %g%%, so the versions above 0 get all calls",
+			split.Rest())
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 // RecentCalls returns the calls to one service or to all, for the table of another command. It adds a hint about
 // failures. An error is only a hint too, because the table is useful without the calls.
+// For JSON and YAML, it sends no request and returns nil.
 func (p *Program) RecentCalls(ctx context.Context, service string) []api.ServiceCalls {
 	if p.Connection.Format.Value != FormatTable {
 		return nil
@@ -22,7 +23,9 @@ func (p *Program) RecentCalls(ctx context.Context, service string) []api.Service
 		p.Hintf("the calls could not be read: %s", ErrorMessage(err))
 	}
 	p.HintMissingReports(list)
-	failing := slices.DeleteFunc(slices.Clone(list.Services), func(s api.ServiceCalls) bool { return s.Problem() == "" })
+
+	hasNoProblem := func(s api.ServiceCalls) bool { return s.Problem() == "" }
+	failing := slices.DeleteFunc(slices.Clone(list.Services), hasNoProblem)
 	if len(failing) == 1 {
 		p.Hintf("%s: %s; see 'muster calls %[1]s'", failing[0].Service, escape.Line(failing[0].Problem()))
 	} else if len(failing) > 1 {
@@ -31,6 +34,7 @@ func (p *Program) RecentCalls(ctx context.Context, service string) []api.Service
 	return list.Services
 }
 
+// HintMissingReports adds a hint if some nodes have not contributed their reports to a list of calls.
 func (p *Program) HintMissingReports(list api.CallList) {
 	if len(list.MissingNodes) > 0 {
 		p.Hintf("calls may be missing: no response from %s", strings.Join(list.MissingNodes, ", "))

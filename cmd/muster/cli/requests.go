@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/client/apiclient"
 )
 
-// WithClient calls use with a client.
+// WithClient calls use with a client for the common flags, and closes the client afterwards.
 func (p *Program) WithClient(use func(*apiclient.Client) error) error {
 	client, err := p.Connection.Client()
 	if err != nil {
@@ -18,7 +18,7 @@ func (p *Program) WithClient(use func(*apiclient.Client) error) error {
 	return use(client)
 }
 
-// Fetch sends a request and returns the body of the response.
+// Fetch sends a request with the timeout of the flags, and returns the body of the response.
 func Fetch[T any](ctx context.Context, c *ConnectionFlags, call apiclient.Call[T]) (body T, _ error) {
 	client, err := c.Client()
 	if err != nil {
@@ -34,7 +34,7 @@ func Fetch[T any](ctx context.Context, c *ConnectionFlags, call apiclient.Call[T
 // ShowFunc formats a response for people, as text or as a table.
 type ShowFunc[T any] func(response apiclient.Response[T]) string
 
-// Send sends a request and prints the response.
+// Send sends a request with the timeout of the flags, and prints the response. It calls show for all output formats.
 func Send[T any](ctx context.Context, p *Program, call apiclient.Call[T], show ShowFunc[T]) error {
 	return p.WithClient(func(client *apiclient.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
@@ -47,6 +47,7 @@ func Send[T any](ctx context.Context, p *Program, call apiclient.Call[T], show S
 	})
 }
 
+// AddConsistentFlag adds --consistent, which asks for a linearizable read.
 func AddConsistentFlag(flags *pflag.FlagSet, value *bool) {
 	flags.BoolVar(value, "consistent", false, "include every write that was acknowledged before (linearizable read)")
 }

@@ -20,8 +20,9 @@ const (
 // AddSettings adds the flags that define creates to a set of flags, as settings. A setting can also come from the
 // environment or the configuration file. All other flags work only on the command line.
 //
-// A variable may be left from an earlier command, and nobody sees it. So only the common flags and the flags of
-// commands that keep running are settings, and never a flag that confirms, forces or removes something.
+// A variable may be left from an earlier command, and the user does not see it in the command line. So only the common
+// flags and the flags of commands that keep running are settings, and never a flag that confirms, forces or removes
+// something.
 func AddSettings(flags *pflag.FlagSet, define func(settings *pflag.FlagSet)) {
 	settings := pflag.NewFlagSet("", pflag.ContinueOnError)
 	settings.SortFlags = false
@@ -93,6 +94,7 @@ func variableName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
+// Getenv returns the value of a variable in the environment of the program, or "".
 func (p *Program) Getenv(name string) (value string) {
 	for _, variable := range p.Environ() {
 		if v, ok := strings.CutPrefix(variable, name+"="); ok {
@@ -116,7 +118,8 @@ func setFlag(f *pflag.Flag, value any) error {
 		}
 		return setEach(f, value)
 	case []string:
-		if isKeyValue || isCommaList(f.Value) || f.Value.Type() == "stringArray" {
+		isList := isCommaList(f.Value) || f.Value.Type() == "stringArray"
+		if isKeyValue || isList {
 			return setEach(f, value...)
 		}
 	case KeyValues:

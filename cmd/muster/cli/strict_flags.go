@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -23,7 +24,7 @@ func makeStrict(cmd *cobra.Command) {
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		f.Value = strictValue{f.Value}
 		if f.DefValue == "0s" || f.DefValue == "[]" {
-			f.DefValue = "" // The help leaves these out only for the types of pflag.
+			f.DefValue = "" // pflag hides these defaults only for its own types, which strictValue is not.
 		}
 	})
 	for _, sub := range cmd.Commands() {
@@ -88,16 +89,15 @@ func annotate(flags *pflag.FlagSet, annotation, name string) {
 	}
 }
 
-// refuseZeros returns an error if a number was set to 0, but would get its default, because 0 stands for a flag that is
-// not set. This applies to all numbers without [zeroAllowedFlag].
+// refuseZeros returns an error if a number was set to 0. The code takes 0 for a flag that is not set, so the user would
+// silently get the default. This applies to all numbers without [AllowZero].
 func refuseZeros(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if err != nil || !f.Changed {
 			return
 		}
-		value := f.Value.String()
-		isNumber := isInteger(f.Value) || f.Value.Type() == "duration" || f.Value.Type() == "bytes"
-		if isNumber && (value == "" || value == "0" || value == "0s") && f.Annotations[zeroAllowedFlag] == nil {
+		allowsZero := f.Annotations[zeroAllowedFlag] != nil
+		if isZeroNumber(f.Value) && !allowsZero {
 			hint := cmp.Or(strings.Join(f.Annotations[zeroHint], " "), "omit it to get the default")
 			err = Usagef("--%s must not be 0; %s", f.Name, hint)
 		}
@@ -105,7 +105,12 @@ func refuseZeros(flags *pflag.FlagSet) (err error) {
 	return err
 }
 
-// flagError converts an error of pflag to the form that values from other sources have.
+func isZeroNumber(v pflag.Value) bool {
+	isNumber := isInteger(v) || slices.Contains([]string{"duration", "bytes"}, v.Type())
+	return isNumber && slices.Contains([]string{"", "0", "0s"}, v.String())
+}
+
+// flagError words an error of pflag like the errors for values from the environment or a file.
 func flagError(_ *cobra.Command, err error) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		if errors.Is(err, errEmpty) {

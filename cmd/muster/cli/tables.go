@@ -10,6 +10,10 @@ import (
 	"github.com/musterhq/muster/internal/escape"
 )
 
+// columnGap separates the columns of a table.
+const columnGap = "  "
+
+// Table formats a header and rows, see [AlignColumns].
 func Table(header []string, rows [][]string) string {
 	return AlignColumns(make([]int, len(header)), append([][]string{header}, rows...))
 }
@@ -20,15 +24,18 @@ func NarrowTable(header []string, rows [][]string, mayShorten ...string) string 
 	rows = append([][]string{header}, rows...)
 	widths := make([]int, len(header))
 	AlignColumns(widths, rows)
-	excess := 2*(len(header)-1) - maxWidth
+
+	excess := len(columnGap)*(len(header)-1) - maxWidth
 	var columns []int
 	for n, width := range widths {
-		if excess += width; slices.Contains(mayShorten, header[n]) {
+		excess += width
+		if slices.Contains(mayShorten, header[n]) {
 			columns = append(columns, n)
 		}
 	}
 	for range excess {
-		if widest := slices.MaxFunc(columns, func(a, b int) int { return widths[a] - widths[b] }); widths[widest] > minColumn {
+		widest := slices.MaxFunc(columns, func(a, b int) int { return widths[a] - widths[b] })
+		if widths[widest] > minColumn {
 			widths[widest]--
 		}
 	}
@@ -51,7 +58,7 @@ func shorten(text string, width int) string {
 }
 
 // AlignColumns formats rows, and raises the widths of the columns to fit them. An empty cell becomes "-", so that every
-// row has the same number of words.
+// row has the same number of words. AlignColumns changes both the widths and the rows.
 func AlignColumns(widths []int, rows [][]string) string {
 	for _, row := range rows {
 		for n, cell := range row {
@@ -63,7 +70,7 @@ func AlignColumns(widths []int, rows [][]string) string {
 	for _, row := range rows {
 		last := len(row) - 1
 		for n, cell := range row[:last] {
-			fmt.Fprintf(&text, "%-*s  ", widths[n], cell)
+			fmt.Fprintf(&text, "%-*s%s", widths[n], cell, columnGap)
 		}
 		text.WriteString(row[last] + "\n")
 	}

@@ -21,8 +21,12 @@ func CountOf(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-func AddressOf(i *registry.Instance) string { return net.JoinHostPort(i.Address, strconv.Itoa(i.Port)) }
+// AddressOf returns the address of an instance with its port.
+func AddressOf(i *registry.Instance) string {
+	return net.JoinHostPort(i.Address, strconv.Itoa(i.Port))
+}
 
+// StatusOf returns the status of an instance, such as "healthy" or "healthy,maintenance".
 func StatusOf(i *registry.Instance) string {
 	if i.Maintenance.Enabled {
 		return string(i.Status) + ",maintenance"
@@ -41,7 +45,8 @@ func LocalTime(t time.Time) string {
 
 // SingleLine removes line breaks and control characters, because the text may be the output of a health check.
 func SingleLine(text string) string {
-	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !strconv.IsPrint(r) }), " ")
+	isSeparator := func(r rune) bool { return r == ' ' || !strconv.IsPrint(r) }
+	return strings.Join(strings.FieldsFunc(text, isSeparator), " ")
 }
 
 // JoinOr returns "a, b or c".
@@ -55,12 +60,14 @@ func JoinOr(words []string) string {
 
 // Figure rounds a positive number to an integer, or below 10 to two significant digits.
 func Figure(x float64) string {
-	if x >= 10 {
+	const smallestWithTwoDigits = 10
+	if x >= smallestWithTwoDigits {
 		return strconv.FormatFloat(x, 'f', 0, 64)
 	}
 	return strconv.FormatFloat(x, 'g', 2, 64)
 }
 
+// ShowLatency formats a duration for a table. It returns "" for 0, which means that there is no value.
 func ShowLatency(d registry.Duration) string {
 	if d == 0 {
 		return ""
@@ -75,7 +82,8 @@ func ShowDrain(result *api.DrainResult) string {
 	}
 	summary := fmt.Sprintf("acknowledged by %d, not acknowledged by %d", result.Confirmed, len(result.Unconfirmed))
 	text := strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
-	if slices.ContainsFunc(result.Unconfirmed, func(name string) bool { return strings.HasPrefix(name, drain.NodePrefix) }) {
+	isNode := func(name string) bool { return strings.HasPrefix(name, drain.NodePrefix) }
+	if slices.ContainsFunc(result.Unconfirmed, isNode) {
 		text += "a node in this list is unreachable or has just started, so its clients are unknown\n"
 	}
 	return text

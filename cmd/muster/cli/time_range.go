@@ -4,8 +4,9 @@ import (
 	"time"
 )
 
-// TimeRange converts local times for the API, which understands the other forms itself. A time of day is the last one
-// before now, and the end of the range is the first one after its start.
+// TimeRange converts the local times in --since and --until for the API, which understands the other forms itself.
+// A time of day means its last occurrence before now. But if since is a local time, a time of day in until means its
+// first occurrence after since.
 func TimeRange(since, until string, now time.Time) (from, to string) {
 	latest := now
 	convert := func(text string) string {
@@ -14,8 +15,9 @@ func TimeRange(since, until string, now time.Time) (from, to string) {
 			if err != nil {
 				continue
 			}
-			if at.Year() == 0 {
-				at = time.Date(latest.Year(), latest.Month(), latest.Day(), at.Hour(), at.Minute(), at.Second(), 0, now.Location())
+			if at.Year() == 0 { // The text is only a time of day.
+				year, month, day := latest.Date()
+				at = time.Date(year, month, day, at.Hour(), at.Minute(), at.Second(), 0, now.Location())
 				if at.After(latest) {
 					at = at.AddDate(0, 0, -1)
 				}

@@ -14,8 +14,8 @@ import (
 // packagedSettings is the configuration file of the node in the deb and rpm packages.
 const packagedSettings = "/etc/muster/muster.yaml"
 
-// unreachableAdvice says what to do if no node was reached. On the machine of a node, that is not to start another
-// cluster. The node is found in its configuration file, or else by its port.
+// unreachableAdvice says what to do if no node was reached. If this machine has a node, the advice is to connect to it,
+// instead of starting another cluster. The node is found by its configuration file, or else by its port.
 func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	var settings struct {
 		Bound      string `yaml:"http-addr"`
@@ -34,9 +34,12 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	case address != DefaultAddr:
 		return fmt.Sprintf("this machine has a node: use --addr %s; %s", address, status)
 	}
+	defaultPort := netip.MustParseAddrPort(DefaultAddr).Port()
 	for _, l := range listening {
-		if l.Port() == netip.MustParseAddrPort(DefaultAddr).Port() && l.String() != DefaultAddr && !l.Addr().IsUnspecified() {
-			return fmt.Sprintf("this machine seems to run a node: use --addr %s, and if it is secure, %s", l, credentials)
+		coversDefault := l.String() == DefaultAddr || l.Addr().IsUnspecified()
+		if l.Port() == defaultPort && !coversDefault {
+			return fmt.Sprintf("this machine seems to run a node: use --addr %s, and if it is secure, %s",
+				l, credentials)
 		}
 	}
 	if text != nil {

@@ -36,6 +36,7 @@ func completeNode(p *cli.Program) cobra.CompletionFunc {
 	}
 }
 
+// Cluster returns the command 'muster cluster'.
 func Cluster(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
@@ -52,7 +53,7 @@ func Cluster(p *cli.Program) *cobra.Command {
 func showCluster(response apiclient.Response[api.Cluster]) string {
 	c := response.Body
 	if c.ID == "" {
-		return c.Writes.Reason + "\n" // It says what the node waits for.
+		return c.Writes.Reason + "\n" // The reason says what the node waits for.
 	}
 	summary := fmt.Sprintf("%s\n\ncluster %s, leader %s, term %d, commit index %d\n\n", clusterSummary(c),
 		c.ID, cmp.Or(c.Leader, "none"), c.Term, c.CommitIndex)
@@ -84,8 +85,8 @@ func clusterInit(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Form a new cluster of the nodes that wait for one",
-		Long: `Form a new, empty cluster of the nodes that wait for one and have found each other, whatever --bootstrap-expect says. It
-can be sent to any of them. Read replicas join afterwards.
+		Long: `Form a new, empty cluster of the nodes that wait for one and have found each other, whatever
+--bootstrap-expect says. It can be sent to any of them. Read replicas join afterwards.
 
 The command is refused if one of the nodes has seen a cluster, because that cluster may have data: start its nodes
 instead, or use 'muster recover' if most of them are lost. Use --force only if all its data is lost.`,
@@ -105,7 +106,8 @@ func showInit(response apiclient.Response[api.InitClusterResponse]) string {
 
 // ambiguousNames returns the names that stand for more than one node. Commands need the Raft ids of these nodes.
 func ambiguousNames(nodes []api.Node) map[string]bool {
-	seen, ambiguous := map[string]bool{}, map[string]bool{}
+	seen := map[string]bool{}
+	ambiguous := map[string]bool{}
 	for _, n := range nodes {
 		for _, name := range []string{n.ID, n.RaftID} {
 			if seen[name] {
@@ -121,7 +123,8 @@ func clusterTransfer(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NODE]",
 		Short: "Transfer leadership to a node, or to any node",
-		Long:  `Transfer leadership to a node, or to any node. NODE is its name, as 'muster cluster' shows it, or its Raft id.`,
+		Long: `Transfer leadership to a node, or to any node. NODE is its name, as 'muster cluster' shows it, or its
+Raft id.`,
 		Example: `  muster cluster transfer
   muster cluster transfer n2`,
 		Args:              cli.OptionalArgs("NODE"),
@@ -141,9 +144,9 @@ func clusterRemove(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "remove NODE",
 		Short: "Remove a node from the cluster permanently",
-		Long: `Remove a node from the cluster permanently. NODE is its name, as 'muster cluster' shows it, or its Raft id. To join
-again, the node needs an empty data directory. The command is refused if several nodes have the name, or if the cluster
-would lose its quorum.`,
+		Long: `Remove a node from the cluster permanently. NODE is its name, as 'muster cluster' shows it, or its Raft
+id. To join again, the node needs an empty data directory. The command is refused if several nodes have the name, or
+if the cluster would lose its quorum.`,
 		Example: `  muster cluster remove n4
   muster cluster remove 01J9ZC0V5T8Q3M2W7X6Y4R1KDN`,
 		Args:              cli.ExactArgs("NODE"),
@@ -164,7 +167,9 @@ func showRemoval(response apiclient.Response[api.RemoveNodeResponse]) string {
 // clusterSummary says in sentences whether the cluster works, whether it survives another failure, and what to do if
 // not.
 func clusterSummary(c api.Cluster) string {
-	voters, problems := 0, []string{}
+	const minVotersForFailure = 3 // A cluster with fewer voters survives no failure.
+	var voters int
+	var problems []string
 	for _, n := range c.Nodes {
 		if n.Role == "voter" {
 			voters++
@@ -173,21 +178,24 @@ func clusterSummary(c api.Cluster) string {
 			problems = append(problems, problem)
 		}
 	}
+
+	lacksLeader := c.ID != "" && c.Leader == ""
 	var first string
 	switch {
-	case !c.Writes.Available && c.ID != "" && c.Leader == "":
-		first = fmt.Sprintf("This node has had no leader since %s. Writes fail: %s.", cli.LocalTime(c.LeaderSince), c.Writes.Reason)
+	case !c.Writes.Available && lacksLeader:
+		first = fmt.Sprintf("This node has had no leader since %s. Writes fail: %s.",
+			cli.LocalTime(c.LeaderSince), c.Writes.Reason)
 	case !c.Writes.Available:
 		first = fmt.Sprintf("Writes through this node fail: %s.", c.Writes.Reason)
 	case c.FailureTolerance == 1:
 		first = "The cluster works and survives the failure of 1 more node."
 	case c.FailureTolerance > 1:
 		first = fmt.Sprintf("The cluster works and survives the failure of %d more nodes.", c.FailureTolerance)
-	case len(problems) > 0 || voters > 2:
+	case len(problems) > 0 || voters >= minVotersForFailure:
 		first = "The cluster works, but does not survive another failure."
 	default:
-		first = fmt.Sprintf("The cluster works, but does not survive the failure of a node: it has %s, and needs 3 for that.",
-			cli.CountOf(voters, "voter"))
+		first = fmt.Sprintf("The cluster works, but does not survive the failure of a node: "+
+			"it has %s, and needs %d for that.", cli.CountOf(voters, "voter"), minVotersForFailure)
 	}
 	if c.Writes.Available && c.Writes.Reason != "" {
 		problems = append(problems, strings.TrimSuffix(c.Writes.Reason, ".")+".")
@@ -197,7 +205,7 @@ func clusterSummary(c api.Cluster) string {
 
 // nodeProblem says what is wrong with a node and what to do, or returns "". A new node can replace a lost one only
 // while writes are available.
-func nodeProblem(n api.Node, writes bool) string {
+func nodeProblem(n api.Node, writesAvailable bool) string {
 	condition := n.ID + " is " + n.Health
 	if !n.HealthSince.IsZero() {
 		condition = fmt.Sprintf("%s has been %s since %s", n.ID, n.Health, cli.LocalTime(n.HealthSince))
@@ -207,7 +215,7 @@ func nodeProblem(n api.Node, writes bool) string {
 		return condition + ". Start it again."
 	case api.NodeUnreachable:
 		condition += ". Start it, or check the firewall and its peer address " + n.Peer + "."
-		if !writes {
+		if !writesAvailable {
 			return condition
 		}
 		return condition + " If it is lost, replace it with a new node."

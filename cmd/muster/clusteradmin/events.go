@@ -17,9 +17,9 @@ func clusterEvents(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "events",
 		Short: "Show elections, starts, stops and failures of nodes",
-		Long: `List what happened to the cluster, the latest first: elections, starts and stops of nodes with their versions, nodes that
-were unreachable, joined or were removed. The node that responds lists what it has seen since its own start, so ask one that
-has kept running. The times are local.`,
+		Long: `List what happened to the cluster, the latest first: elections, starts and stops of nodes with their
+versions, nodes that were unreachable, joined or were removed. The node that responds lists what it has seen since its
+own start, so ask one that has kept running. The times are local.`,
 		Example: `  muster cluster events --since 12h
   muster cluster events --since 22:00 --until 06:00
   muster cluster events --since 2026-09-21T02:50:00Z`,
@@ -37,7 +37,7 @@ has kept running. The times are local.`,
 }
 
 func showClusterEvents(response apiclient.Response[api.ClusterEventList]) string {
-	elections, starts, crashes := 0, 0, 0
+	var elections, starts, crashes int
 	var rows [][]string
 	for _, e := range response.Body.Events {
 		switch e.Type {
@@ -79,7 +79,8 @@ func describeEvent(e api.ClusterEvent) string {
 		case api.CauseAfterStop:
 			return fmt.Sprintf("%s; it was stopped at %s", text, cli.LocalTime(e.LastSeen))
 		case api.CauseAfterCrash:
-			return fmt.Sprintf("%s; it had announced no stop, and last responded at %s", text, cli.LocalTime(e.LastSeen))
+			return fmt.Sprintf("%s; it had announced no stop, and last responded at %s",
+				text, cli.LocalTime(e.LastSeen))
 		}
 		return text
 	case api.EventStopped:

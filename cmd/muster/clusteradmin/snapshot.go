@@ -33,6 +33,7 @@ func sameFile(a, b io.Writer) bool {
 	return a == b || os.SameFile(stat(a), stat(b))
 }
 
+// Snapshot returns the command 'muster snapshot'.
 func Snapshot(p *cli.Program) *cobra.Command {
 	return cli.CommandGroup("snapshot", "Save, restore and inspect snapshots of the registry",
 		snapshotSave(p), snapshotRestore(p), snapshotInspect(p), snapshotVerify(p))
@@ -45,10 +46,10 @@ func snapshotSave(p *cli.Program) *cobra.Command {
 		Short: "Save the state of the registry to a file",
 		Long: `Save the state of the registry to a file, or write it to standard output if FILE is -.
 
-The snapshot includes every write that was acknowledged before, which needs a leader. With --stale, the first node that responds
-sends the state that it has. The snapshot is verified during the download, and a regular file is only replaced by a complete one.
-Symbolic links are followed. Pipes and devices receive the data as it arrives, so check the exit status. --timeout limits how
-long the node may send nothing.`,
+The snapshot includes every write that was acknowledged before, which needs a leader. With --stale, the first node
+that responds sends the state that it has. The snapshot is verified during the download, and a regular file is only
+replaced by a complete one. Symbolic links are followed. Pipes and devices receive the data as it arrives, so check
+the exit status. --timeout limits how long the node may send nothing.`,
 		Example: `  muster snapshot save backup.snapshot
   muster snapshot save - | ssh backup-host 'cat > backup.snapshot'
   muster snapshot save --stale --addr 10.0.0.1:7300 survivor.snapshot`,
@@ -66,9 +67,9 @@ long the node may send nothing.`,
 // downloadFunc writes a snapshot and verifies it.
 type downloadFunc func(to io.Writer) (fsm.Summary, error)
 
-func downloadSnapshot(ctx context.Context, p *cli.Program, client *apiclient.Client, stale bool, path string) downloadFunc {
+func downloadSnapshot(ctx context.Context, p *cli.Program, c *apiclient.Client, stale bool, path string) downloadFunc {
 	return func(to io.Writer) (summary fsm.Summary, err error) {
-		err = apiclient.SaveSnapshot(ctx, client, stale, p.Connection.Timeout, func(snapshot io.Reader) (err error) {
+		err = apiclient.SaveSnapshot(ctx, c, stale, p.Connection.Timeout, func(snapshot io.Reader) (err error) {
 			if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
 				return fmt.Errorf("save the snapshot to %s: %w", path, err)
 			}
@@ -78,7 +79,7 @@ func downloadSnapshot(ctx context.Context, p *cli.Program, client *apiclient.Cli
 	}
 }
 
-// saveSnapshot replaces a regular file, and writes into everything else.
+// saveSnapshot creates or replaces a regular file. It writes directly into pipes, devices and inherited descriptors.
 func saveSnapshot(ctx context.Context, p *cli.Program, path string, download downloadFunc) error {
 	if path == "-" {
 		return streamSnapshot(ctx, p, "standard output", p.Stdout, download)
@@ -87,16 +88,22 @@ func saveSnapshot(ctx context.Context, p *cli.Program, path string, download dow
 	if err != nil {
 		return err
 	}
-	switch info, err := os.Stat(path); {
-	case err == nil && info.IsDir():
+	info, err := os.Stat(path)
+	if err == nil && info.IsDir() {
 		return cli.Usagef("%s is a directory; add the name of a file", path)
-	case target.Descriptor < 0 && (errors.Is(err, fs.ErrNotExist) || (err == nil && info.Mode().IsRegular())):
+	}
+
+	isNew := errors.Is(err, fs.ErrNotExist)
+	isRegular := err == nil && info.Mode().IsRegular()
+	canReplace := isNew || isRegular
+	if canReplace && target.Descriptor < 0 {
 		summary, err := replaceSnapshotFile(target.Path, download)
 		if err != nil {
 			return err
 		}
 		return printSaved(p, summary, path)
 	}
+
 	stream, err := cli.Interruptible(ctx, func() (*os.File, error) { return target.Open(os.O_WRONLY) })
 	if err != nil {
 		return err
@@ -106,7 +113,8 @@ func saveSnapshot(ctx context.Context, p *cli.Program, path string, download dow
 
 func streamSnapshot(ctx context.Context, p *cli.Program, name string, stream io.Writer, download downloadFunc) error {
 	if cli.IsTerminal(stream) {
-		return cli.Usagef("%s is a terminal, which would corrupt the snapshot; use a file or a pipe, and no -t with docker or kubectl", name)
+		return cli.Usagef("%s is a terminal, which would corrupt the snapshot; "+
+			"use a file or a pipe, and no -t with docker or kubectl", name)
 	}
 	summary, err := cli.Interruptible(ctx, func() (fsm.Summary, error) { return download(stream) })
 	if err != nil {
@@ -128,7 +136,8 @@ func printSaved(p *cli.Program, summary fsm.Summary, name string) error {
 // replaceSnapshotFile writes a snapshot to a temporary file, and renames it after the snapshot was verified.
 func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error) {
 	temporary := path + ".part"
-	_ = os.Remove(temporary) // It may be left from an interrupted save, or be a link or a file of another user.
+	// The temporary file may be left from an interrupted save, or be a link or a file of another user.
+	_ = os.Remove(temporary)
 	file, err := os.OpenFile(temporary, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fsm.Summary{}, fmt.Errorf("save the snapshot to %s: %w", path, err)
@@ -140,7 +149,8 @@ func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error
 	written, _ := file.Stat()
 	err = errors.Join(err, file.Close())
 	if current, _ := os.Lstat(temporary); err == nil && !os.SameFile(written, current) {
-		return fsm.Summary{}, fmt.Errorf("another command saves a snapshot to %s at the same time: use different files", path)
+		return fsm.Summary{}, fmt.Errorf("another command saves a snapshot to %s at the same time: use different files",
+			path)
 	}
 	if err == nil {
 		err = os.Rename(temporary, path)
@@ -160,11 +170,12 @@ func snapshotRestore(p *cli.Program) *cobra.Command {
 		Long: `Replace the state of the registry with a snapshot, which can also come from another cluster.
 
 All nodes change to the new state at the same index, and watches receive the difference. The command does not ask for
-confirmation and can't be undone, so save a snapshot first. FILE may be a pipe, or - for standard input. The snapshot is verified
-before anything is sent, so one from a pipe is kept in memory. --timeout limits how long the upload may make no progress.
+confirmation and can't be undone, so save a snapshot first. FILE may be a pipe, or - for standard input. The snapshot
+is verified before anything is sent, so one from a pipe is kept in memory. --timeout limits how long the upload may
+make no progress.
 
-The cluster keeps its tokens. If it has none and the snapshot has some, choose with --tokens: those of the snapshot may have been
-revoked since.`,
+The cluster keeps its tokens. If it has none and the snapshot has some, choose with --tokens: those of the snapshot
+may have been revoked since.`,
 		Example: `  muster snapshot save before.snapshot
   muster snapshot restore backup.snapshot
   gunzip < backup.snapshot.gz | muster snapshot restore -`,
@@ -185,6 +196,7 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 		return err
 	}
 	defer func() { _ = file.Close() }()
+
 	// Each node that is tried needs the snapshot from its start, and a pipe can be read only once. The copy is in
 	// memory, because a container may have no directory for temporary files.
 	var kept bytes.Buffer
@@ -196,16 +208,19 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	}
 	summary, err := verifySnapshot(cmd.Context(), path, source)
 	if cmd.Context().Err() == nil && limited.N == 0 {
-		err = fmt.Errorf("%s has more than the %s that can be restored", cli.InputName(path), humanize.IBytes(fsm.MaxSnapshotSize))
+		err = fmt.Errorf("%s has more than the %s that can be restored",
+			cli.InputName(path), humanize.IBytes(fsm.MaxSnapshotSize))
 	}
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
+
 	var snapshot io.ReaderAt = io.NewSectionReader(file, start, summary.Bytes)
 	if seekErr != nil {
 		snapshot = bytes.NewReader(kept.Bytes())
 	}
-	response, err := apiclient.RestoreSnapshot(cmd.Context(), client, tokens, p.Connection.Timeout, snapshot, summary.Bytes)
+	timeout := p.Connection.Timeout
+	response, err := apiclient.RestoreSnapshot(cmd.Context(), client, tokens, timeout, snapshot, summary.Bytes)
 	if err != nil {
 		return err
 	}
@@ -231,8 +246,8 @@ func snapshotVerify(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Verify the checksums of a snapshot file",
-		Long: `Verify the checksums of a snapshot file, or of standard input if FILE is -. If it is corrupted or incomplete, the
-exit status is 1.`,
+		Long: `Verify the checksums of a snapshot file, or of standard input if FILE is -. If it is corrupted or
+incomplete, the exit status is 1.`,
 		Example: `  muster snapshot verify backup.snapshot && rm older.snapshot`,
 		Args:    cli.ExactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -261,7 +276,8 @@ func openSnapshot(ctx context.Context, path string) (*os.File, error) {
 	file, err := cli.Interruptible(ctx, func() (*os.File, error) { return cli.OpenInput(path) })
 	if err == nil && cli.IsTerminal(file) {
 		_ = file.Close()
-		return nil, cli.Usagef("%s is a terminal; use a file or a pipe, and no -t with docker or kubectl", cli.InputName(path))
+		return nil, cli.Usagef("%s is a terminal; use a file or a pipe, and no -t with docker or kubectl",
+			cli.InputName(path))
 	}
 	return file, err
 }
@@ -301,7 +317,8 @@ func showSummary(s fsm.Summary) string {
 	}
 	var rows [][]string
 	for _, service := range s.Services {
-		rows = append(rows, []string{service.Name, strconv.Itoa(service.Instances), strconv.FormatUint(service.Index, 10)})
+		index := strconv.FormatUint(service.Index, 10)
+		rows = append(rows, []string{service.Name, strconv.Itoa(service.Instances), index})
 	}
 	return text.String() + "\n" + cli.Table([]string{"SERVICE", "INSTANCES", "INDEX"}, rows)
 }

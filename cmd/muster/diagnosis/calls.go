@@ -23,20 +23,21 @@ import (
 // callsInterval is the time between two updates of 'muster calls --watch'.
 const callsInterval = 2 * time.Second
 
+// Calls returns the command 'muster calls'.
 func Calls(p *cli.Program) *cobra.Command {
 	var watch bool
 	var window time.Duration
 	cmd := &cobra.Command{
 		Use:   "calls [SERVICE]",
 		Short: "Show which calls fail, and why",
-		Long: `List the calls between all services, the worst first, and the instances that fail. With a service, show its callers, the
-services that it calls, and its versions.
+		Long: `List the calls between all services, the worst first, and the instances that fail. With a service, show
+its callers, the services that it calls, and its versions.
 
-A call has one or more tries. FAILED counts the calls that failed after all retries. RETRIES is the share of tries that were retries.
-A try fails with the status 5xx or 429, with a refused or broken connection, or with a timeout.
+A call has one or more tries. FAILED counts the calls that failed after all retries. RETRIES is the share of tries
+that were retries. A try fails with the status 5xx or 429, with a refused or broken connection, or with a timeout.
 
-The figures come from applications that call through the Go SDK or 'muster proxy'. They report every 5 seconds, or less often in a
-large registry.`,
+The figures come from applications that call through the Go SDK or 'muster proxy'. They report every 5 seconds, or
+less often in a large registry.`,
 		Example: `  muster calls
   muster calls payments --watch
   muster calls -o json | jq '.services[] | select(.failed > 0)'`,
@@ -48,7 +49,9 @@ large registry.`,
 			if watch {
 				return watchCalls(cmd.Context(), p, call, service)
 			}
-			return cli.Send(cmd.Context(), p, call, func(r apiclient.Response[api.CallList]) string { return showCalls(p, r.Body, service) })
+			return cli.Send(cmd.Context(), p, call, func(r apiclient.Response[api.CallList]) string {
+				return showCalls(p, r.Body, service)
+			})
 		},
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "update every 2 seconds; -o json prints one line each time")
@@ -99,7 +102,8 @@ func showCalls(p *cli.Program, list api.CallList, service string) string {
 	p.HintMissingReports(list)
 	window, _ := time.ParseDuration(list.Window)
 	if len(list.Calls) == 0 && len(list.Services) == 0 {
-		p.Hintf("no calls were reported in the last %s; only the Go SDK and 'muster proxy' report them", registry.Duration(window))
+		p.Hintf("no calls were reported in the last %s; only the Go SDK and 'muster proxy' report them",
+			registry.Duration(window))
 	}
 	var summary, versions string
 	if service != "" && len(list.Services) > 0 {
@@ -117,11 +121,17 @@ func worstFirst(a, b api.CallStats) int {
 }
 
 func showPairs(calls []api.CallSummary) string {
+	sorted := slices.SortedStableFunc(slices.Values(calls), func(a, b api.CallSummary) int {
+		return worstFirst(a.CallStats, b.CallStats)
+	})
 	var rows [][]string
-	for _, c := range slices.SortedStableFunc(slices.Values(calls), func(a, b api.CallSummary) int { return worstFirst(a.CallStats, b.CallStats) }) {
-		rows = append(rows, []string{c.From, c.To, cli.Figure(c.Rate), api.Percent(c.Failed), api.Percent(c.Retries), cli.ShowLatency(c.P99)})
+	for _, c := range sorted {
+		rows = append(rows, []string{
+			c.From, c.To, cli.Figure(c.Rate), api.Percent(c.Failed), api.Percent(c.Retries), cli.ShowLatency(c.P99),
+		})
 	}
-	return cli.NarrowTable([]string{"CALLER", "SERVICE", "CALLS/S", "FAILED", "RETRIES", "P99"}, rows, "CALLER", "SERVICE")
+	header := []string{"CALLER", "SERVICE", "CALLS/S", "FAILED", "RETRIES", "P99"}
+	return cli.NarrowTable(header, rows, "CALLER", "SERVICE")
 }
 
 func showVersions(s api.ServiceCalls) string {
@@ -134,7 +144,12 @@ func showVersions(s api.ServiceCalls) string {
 			}
 		}
 		rows = append(rows, []string{
-			v.Version, strconv.FormatUint(v.Tries, 10), api.Percent(v.Share), api.Percent(v.Failed), cli.ShowLatency(v.P99), strings.Join(results, ", "),
+			v.Version,
+			strconv.FormatUint(v.Tries, 10),
+			api.Percent(v.Share),
+			api.Percent(v.Failed),
+			cli.ShowLatency(v.P99),
+			strings.Join(results, ", "),
 		})
 	}
 	if len(rows) == 0 {
@@ -143,10 +158,13 @@ func showVersions(s api.ServiceCalls) string {
 	return cli.NarrowTable([]string{"VERSION", "TRIES", "SHARE", "FAILED", "P99", "ERRORS"}, rows, "VERSION", "ERRORS")
 }
 
-// showFailures lists the instances that fail most, and the calls that found none.
+// showFailures lists the instances that fail most, and the calls that found no instance.
 func showFailures(services []api.ServiceCalls) string {
+	sorted := slices.SortedStableFunc(slices.Values(services), func(a, b api.ServiceCalls) int {
+		return worstFirst(a.CallStats, b.CallStats)
+	})
 	var rows [][]string
-	for _, s := range slices.SortedStableFunc(slices.Values(services), func(a, b api.ServiceCalls) int { return worstFirst(a.CallStats, b.CallStats) }) {
+	for _, s := range sorted {
 		if count := s.Results[api.ResultNoInstance]; count > 0 {
 			rows = append(rows, []string{s.Service, "", strconv.FormatUint(count, 10), "no instance was available"})
 		}
@@ -160,5 +178,6 @@ func showFailures(services []api.ServiceCalls) string {
 	if len(rows) == 0 {
 		return ""
 	}
-	return cli.NarrowTable([]string{"SERVICE", "INSTANCE", "FAILED TRIES", "LAST CAUSE"}, rows, "SERVICE", "INSTANCE", "LAST CAUSE")
+	header := []string{"SERVICE", "INSTANCE", "FAILED TRIES", "LAST CAUSE"}
+	return cli.NarrowTable(header, rows, "SERVICE", "INSTANCE", "LAST CAUSE")
 }

@@ -12,13 +12,15 @@ import (
 	"github.com/musterhq/muster/cmd/muster/doctor"
 )
 
+// Doctor returns the command 'muster doctor'.
 func Doctor(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor",
 		Short: "Check all nodes, and say what to do about each problem",
-		Long: `Check all nodes: reachability, quorum, health, replication lag, versions, the ports between the nodes, certificates, tokens,
-clocks, free disk space, disk sync time, and the calls, weights and split of each service. The address of one node or of a load balancer is
-enough, and the cluster needs no leader. In a secure cluster, it needs the permissions of an operator.
+		Long: `Check all nodes: reachability, quorum, health, replication lag, versions, the ports between the nodes,
+certificates, tokens, clocks, free disk space, disk sync time, and the calls, weights and split of each service. The
+address of one node or of a load balancer is enough, and the cluster needs no leader. In a secure cluster, it needs
+the permissions of an operator.
 
 The exit status is 1 if a check fails, and 4 if no node responds. Warnings do not change it.`,
 		Example: `  muster doctor --addr http://10.0.0.1:7300

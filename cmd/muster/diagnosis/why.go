@@ -13,13 +13,14 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
+// Why returns the command 'muster why'.
 func Why(p *cli.Program) *cobra.Command {
 	var query apiclient.TransitionQuery
 	cmd := &cobra.Command{
 		Use:   "why [SERVICE [ID]]",
 		Short: "Show what has changed in services, why, and who did it",
-		Long: `List the changes of an instance, of a service or of all services with their causes, the latest first. They include
-instances that are no longer registered, and the changes of policies. The times are local.
+		Long: `List the changes of an instance, of a service or of all services with their causes, the latest first.
+They include instances that are no longer registered, and the changes of policies. The times are local.
 
 --since and --until take a duration before now (2h), a time of day (02:50), a date and time ("2026-12-21 02:50"), or
 a time with a zone (2026-12-21T02:50:00Z).`,
@@ -29,17 +30,23 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 		Args:              cli.OptionalArgs("SERVICE", "ID"),
 		ValidArgsFunction: p.CompleteInstance(),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 2 && query.Since == "" && query.Until == "" && !cmd.Flags().Changed("limit") {
-				// Unlike the other call, this one fails if the instance never existed.
+			namesInstance := len(args) == 2
+			hasRange := query.Since != "" || query.Until != ""
+			isFiltered := hasRange || cmd.Flags().Changed("limit")
+			if namesInstance && !isFiltered {
+				// Unlike GetTransitions, GetHistory fails if the instance never existed.
 				call := apiclient.GetHistory(args[0], args[1], apiclient.Query{Linearizable: query.Linearizable})
 				return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.History]) string {
 					return showTransitions(response.Body.Transitions)
 				})
 			}
+
 			args = append(args, "", "")
-			query.Service, query.ID = args[0], args[1]
+			query.Service = args[0]
+			query.ID = args[1]
 			query.Since, query.Until = cli.TimeRange(query.Since, query.Until, time.Now())
-			return cli.Send(cmd.Context(), p, apiclient.GetTransitions(query), func(response apiclient.Response[api.TransitionList]) string {
+			call := apiclient.GetTransitions(query)
+			return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.TransitionList]) string {
 				p.RecentCalls(cmd.Context(), query.Service) // Calls can fail without any change in the registry.
 				return showTransitionList(p, response)
 			})
@@ -74,14 +81,17 @@ func showTransitions(transitions []api.Transition) string {
 		if client := t.Cause.By; client != nil {
 			by = codec.Client(*client).String()
 		}
-		if t.Cause.Rule == history.RulePolicy.String() { // It concerns no instance.
-			t.ID, t.From, t.To = "", "", ""
+		if t.Cause.Rule == history.RulePolicy.String() { // The change of a policy concerns no instance.
+			t.ID = ""
+			t.From = ""
+			t.To = ""
 		}
 		why := t.Cause.Rule
 		if t.Cause.Evidence != "" {
 			why += ": " + cli.SingleLine(t.Cause.Evidence)
 		}
-		rows = append(rows, []string{t.Time.Local().Format(time.DateTime), t.Service, t.ID, t.From, t.To, cli.SingleLine(by), why})
+		at := t.Time.Local().Format(time.DateTime)
+		rows = append(rows, []string{at, t.Service, t.ID, t.From, t.To, cli.SingleLine(by), why})
 	}
 	return cli.Table([]string{"TIME", "SERVICE", "ID", "FROM", "TO", "BY", "WHY"}, rows)
 }

@@ -39,24 +39,31 @@ func (q *queryFlags) addTo(flags *pflag.FlagSet) {
 
 func (q *queryFlags) query() apiclient.Query {
 	return apiclient.Query{
-		Tags: q.tags, Zone: q.zone, Metadata: q.metadata, Filter: q.filter,
-		Status: registry.Status(q.status.Value), Linearizable: q.consistent,
+		Tags:         q.tags,
+		Zone:         q.zone,
+		Metadata:     q.metadata,
+		Filter:       q.filter,
+		Status:       registry.Status(q.status.Value),
+		Linearizable: q.consistent,
 	}
 }
 
+// Services returns the command 'muster services'.
 func Services(p *cli.Program) *cobra.Command {
 	q := newQueryFlags()
 	cmd := &cobra.Command{
 		Use:   "services",
 		Short: "List all services",
-		Long: `List all services with the numbers of their instances. With a filter, only the instances that match are counted.
+		Long: `List all services with the numbers of their instances. With a filter, only the instances that match are
+counted.
 
-If calls were reported in the last minute, the table also has their rate and the share that failed. Filters do not apply to these.
-'muster calls' has the causes, and prints the figures as JSON.`,
+If calls were reported in the last minute, the table also has their rate and the share that failed. Filters do not
+apply to these. 'muster calls' has the causes, and prints the figures as JSON.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return cli.Send(cmd.Context(), p, apiclient.ListServices(q.query()), func(r apiclient.Response[api.ServiceList]) string {
-				return showServices(p, r.Body.Services, p.RecentCalls(cmd.Context(), ""))
+			call := apiclient.ListServices(q.query())
+			return cli.Send(cmd.Context(), p, call, func(r apiclient.Response[api.ServiceList]) string {
+				return showServices(r.Body.Services, p.RecentCalls(cmd.Context(), ""))
 			})
 		},
 	}
@@ -65,7 +72,7 @@ If calls were reported in the last minute, the table also has their rate and the
 	return cmd
 }
 
-func showServices(p *cli.Program, services []api.ServiceSummary, calls []api.ServiceCalls) string {
+func showServices(services []api.ServiceSummary, calls []api.ServiceCalls) string {
 	header := []string{"SERVICE", "INSTANCES", "HEALTHY"}
 	if len(calls) > 0 {
 		header = append(header, "CALLS/S", "FAILED")
@@ -87,22 +94,25 @@ func showServices(p *cli.Program, services []api.ServiceSummary, calls []api.Ser
 	return cli.NarrowTable(append(header, "TAGS"), rows, "TAGS")
 }
 
+// Discover returns the command 'muster discover'.
 func Discover(p *cli.Program) *cobra.Command {
 	q := newQueryFlags()
 	cmd := &cobra.Command{
 		Use:   "discover SERVICE",
 		Short: "List the instances of a service",
-		Long: `List the instances of a service that are healthy and not in maintenance. --status chooses another status, and
---status=any lists all instances, with the reason why they get no calls.
+		Long: `List the instances of a service that are healthy and not in maintenance. --status chooses another
+status, and --status=any lists all instances, with the reason why they get no calls.
 
-To fit into 120 columns, the table shortens tags and reasons, but never an ID or an address. -o json has the full texts.`,
+To fit into 120 columns, the table shortens tags and reasons, but never an ID or an address. -o json has the full
+texts.`,
 		Example: `  muster discover payments
   muster discover payments --tag v2 --zone eu-1a
   muster discover payments --status any --filter 'metadata.version == "2.3.1"'`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return cli.Send(cmd.Context(), p, apiclient.Discover(args[0], q.query()), func(r apiclient.Response[api.DiscoverResponse]) string {
+			call := apiclient.Discover(args[0], q.query())
+			return cli.Send(cmd.Context(), p, call, func(r apiclient.Response[api.DiscoverResponse]) string {
 				return showInstances(p, r)
 			})
 		},
@@ -120,11 +130,13 @@ func showInstances(p *cli.Program, response apiclient.Response[api.DiscoverRespo
 	}
 	var rows [][]string
 	for _, i := range response.Body.Instances {
-		row := []string{i.ID, cli.AddressOf(i), i.Zone, strconv.Itoa(i.Weight), cli.StatusOf(i), strings.Join(i.Tags, ","), i.Problem()}
+		tags := strings.Join(i.Tags, ",")
+		row := []string{i.ID, cli.AddressOf(i), i.Zone, strconv.Itoa(i.Weight), cli.StatusOf(i), tags, i.Problem()}
 		rows = append(rows, row[:len(header)])
 	}
 	if len(rows) == 0 {
-		p.Hintf("%s has no matching instance; '--status any' shows all, and why they are unhealthy", response.Body.Service)
+		p.Hintf("%s has no matching instance; '--status any' shows all, and why they are unhealthy",
+			response.Body.Service)
 	}
-	return cli.NarrowTable(header, rows, "TAGS", "REASON") // Other commands need the whole ID.
+	return cli.NarrowTable(header, rows, "TAGS", "REASON") // The ID stays whole, because other commands need it.
 }

@@ -22,14 +22,16 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// Policy returns the command 'muster policy'.
 func Policy(p *cli.Program) *cobra.Command {
 	var file string
 	var remove bool
 	cmd := &cobra.Command{
 		Use:   "policy [SERVICE [-f FILE | --delete]]",
 		Short: "Show or set the timeouts, retries and shares for the calls to a service",
-		Long: `Show the policy of a service, replace it with a file in YAML or JSON, or delete it. Without a service, list all policies.
-The Go SDK and 'muster proxy' follow the policy. A change waits up to 5 seconds until they have confirmed it.
+		Long: `Show the policy of a service, replace it with a file in YAML or JSON, or delete it. Without a service,
+list all policies. The Go SDK and 'muster proxy' follow the policy. A change waits up to 5 seconds until they have
+confirmed it.
 
 All fields are optional:
 
@@ -48,10 +50,12 @@ Only an operator changes or deletes access. A file without it keeps the rules.`,
 		Args:              cli.OptionalArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			switch ctx := cmd.Context(); {
+			ctx := cmd.Context()
+			changes := file != "" || remove
+			switch {
 			case file != "" && remove:
 				return cli.Usagef("use either --file or --delete")
-			case len(args) == 0 && (file != "" || remove):
+			case len(args) == 0 && changes:
 				return cli.ExactArgs("SERVICE")(cmd, args)
 			case len(args) == 0:
 				return cli.Send(ctx, p, apiclient.ListPolicies(), showPolicies)
@@ -74,7 +78,7 @@ func showPolicy(r apiclient.Response[registry.Policy]) string {
 	var text strings.Builder
 	policy := r.Body.Normalize()
 	policy.Service = ""
-	_ = cli.Encode(&text, cli.FormatYAML, policy) // It was JSON before.
+	_ = cli.Encode(&text, cli.FormatYAML, policy) // The policy was decoded from JSON, so it can be encoded.
 	return text.String()
 }
 
@@ -86,7 +90,12 @@ func showPolicies(r apiclient.Response[api.PolicyList]) string {
 			retries = strconv.Itoa(*policy.Retries)
 		}
 		rows = append(rows, []string{
-			policy.Service, cli.ShowLatency(policy.Timeout), cli.ShowLatency(policy.TryTimeout), retries, strconv.Itoa(len(policy.Routes)), policy.Split.String(),
+			policy.Service,
+			cli.ShowLatency(policy.Timeout),
+			cli.ShowLatency(policy.TryTimeout),
+			retries,
+			strconv.Itoa(len(policy.Routes)),
+			policy.Split.String(),
 		})
 	}
 	return cli.Table([]string{"SERVICE", "TIMEOUT", "TRY TIMEOUT", "RETRIES", "ROUTES", "SPLIT"}, rows)
@@ -98,29 +107,34 @@ func replacePolicy(ctx context.Context, p *cli.Program, service, file string) er
 		return cli.Usagef("--file %s: %w", file, err)
 	}
 	return p.WithService(ctx, service, func(s rollout.Service) error {
-		return cli.Send(ctx, p, apiclient.ReplacePolicy(s.Policy, body, rollout.Drain), func(r apiclient.Response[api.PolicyResponse]) string {
+		call := apiclient.ReplacePolicy(s.Policy, body, rollout.Drain)
+		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 			hintReplacedSplit(p, s, r.Body.Split)
 			p.HintIneffectiveShares(s, r.Body.Split)
 			hintAccess(p, s.Policy.Access, body, r.Body.Access)
-			return fmt.Sprintf("the policy of %s is set (index %d)\n%s", service, r.Index, cli.ShowDrain(r.Body.DrainResult))
+			return fmt.Sprintf("the policy of %s is set (index %d)\n%s",
+				service, r.Index, cli.ShowDrain(r.Body.DrainResult))
 		})
 	})
 }
 
 func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
 	return p.WithService(ctx, service, func(s rollout.Service) error {
-		return cli.Send(ctx, p, apiclient.DeletePolicy(s.Policy, rollout.Drain), func(r apiclient.Response[api.DeregisterResponse]) string {
+		call := apiclient.DeletePolicy(s.Policy, rollout.Drain)
+		return cli.Send(ctx, p, call, func(r apiclient.Response[api.DeregisterResponse]) string {
 			hintReplacedSplit(p, s, nil)
 			if s.Policy.Access != nil {
 				hintDeletedAccess(ctx, p, s.Policy.Access)
 			}
-			return fmt.Sprintf("the policy of %s is deleted (index %d)\n%s", service, r.Index, cli.ShowDrain(r.Body.DrainResult))
+			return fmt.Sprintf("the policy of %s is deleted (index %d)\n%s",
+				service, r.Index, cli.ShowDrain(r.Body.DrainResult))
 		})
 	})
 }
 
 func hintReplacedSplit(p *cli.Program, before rollout.Service, now registry.Split) {
-	switch old := before.Policy.Split; {
+	old := before.Policy.Split
+	switch {
 	case len(old) > 0 && len(now) == 0:
 		p.Hintf("warning: the split %s is removed, so all versions get calls", old)
 	case len(old) > 0 && !maps.Equal(old, now): // The file may be from before a rollback.
@@ -128,10 +142,10 @@ func hintReplacedSplit(p *cli.Program, before rollout.Service, now registry.Spli
 	}
 }
 
-// hintAccess warns if a file has changed the access rules, or could not.
+// hintAccess warns if a file has changed the access rules, or if the node has ignored the rules in the file.
 func hintAccess(p *cli.Program, old *registry.Access, file json.RawMessage, now *registry.Access) {
 	var sent registry.Policy
-	_ = json.Unmarshal(file, &sent) // The node has accepted it.
+	_ = json.Unmarshal(file, &sent) // The file is valid, because the node has accepted it.
 	switch {
 	case old.String() != now.String():
 		p.Hintf("warning: the access rules have changed from %q to %q", old, now)
@@ -159,7 +173,8 @@ func readPolicyFile(file string) (json.RawMessage, error) {
 	if err := decoder.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	if len(document.Content) == 0 || document.Content[0].Kind != yaml.MappingNode || !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF) {
+	hasFields := len(document.Content) > 0 && document.Content[0].Kind == yaml.MappingNode
+	if !hasFields || !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF) {
 		return nil, errors.New("it must have one document with fields, such as 'timeout: 5s'")
 	}
 	return strictjson.FromYAML(&document)

@@ -15,15 +15,16 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// Watch returns the command 'muster watch'.
 func Watch(p *cli.Program) *cobra.Command {
 	q := newQueryFlags()
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "watch SERVICE...",
 		Short: "Print changes of services as they happen",
-		Long: `Print the instances of services with any status, and then their changes, until the command is interrupted. The
-services need not exist yet. If the connection to the node is lost, the watch continues on another node
-without missing a change.
+		Long: `Print the instances of services with any status, and then their changes, until the command is
+interrupted. The services need not exist yet. If the connection to the node is lost, the watch continues on another
+node without missing a change.
 
 -o json prints the events of the API, one per line; see docs/reference/api.md.`,
 		Example: `  muster watch payments orders

@@ -31,8 +31,12 @@ type instancesByID map[string]*registry.Instance
 func newWatchTable(stdout, stderr io.Writer, requested []string) *watchTable {
 	header := []string{"CHANGE", "SERVICE", "ID", "ADDRESS", "STATUS", "TAGS"}
 	return &watchTable{
-		stdout: stdout, stderr: stderr, requested: requested, services: map[string]instancesByID{},
-		rows: [][]string{header}, widths: make([]int, len(header)),
+		stdout:    stdout,
+		stderr:    stderr,
+		services:  map[string]instancesByID{},
+		rows:      [][]string{header},
+		widths:    make([]int, len(header)),
+		requested: requested,
 	}
 }
 
@@ -41,7 +45,8 @@ func (t *watchTable) add(e api.Event) error {
 	var err error
 	switch e.Event {
 	case api.EventReset:
-		t.beforeReset, t.services = t.services, map[string]instancesByID{}
+		t.beforeReset = t.services
+		t.services = map[string]instancesByID{}
 	case api.EventSnapshot:
 		var s api.DiscoverResponse
 		if err = json.Unmarshal(e.Data, &s); err == nil {
@@ -88,11 +93,14 @@ func (t *watchTable) replace(service string, instances []*registry.Instance) {
 }
 
 func (t *watchTable) update(i *registry.Instance) {
-	change := "added"
-	switch old, ok := t.services[i.Service][i.ID]; {
-	case ok && old.ModifyIndex == i.ModifyIndex && cli.AddressOf(old) == cli.AddressOf(i): // After a reset, the index may be of another cluster.
+	old, isKnown := t.services[i.Service][i.ID]
+	if isKnown && isUnchanged(old, i) {
 		return
-	case ok:
+	}
+
+	change := "added"
+	switch {
+	case isKnown:
 		change = "changed"
 	case !t.printed:
 		change = "present"
@@ -101,7 +109,14 @@ func (t *watchTable) update(i *registry.Instance) {
 		t.services[i.Service] = instancesByID{}
 	}
 	t.services[i.Service][i.ID] = i
-	t.rows = append(t.rows, []string{change, i.Spelling(), i.ID, cli.AddressOf(i), cli.StatusOf(i), strings.Join(i.Tags, ",")})
+	row := []string{change, i.Spelling(), i.ID, cli.AddressOf(i), cli.StatusOf(i), strings.Join(i.Tags, ",")}
+	t.rows = append(t.rows, row)
+}
+
+// isUnchanged reports whether an instance is the same as before. The index alone is not enough, because after a reset
+// it may come from another cluster.
+func isUnchanged(old, now *registry.Instance) bool {
+	return old.ModifyIndex == now.ModifyIndex && cli.AddressOf(old) == cli.AddressOf(now)
 }
 
 func (t *watchTable) remove(service, id string) {

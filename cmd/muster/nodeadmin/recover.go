@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/store/datadir"
 )
 
+// Recover returns the command 'muster recover'.
 func Recover(p *cli.Program) *cobra.Command {
 	var dir string
 	var yes bool
@@ -57,7 +58,8 @@ Without --yes, the command only shows what it would do.`,
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(p.Stdout, "Done. The node is the only voter of the new cluster %s. Start it as before.\n", clusterID)
+			_, err = fmt.Fprintf(p.Stdout, "Done. The node is the only voter of the new cluster %s. "+
+				"Start it as before.\n", clusterID)
 			return err
 		},
 	}
@@ -72,6 +74,7 @@ func describeRecovery(w io.Writer, dir string, recovery *server.Recovery) error 
 		others = append(others, fmt.Sprintf("%s (%s)", s.Name, s.PeerAddr))
 	}
 	index, term := recovery.Last()
+	name := cmp.Or(recovery.Node().Name, "unknown, because the node was removed")
 	_, err := fmt.Fprintf(w, `Node in %s:
   name          %s
   Raft id       %s
@@ -83,12 +86,13 @@ This node becomes the only voter of a new cluster with a new id. The new cluster
 
   Recover only one node: the one whose last entry has the highest term, or the highest index if the terms are equal.
   Acknowledged writes that have not reached this node are lost. Writes that were not acknowledged may appear.
-  The other nodes can't join the new cluster with their old data. Empty their data directories, and start them again with
+  The other nodes can't join the new cluster with their old data. Empty their data directories, `+
+		`and start them again with
   --join and the gossip address of this node.
-  The SDK and the command line switch to the new cluster, if one of their configured addresses leads to it. Other clients
+  The SDK and the command line switch to the new cluster, if one of their configured addresses leads to it. `+
+		`Other clients
   must forget the indexes of the old one: they recognize the new one by the header Muster-Cluster.
 
-`, dir, cmp.Or(recovery.Node().Name, "unknown, because the node was removed"), recovery.Node().RaftID, recovery.ClusterID(),
-		index, term, cmp.Or(strings.Join(others, ", "), "none"))
+`, dir, name, recovery.Node().RaftID, recovery.ClusterID(), index, term, cmp.Or(strings.Join(others, ", "), "none"))
 	return err
 }

@@ -24,11 +24,13 @@ type RunningServer interface {
 // StartFunc starts a node and returns when it serves requests.
 type StartFunc func(ctx context.Context, c server.Config) (RunningServer, error)
 
+// StartNode is the [StartFunc] that starts a real node.
 func StartNode(ctx context.Context, c server.Config) (RunningServer, error) {
 	return server.Start(ctx, c)
 }
 
-// CloseNode closes a node after a signal, so it does not use the deadline of ctx.
+// CloseNode closes a node within a time limit of its own. It ignores the end of ctx, because a signal has usually ended
+// ctx already.
 func CloseNode(ctx context.Context, n RunningServer) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
@@ -42,6 +44,7 @@ type NodeError struct {
 	Err  error
 }
 
+// Error implements error.
 func (e *NodeError) Error() string {
 	if e.Name == "" {
 		return "the node can't continue: " + e.Err.Error()
@@ -49,6 +52,7 @@ func (e *NodeError) Error() string {
 	return "node " + e.Name + " can't continue: " + e.Err.Error()
 }
 
+// Unwrap returns the cause.
 func (e *NodeError) Unwrap() error { return e.Err }
 
 // IgnoreIfDone returns nil if ctx has ended: a signal during the start is not an error.

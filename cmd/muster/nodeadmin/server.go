@@ -31,6 +31,7 @@ import (
 // other nodes may still have the data of its cluster. They contact its peer port at least once a second.
 const bootstrapDelay = 2 * time.Second
 
+// Server returns the command 'muster server'. Its node reports the version, and startNode starts it.
 func Server(p *cli.Program, version string, startNode StartFunc) *cobra.Command {
 	c := server.Config{Meta: cli.KeyValues{}}
 	var log cli.LogFlags
@@ -38,14 +39,14 @@ func Server(p *cli.Program, version string, startNode StartFunc) *cobra.Command 
 	cmd := &cobra.Command{
 		Use:   "server --data-dir DIR",
 		Short: "Run one node",
-		Long: `Run one node until SIGINT, SIGTERM or SIGHUP. The node then transfers leadership, finishes its requests and exits.
-A second SIGINT or SIGTERM terminates the process immediately, without loss of acknowledged writes.
+		Long: `Run one node until SIGINT, SIGTERM or SIGHUP. The node then transfers leadership, finishes its requests
+and exits. A second SIGINT or SIGTERM terminates the process immediately, without loss of acknowledged writes.
 
 If root starts the node and the data directory belongs to another user, the node runs as this user, if root may change
 its user.
 
-With --tls-dir, the node is secure: it has HTTPS, mutual TLS between nodes, encrypted gossip and tokens. Without it, the node
-listens only on the loopback interface, unless --insecure is set.`,
+With --tls-dir, the node is secure: it has HTTPS, mutual TLS between nodes, encrypted gossip and tokens. Without it,
+the node listens only on the loopback interface, unless --insecure is set.`,
 		Example: `  muster server --data-dir /var/lib/muster
 
   # on each of three machines, with its own address and its TLS directory from 'muster tls init'
@@ -64,6 +65,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 			if err := c.Validate(); err != nil {
 				return cli.UsageError(err)
 			}
+
 			p.DetachOutput(log.ReportLost)
 			c.Version = version
 			c.Logger = log.NewLogger(p.Stderr)
@@ -83,10 +85,13 @@ listens only on the loopback interface, unless --insecure is set.`,
 			if check {
 				return checkServer(cmd.Context(), p, c)
 			}
+
 			c.BootstrapDelay = bootstrapDelay
 			if len(c.Join) == 0 {
-				c.BootstrapDelay /= 2 // Others have joined this node, and contact it more often when it is gone.
+				// Any other nodes have this node in their --join, so they contact it more often while it is gone.
+				c.BootstrapDelay /= 2
 			}
+
 			c.Metrics = prometheus.NewRegistry()
 			memory := memmonitor.New(c.Logger)
 			defer memory.Start()()
@@ -99,6 +104,7 @@ listens only on the loopback interface, unless --insecure is set.`,
 			); err != nil {
 				return err
 			}
+
 			defer concurrent.Start(cmd.Context(), process.ReapOrphans)()
 			tracing.LogErrors(c.Logger)
 			provider, stopTracing, err := tracing.Start(cmd.Context(), "muster",
@@ -108,7 +114,8 @@ listens only on the loopback interface, unless --insecure is set.`,
 			}
 			c.TracerProvider = provider
 			if err := runServer(cmd.Context(), p, c, startNode); err != nil {
-				return err // A node that has failed must not run on while it waits for the collector.
+				// stopTracing would wait for the collector of traces, and a failed node must not run on meanwhile.
+				return err
 			}
 			stopTracing()
 			return nil
@@ -119,7 +126,8 @@ listens only on the loopback interface, unless --insecure is set.`,
 		addServerFlags(settings, &c)
 		log.AddTo(settings, "info")
 	})
-	cmd.Flags().BoolVar(&check, "check", false, "check the settings and the TLS files, and exit; also works while the node runs")
+	cmd.Flags().BoolVar(&check, "check", false,
+		"check the settings and the TLS files, and exit; also works while the node runs")
 	cli.LimitCommonFlags(cmd, "config")
 	return ports.WithPprof(cmd, &c.AllowedHosts)
 }
@@ -155,7 +163,8 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringVar(&c.AdvertiseHTTP, "advertise-http", "", "address that others use instead of --http-addr")
 	flags.StringVar(&c.AdvertisePeer, "advertise-peer", "", "address that others use instead of --peer-addr")
 	flags.StringVar(&c.AdvertiseGossip, "advertise-gossip", "", "address that others use instead of --gossip-addr")
-	flags.StringVar(&c.TLSDir, "tls-dir", "", "enable TLS and tokens, with the certificates and gossip keys in this directory")
+	flags.StringVar(&c.TLSDir, "tls-dir", "",
+		"enable TLS and tokens, with the certificates and gossip keys in this directory")
 	flags.BoolVar(&c.Insecure, "insecure", false, "listen on other addresses than loopback without TLS and tokens")
 	flags.StringSliceVar((*[]string)(&c.Public), "public", nil,
 		"`service` whose instances callers without a token may read, or a prefix with *; can be repeated")
@@ -164,7 +173,8 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.Var((*cli.Networks)(&c.TrustedProxies), "trusted-proxy",
 		"address or network of a load balancer whose header X-Forwarded-For names the client; can be repeated")
 	flags.Var((*cli.DomainNames)(&c.AllowedHosts), "allowed-host", cli.AllowedHostHelp)
-	flags.StringSliceVar(&c.Join, "join", nil, "gossip addresses of other nodes; a new node joins only a cluster that responds there")
+	flags.StringSliceVar(&c.Join, "join", nil,
+		"gossip addresses of other nodes; a new node joins only a cluster that responds there")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"form a new cluster when this many voters have found each other (default 1 without --join)")
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")
@@ -176,7 +186,8 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 		"refuse writes if less disk space is free, for example 256MiB (default the smaller of 5% and 256MiB)")
 	flags.IntVar(&c.RaftMultiplier, "raft-multiplier", 1, "multiplies the timeouts of Raft, for slow networks or disks")
 	flags.Var((*cli.Networks)(&c.CheckAllow), "check-allow",
-		"network that health checks may reach even if it is denied by default, and in which expect_body works; can be repeated")
+		"network that health checks may reach even if it is denied by default, "+
+			"and in which expect_body works; can be repeated")
 	flags.Var((*cli.Networks)(&c.CheckDeny), "check-deny",
 		"network that health checks must not reach; overrides --check-allow; can be repeated")
 	flags.StringVar(&c.Zone, "zone", "", "zone of the node")
@@ -184,7 +195,8 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.Var(cli.KeyValues(c.Meta), "node-meta", "metadata of the node; can be repeated")
 
 	// Only tests need these flags, to get snapshots after a few writes.
-	flags.Uint64Var(&c.SnapshotThreshold, "snapshot-threshold", 0, "log entries between two Raft snapshots (default 8192)")
+	flags.Uint64Var(&c.SnapshotThreshold, "snapshot-threshold", 0,
+		"log entries between two Raft snapshots (default 8192)")
 	flags.Uint64Var(&c.TrailingLogs, "trailing-logs", 0, "log entries to keep after a snapshot (default 10240)")
 	flags.Lookup("snapshot-threshold").Hidden = true
 	flags.Lookup("trailing-logs").Hidden = true

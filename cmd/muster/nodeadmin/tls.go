@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/cli"
 )
 
+// TLS returns the command 'muster tls'.
 func TLS(p *cli.Program) *cobra.Command {
 	cmd := cli.CommandGroup("tls", "Make the certificates and keys of a secure cluster", tlsInit(p), tlsIssue(p))
 	for _, sub := range cmd.Commands() {
@@ -38,7 +39,8 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 	flags.StringArrayVar(&f.nodes, "node", nil,
 		"a node and the host names or IP addresses at which clients reach it: `NAME=HOST,...`; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "name of the cluster in the certificates (default "+defaultCluster+")")
-	flags.Var((*cli.Lifetime)(&f.expires), "expires", "how long the certificates last (default 365d for nodes, 90d for operators)")
+	flags.Var((*cli.Lifetime)(&f.expires), "expires",
+		"how long the certificates last (default 365d for nodes, 90d for operators)")
 }
 
 // subjects validates the flags, and returns who gets a certificate.
@@ -75,10 +77,12 @@ func tlsInit(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init --node NAME=HOST,... [--node ...]",
 		Short: "Make a CA, and a TLS directory for each node and for the operator",
-		Long: `Make a certificate authority (CA), a TLS directory for each node, and one for the operator. It overwrites nothing.
+		Long: `Make a certificate authority (CA), a TLS directory for each node, and one for the operator. It
+overwrites nothing.
 
-Copy each node's TLS directory to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep ca.key away from the
-nodes, because it can issue an operator's certificate. A node without hosts gets a certificate for the loopback interface.`,
+Copy each node's TLS directory to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep
+ca.key away from the nodes, because it can issue an operator's certificate. A node without hosts gets a certificate
+for the loopback interface.`,
 		Example: `  muster tls init --dir pki --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3,muster.internal`,
 		Args:    cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
@@ -91,7 +95,8 @@ nodes, because it can issue an operator's certificate. A node without hosts gets
 			}
 			err = auth.Init(f.dir, f.cluster, subjects...)
 			if errors.Is(err, fs.ErrExist) {
-				return fmt.Errorf("%w; nothing was changed: use 'muster tls issue' for more certificates, or another --dir", err)
+				return fmt.Errorf("%w; nothing was changed: "+
+					"use 'muster tls issue' for more certificates, or another --dir", err)
 			}
 			if err != nil {
 				return err
@@ -141,11 +146,12 @@ func tlsIssue(p *cli.Program) *cobra.Command {
 		Short: "Issue a further certificate, or renew one",
 		Long: `Issue a certificate with a new key, in the directory with the name of the node or the operator.
 
-The directory also gets the present ca.crt from --dir, and that of a node gets gossip.keys, services.crt and services.key. A node without
-hosts keeps those that it had. Nothing is written if the node could not start with the files. A running node uses them within a second.
-The old certificate stays valid until it expires.
+The directory also gets the present ca.crt from --dir, and that of a node gets gossip.keys, services.crt and
+services.key. A node without hosts keeps those that it had. Nothing is written if the node could not start with the
+files. A running node uses them within a second. The old certificate stays valid until it expires.
 
---services copies only services.crt and services.key from --dir into the directories of all nodes there. A rotation needs that.`,
+--services copies only services.crt and services.key from --dir into the directories of all nodes there. A rotation
+needs that.`,
 		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
   muster tls issue --dir pki --node n1 --node n2 --node n3
   muster tls issue --dir pki --operator anna --expires 24h`,
@@ -167,15 +173,17 @@ The old certificate stays valid until it expires.
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(p.Stdout, "services.crt and services.key are in %s; copy both to each node\n", strings.Join(append([]string{f.dir}, dirs...), ", "))
+				all := strings.Join(append([]string{f.dir}, dirs...), ", ")
+				fmt.Fprintf(p.Stdout, "services.crt and services.key are in %s; copy both to each node\n", all)
 			}
 			for _, s := range subjects {
 				certificate, err := ca.Issue(s)
 				if err != nil {
 					return err
 				}
+				file := filepath.Join(f.dir, s.Name, auth.CertificateFile)
 				fmt.Fprintf(p.Stdout, "issued %s for %s, valid until %s\n",
-					filepath.Join(f.dir, s.Name, auth.CertificateFile), namesIn(certificate), cli.LocalTime(certificate.NotAfter))
+					file, namesIn(certificate), cli.LocalTime(certificate.NotAfter))
 			}
 			return nil
 		},

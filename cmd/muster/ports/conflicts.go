@@ -37,8 +37,8 @@ func CheckFree(ctx context.Context, addresses ...Address) error {
 	return nil
 }
 
-// CheckLocal is [CheckFree] for a node that may be running.
-// It finds the addresses of other machines, and those that are given twice.
+// CheckLocal is like [CheckFree], for a node that may be running and using its ports. It returns an error if an address
+// belongs to another machine, or is given twice.
 func CheckLocal(ctx context.Context, addresses []Address) error {
 	flags := map[string]string{}
 	for _, a := range addresses {
@@ -72,14 +72,17 @@ func tryListen(ctx context.Context, network, address string) error {
 	return listener.Close()
 }
 
+// Explain turns an error from listening on the address into one that says what to do.
 func (a Address) Explain(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%s already listens on %s: stop it, or choose another port with %s", portOwner(a.Address), a.Address, a.Flag)
+		return fmt.Errorf("%s already listens on %s: stop it, or choose another port with %s",
+			portOwner(a.Address), a.Address, a.Flag)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%s is not an address of this machine: choose one with %s", a.Address, a.Flag)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("this user is not allowed to listen on %s: choose a port above 1023 with %s", a.Address, a.Flag)
+		return fmt.Errorf("this user is not allowed to listen on %s: choose a port above 1023 with %s",
+			a.Address, a.Flag)
 	default:
 		return fmt.Errorf("%s: %w", a.Flag, err)
 	}

@@ -22,15 +22,18 @@ import (
 func WithPprof(cmd *cobra.Command, allowedHosts *[]string) *cobra.Command {
 	var address string
 	cli.AddSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
-		settings.StringVar(&address, "pprof-addr", "", "loopback address for Go's profiles, such as 127.0.0.1:6060 (default no profiles)")
+		settings.StringVar(&address, "pprof-addr", "",
+			"loopback address for Go's profiles, such as 127.0.0.1:6060 (default no profiles)")
 	})
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if address != "" && !server.IsLoopback(address) {
-			return cli.Usagef("--pprof-addr must be a loopback address with a port, such as 127.0.0.1:6060, not %q: profiles have no "+
-				"authentication; from another machine, use ssh -L or kubectl port-forward", address)
+			return cli.Usagef("--pprof-addr must be a loopback address with a port, such as 127.0.0.1:6060, not %q: "+
+				"profiles have no authentication; from another machine, use ssh -L or kubectl port-forward", address)
 		}
-		if onlyCheck, _ := cmd.Flags().GetBool("check"); address != "" && !onlyCheck { // The node that runs has the port.
+		// 'muster server --check' must work while the node runs, and that node has the port.
+		onlyCheck, _ := cmd.Flags().GetBool("check")
+		if address != "" && !onlyCheck {
 			stop, err := servePprof(cmd.Context(), address, *allowedHosts)
 			if err != nil {
 				return err

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/registrar/files"
 )
 
+// Apply returns the command 'muster apply'.
 func Apply(p *cli.Program) *cobra.Command {
 	var arguments []string
 	var options files.Options
@@ -23,8 +24,8 @@ func Apply(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Register the instances and set the policies of YAML files",
-		Long: `Register the instances and set the policies of YAML files. Only the difference is written, and only after all files and all
-permissions have been checked. The instances have no lease, and the nodes run their checks.
+		Long: `Register the instances and set the policies of YAML files. Only the difference is written, and only
+after all files and all permissions have been checked. The instances have no lease, and the nodes run their checks.
 
   owner: databases
   instances:
@@ -32,10 +33,11 @@ permissions have been checked. The instances have no lease, and the nodes run th
   policies:
     payments: {timeout: 2s}
 
-An instance can also have id, zone, weight, tags, metadata and identity. The command changes only the instances of the files' owners.
-With --prune, give it all files of an owner: it deregisters the instances that they do not have.
+An instance can also have id, zone, weight, tags, metadata and identity. The command changes only the instances of the
+files' owners. With --prune, give it all files of an owner: it deregisters the instances that they do not have.
 
-A policy has the fields that 'muster policy --help' lists. Without split or access, it leaves these as they are. No policy is deleted.`,
+A policy has the fields that 'muster policy --help' lists. Without split or access, it leaves these as they are. No
+policy is deleted.`,
 		Example: `  muster apply -f databases.yaml
   muster apply -f services/ --prune --dry-run`,
 		Args: cli.ExactArgs(),
@@ -63,8 +65,10 @@ A policy has the fields that 'muster policy --help' lists. Without split or acce
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVarP(&arguments, "file", "f", nil, "`file`, directory with .yaml, .yml or .json files, or - for the standard input; can be repeated")
-	flags.BoolVar(&options.Prune, "prune", false, "deregister the instances of the owners that the files no longer have")
+	flags.StringArrayVarP(&arguments, "file", "f", nil,
+		"`file`, directory with .yaml, .yml or .json files, or - for the standard input; can be repeated")
+	flags.BoolVar(&options.Prune, "prune", false,
+		"deregister the instances of the owners that the files no longer have")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "print the difference, and change nothing")
 	flags.BoolVar(&remove, "remove", false, "deregister all instances of the owners")
 	return cmd
@@ -92,19 +96,22 @@ func readFiles(arguments []string) (*files.Set, error) {
 }
 
 // filesOf returns the YAML files in a directory, or else the argument itself.
-// Subdirectories do not count: they may be for other clusters.
+// It does not read subdirectories, because they may be for other clusters.
 func filesOf(argument string) (names []string, err error) {
 	if info, _ := os.Stat(argument); info == nil || !info.IsDir() {
 		return []string{argument}, nil
 	}
 	entries, err := os.ReadDir(argument)
 	for _, e := range entries {
-		if slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name())) && !strings.HasPrefix(e.Name(), ".") {
+		isYAML := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name()))
+		isHidden := strings.HasPrefix(e.Name(), ".")
+		if isYAML && !isHidden {
 			names = append(names, filepath.Join(argument, e.Name()))
 		}
 	}
 	if err == nil && len(names) == 0 {
-		err = fmt.Errorf("the directory %s has no .yaml, .yml or .json files; its subdirectories are not read", argument)
+		err = fmt.Errorf("the directory %s has no .yaml, .yml or .json files; its subdirectories are not read",
+			argument)
 	}
 	return names, err
 }
@@ -126,7 +133,8 @@ func printDifference(p *cli.Program, result files.Result, o files.Options) error
 		DryRun    bool        `json:"dry_run"`
 	}{Changes: []changeRow{}, Changed: len(result.Policies), DryRun: o.DryRun}
 	for _, c := range result.Policies {
-		output.Changes = append(output.Changes, changeRow{Action: "set-policy", Service: c.New.Service, Detail: c.Detail})
+		row := changeRow{Action: "set-policy", Service: c.New.Service, Detail: c.Detail}
+		output.Changes = append(output.Changes, row)
 	}
 	for _, c := range result.Instances {
 		row := changeRow{Action: string(c.Action), Service: c.Instance.Spelling(), ID: c.Instance.ID, Detail: c.Detail}
@@ -138,7 +146,8 @@ func printDifference(p *cli.Program, result files.Result, o files.Options) error
 			output.Unchanged++
 			continue
 		case c.Action == registrar.Deregister && !o.Prune:
-			row.Action, row.Detail = "keep", "--prune would deregister it"
+			row.Action = "keep"
+			row.Detail = "--prune would deregister it"
 		case c.Action != registrar.Wait && c.Err == nil:
 			output.Changed++
 		}
@@ -149,7 +158,8 @@ func printDifference(p *cli.Program, result files.Result, o files.Options) error
 	for _, c := range output.Changes {
 		rows = append(rows, []string{c.Action, c.Service, c.ID, c.Address, c.Detail})
 	}
-	text := fmt.Sprintf("%s, %s unchanged", cli.CountOf(output.Changed, "change"), cli.CountOf(output.Unchanged, "instance"))
+	text := fmt.Sprintf("%s, %s unchanged",
+		cli.CountOf(output.Changed, "change"), cli.CountOf(output.Unchanged, "instance"))
 	if o.DryRun {
 		text += "; this is a dry run, so nothing was written"
 	}

@@ -13,13 +13,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// Health returns the command 'muster health'.
 func Health(p *cli.Program) *cobra.Command {
 	var report api.HealthReport
 	cmd := &cobra.Command{
 		Use:   "health SERVICE ID healthy|unhealthy|unknown",
 		Short: "Report the status of an instance or of one of its checks",
-		Long: `Report the status of an instance. It stays until the next report, and the instance has the worst status of its report, its
-lease and its checks. With --check, report the status of a check instead. That lasts until the check has another result.`,
+		Long: `Report the status of an instance. It stays until the next report, and the instance has the worst status
+of its report, its lease and its checks. With --check, report the status of a check instead. That lasts until the
+check has another result.`,
 		Example: `  muster health payments payments-1 unhealthy --output "out of memory"
   muster health payments payments-1 healthy --check http`,
 		Args:              cli.ExactArgs("SERVICE", "ID", strings.Join(cli.ReportableStatuses, "|")),

@@ -31,7 +31,8 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 		"IP address or host name for clients (default the one from which this machine reaches the nodes)")
 	flags.IntVar(&r.instance.Port, "port", 0, "port for clients (required)")
 	flags.StringVar(&r.instance.ID, "id", "", "id of the instance, unique in the service (default ADDRESS:PORT)")
-	flags.StringArrayVar(&r.instance.Tags, "tag", nil, "one `tag` of the instance, which may contain commas; can be repeated")
+	flags.StringArrayVar(&r.instance.Tags, "tag", nil,
+		"one `tag` of the instance, which may contain commas; can be repeated")
 	flags.Var(r.metadata, "meta", "metadata of the instance; can be repeated")
 	flags.StringVar(&r.instance.Zone, "zone", "", "zone of the instance")
 	flags.IntVar(&r.instance.Weight, "weight", 0, "share of the traffic, 1 to 65535 (default 100)")
@@ -39,18 +40,20 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 		"lease: the instance becomes unhealthy without a heartbeat for this long (default no lease)")
 	flags.DurationVar(&r.deregisterAfter, "deregister-after", 0,
 		"deregister the instance this long after its lease has expired (default never)")
-	flags.StringVar(&r.checkHTTP, "check-http", "", "health check with an HTTP request for this path, for example /health")
-	flags.StringVar(&r.checkHTTPS, "check-https", "", "health check with an HTTPS request for this path, for example /health")
+	flags.StringVar(&r.checkHTTP, "check-http", "",
+		"health check with an HTTP request for this path, for example /health")
+	flags.StringVar(&r.checkHTTPS, "check-https", "",
+		"health check with an HTTPS request for this path, for example /health")
 	flags.BoolVar(&r.skipVerify, "check-tls-skip-verify", false, "accept any certificate in the HTTPS check")
 	flags.BoolVar(&r.checkTCP, "check-tcp", false, "health check with a TCP connection")
 	flags.BoolVar(&r.checkGRPC, "check-grpc", false, "health check with the gRPC health service")
 	flags.DurationVar(&r.interval, "interval", 0, "time between two health checks (default 10s)")
-	cli.AllowZero(flags, "port") // build reports it as missing.
+	cli.AllowZero(flags, "port") // The method build reports the port 0 as missing.
 	cli.ExplainZero(flags, "weight", "to take an instance out of the traffic, use 'muster maintenance'")
 }
 
 // build returns the instance that the flags describe.
-// It has no address if the flag is missing; see [setAddress].
+// Without --address, the instance has no address yet; see [setAddress].
 func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	i := r.instance
 	i.Service = service
@@ -61,7 +64,12 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	}
 	if r.checkHTTPS != "" {
 		i.Checks = append(i.Checks, registry.Check{
-			Name: "https", Type: registry.CheckHTTP, Path: r.checkHTTPS, Interval: interval, TLS: true, TLSSkipVerify: r.skipVerify,
+			Name:          "https",
+			Type:          registry.CheckHTTP,
+			Path:          r.checkHTTPS,
+			Interval:      interval,
+			TLS:           true,
+			TLSSkipVerify: r.skipVerify,
 		})
 	}
 	if r.checkTCP {
@@ -73,6 +81,7 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	if r.ttl != 0 {
 		i.Lease = &registry.Lease{TTL: registry.Duration(r.ttl), DeregisterAfter: registry.Duration(r.deregisterAfter)}
 	}
+
 	switch {
 	case r.ttl == 0 && r.deregisterAfter != 0:
 		return i, cli.Usagef("--deregister-after requires --ttl")
@@ -85,6 +94,7 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	case len(i.Checks) == 0 && r.interval != 0:
 		return i, cli.Usagef("--interval requires --check-http, --check-https, --check-tcp or --check-grpc")
 	}
+
 	complete := i
 	complete.Address = cmp.Or(i.Address, "localhost") // only to validate the other flags
 	complete = complete.Normalize()

@@ -27,7 +27,8 @@ func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Inst
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	r := keptRegistration{registration, p.Stderr}
+
+	r := keptRegistration{Registration: registration, stderr: p.Stderr}
 	limited, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
 	status, err := r.firstResult(limited)
 	cancel()
@@ -38,6 +39,7 @@ func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Inst
 	if err := p.Print(response.Body, showRegistration(response)); err != nil {
 		return errors.Join(err, r.deregister(ctx))
 	}
+
 	r.reportProblems(ctx, false)
 	if err := r.deregister(ctx); err != nil {
 		return err
@@ -88,22 +90,27 @@ func (r keptRegistration) awaitSuccess(ctx context.Context, report func(error)) 
 // is set, it also returns when the registration is superseded.
 func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 	i := r.Instance()
-	failing, reregistered := false, 0
+	failing := false
+	reregistered := 0
 	for status := range r.Changes(ctx) {
 		if status.Reregistered > reregistered {
-			fmt.Fprintf(r.stderr, "muster: registered %s %s again (index %d): %s\n", i.Spelling(), i.ID, status.Index, status.Reason)
+			fmt.Fprintf(r.stderr, "muster: registered %s %s again (index %d): %s\n",
+				i.Spelling(), i.ID, status.Index, status.Reason)
 		}
 		switch {
 		case status.State == client.Superseded && !outlast:
 			return // The caller reports it.
 		case status.State == client.Superseded:
-			fmt.Fprintf(r.stderr, "muster: %s; the application continues without a registration until that process is gone\n", status.Err)
+			fmt.Fprintf(r.stderr, "muster: %s; "+
+				"the application continues without a registration until that process is gone\n", status.Err)
 		case status.Err != nil && !failing:
-			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n", i.Spelling(), i.ID, cli.ErrorMessage(status.Err))
+			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n",
+				i.Spelling(), i.ID, cli.ErrorMessage(status.Err))
 		case status.Err == nil && failing:
 			fmt.Fprintf(r.stderr, "muster: %s %s is registered again, and heartbeats succeed\n", i.Spelling(), i.ID)
 		}
-		failing, reregistered = status.Err != nil, status.Reregistered
+		failing = status.Err != nil
+		reregistered = status.Reregistered
 	}
 }
 

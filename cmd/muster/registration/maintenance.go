@@ -13,14 +13,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// Maintenance returns the command 'muster maintenance'.
 func Maintenance(p *cli.Program) *cobra.Command {
 	var reason, host string
 	var drain time.Duration
 	cmd := &cobra.Command{
 		Use:   "maintenance [SERVICE ID on|off | --host HOST on|off]",
 		Short: "Take an instance or a machine out of discovery for a while, or list them",
-		Long: `With 'on', take an instance out of discovery without deregistering it. With 'off', put it back. Without arguments, list
-all instances and hosts in maintenance.
+		Long: `With 'on', take an instance out of discovery without deregistering it. With 'off', put it back. Without
+arguments, list all instances and hosts in maintenance.
 
 A maintenance continues after a restart of the application, if the instance is registered again within 24 hours.
 It can be ended while the instance is not registered.
@@ -46,7 +47,8 @@ waits until their callers know, like 'muster deregister --drain'. A token needs 
 			if len(args) == 0 {
 				return cli.Send(cmd.Context(), p, apiclient.ListMaintenance(), showMaintenance)
 			}
-			state, last := cli.Choice{Allowed: []string{"on", "off"}}, args[len(args)-1]
+			state := cli.Choice{Allowed: []string{"on", "off"}}
+			last := args[len(args)-1]
 			if err := state.Set(last); err != nil {
 				return cli.Usagef("invalid argument %q: %w", last, err)
 			}
@@ -57,30 +59,37 @@ waits until their callers know, like 'muster deregister --drain'. A token needs 
 			m := registry.Maintenance{Enabled: enabled, Reason: reason}
 			if host != "" {
 				p.Connection.Timeout += drain
-				return cli.Send(cmd.Context(), p, apiclient.SetHostMaintenance(strings.Trim(host, "[]"), m, drain),
-					func(r apiclient.Response[api.HostMaintenanceResponse]) string {
-						if enabled && r.Body.Instances == 0 {
-							p.Hintf("warning: no instance has this address; names are not resolved, so use the address that 'muster discover' shows")
-						}
-						return fmt.Sprintf("the maintenance of %s is %s, for %s (index %d)\n%s",
-							r.Body.Host, last, cli.CountOf(r.Body.Instances, "instance"), r.Body.Index, cli.ShowDrain(r.Body.DrainResult))
-					})
+				show := func(r apiclient.Response[api.HostMaintenanceResponse]) string {
+					if enabled && r.Body.Instances == 0 {
+						p.Hintf("warning: no instance has this address; " +
+							"names are not resolved, so use the address that 'muster discover' shows")
+					}
+					instances := cli.CountOf(r.Body.Instances, "instance")
+					return fmt.Sprintf("the maintenance of %s is %s, for %s (index %d)\n%s",
+						r.Body.Host, last, instances, r.Body.Index, cli.ShowDrain(r.Body.DrainResult))
+				}
+				call := apiclient.SetHostMaintenance(strings.Trim(host, "[]"), m, drain)
+				return cli.Send(cmd.Context(), p, call, show)
 			}
 			return cli.Send(cmd.Context(), p, apiclient.SetMaintenance(args[0], args[1], m), showStatus)
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "reason for the maintenance")
-	cmd.Flags().StringVar(&host, "host", "", "address of a machine as its instances have registered it, or the name of a cluster member")
-	cmd.Flags().DurationVar(&drain, "drain", 5*time.Second, "with --host, time to wait for clients that acknowledge changes")
+	cmd.Flags().StringVar(&host, "host", "",
+		"address of a machine as its instances have registered it, or the name of a cluster member")
+	cmd.Flags().DurationVar(&drain, "drain", 5*time.Second,
+		"with --host, time to wait for clients that acknowledge changes")
 	return cmd
 }
 
 func showMaintenance(response apiclient.Response[api.MaintenanceList]) string {
 	var rows [][]string
 	for _, m := range response.Body.Instances {
-		registered, until := "yes", ""
+		registered := "yes"
+		until := ""
 		if !m.Registered {
-			registered, until = "no", m.Until.Time().Local().Format(time.DateTime)
+			registered = "no"
+			until = m.Until.Time().Local().Format(time.DateTime)
 		}
 		rows = append(rows, []string{m.Service, m.ID, registered, until, m.Reason})
 	}

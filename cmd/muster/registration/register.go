@@ -25,9 +25,12 @@ func registerOnce(ctx context.Context, p *cli.Program, instance registry.Instanc
 		return err
 	}
 	if owner := old.Metadata[registrar.OwnerKey]; owner != "" && old.Lease != nil {
-		// The instance must stay with its sync. Otherwise it would still be healthy after its container has stopped.
-		instance.Metadata[registrar.OwnerKey], instance.Lease = owner, old.Lease
+		// The instance keeps its owner and its lease, so that 'muster sync' goes on updating it. Otherwise it would
+		// still be healthy after its container has stopped.
+		instance.Metadata[registrar.OwnerKey] = owner
+		instance.Lease = old.Lease
 	}
+
 	return cli.Send(ctx, p, apiclient.Register(instance), func(response apiclient.Response[registry.Instance]) string {
 		hintKeptInstance(p, &old, &response.Body)
 		return showRegistration(response)
@@ -46,16 +49,22 @@ func replacedInstance(ctx context.Context, p *cli.Program, instance registry.Ins
 
 // hintKeptInstance warns if a registration has changed an instance that something else keeps up to date.
 func hintKeptInstance(p *cli.Program, old, now *registry.Instance) {
-	switch owner := old.Metadata[registrar.OwnerKey]; {
-	case old.Incarnation == now.Incarnation:
+	if old.Incarnation == now.Incarnation {
+		return
+	}
+	owner := old.Metadata[registrar.OwnerKey]
+	hasValidLease := old.Lease != nil && !old.Expired
+	switch {
 	case owner != "" && owner != now.Metadata[registrar.OwnerKey]:
-		p.Hintf("warning: the instance has belonged to %s, which no longer updates or deregisters it; to give it back, deregister it", owner)
-	case old.RegistrationID != "" && old.Lease != nil && !old.Expired:
+		p.Hintf("warning: the instance has belonged to %s, which no longer updates or deregisters it; "+
+			"to give it back, deregister it", owner)
+	case old.RegistrationID != "" && hasValidLease:
 		p.Hintf("warning: a running process keeps this instance registered, so this change will be undone soon; " +
 			"change the settings of that process, or use 'muster maintenance'")
 	}
 }
 
+// Register returns the command 'muster register'.
 func Register(p *cli.Program) *cobra.Command {
 	r := registrationFlags{metadata: cli.KeyValues{}}
 	var keep bool
@@ -64,11 +73,12 @@ func Register(p *cli.Program) *cobra.Command {
 		Short: "Register or replace an instance",
 		Long: `Register or replace an instance.
 
-With --ttl, the instance needs heartbeats, or it becomes unhealthy. With --keep, this command keeps running: it sends the
-heartbeats, registers the instance again if the registry has lost it, and deregisters it on exit. If a newer process
-registers the same id, the command leaves the instance to it and exits with status 6.`,
+With --ttl, the instance needs heartbeats, or it becomes unhealthy. With --keep, this command keeps running: it sends
+the heartbeats, registers the instance again if the registry has lost it, and deregisters it on exit. If a newer
+process registers the same id, the command leaves the instance to it and exits with status 6.`,
 		Example: `  muster register payments --port 8080
-  muster register payments --address 10.0.0.7 --port 8080 --id payments-1 --tag v2 --meta version=2.3.1 --check-http /health
+  muster register payments --address 10.0.0.7 --port 8080 --id payments-1 \
+      --tag v2 --meta version=2.3.1 --check-http /health
   muster register payments --address 10.0.0.7 --port 8080 --ttl 15s --keep`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
@@ -86,7 +96,8 @@ registers the same id, the command leaves the instance to it and exits with stat
 		},
 	}
 	r.addTo(cmd.Flags())
-	cmd.Flags().BoolVar(&r.instance.Identity, "identity", false, "the application itself accepts mutual TLS, with the certificate of the service")
+	cmd.Flags().BoolVar(&r.instance.Identity, "identity", false,
+		"the application itself accepts mutual TLS, with the certificate of the service")
 	cmd.Flags().BoolVar(&keep, "keep", false, "keep running, send heartbeats, and deregister the instance on exit")
 	return cmd
 }
@@ -101,6 +112,7 @@ func showRegistration(response apiclient.Response[registry.Instance]) string {
 		action, i.Spelling(), i.ID, cli.AddressOf(&i), cli.StatusOf(&i), response.Index)
 }
 
+// Deregister returns the command 'muster deregister'.
 func Deregister(p *cli.Program) *cobra.Command {
 	var drain time.Duration
 	cmd := &cobra.Command{
@@ -108,25 +120,39 @@ func Deregister(p *cli.Program) *cobra.Command {
 		Short: "Deregister an instance",
 		Long: `Deregister an instance.
 
-With --drain, the command then waits until all clients that acknowledge changes of the service know that the instance is
-gone. After that, the instance can be stopped without failed calls. The command lists clients that did not acknowledge in
-time. An entry node:NAME is a node whose clients are unknown, because it could not be reached or has just started.`,
+With --drain, the command then waits until all clients that acknowledge changes of the service know that the instance
+is gone. After that, the instance can be stopped without failed calls. The command lists clients that did not
+acknowledge in time. An entry node:NAME is a node whose clients are unknown, because it could not be reached or has
+just started.`,
 		Example: `  muster deregister payments payments-1
   muster deregister payments payments-1 --drain 5s && kill $PID`,
 		Args:              cli.ExactArgs("SERVICE", "ID"),
 		ValidArgsFunction: p.CompleteInstance(),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.Flags().Changed("drain") && (drain <= 0 || drain > api.MaxDrain) {
-				return cli.Usagef("--drain must be more than 0s and at most %s, not %s", api.MaxDrain, drain)
+			if cmd.Flags().Changed("drain") {
+				if err := validateDrain(drain); err != nil {
+					return err
+				}
 			}
 			p.Connection.Timeout += drain
-			return cli.Send(cmd.Context(), p, apiclient.Deregister(args[0], args[1], drain),
-				func(response apiclient.Response[api.DeregisterResponse]) string {
-					return fmt.Sprintf("deregistered %s %s (index %d)\n", args[0], args[1], response.Body.Index) + cli.ShowDrain(response.Body.DrainResult)
-				})
+			service := args[0]
+			id := args[1]
+			show := func(r apiclient.Response[api.DeregisterResponse]) string {
+				text := fmt.Sprintf("deregistered %s %s (index %d)\n", service, id, r.Body.Index)
+				return text + cli.ShowDrain(r.Body.DrainResult)
+			}
+			return cli.Send(cmd.Context(), p, apiclient.Deregister(service, id, drain), show)
 		},
 	}
 	cmd.Flags().DurationVar(&drain, "drain", 0, "time to wait for clients that acknowledge changes")
-	cli.AllowZero(cmd.Flags(), "drain") // RunE refuses it with the valid range.
+	cli.AllowZero(cmd.Flags(), "drain") // validateDrain refuses 0, and names the valid range.
 	return cmd
+}
+
+// validateDrain checks --drain of the commands deregister and run.
+func validateDrain(drain time.Duration) error {
+	if drain <= 0 || drain > api.MaxDrain {
+		return cli.Usagef("--drain must be more than 0s and at most %s, not %s", api.MaxDrain, drain)
+	}
+	return nil
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/pflag"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/ports"
@@ -48,6 +47,7 @@ type runFlags struct {
 	forward      string
 }
 
+// Run returns the command 'muster run'.
 func Run(p *cli.Program) *cobra.Command {
 	r := runFlags{registrationFlags: registrationFlags{metadata: cli.KeyValues{}}}
 	cmd := &cobra.Command{
@@ -55,29 +55,33 @@ func Run(p *cli.Program) *cobra.Command {
 		Short: "Run an application and keep it registered",
 		Long: `Run an application, and keep it registered while it can respond.
 
-The instance is registered when its port accepts TCP connections, and is unhealthy while the port refuses them. For an application
-without a TCP port, use --watch-port=false. The application runs even if no node can be reached, or if a newer process takes the
-instance over. Under systemd with Type=notify, the start is complete after the first try to register.
+The instance is registered when its port accepts TCP connections, and is unhealthy while the port refuses them. For an
+application without a TCP port, use --watch-port=false. The application runs even if no node can be reached, or if a
+newer process takes the instance over. Under systemd with Type=notify, the start is complete after the first try to
+register.
 
-Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the time of
---drain to notice that. The command ends as the process did: with the same exit status, or by the same signal. The status is 127
-if COMMAND is not found, and 126 if it can't be executed. As the first process of a container, the command also reaps orphaned
-processes. There it can't end by a signal, and exits with 128 plus the number of the signal.
+Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the
+time of --drain to notice that. The command ends as the process did: with the same exit status, or by the same signal.
+The status is 127 if COMMAND is not found, and 126 if it can't be executed. As the first process of a container, the
+command also reaps orphaned processes. There it can't end by a signal, and exits with 128 plus the number of the
+signal.
 
-With --proxy, the application can call other services by name, such as http://payments/charge. The command then also runs a proxy
-until the process exits, and sets http_proxy and HTTP_PROXY for the process. It adds localhost to no_proxy and NO_PROXY.
-See 'muster proxy --help'.
+With --proxy, the application can call other services by name, such as http://payments/charge. The command then also
+runs a proxy until the process exits, and sets http_proxy and HTTP_PROXY for the process. It adds localhost to
+no_proxy and NO_PROXY. See 'muster proxy --help'.
 
-With --identity, the command gets a certificate for the service, and the proxy calls with mutual TLS. With --forward, the command also
-listens at --port, accepts mutual TLS there, follows 'muster allow', and passes each connection on to the application. If the cluster
-refuses the certificate, the application does not start. With --identity-dir, it starts when the files are there.`,
+With --identity, the command gets a certificate for the service, and the proxy calls with mutual TLS. With --forward,
+the command also listens at --port, accepts mutual TLS there, follows 'muster allow', and passes each connection on to
+the application. If the cluster refuses the certificate, the application does not start. With --identity-dir, it
+starts when the files are there.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
   muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080
   muster run shop --port 8000 --proxy-tcp 5432=postgres -- node shop.js
   muster run shop --port 8000 --identity --forward 127.0.0.1:8001 --proxy -- node shop.js`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			dash := cmd.ArgsLenAtDash()
-			if dash < 0 || dash == len(args) || args[dash] == "" {
+			hasWordsAfterDash := dash >= 0 && dash < len(args)
+			if !hasWordsAfterDash || args[dash] == "" {
 				return cli.Usagef("the command is missing: write it after --, for example: %s", cli.UsageLine(cmd))
 			}
 			return cli.ExactArgs("SERVICE")(cmd, args[:dash])
@@ -108,7 +112,8 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.Lookup("ttl").Usage = "lease: the instance becomes unhealthy without a heartbeat for this long"
 	settings.Lookup("zone").Usage = "zone of the instance; the proxy prefers instances in this zone"
 	settings.BoolVar(&r.watchPort, "watch-port", true, "list the instance only while its port accepts TCP connections")
-	settings.DurationVar(&r.drain, "drain", defaultRunDrain, "longest time that SIGTERM and SIGINT wait for the deregistration")
+	settings.DurationVar(&r.drain, "drain", defaultRunDrain,
+		"longest time that SIGTERM and SIGINT wait for the deregistration")
 	settings.BoolVar(&r.withProxy, "proxy", false,
 		"run a proxy through which the application calls other services; --proxy-tcp implies it")
 	r.proxy.AddTo(settings, "proxy-", "127.0.0.1:0")
@@ -121,8 +126,10 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 // checkProxyFlags refuses flags of the proxy on a command line that starts none.
 func (r *runFlags) checkProxyFlags(flags *pflag.FlagSet) (err error) {
 	flags.Visit(func(f *pflag.Flag) {
-		keepsRules := r.forward != "" && f.Name == "proxy-cache-file"
-		if !r.withProxy && !keepsRules && strings.HasPrefix(f.Name, r.proxy.Prefix) {
+		// The forwarder also uses the cache file, to keep the access rules.
+		isForForwarder := r.forward != "" && f.Name == "proxy-cache-file"
+		needsProxy := strings.HasPrefix(f.Name, r.proxy.Prefix) && !isForForwarder
+		if needsProxy && !r.withProxy {
 			err = cli.Usagef("--%s needs --proxy", f.Name)
 		}
 	})
@@ -130,14 +137,15 @@ func (r *runFlags) checkProxyFlags(flags *pflag.FlagSet) (err error) {
 }
 
 func (r *runFlags) build(service string) (registry.Instance, error) {
-	if r.drain <= 0 || r.drain > api.MaxDrain {
-		return registry.Instance{}, cli.Usagef("--drain must be more than 0s and at most %s, not %s", api.MaxDrain, r.drain)
+	if err := validateDrain(r.drain); err != nil {
+		return registry.Instance{}, err
 	}
 	if r.forward != "" && !r.withIdentity {
 		return registry.Instance{}, cli.Usagef("--forward needs --identity")
 	}
 	if r.forward != "" && !server.IsLoopback(r.forward) {
-		return registry.Instance{}, cli.Usagef("--forward must be on loopback, such as 127.0.0.1:8001, because it carries plain text; not %q", r.forward)
+		return registry.Instance{}, cli.Usagef("--forward must be on loopback, "+
+			"such as 127.0.0.1:8001, because it carries plain text; not %q", r.forward)
 	}
 	r.instance.Identity = r.forward != ""
 	if r.withIdentity {
@@ -147,14 +155,19 @@ func (r *runFlags) build(service string) (registry.Instance, error) {
 }
 
 // runRegistered runs an application and keeps it registered until it exits or is told to stop.
-func runRegistered(ctx context.Context, p *cli.Program, flags *runFlags, instance registry.Instance, command []string) (err error) {
-	child := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // the user's command
-	child.Stdin, child.Stdout, child.Stderr = os.Stdin, p.Stdout, p.Stderr
+func runRegistered(
+	ctx context.Context, p *cli.Program, flags *runFlags, instance registry.Instance, command []string,
+) (err error) {
+	//nolint:gosec // the user's command
+	child := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...)
+	child.Stdin = os.Stdin
+	child.Stdout = p.Stdout
+	child.Stderr = p.Stderr
 	p.DetachOutput(cli.ReportLostLines) // The child process writes directly to the terminal or pipe.
 
 	var config proxy.Config
 	if flags.withProxy {
-		child.Env = os.Environ() // before open removes variables
+		child.Env = os.Environ() // Open removes variables that the application must still get.
 		if config, err = flags.proxy.Open(ctx); err != nil {
 			return err
 		}
@@ -164,17 +177,23 @@ func runRegistered(ctx context.Context, p *cli.Program, flags *runFlags, instanc
 		return err
 	}
 	child.Env = append(child.Environ(), flags.identity.Variables()...)
+
 	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 	tracers, stopTracing := flags.startTracing(ctx, instance.Service, log)
 	defer stopTracing()
 	sdk, err := p.Connection.SDKClient(client.Config{
-		Caller: instance.Service, CacheFile: flags.proxy.CacheFile, TracerProvider: tracers,
-		Logger: slog.New(withoutRegistrationState{log.Handler()}), Identity: flags.identity.Name, IdentityDir: flags.identity.Dir,
+		Caller:         instance.Service,
+		CacheFile:      flags.proxy.CacheFile,
+		TracerProvider: tracers,
+		Logger:         slog.New(withoutRegistrationState{log.Handler()}),
+		Identity:       flags.identity.Name,
+		IdentityDir:    flags.identity.Dir,
 	})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = sdk.Close() }()
+
 	stopIdentity, err := flags.identity.Start(ctx, sdk)
 	if err != nil {
 		return err
@@ -187,9 +206,12 @@ func runRegistered(ctx context.Context, p *cli.Program, flags *runFlags, instanc
 		}
 		defer stop()
 	}
+
 	var listening strings.Builder
 	if flags.withProxy {
-		config.Client, config.Tracers, config.Logger = sdk, tracers, log
+		config.Client = sdk
+		config.Tracers = tracers
+		config.Logger = log
 		stop, err := sidecar.StartProxy(ctx, config)
 		if err != nil {
 			return err
@@ -199,14 +221,18 @@ func runRegistered(ctx context.Context, p *cli.Program, flags *runFlags, instanc
 			fmt.Fprintf(&listening, "; proxy %s %s", a.Key, a.Value)
 		}
 	}
+
 	notYet := func(err error) {
 		fmt.Fprintf(p.Stderr, "muster: not registered yet, retrying: %s%s\n", err, listening.String())
 	}
-	// Rolling restarts wait for this. A registry that is down also counts, or else systemd would end the application
-	// after its timeout.
+	// Rolling restarts wait until systemd is notified. That happens after the first try to register, even if the
+	// registry is down. Otherwise systemd would end the application after its start timeout.
 	ready := sync.OnceFunc(func() { notifyReady(p) })
 	return process.Run(ctx, child, process.Config{
-		Client: sdk, Instance: instance, WatchPort: flags.watchPort, Drain: flags.drain,
+		Client:      sdk,
+		Instance:    instance,
+		WatchPort:   flags.watchPort,
+		Drain:       flags.drain,
 		CheckAccess: func() error { return p.Connection.CheckAccess(ctx, instance.Service) },
 		SetAddress: func(ctx context.Context, i *registry.Instance) error {
 			err := setAddress(ctx, p, &i.Address)
@@ -216,12 +242,13 @@ func runRegistered(ctx context.Context, p *cli.Program, flags *runFlags, instanc
 			return err
 		},
 		Observe: func(ctx context.Context, r *client.Registration) {
-			kept := keptRegistration{r, p.Stderr}
-			_, _ = kept.firstResult(ctx) // The next line reports it.
+			kept := keptRegistration{Registration: r, stderr: p.Stderr}
+			_, _ = kept.firstResult(ctx) // awaitSuccess reports an error.
 			ready()
 			if kept.awaitSuccess(ctx, notYet) {
 				i := r.Instance()
-				fmt.Fprintf(p.Stderr, "muster: registered %s %s at %s%s\n", i.Spelling(), i.ID, cli.AddressOf(&i), listening.String())
+				fmt.Fprintf(p.Stderr, "muster: registered %s %s at %s%s\n",
+					i.Spelling(), i.ID, cli.AddressOf(&i), listening.String())
 				warnIfExposed(ctx, p, &i, flags.forward)
 				kept.reportProblems(ctx, true)
 			}
@@ -231,9 +258,11 @@ func runRegistered(ctx context.Context, p *cli.Program, flags *runFlags, instanc
 	})
 }
 
-// startTracing returns nil unless there is a proxy and the environment asks for traces. The variables are also those of
-// the application, so a value that only the application understands is no error.
-func (r *runFlags) startTracing(ctx context.Context, service string, log *slog.Logger) (_ trace.TracerProvider, stop func()) {
+// startTracing returns nil unless there is a proxy and the environment asks for traces. The application reads the same
+// variables, so a value that only the application understands is no error.
+func (r *runFlags) startTracing(
+	ctx context.Context, service string, log *slog.Logger,
+) (_ trace.TracerProvider, stop func()) {
 	if !r.withProxy {
 		return nil, func() {}
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// Sync returns the command 'muster sync'.
 func Sync(p *cli.Program) *cobra.Command {
 	return cli.CommandGroup("sync", "Keep the containers of a host registered", syncDocker(p))
 }
@@ -40,8 +41,8 @@ func syncDocker(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "docker",
 		Short: "Keep the labelled containers of Docker or podman registered",
-		Long: `Keep the containers with the label muster.service registered. Run one sync on each host. DOCKER_HOST names the engine, for
-example unix:///run/podman/podman.sock.
+		Long: `Keep the containers with the label muster.service registered. Run one sync on each host. DOCKER_HOST
+names the engine, for example unix:///run/podman/podman.sock.
 
   muster.service      name of the service
   muster.port         port inside the container; needed unless the container has exactly one
@@ -50,14 +51,16 @@ example unix:///run/podman/podman.sock.
   muster.meta.KEY     metadata, such as muster.meta.version
   muster.zone, muster.weight, muster.check-http   as the flags of 'muster register'
 
-A container is registered when it is first healthy. Its health is that of its HEALTHCHECK; without one, it is healthy while it runs.
-The instances have a lease of 30 seconds. Stopping the sync deregisters nothing, so you can restart it.`,
+A container is registered when it is first healthy. Its health is that of its HEALTHCHECK; without one, it is healthy
+while it runs. The instances have a lease of 30 seconds. Stopping the sync deregisters nothing, so you can restart it.`,
 		Example: `  muster sync docker
   docker run -p 8080 -l muster.service=payments -l muster.meta.version=2.4 payments
   muster sync docker --dry-run`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			example := (&registry.Instance{Service: "example", Address: cmp.Or(f.address, "localhost"), Port: 1}).Normalize()
+			// Validating an instance checks --address.
+			example := registry.Instance{Service: "example", Address: cmp.Or(f.address, "localhost"), Port: 1}
+			example = example.Normalize()
 			if err := example.Validate(); err != nil {
 				return cli.Usagef("--%w", err)
 			}
@@ -66,7 +69,8 @@ The instances have a lease of 30 seconds. Stopping the sync deregisters nothing,
 				return cli.UsageError(err)
 			}
 			defer engine.Close()
-			engine.Name, engine.Address = f.hostName, f.address
+			engine.Name = f.hostName
+			engine.Address = f.address
 			if f.dryRun || f.remove {
 				return syncOnce(cmd.Context(), p, engine, &f)
 			}
@@ -92,7 +96,8 @@ func (f *syncFlags) addSettingsTo(settings *pflag.FlagSet) {
 	f.log.AddTo(settings, "info")
 }
 
-// identify sets the name and the address of an engine, unless flags have. Together they are the owner.
+// identify sets the name and the address of an engine, unless flags have set them.
+// Together they name the owner of the instances.
 func identify(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
 	if err := engine.ReadName(ctx); err != nil {
 		return err
@@ -134,7 +139,11 @@ func syncUntilSignal(ctx context.Context, p *cli.Program, engine *docker.Engine,
 	p.DetachOutput(f.log.ReportLost)
 	log := f.log.NewLogger(p.Stderr)
 	client, err := apiclient.NewWith(apiclient.Options{
-		Addresses: p.Connection.Addr, Credentials: p.Connection.Credentials, Scatter: true, Hedge: true, Logger: log,
+		Addresses:   p.Connection.Addr,
+		Credentials: p.Connection.Credentials,
+		Scatter:     true,
+		Hedge:       true,
+		Logger:      log,
 	})
 	if err != nil {
 		return p.Connection.Explain(err)
@@ -153,6 +162,7 @@ func syncUntilSignal(ctx context.Context, p *cli.Program, engine *docker.Engine,
 		}
 		defer stop()
 	}
+
 	// After a boot, the engine and the network may start later than the sync.
 	var logged string
 	for err := identify(ctx, p, engine); err != nil; err = identify(ctx, p, engine) {
@@ -164,10 +174,13 @@ func syncUntilSignal(ctx context.Context, p *cli.Program, engine *docker.Engine,
 			return nil
 		}
 	}
-	if name, _ := os.Hostname(); name != engine.Name && f.address == "" && f.hostName == "" {
-		log.Warn("the engine has another host name than this process; in a container or on another machine, set --address to the engine's host",
+	usesDefaults := f.address == "" && f.hostName == ""
+	if name, _ := os.Hostname(); usesDefaults && name != engine.Name {
+		log.Warn("the engine has another host name than this process; "+
+			"in a container or on another machine, set --address to the engine's host",
 			"engine", engine.Name, "address", engine.Address)
 	}
+
 	log.Info("the sync has started", "owner", engine.Owner())
 	loop.Run(ctx, &registrar.Owner{Name: engine.Owner(), Client: client}, engine.Follow)
 	log.Info("the sync stops; its instances stay in discovery until their leases expire")

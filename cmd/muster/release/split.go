@@ -20,14 +20,16 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// Split returns the command 'muster split'.
 func Split(p *cli.Program) *cobra.Command {
 	var remove bool
 	cmd := &cobra.Command{
 		Use:   "split SERVICE [VERSION=PERCENT... | --clear]",
 		Short: "Show or set the share of the calls that each version gets",
-		Long: `Give versions of a service their shares of the calls, in steps of 0.01 percent. The version of an instance is its metadata
-'version'. All versions without a share of their own share the rest. Other shares and the other fields of the policy stay as they are.
-The command waits up to 5 seconds until the callers have confirmed the change.
+		Long: `Give versions of a service their shares of the calls, in steps of 0.01 percent. The version of an
+instance is its metadata 'version'. All versions without a share of their own share the rest. Other shares and the
+other fields of the policy stay as they are. The command waits up to 5 seconds until the callers have confirmed the
+change.
 
 A version without healthy instances passes its share on. A version with 0 gets no calls, unless no other one is healthy.
 
@@ -66,7 +68,8 @@ func parseShares(args []string) (registry.Split, error) {
 		equals := strings.LastIndexByte(arg, '=')
 		share, ok := parsePercent(arg[equals+1:])
 		if equals < 0 || !ok {
-			return nil, cli.Usagef("invalid argument %q: use VERSION=PERCENT, such as 2.4=10, with 0 to 100 in steps of 0.01", arg)
+			return nil, cli.Usagef("invalid argument %q: "+
+				"use VERSION=PERCENT, such as 2.4=10, with 0 to 100 in steps of 0.01", arg)
 		}
 		version := arg[:equals]
 		if _, twice := shares[version]; twice {
@@ -77,11 +80,14 @@ func parseShares(args []string) (registry.Split, error) {
 	return shares, nil
 }
 
+// allCalls is the highest share, in percent.
+const allCalls = 100
+
 var validPercent = regexp.MustCompile(`^\d+(\.\d\d?)?%?$`)
 
 func parsePercent(text string) (percent float64, ok bool) {
 	percent, _ = strconv.ParseFloat(strings.TrimSuffix(text, "%"), 64)
-	return percent, validPercent.MatchString(text) && percent <= 100
+	return percent, validPercent.MatchString(text) && percent <= allCalls
 }
 
 func addShares(ctx context.Context, p *cli.Program, s rollout.Service, shares registry.Split) error {
@@ -90,12 +96,15 @@ func addShares(ctx context.Context, p *cli.Program, s rollout.Service, shares re
 	maps.Copy(next.Split, s.Policy.Split)
 	maps.Copy(next.Split, shares)
 	if err := new(next.Normalize()).Validate(); err != nil {
-		return fmt.Errorf("%w; the shares would be %s; add --clear to remove the earlier ones", err, escape.Line(next.Split.String()))
+		return fmt.Errorf("%w; the shares would be %s; add --clear to remove the earlier ones",
+			err, escape.Line(next.Split.String()))
 	}
-	return cli.Send(ctx, p, apiclient.SetPolicy(next, rollout.Drain), func(r apiclient.Response[api.PolicyResponse]) string {
+	call := apiclient.SetPolicy(next, rollout.Drain)
+	return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 		for _, version := range slices.Sorted(maps.Keys(shares)) {
 			if _, registered := s.Healthy[version]; !registered && shares[version] == 0 {
-				p.Hintf("no instance has the version %q yet; the registered versions are %q", version, slices.Sorted(maps.Keys(s.Healthy)))
+				p.Hintf("no instance has the version %q yet; the registered versions are %q",
+					version, slices.Sorted(maps.Keys(s.Healthy)))
 			}
 		}
 		p.HintIneffectiveShares(s, next.Split)
@@ -113,9 +122,12 @@ func showSplit(ctx context.Context, p *cli.Program, s rollout.Service) error {
 	measured := map[string][]string{}
 	for _, calls := range p.RecentCalls(ctx, s.Policy.Service) {
 		for _, v := range calls.Versions {
-			measured[v.Version] = []string{strconv.FormatUint(v.Tries, 10), api.Percent(v.Share), api.Percent(v.Failed), cli.ShowLatency(v.P99)}
+			measured[v.Version] = []string{
+				strconv.FormatUint(v.Tries, 10), api.Percent(v.Share), api.Percent(v.Failed), cli.ShowLatency(v.P99),
+			}
 		}
 	}
+
 	header := []string{"VERSION", "SHARE", "HEALTHY", "TRIES", "MEASURED", "FAILED", "P99"}
 	versions := slices.AppendSeq(slices.Collect(maps.Keys(split)), maps.Keys(s.Healthy))
 	slices.Sort(versions)
@@ -125,8 +137,9 @@ func showSplit(ctx context.Context, p *cli.Program, s rollout.Service) error {
 		if _, listed := split[version]; !listed {
 			share = "rest:" + share
 		}
-		row := make([]string, len(header))
-		copy(row, append([]string{cmp.Or(version, `""`), share, strconv.Itoa(s.Healthy[version])}, measured[version]...))
+		cells := []string{cmp.Or(version, `""`), share, strconv.Itoa(s.Healthy[version])}
+		row := make([]string, len(header)) // The last cells stay empty for a version without calls.
+		copy(row, append(cells, measured[version]...))
 		rows = append(rows, row)
 	}
 	p.HintIneffectiveShares(s, split)

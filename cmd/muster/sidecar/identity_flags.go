@@ -26,18 +26,23 @@ import (
 
 // IdentityFlags are the flags for mutual TLS that the commands proxy and run share.
 type IdentityFlags struct {
-	Name        string // "" for no identity
-	Dir, socket string
+	Name   string // of the service in the certificate, or "" for no identity; each command has its own flag for it
+	Dir    string // --identity-dir
+	socket string
 }
 
+// AddTo adds --identity-dir and --identity-socket.
 func (f *IdentityFlags) AddTo(flags *pflag.FlagSet) {
-	flags.StringVar(&f.Dir, "identity-dir", "", "directory in which tls.crt, tls.key and ca.crt are kept current, for other processes and for restarts")
-	flags.StringVar(&f.socket, "identity-socket", "", "`path` of a Unix socket that serves the certificate with SPIFFE's Workload API")
+	flags.StringVar(&f.Dir, "identity-dir", "",
+		"directory in which tls.crt, tls.key and ca.crt are kept current, for other processes and for restarts")
+	flags.StringVar(&f.socket, "identity-socket", "",
+		"`path` of a Unix socket that serves the certificate with SPIFFE's Workload API")
 }
 
-// validate checks the flags, and the listeners of the proxy. Without a proxy, c is the zero value.
+// Validate checks the flags, and the listeners of the proxy. Without a proxy, c is the zero value.
 func (f *IdentityFlags) Validate(c proxy.Config) (err error) {
-	if f.Name == "" && f.Dir+f.socket != "" {
+	needsIdentity := f.Dir != "" || f.socket != ""
+	if f.Name == "" && needsIdentity {
 		return cli.Usagef("--identity-dir and --identity-socket need --identity")
 	}
 	if f.Name == "" {
@@ -49,7 +54,8 @@ func (f *IdentityFlags) Validate(c proxy.Config) (err error) {
 	}
 	for _, l := range callerListeners(c) {
 		if !server.IsLoopback(l.Addr().String()) {
-			return cli.Usagef("with --identity, the proxy must listen only on loopback: everybody who reaches %s could call as %s", l.Addr(), f.Name)
+			return cli.Usagef("with --identity, the proxy must listen only on loopback: "+
+				"everybody who reaches %s could call as %s", l.Addr(), f.Name)
 		}
 	}
 	if f.socket != "" {
@@ -58,7 +64,7 @@ func (f *IdentityFlags) Validate(c proxy.Config) (err error) {
 	return err
 }
 
-// variables returns what an application needs in its environment.
+// Variables returns what an application needs in its environment.
 func (f *IdentityFlags) Variables() []string {
 	if f.socket == "" {
 		return nil
@@ -66,7 +72,7 @@ func (f *IdentityFlags) Variables() []string {
 	return []string{"SPIFFE_ENDPOINT_SOCKET=" + (&url.URL{Scheme: "unix", Path: f.socket}).String()}
 }
 
-// start waits for the first certificate, and starts the Workload API. The caller must call stop.
+// Start waits for the first certificate, and starts the Workload API. The caller must call stop.
 func (f *IdentityFlags) Start(ctx context.Context, sdk *client.Client) (stop func(), err error) {
 	id := mtls.IdentityOf(sdk)
 	if id != nil {
@@ -76,7 +82,8 @@ func (f *IdentityFlags) Start(ctx context.Context, sdk *client.Client) (stop fun
 		return func() {}, err
 	}
 	if stop, err = workloadapi.Start(ctx, id, f.socket); err != nil {
-		return nil, fmt.Errorf("--identity-socket: %w; choose a short path that is free, in a directory that exists", err)
+		return nil, fmt.Errorf("--identity-socket: %w; choose a short path that is free, in a directory that exists",
+			err)
 	}
 	return stop, nil
 }
@@ -88,9 +95,8 @@ func (f *IdentityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity)
 		waiting, cancel := context.WithTimeout(ctx, cli.AccessCheckTimeout)
 		err := id.Await(waiting)
 		cancel()
-		_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
 		switch {
-		case wrongTLS || errors.Is(err, api.ErrForbidden) || errors.Is(err, api.ErrUnauthorized) || errors.Is(err, fault.ErrConflict):
+		case isRefusal(err):
 			return err
 		case f.Dir == "":
 			return nil
@@ -103,4 +109,11 @@ func (f *IdentityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity)
 			return err
 		}
 	}
+}
+
+// isRefusal reports whether a request for a certificate has failed in a way that a retry does not repair.
+func isRefusal(err error) bool {
+	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
+	denied := errors.Is(err, api.ErrForbidden) || errors.Is(err, api.ErrUnauthorized)
+	return wrongTLS || denied || errors.Is(err, fault.ErrConflict)
 }

@@ -26,6 +26,7 @@ import (
 // on CPU time and memory.
 const proxyGCPercent = 300
 
+// Proxy returns the command 'muster proxy'.
 func Proxy(p *cli.Program) *cobra.Command {
 	var flags ProxyFlags
 	var identity IdentityFlags
@@ -35,14 +36,16 @@ func Proxy(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "proxy",
 		Short: "Balance, retry and trace the calls of applications in any language",
-		Long: `Accept HTTP requests, WebSockets and gRPC calls, and send each to a healthy instance of the service that its host names.
-A service is a host without a dot, such as payments, or [TAG.]NAME.service.muster. On loopback, other hosts are called directly.
+		Long: `Accept HTTP requests, WebSockets and gRPC calls, and send each to a healthy instance of the service
+that its host names. A service is a host without a dot, such as payments, or [TAG.]NAME.service.muster. On loopback,
+other hosts are called directly.
 
-The proxy balances, retries and breaks circuits like the Go SDK, and continues to work while the registry is down. Its own errors
-have the status 403, 502, 503 or 504 and the header Proxy-Status. The variables OTEL_EXPORTER_OTLP_* turn traces on. For its own
-requests and spans, it ignores http_proxy, and an https_proxy that has one of its ports.
+The proxy balances, retries and breaks circuits like the Go SDK, and continues to work while the registry is down. Its
+own errors have the status 403, 502, 503 or 504 and the header Proxy-Status. The variables OTEL_EXPORTER_OTLP_* turn
+traces on. For its own requests and spans, it ignores http_proxy, and an https_proxy that has one of its ports.
 
-After SIGINT or SIGTERM, it refuses new connections and finishes its requests. 'muster run --proxy' starts an application with a proxy.`,
+After SIGINT or SIGTERM, it refuses new connections and finishes its requests. 'muster run --proxy' starts an
+application with a proxy.`,
 		Example: `  muster proxy --tcp 5432=postgres
   curl --noproxy '*' -H 'Host: payments' http://127.0.0.1:7380/charge
   http_proxy=http://127.0.0.1:7380 curl http://payments/charge`,
@@ -59,6 +62,7 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 				return err
 			}
 			caller = cmp.Or(caller, identity.Name, "proxy")
+
 			p.DetachOutput(log.ReportLost)
 			logger := log.NewLogger(p.Stderr)
 			tracing.LogErrors(logger)
@@ -67,8 +71,14 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 				return cli.UsageError(err)
 			}
 			defer stopTracing()
+
 			sdk, err := p.Connection.SDKClient(client.Config{
-				Caller: caller, CacheFile: flags.CacheFile, Logger: logger, TracerProvider: tracers, Identity: identity.Name, IdentityDir: identity.Dir,
+				Caller:         caller,
+				CacheFile:      flags.CacheFile,
+				Logger:         logger,
+				TracerProvider: tracers,
+				Identity:       identity.Name,
+				IdentityDir:    identity.Dir,
 			})
 			if err != nil {
 				return err
@@ -79,7 +89,10 @@ After SIGINT or SIGTERM, it refuses new connections and finishes its requests. '
 				return err
 			}
 			defer stopIdentity()
-			config.Client, config.Tracers, config.Logger = sdk, tracers, logger
+
+			config.Client = sdk
+			config.Tracers = tracers
+			config.Logger = logger
 			stop, err := StartProxy(cmd.Context(), config)
 			if err != nil {
 				return err
@@ -127,17 +140,21 @@ func StartProxy(ctx context.Context, c proxy.Config) (stop func(limit time.Durat
 	}, nil
 }
 
-// announceProxy logs where a proxy listens. With a wrong token or CA it is not ready, but keeps running.
+// announceProxy logs where a proxy listens. With a wrong token or CA, it logs that the proxy has no access. The proxy
+// keeps running in both cases.
 func announceProxy(ctx context.Context, p *cli.Program, c proxy.Config) {
 	err := p.Connection.CheckAccess(ctx)
 	if err == nil {
 		c.Logger.LogAttrs(ctx, slog.LevelInfo, "the proxy is ready", ProxyAddresses(c)...)
 		return
 	}
-	level, message := slog.LevelError, "the proxy has no access to the registry"
+	level := slog.LevelError
+	message := "the proxy has no access to the registry"
 	given := p.Connection.Credentials
-	if given.Token == "" && given.TokenFile == "" && given.TLSDir == "" && errors.Is(err, api.ErrUnauthorized) {
-		level, message = slog.LevelWarn, "the proxy has no token, so it can call only public services"
+	hasCredential := given.Token != "" || given.TokenFile != "" || given.TLSDir != ""
+	if !hasCredential && errors.Is(err, api.ErrUnauthorized) {
+		level = slog.LevelWarn
+		message = "the proxy has no token, so it can call only public services"
 	}
 	c.Logger.LogAttrs(ctx, level, message, append(ProxyAddresses(c), slog.String("error", cli.ErrorMessage(err)))...)
 }

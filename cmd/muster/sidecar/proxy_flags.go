@@ -20,32 +20,41 @@ import (
 
 // ProxyFlags are the flags that the commands proxy and run share.
 type ProxyFlags struct {
-	Prefix string // of their names
+	Prefix string // of the names of the flags
 
-	listen, metricsAddr string
-	TCP, AllowedHosts   []string
-	strategy            cli.Choice
-	Zone, CacheFile     string
-	tryTimeout          time.Duration
+	TCP          []string // mappings of the form [HOST:]PORT=SERVICE
+	AllowedHosts []string
+	Zone         string // each command has its own flag for it
+	CacheFile    string
+
+	listen      string
+	metricsAddr string
+	strategy    cli.Choice
+	tryTimeout  time.Duration
 }
 
+// AddTo adds the flags with a prefix in their names, and with a default for the listen address.
 func (f *ProxyFlags) AddTo(flags *pflag.FlagSet, prefix, listen string) {
 	f.Prefix = prefix
-	flags.StringVar(&f.listen, prefix+"listen", listen, "listen address of the proxy; unless it is on loopback, only services can be called")
+	flags.StringVar(&f.listen, prefix+"listen", listen,
+		"listen address of the proxy; unless it is on loopback, only services can be called")
 	flags.StringSliceVar(&f.TCP, prefix+"tcp", nil,
 		"listen on a port, and pass each TCP connection to an instance: `[HOST:]PORT=SERVICE`; can be repeated")
-	flags.StringVar(&f.metricsAddr, prefix+"metrics-addr", "", "further listen address that serves only /metrics of the proxy")
+	flags.StringVar(&f.metricsAddr, prefix+"metrics-addr", "",
+		"further listen address that serves only /metrics of the proxy")
 	flags.Var((*cli.DomainNames)(&f.AllowedHosts), "allowed-host", // without the prefix, because errors name this flag
 		"domain `name` that requests for the metrics of the proxy may have in the header Host; can be repeated")
 	f.strategy = cli.Choice{Value: lb.Strategies()[0], Allowed: lb.Strategies()}
-	flags.Var(&f.strategy, prefix+"strategy", "`name` of the strategy that balances requests: "+cli.JoinOr(lb.Strategies()))
+	flags.Var(&f.strategy, prefix+"strategy",
+		"`name` of the strategy that balances requests: "+cli.JoinOr(lb.Strategies()))
 	flags.DurationVar(&f.tryTimeout, prefix+"try-timeout", 0,
 		"longest wait for the response headers of an instance; with 0, only the policy of a service sets a limit")
 	cli.AllowZero(flags, prefix+"try-timeout")
-	flags.StringVar(&f.CacheFile, prefix+"cache-file", "", "file for known instances and policies, for a start while the registry is down")
+	flags.StringVar(&f.CacheFile, prefix+"cache-file", "",
+		"file for known instances and policies, for a start while the registry is down")
 }
 
-// open returns the configuration of the flags, with open ports.
+// Open returns the configuration of the flags, with open ports.
 // Call it before this process sends a request; see [proxyenv.UnsetOwn].
 func (f *ProxyFlags) Open(ctx context.Context) (proxy.Config, error) {
 	c := proxy.Config{Strategy: f.strategy.Value, Zone: f.Zone, TryTimeout: f.tryTimeout, AllowedHosts: f.AllowedHosts}
@@ -103,7 +112,9 @@ func parseTCPMapping(text, defaultHost string) (address, service string, err err
 		address = net.JoinHostPort(defaultHost, address)
 	}
 	_, port, _ := net.SplitHostPort(address)
-	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 || !registry.ValidName(service) {
+	number, err := strconv.ParseUint(port, 10, 16)
+	isPort := err == nil && number != 0
+	if !isPort || !registry.ValidName(service) {
 		return "", "", errors.New("use PORT=SERVICE or HOST:PORT=SERVICE, such as 5432=postgres")
 	}
 	return address, registry.FoldName(service), nil

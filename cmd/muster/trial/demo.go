@@ -23,6 +23,7 @@ const (
 	demoStartTimeout = time.Minute
 )
 
+// Demo returns the command 'muster demo'.
 func Demo(p *cli.Program) *cobra.Command {
 	var port int
 	var allowedHosts cli.DomainNames
@@ -66,7 +67,7 @@ With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export 
 }
 
 // chooseDemoPorts returns nodes with the ports of muster dev. If port is 0, it looks for free ports.
-func chooseDemoPorts(ctx context.Context, p *cli.Program, port int, allowedHosts []string) (nodes []*demo.Node, err error) {
+func chooseDemoPorts(ctx context.Context, p *cli.Program, port int, allowedHosts []string) ([]*demo.Node, error) {
 	const first, last, step = 7300, 9900, 100
 	d := devCommand{nodes: demoNodes, httpPort: port}
 	if port == 0 {
@@ -75,12 +76,15 @@ func chooseDemoPorts(ctx context.Context, p *cli.Program, port int, allowedHosts
 			d.httpPort += step
 		}
 		if d.httpPort != first {
-			fmt.Fprintf(p.Stderr, "The default ports from %d are in use. The demo uses ports from %d.\n", first, d.httpPort)
+			fmt.Fprintf(p.Stderr, "The default ports from %d are in use. The demo uses ports from %d.\n",
+				first, d.httpPort)
 		}
 	}
 	if err := d.validate(); err != nil {
 		return nil, err
 	}
+
+	var nodes []*demo.Node
 	for i := range d.nodes {
 		n := &demo.Node{Name: nodeName(i), AllowedHosts: allowedHosts}
 		n.HTTP, n.Peer, n.Gossip, n.DNS = d.addresses(i)

@@ -32,7 +32,9 @@ import (
 )
 
 const (
-	portStep = 10 // between the ports of two nodes
+	portStep     = 10 // between the ports of two nodes
+	portsPerNode = 4  // for HTTP, Raft, gossip and DNS
+	maxPort      = 65535
 
 	// devReadyTimeout limits how long the nodes may take to elect a leader. About one second is normal.
 	devReadyTimeout = 30 * time.Second
@@ -57,13 +59,14 @@ type devCommand struct {
 	exporter *tracing.Exporter // nil if traces are off
 }
 
+// Dev returns the command 'muster dev'. Its nodes report the version, and startNode starts them.
 func Dev(p *cli.Program, version string, startNode nodeadmin.StartFunc) *cobra.Command {
 	d := devCommand{version: version, startNode: startNode}
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a cluster on this machine for development",
-		Long: `Run a cluster on the loopback interface in a single process. The nodes are real and use Raft over TCP. Each
-node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of the next node are higher by 10.`,
+		Long: `Run a cluster on the loopback interface in a single process. The nodes are real and use Raft over TCP.
+Each node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of the next node are higher by 10.`,
 		Example: `  muster dev
   muster dev --nodes 1 --data-dir data`,
 		Args: cli.ExactArgs(),
@@ -92,8 +95,10 @@ func (d *devCommand) validate() error {
 	if d.nodes < 1 || d.nodes > membership.MaxInitialVoters {
 		return cli.Usagef("--nodes must be 1 to %d, not %d", membership.MaxInitialVoters, d.nodes)
 	}
-	if last := d.httpPort + (d.nodes-1)*portStep + 3; d.httpPort < 0 || last > 65535 {
-		return cli.Usagef("--http-port: the nodes would need the ports %d to %d, but ports are between 1 and 65535", d.httpPort, last)
+	last := d.httpPort + (d.nodes-1)*portStep + portsPerNode - 1
+	if d.httpPort < 0 || last > maxPort {
+		return cli.Usagef("--http-port: the nodes would need the ports %d to %d, but ports are between 1 and 65535",
+			d.httpPort, last)
 	}
 	return nil
 }
@@ -103,7 +108,8 @@ func runDev(ctx context.Context, p *cli.Program, d *devCommand) (err error) {
 	if err := ports.CheckFree(ctx, d.listenAddresses()...); err != nil {
 		return err
 	}
-	dir, dirInfo := d.dataDir, d.dataDir
+	dir := d.dataDir
+	dirInfo := d.dataDir
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "muster-dev-"); err != nil {
 			return fmt.Errorf("create a temporary directory: %w; choose one with --data-dir", err)
@@ -121,6 +127,7 @@ func runDev(ctx context.Context, p *cli.Program, d *devCommand) (err error) {
 			return err
 		}
 	}
+
 	log := d.log.NewLogger(p.Stderr)
 	tracing.LogErrors(log)
 	if d.exporter, err = tracing.Open(ctx); err != nil {
@@ -129,6 +136,7 @@ func runDev(ctx context.Context, p *cli.Program, d *devCommand) (err error) {
 	memory := memmonitor.New(log)
 	defer memory.Start()()
 	d.memory = memlimit.Node(memory.Limit()) / memlimit.Node(d.nodes)
+
 	start := time.Now()
 	nodes, err := d.startNodes(ctx, dir, log)
 	if err == nil {
@@ -146,6 +154,7 @@ func runDev(ctx context.Context, p *cli.Program, d *devCommand) (err error) {
 	if _, failed := errors.AsType[*nodeadmin.NodeError](err); failed {
 		return err
 	}
+
 	defer d.exporter.Close(ctx)
 	d.log.MuteErrors() // While all nodes stop, each reports that it can't reach the others.
 	return errors.Join(nodeadmin.IgnoreIfDone(ctx, err), closeNodes(ctx, nodes))
@@ -185,6 +194,7 @@ type devNode struct {
 
 // startNodes starts the nodes one by one. After an error, it returns those that were started.
 func (d *devCommand) startNodes(ctx context.Context, dir string, log *slog.Logger) (nodes []*devNode, err error) {
+	loopback := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}
 	var join []string
 	for i := range d.nodes {
 		c := server.Config{
@@ -200,7 +210,7 @@ func (d *devCommand) startNodes(ctx context.Context, dir string, log *slog.Logge
 			Version:         d.version,
 			TracerProvider:  d.exporter.Provider(cmp.Or(os.Getenv("OTEL_SERVICE_NAME"), "muster"), nodeName(i)),
 			Logger:          log.With("node", nodeName(i)),
-			CheckAllow:      []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128")}, // for expect_body
+			CheckAllow:      loopback, // Otherwise health checks could not use expect_body.
 		}
 		c.HTTPAddr, c.PeerAddr, c.GossipAddr, c.DNSAddr = d.addresses(i)
 		if d.secure {
@@ -210,7 +220,7 @@ func (d *devCommand) startNodes(ctx context.Context, dir string, log *slog.Logge
 		if err != nil {
 			return nodes, fmt.Errorf("node %s: %w", c.ID, err)
 		}
-		nodes = append(nodes, &devNode{n, c})
+		nodes = append(nodes, &devNode{RunningServer: n, config: c})
 		join = append(join, n.GossipAddr())
 	}
 	return nodes, nil
@@ -236,7 +246,9 @@ func waitUntilReady(ctx context.Context, nodes []*devNode) error {
 // restartNode starts a failed node again at the same addresses.
 func (d *devCommand) restartNode(ctx context.Context, n *devNode) error {
 	c := n.config
-	c.HTTPAddr, c.GossipAddr, c.DNSAddr = n.HTTPAddr(), n.GossipAddr(), n.DNSAddr()
+	c.HTTPAddr = n.HTTPAddr()
+	c.GossipAddr = n.GossipAddr()
+	c.DNSAddr = n.DNSAddr()
 	if err := nodeadmin.CloseNode(ctx, n.RunningServer); err != nil {
 		return err
 	}
@@ -271,7 +283,7 @@ func (d *devCommand) waitForFailure(ctx context.Context, nodes []*devNode) error
 }
 
 // closeNodes closes all nodes at the same time.
-// Otherwise the last one would wait for a node that can become the leader.
+// Otherwise the last node would wait in vain for another one to which it can transfer its leadership.
 func closeNodes(ctx context.Context, nodes []*devNode) error {
 	errs := make([]error, len(nodes))
 	var closing sync.WaitGroup
@@ -284,7 +296,8 @@ func closeNodes(ctx context.Context, nodes []*devNode) error {
 
 // printBanner prints the addresses of the nodes and commands to try.
 func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Duration, dataDir string) error {
-	first, last := nodes[0].URL(), nodes[len(nodes)-1].URL()
+	first := nodes[0].URL()
+	last := nodes[len(nodes)-1].URL()
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nMuster is ready: %s, started in %s\n\n",
 		cli.CountOf(len(nodes), "node"), duration.Round(10*time.Millisecond))
@@ -304,7 +317,7 @@ func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Du
 	return err
 }
 
-// firstSteps returns commands to try on the nodes with two base URLs.
+// firstSteps returns commands to try. Its arguments are the base URLs of the first and the last node.
 func firstSteps(first, last string) string {
 	addrFlag := func(url string) string {
 		if url == "http://"+cli.DefaultAddr {

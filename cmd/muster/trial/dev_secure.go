@@ -37,20 +37,31 @@ func (d devTLSDir) issue(nodes int) error {
 	return err
 }
 
-// createToken writes a token for all services to the token file, unless that of an earlier run still works.
+// createToken writes a token for all services to the token file, unless the token of an earlier run still works.
 func (d devTLSDir) createToken(ctx context.Context, node string) error {
 	earlier := cli.ConnectionFlags{Addr: []string{node}, Timeout: devReadyTimeout}
 	earlier.Credentials = apiclient.Credentials{CAFile: d.file(auth.CAFile), TokenFile: d.tokenFile()}
 	if _, err := cli.Fetch(ctx, &earlier, apiclient.GetMe()); err == nil {
 		return nil
 	}
-	client, err := apiclient.NewWith(apiclient.Options{Addresses: []string{node}, Credentials: apiclient.Credentials{TLSDir: d.operator()}})
+
+	client, err := apiclient.NewWith(apiclient.Options{
+		Addresses:   []string{node},
+		Credentials: apiclient.Credentials{TLSDir: d.operator()},
+	})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	permissions := auth.Permissions{Write: auth.Patterns{auth.AllServices}, Identity: auth.Patterns{auth.AllServices}, Checks: true, Metrics: true}
-	created, err := apiclient.Retry(ctx, client, apiclient.CreateToken(api.CreateTokenRequest{Name: "dev", Permissions: permissions}))
+
+	permissions := auth.Permissions{
+		Write:    auth.Patterns{auth.AllServices},
+		Identity: auth.Patterns{auth.AllServices},
+		Checks:   true,
+		Metrics:  true,
+	}
+	call := apiclient.CreateToken(api.CreateTokenRequest{Name: "dev", Permissions: permissions})
+	created, err := apiclient.Retry(ctx, client, call)
 	if err != nil {
 		return fmt.Errorf("create a token: %w", err)
 	}
@@ -74,7 +85,8 @@ The operator's certificate creates tokens with fewer permissions:
 
   muster token create reader --read hello --tls-dir %[5]s
 
-The token also gets certificates for mutual TLS between services; docs/guides/mutual-tls.md has an example. Say who may call a service:
+The token also gets certificates for mutual TLS between services; docs/guides/mutual-tls.md has an example. `+
+		`Say who may call a service:
 
   muster allow hello shop --tls-dir %[5]s
   muster access hello
