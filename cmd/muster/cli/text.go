@@ -60,8 +60,7 @@ func JoinOr(words []string) string {
 
 // Figure rounds a positive number to an integer, or below 10 to two significant digits.
 func Figure(x float64) string {
-	const smallestWithTwoDigits = 10
-	if x >= smallestWithTwoDigits {
+	if x >= 10 {
 		return strconv.FormatFloat(x, 'f', 0, 64)
 	}
 	return strconv.FormatFloat(x, 'g', 2, 64)

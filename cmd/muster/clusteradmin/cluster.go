@@ -167,7 +167,7 @@ func showRemoval(response apiclient.Response[api.RemoveNodeResponse]) string {
 // clusterSummary says in sentences whether the cluster works, whether it survives another failure, and what to do if
 // not.
 func clusterSummary(c api.Cluster) string {
-	const minVotersForFailure = 3 // A cluster with fewer voters survives no failure.
+	const minVotersToSurviveFailure = 3
 	var voters int
 	var problems []string
 	for _, n := range c.Nodes {
@@ -191,7 +191,7 @@ func clusterSummary(c api.Cluster) string {
 		first = "The cluster works and survives the failure of 1 more node."
 	case c.FailureTolerance > 1:
 		first = fmt.Sprintf("The cluster works and survives the failure of %d more nodes.", c.FailureTolerance)
-	case len(problems) > 0 || voters >= minVotersForFailure:
+	case len(problems) > 0 || voters >= minVotersToSurviveFailure:
 		first = "The cluster works, but does not survive another failure."
 	default:
 		first = fmt.Sprintf("The cluster works, but does not survive the failure of a node: "+

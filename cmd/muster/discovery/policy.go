@@ -51,11 +51,11 @@ Only an operator changes or deletes access. A file without it keeps the rules.`,
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := cmd.Context()
-			changes := file != "" || remove
+			changesPolicy := file != "" || remove
 			switch {
 			case file != "" && remove:
 				return cli.Usagef("use either --file or --delete")
-			case len(args) == 0 && changes:
+			case len(args) == 0 && changesPolicy:
 				return cli.ExactArgs("SERVICE")(cmd, args)
 			case len(args) == 0:
 				return cli.Send(ctx, p, apiclient.ListPolicies(), showPolicies)

@@ -86,12 +86,10 @@ This node becomes the only voter of a new cluster with a new id. The new cluster
 
   Recover only one node: the one whose last entry has the highest term, or the highest index if the terms are equal.
   Acknowledged writes that have not reached this node are lost. Writes that were not acknowledged may appear.
-  The other nodes can't join the new cluster with their old data. Empty their data directories, `+
-		`and start them again with
-  --join and the gossip address of this node.
-  The SDK and the command line switch to the new cluster, if one of their configured addresses leads to it. `+
-		`Other clients
-  must forget the indexes of the old one: they recognize the new one by the header Muster-Cluster.
+  The other nodes can't join the new cluster with their old data. Empty their data directories,
+  and start them again with --join and the gossip address of this node.
+  The SDK and the command line switch to the new cluster, if one of their configured addresses leads to it.
+  Other clients must forget the indexes of the old one: they recognize the new one by the header Muster-Cluster.
 
 `, dir, name, recovery.Node().RaftID, recovery.ClusterID(), index, term, cmp.Or(strings.Join(others, ", "), "none"))
 	return err

@@ -31,7 +31,7 @@ import (
 // other nodes may still have the data of its cluster. They contact its peer port at least once a second.
 const bootstrapDelay = 2 * time.Second
 
-// Server returns the command 'muster server'. Its node reports the version, and startNode starts it.
+// Server returns the command 'muster server'. The node reports version as its own. Tests replace startNode.
 func Server(p *cli.Program, version string, startNode StartFunc) *cobra.Command {
 	c := server.Config{Meta: cli.KeyValues{}}
 	var log cli.LogFlags
@@ -88,7 +88,7 @@ the node listens only on the loopback interface, unless --insecure is set.`,
 
 			c.BootstrapDelay = bootstrapDelay
 			if len(c.Join) == 0 {
-				// Any other nodes have this node in their --join, so they contact it more often while it is gone.
+				// Other nodes may have this node in their --join. Such a node contacts it more often while it is alone.
 				c.BootstrapDelay /= 2
 			}
 

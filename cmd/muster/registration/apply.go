@@ -103,9 +103,9 @@ func filesOf(argument string) (names []string, err error) {
 	}
 	entries, err := os.ReadDir(argument)
 	for _, e := range entries {
-		isYAML := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name()))
+		hasKnownExtension := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name()))
 		isHidden := strings.HasPrefix(e.Name(), ".")
-		if isYAML && !isHidden {
+		if hasKnownExtension && !isHidden {
 			names = append(names, filepath.Join(argument, e.Name()))
 		}
 	}

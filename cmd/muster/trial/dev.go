@@ -59,7 +59,7 @@ type devCommand struct {
 	exporter *tracing.Exporter // nil if traces are off
 }
 
-// Dev returns the command 'muster dev'. Its nodes report the version, and startNode starts them.
+// Dev returns the command 'muster dev'. The nodes report version as their own. Tests replace startNode.
 func Dev(p *cli.Program, version string, startNode nodeadmin.StartFunc) *cobra.Command {
 	d := devCommand{version: version, startNode: startNode}
 	cmd := &cobra.Command{

@@ -85,8 +85,8 @@ The operator's certificate creates tokens with fewer permissions:
 
   muster token create reader --read hello --tls-dir %[5]s
 
-The token also gets certificates for mutual TLS between services; docs/guides/mutual-tls.md has an example. `+
-		`Say who may call a service:
+The token also gets certificates for mutual TLS between services; docs/guides/mutual-tls.md has an example.
+Say who may call a service:
 
   muster allow hello shop --tls-dir %[5]s
   muster access hello
