@@ -147,7 +147,7 @@ func TestOpenAPIHasTheEnumerations(t *testing.T) {
 			events = append(events, strings.ToLower(event))
 		}
 	}
-	wantDocumented(t, "events", events, findInAPI(t, "watch.go", `EventType += "(.+?)"`))
+	wantDocumented(t, "events", events, findInAPI(t, "watch_events.go", `EventType += "(.+?)"`))
 }
 
 // Real responses show only some of the optional fields. The types have all.
