@@ -25,14 +25,17 @@ type ListenerReport struct {
 	ID             string `json:"id"`
 	RegistrationID string `json:"registration_id,omitempty"`
 
-	Period  registry.Duration `json:"period,omitempty"` // for which Callers is complete; it ends now
+	Period  registry.Duration `json:"period,omitempty"` // Callers is complete for this period, which ends now.
 	Callers []SeenCaller      `json:"callers,omitempty"`
 }
 
-// IsFrom reports whether the process that has registered an instance has made the report.
-// A restore removes the ID of that process.
+// IsFrom reports whether the report comes from the process that has registered an instance with an identity. If the
+// instance has no registration ID, any process counts, because a restore removes these IDs.
 func (r *ListenerReport) IsFrom(i *registry.Instance) bool {
-	return i.Identity && (i.RegistrationID == "" || i.RegistrationID == r.RegistrationID)
+	if !i.Identity {
+		return false
+	}
+	return i.RegistrationID == "" || i.RegistrationID == r.RegistrationID
 }
 
 // SeenCaller is a caller that has connected, or was refused. It has either a name or an address.

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Result says how a try has ended. A status of gRPC has the result of the corresponding HTTP status.
+// Result says how a try has ended. A gRPC status counts like the corresponding HTTP status.
 type Result string
 
 // The results.
@@ -21,22 +21,30 @@ const (
 	ResultRefused     Result = "refused" // There was no connection.
 	ResultBroken      Result = "broken"  // The connection or the stream ended before the response was complete.
 	ResultTimeout     Result = "timeout"
-	ResultNoInstance  Result = "no_instance" // None was healthy, all circuit breakers were open, or gRPC could connect to none.
 
-	// ResultCanceled is reported only with a policy.
-	// Its latency shows a rollout a version that is so slow that callers or hedges give it up.
+	// ResultNoInstance means that no instance was healthy, that all circuit breakers were open, or that gRPC could not
+	// connect to any instance.
+	ResultNoInstance Result = "no_instance"
+
+	// ResultCanceled is reported only if the service has a policy. The latency of canceled tries tells a rollout that a
+	// version is so slow that callers give up, or that hedged tries finish first.
 	ResultCanceled Result = "canceled"
 )
 
 // Results lists all results. Do not change it.
 var Results = []Result{
-	ResultSuccess, ResultClientError, ResultOverloaded, ResultServerError, ResultRefused, ResultBroken, ResultTimeout, ResultNoInstance,
-	ResultCanceled,
+	ResultSuccess, ResultClientError, ResultOverloaded, ResultServerError,
+	ResultRefused, ResultBroken, ResultTimeout, ResultNoInstance, ResultCanceled,
 }
 
-// Failed reports whether the result is a failure of the service. A status such as 404 is none.
+// Failed reports whether the result is a failure of the service. A status such as 404 is not a failure.
 func (r Result) Failed() bool {
-	return r != ResultSuccess && r != ResultClientError && r != ResultCanceled
+	switch r {
+	case ResultSuccess, ResultClientError, ResultCanceled:
+		return false
+	default:
+		return true
+	}
 }
 
 // CallReport counts the calls of one client to one service in a period that ends now.
@@ -48,7 +56,9 @@ type CallReport struct {
 	Failed    uint64            `json:"failed,omitempty"` // a part of Count
 	Latencies []LatencyBucket   `json:"latencies,omitempty"`
 
-	Retries   uint64             `json:"retries,omitempty"` // the tries after the first one of each call, also hedged ones
+	// Retries counts the tries after the first try of each call, including hedged tries.
+	Retries uint64 `json:"retries,omitempty"`
+
 	Tries     []TryReport        `json:"tries,omitempty"`
 	Instances []InstanceFailures `json:"instances,omitempty"` // the few that fail most
 
@@ -66,21 +76,21 @@ type TryReport struct {
 	Policy uint64 `json:"policy,omitempty"` // the modify index of the policy that the caller has followed
 	Pinned bool   `json:"pinned,omitempty"` // whether the call has asked for the version
 
-	// Retry is set only with a policy. A rollout must not count retries: they prefer another version, so a canary gets
-	// all requests that fail everywhere.
+	// Retry marks tries that follow the first try of a call. It is set only if the service has a policy. A rollout must
+	// not count retries: a retry prefers another version, so a canary gets all the requests that fail at every version.
 	Retry bool `json:"retry,omitempty"`
 }
 
 // InstanceFailures describes the failed tries of an instance.
-// It has no share, because only callers that see failures name an instance.
+// It has no share of failures: only callers that see failures report an instance, so the total of its tries is unknown.
 type InstanceFailures struct {
 	ID          string `json:"id"`
 	FailedTries uint64 `json:"failed_tries"`
 	Cause       string `json:"cause"` // of the last failure, such as "status 503" or "connection refused"
 
-	// Failing means that the last two tries of a caller have failed, or its only one. It stays true while the caller
-	// avoids the instance. After a single failure, the next try can take a minute. So show the other instances with
-	// failed tries too.
+	// Failing means that a caller's last two tries at the instance have failed, or its only try. It stays true while
+	// the caller avoids the instance. After a single failure, a minute can pass until the next try. So a display should
+	// also show the instances that have failed tries but are not Failing.
 	Failing bool `json:"failing"`
 }
 
@@ -106,15 +116,20 @@ type CallStats struct {
 	P99     registry.Duration `json:"p99"`     // 0 if no latency was measured
 }
 
-// Failing reports whether at least 1% of the calls fail. The dashboard has the same rule.
-func (s CallStats) Failing() bool { return s.Failed >= 0.01 }
+// failingShare is the share of failed calls from which a service is failing. The dashboard has the same rule.
+const failingShare = 0.01
+
+// Failing reports whether at least 1% of the calls fail.
+func (s CallStats) Failing() bool { return s.Failed >= failingShare }
 
 // Percent formats a share from 0 to 1. It shows 0% and 100% only if they are exact.
 func Percent(share float64) string {
+	// With one decimal place, these are the shares next to 0% and 100%.
+	const lowest, highest = 0.001, 0.999
 	switch {
-	case share > 0 && share < 0.001:
+	case share > 0 && share < lowest:
 		return "<0.1%"
-	case share > 0.999 && share < 1:
+	case share > highest && share < 1:
 		return ">99.9%"
 	default:
 		return strings.TrimSuffix(strconv.FormatFloat(100*share, 'f', 1, 64), ".0") + "%"
@@ -127,9 +142,12 @@ type CallSummary struct {
 	To   string `json:"to"`
 	CallStats
 
-	Encrypted  float64  `json:"encrypted,omitempty"` // the share of the calls with mutual TLS, 0 to 1
-	Access     Verdict  `json:"access,omitempty"`    // the worst one among these clients; empty if the service has no access rules
-	Identities []string `json:"-"`                   // of these clients, with "" for those without one
+	Encrypted float64 `json:"encrypted,omitempty"` // the share of the calls with mutual TLS, 0 to 1
+
+	// Access is the worst verdict among these clients. It is empty if the service has no access rules.
+	Access Verdict `json:"access,omitempty"`
+
+	Identities []string `json:"-"` // of these clients; "" stands for clients without an identity
 }
 
 // ServiceCalls describes the calls of all clients to one service, and their tries. It names no caller.

@@ -20,12 +20,12 @@ type Cluster struct {
 	FailureTolerance int `json:"failure_tolerance"`
 
 	Elections   uint64    `json:"elections"`             // new leaders since the start of the node
-	LeaderSince time.Time `json:"leader_since,omitzero"` // since when there is this leader, or none
+	LeaderSince time.Time `json:"leader_since,omitzero"` // when the leader last changed, or was lost
 
-	StateCheck *StateCheck `json:"state_check,omitempty"` // nil until the first one
+	StateCheck *StateCheck `json:"state_check,omitempty"` // nil until the first comparison
 }
 
-// StateCheck is the latest comparison of a node's state hash with those of the voters.
+// StateCheck is the latest comparison of a node's state hash with the hashes of the voters.
 type StateCheck struct {
 	Index uint64    `json:"index"`
 	Time  time.Time `json:"time"`  // by the clock of the node
@@ -34,8 +34,11 @@ type StateCheck struct {
 
 // Writes tells whether writes that are sent to the responding node can succeed now.
 type Writes struct {
-	Available bool   `json:"available"`
-	Reason    string `json:"reason,omitempty"` // why not, and what to do; or what else is wrong with the way to the leader
+	Available bool `json:"available"`
+
+	// Reason says why writes are not available, and what to do. If they are available, it can name another problem with
+	// the connection to the leader.
+	Reason string `json:"reason,omitempty"`
 }
 
 // Node is a member of a [Cluster].
@@ -54,9 +57,9 @@ type Node struct {
 	State        string             `json:"state"` // leader, follower, candidate, shutdown or unknown
 	GossipState  string             `json:"gossip_state"`
 	AppliedIndex uint64             `json:"applied_index"`          // 0 if unknown
-	LastContact  *registry.Duration `json:"last_contact,omitempty"` // time since then; nil if unknown
+	LastContact  *registry.Duration `json:"last_contact,omitempty"` // how long ago it was; nil if unknown
 
-	Elections int `json:"elections"` // that the node has won, among the events that are kept
+	Elections int `json:"elections"` // how many the node has won, according to the retained events
 
 	TLS *auth.Status `json:"tls,omitempty"` // as the node has last reported it; only for operators
 
@@ -69,7 +72,7 @@ type Node struct {
 	HealthSince time.Time `json:"health_since,omitzero"` // of a node that is stopped or unreachable
 	Problem     string    `json:"problem,omitempty"`     // why the node is unhealthy, and what to do
 
-	// The following are missing if the node does not respond.
+	// The following fields are missing if the node does not respond.
 	StartedAt   time.Time `json:"started_at,omitzero"`
 	DiskFree    uint64    `json:"disk_free,omitempty"`    // bytes in the file system of the data directory
 	DiskSize    uint64    `json:"disk_size,omitempty"`    // bytes
@@ -115,8 +118,14 @@ type ClusterEvent struct {
 
 // The values of [ClusterEvent.Type], with the fields that they have in addition to Time, Node and RaftID.
 const (
-	EventElected     = "leader_elected"   // Term; Cause, Reason and PreviousLeader if this node has known the previous leader
-	EventStarted     = "node_started"     // Version; Cause, PreviousVersion and LastSeen if this node has known the previous process
+	// EventElected has Term. If the responding node knew the previous leader, it also has Cause, Reason and
+	// PreviousLeader.
+	EventElected = "leader_elected"
+
+	// EventStarted has Version. If the responding node knew the previous process, it also has Cause, PreviousVersion
+	// and LastSeen.
+	EventStarted = "node_started"
+
 	EventStopped     = "node_stopped"     // Version
 	EventUnreachable = "node_unreachable" // Reason; LastSeen if the node has responded before
 	EventReachable   = "node_reachable"
@@ -129,9 +138,9 @@ const (
 // The values of [ClusterEvent.Cause].
 const (
 	CauseTransferred = "transferred" // the previous leader has announced a transfer
-	CauseLost        = "lost"        // it has not: it failed or lost its quorum
+	CauseLost        = "lost"        // the previous leader has failed or lost its quorum
 	CauseAfterStop   = "after_stop"  // the previous process has announced its stop
-	CauseAfterCrash  = "after_crash" // it has not: it crashed, was killed, or could not reach this node
+	CauseAfterCrash  = "after_crash" // the previous process crashed, was killed, or could not reach this node
 )
 
 // Self is the response to GET /v1/cluster/self. Nodes with the same AppliedIndex have the same StateHash.
@@ -144,7 +153,7 @@ type Self struct {
 	StateHash    string            `json:"state_hash"`
 	Age          registry.Duration `json:"age"` // see [HeaderAge]
 	Version      string            `json:"version"`
-	TargetIndex  uint64            `json:"target_index,omitempty"` // which the node must apply to be ready; 0 if it is
+	TargetIndex  uint64            `json:"target_index,omitempty"` // which the node must apply to be ready; 0 if ready
 	Time         time.Time         `json:"time"`                   // by the clock of the node
 }
 
@@ -158,7 +167,7 @@ type Diagnosis struct {
 	Links       []Link            `json:"links"`                // to all other nodes
 }
 
-// Link tells whether the responding node reaches the ports of another. The error of a port is empty if it does.
+// Link tells whether the responding node reaches the ports of another node. The error of a reachable port is empty.
 type Link struct {
 	ID             string `json:"id"` // name of the other node
 	RaftID         string `json:"raft_id"`
@@ -172,7 +181,7 @@ const TLSErrorPrefix = "TLS: "
 
 // InitClusterRequest is the body of POST /v1/cluster.
 type InitClusterRequest struct {
-	Force bool `json:"force,omitempty"` // form a new cluster beside those that the nodes have seen
+	Force bool `json:"force,omitempty"` // form a new cluster even if the nodes have seen other clusters
 }
 
 // InitClusterResponse is the response to an [InitClusterRequest].

@@ -63,7 +63,8 @@ var (
 	errInternal             = errors.New("internal error")
 )
 
-// RetryAfter is the value of the header Retry-After: the shortest that it can express, and longer than most elections.
+// RetryAfter is the value of the header Retry-After: the shortest time that the header can express.
+// Most elections take less.
 const RetryAfter = time.Second
 
 type codeInfo struct {
@@ -74,7 +75,8 @@ type codeInfo struct {
 	retryable bool
 }
 
-// codes defines all codes. Each code has an error of its own, so that both can be converted into each other.
+// codes defines all codes. Each code has an error of its own, so that codes and errors can be converted in both
+// directions.
 var codes = []codeInfo{
 	{CodeInvalidRequest, http.StatusBadRequest, "Invalid request", registry.ErrInvalid, false},
 	{CodeUnauthorized, http.StatusUnauthorized, "Unauthorized", ErrUnauthorized, false},
@@ -90,9 +92,15 @@ var codes = []codeInfo{
 	{CodeMethodNotAllowed, http.StatusMethodNotAllowed, "Method not allowed", errMethodNotAllowed, false},
 	{CodeConflict, http.StatusConflict, "Conflict", fault.ErrConflict, false},
 	{CodeSuperseded, http.StatusConflict, "Superseded", registry.ErrSuperseded, false},
-	{CodePreconditionFailed, http.StatusPreconditionFailed, "Precondition failed", registry.ErrPreconditionFailed, false},
+	{
+		CodePreconditionFailed, http.StatusPreconditionFailed, "Precondition failed",
+		registry.ErrPreconditionFailed, false,
+	},
 	{CodeTooLarge, http.StatusRequestEntityTooLarge, "Too large", errTooLarge, false},
-	{CodeUnsupportedMediaType, http.StatusUnsupportedMediaType, "Unsupported media type", errUnsupportedMediaType, false},
+	{
+		CodeUnsupportedMediaType, http.StatusUnsupportedMediaType, "Unsupported media type",
+		errUnsupportedMediaType, false,
+	},
 	{CodeRateLimited, http.StatusTooManyRequests, "Rate limited", ErrRateLimited, true},
 	{CodeNotReady, http.StatusServiceUnavailable, "Not ready", fault.ErrNotReady, true},
 	{CodeNoLeader, http.StatusServiceUnavailable, "No leader", fault.ErrNoLeader, true},
@@ -155,25 +163,36 @@ const (
 // Problem is the body of a failed response (RFC 9457) and the error that it stands for. It unwraps to the error of
 // its code, marked with [fault.Unknown] if the outcome is unknown.
 type Problem struct {
-	Type     string  `json:"type"` // always "about:blank"
-	Title    string  `json:"title"`
-	Status   int     `json:"status"`
-	Code     Code    `json:"code"`
-	Detail   string  `json:"detail,omitempty"`
-	Outcome  Outcome `json:"outcome,omitempty"`
-	Position *int    `json:"position,omitempty"` // of the operation of a batch, the heartbeat or the service of a watch that failed
-	Needs    string  `json:"needs,omitempty"`    // the permission that the caller lacks, such as "read on service payments"
+	Type    string  `json:"type"` // always "about:blank"
+	Title   string  `json:"title"`
+	Status  int     `json:"status"`
+	Code    Code    `json:"code"`
+	Detail  string  `json:"detail,omitempty"`
+	Outcome Outcome `json:"outcome,omitempty"`
+
+	// Position says which element of the request has failed: an operation of a batch, a heartbeat, or a service of a
+	// watch. It counts from 0.
+	Position *int `json:"position,omitempty"`
+
+	// Needs is the permission that the caller lacks, such as "read on service payments".
+	Needs string `json:"needs,omitempty"`
 }
 
 // NewProblem returns a problem with a code and details.
 // It escapes the details, because they can repeat parts of a request.
 func NewProblem(code Code, detail string) *Problem {
-	return &Problem{Type: "about:blank", Title: code.Title(), Status: code.Status(), Code: code, Detail: escape.Line(detail)}
+	return &Problem{
+		Type:   "about:blank",
+		Title:  code.Title(),
+		Status: code.Status(),
+		Code:   code,
+		Detail: escape.Line(detail),
+	}
 }
 
 // ProblemFromError converts an error into a problem. If err wraps a problem, for example from the leader, the result
-// is a copy of that. The message of an unknown error stays in the log of the node, because it can contain confidential
-// details.
+// is a copy of that problem. The message of an unknown error stays in the log of the node, because it can contain
+// confidential details.
 func ProblemFromError(err error) *Problem {
 	var p Problem
 	if wrapped, ok := errors.AsType[*Problem](err); ok {
@@ -211,8 +230,11 @@ func ParseProblem(status int, body []byte) *Problem {
 		return p
 	}
 	return &Problem{
-		Type: "about:blank", Title: http.StatusText(status), Status: status,
-		Detail: escape.Line(excerpt(body)), Outcome: OutcomeUnknown,
+		Type:    "about:blank",
+		Title:   http.StatusText(status),
+		Status:  status,
+		Detail:  escape.Line(excerpt(body)),
+		Outcome: OutcomeUnknown,
 	}
 }
 
@@ -256,7 +278,8 @@ func Failure(err error) string {
 	case errors.Is(err, context.Canceled):
 		return "canceled"
 	case code == CodeInternal && !errors.As(err, new(*Problem)):
-		return "_OTHER" // The name in OpenTelemetry's conventions, here for a broken connection, for example.
+		// OpenTelemetry's conventions use this name for an error without a type, such as a broken connection.
+		return "_OTHER"
 	default:
 		return string(code)
 	}

@@ -138,15 +138,21 @@ const (
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events
 	ParamTransitions = "transitions" // of a watch: also send [EventTransitions]
 	ParamCaller      = "caller"      // of a watch: the name of the application, for the list of watchers
-	ParamNode        = "node"        // of a call about one node: its name or Raft id; the default is the node that responds
+	ParamNode        = "node"        // name or Raft id of the node to ask about; default: the responding node
 	ParamAddresses   = "addresses"   // of the cluster: only the addresses of its nodes
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
-	ParamDrain       = "drain"       // of a deregistration, a policy or a host: how long to wait for acknowledgements, at most [MaxDrain]
-	ParamTokens      = "tokens"      // of a restore: [KeepTokens] or [RestoreTokens]
+
+	// ParamDrain says how long a deregistration, a change of a policy or the maintenance of a host waits for the
+	// acknowledgements of watches. It is at most [MaxDrain].
+	ParamDrain = "drain"
+
+	ParamTokens = "tokens" // of a restore: [KeepTokens] or [RestoreTokens]
 
 	ParamRegistrationID = "registration_id" // of a deregistration: the process that requests it
 	ParamWithoutLeader  = "without_leader"  // of the readiness: a node stays ready while it finds no leader
-	ParamAgain          = "again"           // of a registration or a batch: the process has registered the instances before
+
+	// ParamAgain of a registration or a batch says that the process has registered the instances before.
+	ParamAgain = "again"
 )
 
 // Linearizable is the only value of [ParamConsistency].
@@ -154,8 +160,8 @@ const Linearizable = "linearizable"
 
 // The values of [ParamTokens].
 const (
-	KeepTokens    = "keep"    // those of the cluster
-	RestoreTokens = "restore" // those of the snapshot
+	KeepTokens    = "keep"    // keep the tokens of the cluster
+	RestoreTokens = "restore" // use the tokens of the snapshot
 )
 
 // Encode returns v as JSON on one line, without HTML escapes and without a trailing newline.

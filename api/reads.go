@@ -20,12 +20,12 @@ type ServiceSummary struct {
 	Tags        []string `json:"tags"`    // of all instances, sorted, without duplicates
 	ModifyIndex uint64   `json:"modify_index"`
 
-	// These and Healthy add up to Instances.
+	// These three counts and Healthy add up to Instances.
 	Unhealthy   int `json:"unhealthy"`
 	Unknown     int `json:"unknown"`
 	Maintenance int `json:"maintenance"` // with any status
 
-	// These are parts of Healthy.
+	// Healthy includes these two counts.
 	Warning   int `json:"warning"` // a check warns, and the instance is not preserved
 	Preserved int `json:"preserved"`
 
@@ -49,7 +49,7 @@ type DiscoverResponse struct {
 	Instances []*registry.Instance `json:"instances"` // ordered by id
 
 	Preserved *Preservation    `json:"preserved,omitempty"` // nil if no instance is preserved
-	Policy    *registry.Policy `json:"policy,omitempty"`    // A watch sends a snapshot whenever it changes.
+	Policy    *registry.Policy `json:"policy,omitempty"`    // When it changes, a watch sends a new snapshot.
 }
 
 // Preservation explains that unresponsive instances stay healthy, because too many stopped responding at the same time.
@@ -98,7 +98,9 @@ type Cause struct {
 type Origin struct {
 	Address   string `json:"address"`              // IP address
 	UserAgent string `json:"user_agent,omitempty"` // what the client says about itself, shortened
-	Identity  string `json:"identity,omitempty"`   // such as "token shop (5d41402abc4b2a76)" or "operator anna"; secure clusters only
+
+	// Identity is set only in a secure cluster. Examples are "token shop (5d41402abc4b2a76)" and "operator anna".
+	Identity string `json:"identity,omitempty"`
 }
 
 // WatcherList is the response to GET /v1/services/{service}/watchers.

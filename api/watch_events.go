@@ -22,9 +22,12 @@ const (
 
 // Event is one line of a watch in the format [TypeNDJSON].
 type Event struct {
-	Event EventType       `json:"event"`
-	ID    *uint64         `json:"id,omitempty"` // position after this event; nil if more events of the same position follow
-	Data  json.RawMessage `json:"data"`
+	Event EventType `json:"event"`
+
+	// ID is the position after this event. It is nil if more events with the same position follow.
+	ID *uint64 `json:"id,omitempty"`
+
+	Data json.RawMessage `json:"data"`
 }
 
 // Hello tells the client the id under which it acknowledges events.

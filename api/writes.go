@@ -47,12 +47,14 @@ type MaintenanceList struct {
 
 // MaintenanceEntry is an instance in maintenance.
 type MaintenanceEntry struct {
-	Service    string        `json:"service"`
-	ID         string        `json:"id"`
-	Reason     string        `json:"reason,omitempty"`
-	Host       string        `json:"host,omitempty"` // see [registry.Maintenance.Host]
-	Registered bool          `json:"registered"`
-	Until      registry.Time `json:"until,omitempty"` // when the maintenance ends unless the instance is registered again
+	Service    string `json:"service"`
+	ID         string `json:"id"`
+	Reason     string `json:"reason,omitempty"`
+	Host       string `json:"host,omitempty"` // see [registry.Maintenance.Host]
+	Registered bool   `json:"registered"`
+
+	// Until is when the maintenance of a deregistered instance ends, unless the instance is registered again.
+	Until registry.Time `json:"until,omitempty"`
 }
 
 // HostMaintenanceResponse is the response to PUT /v1/hosts/{host}/maintenance.
@@ -73,12 +75,15 @@ type DeregisterResponse struct {
 
 // DrainResult tells which watches have acknowledged a change.
 type DrainResult struct {
-	Confirmed   int      `json:"confirmed"`   // number of watches that have acknowledged it
-	Unconfirmed []string `json:"unconfirmed"` // names of the others, and "node:NAME" for unresponsive nodes; never nil
+	Confirmed int `json:"confirmed"` // number of watches that have acknowledged it
+
+	// Unconfirmed has the names of the other watches, and "node:NAME" for each node that did not respond.
+	// It is never nil.
+	Unconfirmed []string `json:"unconfirmed"`
 }
 
-// BatchRequest is the body of POST /v1/batch. Either all operations are applied or none. It may contain [MaxOperations]
-// operations, and one per instance.
+// BatchRequest is the body of POST /v1/batch. Either all operations are applied or none. It may contain up to
+// [MaxOperations] operations, but only one for each instance.
 type BatchRequest struct {
 	Operations []BatchOperation `json:"operations"`
 }
@@ -145,5 +150,7 @@ type HeartbeatResponse struct {
 
 	Conflict []InstanceName `json:"conflict,omitempty"` // registered by a newer process, and not renewed
 
-	NextReport registry.Duration `json:"next_report,omitempty"` // when to report calls again; only if the request had reports
+	// NextReport is how long the client should wait until it reports calls again.
+	// It is set only if the request had reports.
+	NextReport registry.Duration `json:"next_report,omitempty"`
 }

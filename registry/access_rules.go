@@ -14,8 +14,8 @@ const (
 	maxAllowedBytes = 4 << 10 // of all names together
 )
 
-// Access says who may call a service. The listeners of the service follow it; see docs/guides/mutual-tls.md.
-// Nil is like the zero value.
+// Access has the rules that say who may call a service. The listeners of the service apply them; see
+// docs/guides/mutual-tls.md. A nil *Access behaves like the zero value, which has no rules.
 type Access struct {
 	// Allow has names of services, and prefixes of names followed by *.
 	// A caller without an identity matches none of them.
@@ -25,21 +25,32 @@ type Access struct {
 	Enforce bool `json:"enforce"`
 }
 
-// Allows reports whether Allow has a caller, whose identity is in lower case. It is "" for a caller without one.
+// Allows reports whether an entry of Allow matches the identity of a caller. The identity must be in lower case, or
+// empty for a caller that has none.
 func (a *Access) Allows(identity string) bool {
-	return a != nil && identity != "" && slices.ContainsFunc(a.Allow, func(pattern string) bool {
-		prefix, isPrefix := strings.CutSuffix(pattern, "*")
-		return identity == pattern || (isPrefix && strings.HasPrefix(identity, prefix))
+	if a == nil || identity == "" {
+		return false
+	}
+	return slices.ContainsFunc(a.Allow, func(pattern string) bool {
+		if prefix, isPrefix := strings.CutSuffix(pattern, "*"); isPrefix {
+			return strings.HasPrefix(identity, prefix)
+		}
+		return identity == pattern
 	})
 }
 
 // IsEmpty reports whether there are no rules.
-func (a *Access) IsEmpty() bool { return a == nil || (!a.Enforce && len(a.Allow) == 0) }
+func (a *Access) IsEmpty() bool {
+	if a == nil {
+		return true
+	}
+	return !a.Enforce && len(a.Allow) == 0
+}
 
 // Enforced reports whether Enforce is set.
 func (a *Access) Enforced() bool { return a != nil && a.Enforce }
 
-// Refuses reports whether listeners refuse a caller now.
+// Refuses reports whether listeners refuse a caller: the rules are enforced, and do not allow its identity.
 func (a *Access) Refuses(identity string) bool { return a.Enforced() && !a.Allows(identity) }
 
 // String returns a text such as "enforced: billing*, shop", or "" for no rules.
@@ -63,9 +74,9 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable returns the instances of a service as callers must see them. If the rules are enforced, those without an
-// identity are in maintenance, because nothing proves that they belong to the service. Callable does not change the
-// list.
+// Callable returns the instances of a service as callers must see them. If the rules are enforced, an instance without
+// an identity appears to be in maintenance, because nothing proves that it belongs to the service. Callable does not
+// change its argument.
 func (a *Access) Callable(instances []Instance) []Instance {
 	if !a.Enforced() {
 		return instances
@@ -73,13 +84,16 @@ func (a *Access) Callable(instances []Instance) []Instance {
 	instances = slices.Clone(instances)
 	for n := range instances {
 		if !instances[n].Identity {
-			instances[n].Maintenance = Maintenance{Enabled: true, Reason: "it has no identity, and access rules are enforced"}
+			instances[n].Maintenance = Maintenance{
+				Enabled: true,
+				Reason:  "it has no identity, and access rules are enforced",
+			}
 		}
 	}
 	return instances
 }
 
-// normalize sorts the names, and keeps each once in lower case.
+// normalize converts the names to lower case, sorts them, and removes duplicates.
 func (a *Access) normalize() {
 	for n, pattern := range a.Allow {
 		a.Allow[n] = FoldName(pattern)
@@ -98,29 +112,38 @@ func (a *Access) validate() error {
 			name = prefix + "x" // A prefix is valid if it begins a valid name.
 		}
 		if ValidateIdentity("", name) != nil {
-			return invalid(fmt.Sprintf("access.allow[%d]", n), "%.130q is neither an identity such as shop nor a prefix such as billing*", pattern)
+			field := fmt.Sprintf("access.allow[%d]", n)
+			return invalid(field, "%.130q is neither an identity such as shop nor a prefix such as billing*", pattern)
 		}
 	}
-	return cmp.Or(validateCount("access.allow", len(a.Allow), maxAllowed), validateLength("access.allow", strings.Join(a.Allow, ""), maxAllowedBytes))
-}
-
-// ValidateIdentity returns an [InvalidError] for a field unless a service with this name, in lower case, can have a
-// certificate. A SPIFFE ID allows fewer characters than the registry.
-func ValidateIdentity(field, service string) error {
-	if !ValidName(service) || service != FoldName(service) || service == HostService || strings.ContainsAny(service, ":/") {
-		return invalid(field, "%.130q can't be an identity: use the name of a service that has only letters, digits, dots, dashes and underscores", service)
+	if err := validateCount("access.allow", len(a.Allow), maxAllowed); err != nil {
+		return err
 	}
-	return nil
+	return validateLength("access.allow", strings.Join(a.Allow, ""), maxAllowedBytes)
 }
 
-// validateIdentity limits the checks of an instance with an identity.
-// Listeners admit the nodes, so a check must not change anything.
+// ValidateIdentity returns an [InvalidError] with the given field unless the name of a service can be an identity in a
+// certificate. The name must be in lower case. It must not contain ":" or "/": the registry allows these characters,
+// but a segment of a SPIFFE ID does not.
+func ValidateIdentity(field, service string) error {
+	isStoredName := ValidName(service) && service == FoldName(service)
+	fitsSPIFFE := !strings.ContainsAny(service, ":/")
+	if isStoredName && fitsSPIFFE && service != HostService {
+		return nil
+	}
+	return invalid(field, "%.130q can't be an identity: "+
+		"use the name of a service that has only letters, digits, dots, dashes and underscores", service)
+}
+
+// validateIdentity applies the additional rules for an instance with an identity. Its listener admits the health
+// checks of the nodes whatever the access rules say, so a check must not be able to change anything.
 func (i *Instance) validateIdentity() error {
 	if !i.Identity {
 		return nil
 	}
 	for n, c := range i.Checks {
-		if c.Type == CheckHTTP && c.Method != http.MethodGet && c.Method != http.MethodHead {
+		onlyReads := c.Method == http.MethodGet || c.Method == http.MethodHead
+		if c.Type == CheckHTTP && !onlyReads {
 			return invalid(fmt.Sprintf("checks[%d].method", n), "must be GET or HEAD for an instance with an identity")
 		}
 	}

@@ -25,54 +25,84 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err
 	}
-	if old != nil && !old.Expired && old.RegistrationID == i.RegistrationID && old.SameDocument(&i) {
-		if old.DisplayName != i.DisplayName { // Tools that compare what they read with what they want would otherwise register again.
+
+	isLive := old != nil && !old.Expired
+	sameProcess := isLive && old.RegistrationID == i.RegistrationID
+	if sameProcess && old.SameDocument(&i) {
+		// The new spelling is stored, although watchers do not see it. Otherwise a tool that compares what it reads
+		// with what it wants would register again and again.
+		if old.DisplayName != i.DisplayName {
 			old = new(*old)
 			old.DisplayName = i.DisplayName
 		}
 		return r.restartTTLs(r.SetExpired(old, false), &i), nil
 	}
 
-	i.Checks = slices.Clone(i.Checks) // The only part that is changed below.
-	i.CreateIndex, i.Incarnation = r.Index, r.Index
-	i.Reported, i.Maintenance = Report{}, Maintenance{}
-	i.Expired, i.LeaseIndex, i.HostFailure = false, 0, ""
+	i.CreateIndex = r.Index
+	i.Incarnation = r.Index
+	i.Reported = Report{}
+	i.Maintenance = Maintenance{}
+	i.Expired = false
+	i.LeaseIndex = 0
+	i.HostFailure = ""
 	if i.Lease != nil {
 		i.LeaseIndex = r.Index
 	}
 	if old != nil {
-		i.CreateIndex, i.Maintenance, i.MaintenanceBy = old.CreateIndex, old.Maintenance, old.MaintenanceBy
+		i.CreateIndex = old.CreateIndex
+		i.Maintenance = old.Maintenance
+		i.MaintenanceBy = old.MaintenanceBy
 	}
-	sameEndpoint := old != nil && !old.Expired && old.Address == i.Address && old.Port == i.Port
+	sameEndpoint := isLive && old.Address == i.Address && old.Port == i.Port
 	if sameEndpoint {
 		i.Reported = old.Reported
 	}
+
+	i.Checks = slices.Clone(i.Checks) // The caller shares the list, and the loop changes its elements.
 	for n := range i.Checks {
-		c := &i.Checks[n]
-		keepsTimer := c.keepsTimer()
 		var before *Check
 		if old != nil {
-			before = old.Check(c.Name)
+			before = old.Check(i.Checks[n].Name)
 		}
-		switch {
-		case before != nil && c.Consul != nil && before.Type == c.Type && !c.isStatic(),
-			before != nil && c.Consul == nil && sameEndpoint && before.SameDefinition(*c):
-			c.setResult(before.result())
-		case c.Consul == nil:
-			c.setResult(checkResult{status: Unknown})
-		default:
-			c.setResult(checkResult{status: c.Status, output: c.Output})
-		}
-		// A check that stays unhealthy keeps its wait for the deregistration.
-		if c.LeaseIndex == 0 || (!keepsTimer && !c.AwaitsDeregistration()) {
-			c.LeaseIndex = r.leaseIndexOf(c)
-		}
+		r.registerCheck(&i.Checks[n], before, sameEndpoint)
 	}
 	r.MarkModified(old, &i)
 	return &i, nil
 }
 
-// leaseIndexOf returns the [Check.LeaseIndex] of a check whose time begins now.
+// registerCheck sets the result and the timer of a check in a registration. Before is the stored check with the same
+// name, or nil.
+func (r Revision) registerCheck(c, before *Check, sameEndpoint bool) {
+	keepsTimer := c.keepsTimer() // It depends on the LeaseIndex of the registration, which setResult replaces.
+	switch {
+	case c.inheritsResult(before, sameEndpoint):
+		c.setResult(before.result())
+	case c.Consul == nil:
+		c.setResult(checkResult{status: Unknown})
+	default:
+		c.setResult(checkResult{status: c.Status, output: c.Output})
+	}
+
+	// A check that stays unhealthy does not restart its wait for the deregistration.
+	timerContinues := keepsTimer || c.AwaitsDeregistration()
+	if c.LeaseIndex == 0 || !timerContinues {
+		c.LeaseIndex = r.leaseIndexOf(c)
+	}
+}
+
+// inheritsResult reports whether a check in a registration takes the result of the stored check, which may be nil.
+func (c *Check) inheritsResult(before *Check, sameEndpoint bool) bool {
+	switch {
+	case before == nil:
+		return false
+	case c.Consul != nil:
+		return before.Type == c.Type && !c.isStatic()
+	default:
+		return sameEndpoint && before.SameDefinition(*c)
+	}
+}
+
+// leaseIndexOf returns the [Check.LeaseIndex] of a check whose timer starts now.
 func (r Revision) leaseIndexOf(c *Check) uint64 {
 	if c.TTL == 0 && c.DeregisterAfter == 0 {
 		return 0
@@ -100,7 +130,8 @@ func (r Revision) restartTTLs(old, registration *Instance) *Instance {
 // the TTL. The error is [ErrCheckNotFound].
 func (r Revision) ReportHealth(old *Instance, check string, report Report, preserved bool) (*Instance, error) {
 	if check != "" {
-		return r.setCheckResult(old, check, checkResult{status: report.Status, output: report.Output, preserved: preserved})
+		result := checkResult{status: report.Status, output: report.Output, preserved: preserved}
+		return r.setCheckResult(old, check, result)
 	}
 	if report == old.Reported {
 		return old, nil
@@ -118,17 +149,20 @@ func (r Revision) setCheckResult(old *Instance, check string, result checkResult
 	if n < 0 {
 		return nil, fmt.Errorf("%w: %q of instance %q of service %q", ErrCheckNotFound, check, old.ID, old.Service)
 	}
+
 	before := old.Checks[n].result()
 	visible := before.status != result.status || before.preserved != result.preserved
 	if !visible {
 		result.changedAt = before.changedAt
 	}
-	if result.leaseIndex = before.leaseIndex; before.status != result.status || old.Checks[n].AwaitsReport() {
+	result.leaseIndex = before.leaseIndex
+	if before.status != result.status || old.Checks[n].AwaitsReport() {
 		result.leaseIndex = r.leaseIndexOf(&old.Checks[n])
 	}
 	if before == result {
 		return old, nil
 	}
+
 	next := *old
 	next.Checks = slices.Clone(old.Checks)
 	next.Checks[n].setResult(result)
@@ -140,21 +174,26 @@ func (r Revision) setCheckResult(old *Instance, check string, result checkResult
 
 // SetMaintenance starts or ends the instance's own maintenance. It ignores the reason unless m is enabled.
 func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
-	if m.Host = ""; !m.Enabled {
+	m.Host = ""
+	if !m.Enabled {
 		m.Reason = ""
 	}
-	if old.Maintenance == m || (!m.Enabled && old.Maintenance.Host != "") {
+	// A maintenance that comes from the host can only be ended for the whole host.
+	endsHostMaintenance := !m.Enabled && old.Maintenance.Host != ""
+	if old.Maintenance == m || endsHostMaintenance {
 		return old
 	}
 	next := *old
-	next.Maintenance, next.MaintenanceBy = m, ""
+	next.Maintenance = m
+	next.MaintenanceBy = ""
 	r.MarkModified(old, &next)
 	return &next
 }
 
 // SetExpired lets the lease expire, or starts a new one. Watchers see a new lease only if the old one had expired.
 func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
-	if old.Lease == nil || (old.Expired && expired) {
+	alreadyExpired := old.Expired && expired
+	if old.Lease == nil || alreadyExpired {
 		return old
 	}
 	next := *old
@@ -179,11 +218,12 @@ func (r Revision) MarkModified(old, next *Instance) {
 // updateTimes sets the times of a new version of an instance. The old version is nil if the instance was created.
 func (i *Instance) updateTimes(old *Instance, now Time) {
 	i.StatusSince = now
-	if old != nil && old.Status == i.Status && old.Maintenance.Enabled == i.Maintenance.Enabled {
+	sameStatus := old != nil && old.Status == i.Status
+	if sameStatus && old.Maintenance.Enabled == i.Maintenance.Enabled {
 		i.StatusSince = old.StatusSince
 	}
 	if i.Lease != nil && i.Expired != (i.Lease.ExpiredAt != 0) {
-		lease := *i.Lease // The versions share it.
+		lease := *i.Lease // The old version shares the lease, so change a copy.
 		lease.ExpiredAt = 0
 		if i.Expired {
 			lease.ExpiredAt = now

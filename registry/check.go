@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// CheckType is how a health check gets its results.
+// CheckType says how a health check gets its results.
 type CheckType string
 
 // The types of checks.
@@ -47,24 +47,24 @@ type Check struct {
 	// DeregisterAfter deregisters the instance when the check has been unhealthy for this long. 0 means never.
 	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"`
 
-	// For ttl, which has none of Port, Interval, Timeout, Rise and Fall.
+	// TTL is only for checks of type ttl. They must not set Port, Interval, Timeout, Rise or Fall.
 	TTL Duration `json:"ttl,omitempty" bexpr:"ttl"`
 
-	// For http.
+	// These fields are only for checks of type http.
 	Path         string            `json:"path,omitempty" bexpr:"path"`
 	Method       string            `json:"method,omitempty" bexpr:"method"`
 	Headers      map[string]string `json:"headers,omitempty" bexpr:"headers"`
 	ExpectStatus int               `json:"expect_status,omitempty" bexpr:"expect_status"` // 0 means 200 to 299
 	ExpectBody   string            `json:"expect_body,omitempty" bexpr:"expect_body"`     // a part of the response body
 
-	// For grpc.
+	// GRPCService is only for checks of type grpc. It names the service whose health is requested.
 	GRPCService string `json:"grpc_service,omitempty" bexpr:"grpc_service"`
 
-	// For http and grpc.
+	// These fields are only for checks of type http or grpc.
 	TLS           bool `json:"tls,omitempty" bexpr:"tls"`
 	TLSSkipVerify bool `json:"tls_skip_verify,omitempty" bexpr:"tls_skip_verify"`
 
-	// The result, which the registry sets. Status is unknown until the first one.
+	// Status and Output are the latest result, which the registry sets. Status is [Unknown] until there is a result.
 	Status Status `json:"status" bexpr:"status"`
 	Output string `json:"output,omitempty" bexpr:"output"`
 
@@ -75,14 +75,14 @@ type Check struct {
 	// ChangedAt is when Status or Preserved last changed, or when the check began.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 
-	// LeaseIndex identifies the current run of TTL or DeregisterAfter: the index at which it began.
-	// It is 0 without both.
+	// LeaseIndex is the index at which the timer for TTL or DeregisterAfter last started, and so identifies that timer.
+	// It is 0 if the check has neither a TTL nor DeregisterAfter.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
 	Consul *ConsulCheck `json:"-" bexpr:"-"` // nil unless the check was registered through Consul's API
 }
 
-// IsProbe reports whether the registry runs the check.
+// IsProbe reports whether the registry runs the check itself, instead of waiting for the reports of a client.
 func (c Check) IsProbe() bool { return c.Type != CheckTTL }
 
 // isStatic reports whether only a client changes the status of the check. Consul's catalog has such checks.
@@ -91,15 +91,20 @@ func (c *Check) isStatic() bool { return c.Type == CheckTTL && c.TTL == 0 }
 // AwaitsReport reports whether the TTL of the check is running.
 func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy }
 
-// AwaitsDeregistration reports whether the time of DeregisterAfter is running.
+// AwaitsDeregistration reports whether the timer for DeregisterAfter is running.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// PartlyReachable begins the output of a check that only some nodes of a cluster get a response to.
+// PartlyReachable is the prefix of [Check.Output] if only some nodes of a cluster get a response to the check.
 const PartlyReachable = "partly reachable: "
 
-// Warns reports whether the check has a warning about the instance. Other warnings are about the network.
+// Warns reports whether the check has a warning about the instance itself. It is false for warnings about the network:
+// if the check is preserved, or if the instance is [PartlyReachable].
 func (c *Check) Warns() bool {
-	return c.Status == Warning && !c.Preserved && (!c.IsProbe() || !strings.HasPrefix(c.Output, PartlyReachable))
+	if c.Status != Warning || c.Preserved {
+		return false
+	}
+	partlyReachable := c.IsProbe() && strings.HasPrefix(c.Output, PartlyReachable)
+	return !partlyReachable
 }
 
 // SameDefinition reports whether two checks are equal except for their results.
@@ -119,20 +124,33 @@ type checkResult struct {
 }
 
 func (c *Check) result() checkResult {
-	return checkResult{c.Status, c.Output, c.Preserved, c.ChangedAt, c.LeaseIndex}
+	return checkResult{
+		status:     c.Status,
+		output:     c.Output,
+		preserved:  c.Preserved,
+		changedAt:  c.ChangedAt,
+		leaseIndex: c.LeaseIndex,
+	}
 }
 
 func (c *Check) setResult(r checkResult) {
-	c.Status, c.Output, c.Preserved, c.ChangedAt, c.LeaseIndex = r.status, r.output, r.preserved, r.changedAt, r.leaseIndex
+	c.Status = r.status
+	c.Output = r.output
+	c.Preserved = r.preserved
+	c.ChangedAt = r.changedAt
+	c.LeaseIndex = r.leaseIndex
 }
 
+// normalize sets the defaults and removes the result. A check of Consul's API keeps its status and its output, because
+// a registration can set the first result there. It also keeps its LeaseIndex; see [Check.keepsTimer].
 func (c *Check) normalize() {
 	var kept checkResult
 	if c.Consul != nil {
-		first := Report{cmp.Or(c.Status, Unknown), c.Output}.Normalize()
+		first := Report{Status: cmp.Or(c.Status, Unknown), Output: c.Output}.Normalize()
 		kept = checkResult{status: first.Status, output: first.Output, leaseIndex: c.LeaseIndex}
 	}
 	c.setResult(kept)
+
 	c.Name = cmp.Or(c.Name, string(c.Type))
 	if len(c.Headers) == 0 {
 		c.Headers = nil
@@ -140,6 +158,7 @@ func (c *Check) normalize() {
 	if !c.IsProbe() {
 		return
 	}
+
 	c.Interval = cmp.Or(c.Interval, Duration(defaultCheckInterval))
 	c.Timeout = cmp.Or(c.Timeout, min(Duration(defaultCheckTimeout), c.Interval))
 	c.Rise = cmp.Or(c.Rise, defaultCheckRise)

@@ -37,7 +37,7 @@ func serviceNotFound(name string) error {
 }
 
 // NoHealthyInstances returns the error of a discovery that finds only instances which are not discoverable. It matches
-// [ErrNoHealthyInstances] and tells the reason for one of them.
+// [ErrNoHealthyInstances]. Its message has the number of instances, and says why the example is not discoverable.
 func NoHealthyInstances(service string, instances int, example *Instance) error {
 	const maxProblemBytes = 256
 	return fmt.Errorf("%w: service %q, %d registered, for example %q: %s",

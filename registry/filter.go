@@ -21,10 +21,10 @@ import (
 // five levels, or 200 terms in a row.
 const maxFilterSteps = 200_000
 
-// The cost of an expression is an upper limit for the work to match one instance, which may have as many tags, metadata
-// and checks as it can. A comparison costs comparisonCost, and a regular expression the number of its instructions in
-// addition. The limit allows a regular expression of 50 characters for each tag, but not a loop over the tags within
-// another one.
+// The cost of an expression is an upper bound for the work to match one instance that has the highest allowed number of
+// tags, metadata and checks. Each comparison costs comparisonCost. A regular expression also costs the number of its
+// instructions. maxFilterCost allows a regular expression of 50 characters for each tag, but not two nested loops over
+// the tags.
 const (
 	maxFilterCost  = 4_096
 	comparisonCost = 4
@@ -67,8 +67,13 @@ func CompileFilter(expression string) (*Filter, error) {
 	if err != nil {
 		return nil, invalid("filter", "%v", err)
 	}
-	const syntaxTreeBytes, instructionBytes = 16, 128 // for each byte of the expression; for each instruction
-	return &Filter{evaluator: evaluator, size: syntaxTreeBytes*len(expression) + instructionBytes*cost.instructions}, nil
+
+	const (
+		syntaxTreeBytes  = 16  // for each byte of the expression
+		instructionBytes = 128 // for each instruction of a regular expression
+	)
+	size := syntaxTreeBytes*len(expression) + instructionBytes*cost.instructions
+	return &Filter{evaluator: evaluator, size: size}, nil
 }
 
 // Size returns the estimated memory of the filter in bytes.
@@ -86,8 +91,8 @@ func (f *Filter) Match(i *Instance) bool {
 	return err == nil && matches
 }
 
-// filterValue converts values for go-bexpr: a duration to a string, and a missing lease to an empty map. A missing key
-// of a map is not an error.
+// filterValue converts values for go-bexpr: a duration to a string, and a missing lease to an empty map. The map
+// lets an expression refer to a field of a missing lease, because go-bexpr does not treat a missing key as an error.
 func filterValue(v reflect.Value) reflect.Value {
 	switch v.Type() {
 	case reflect.TypeFor[Duration]():
@@ -106,7 +111,8 @@ type filterCost struct {
 	instructions int // of all regular expressions
 }
 
-var errFilterCost = errors.New(`is too expensive: avoid "any" or "all" within another one, and long or repeated regular expressions`)
+var errFilterCost = errors.New(
+	`is too expensive: avoid "any" or "all" within another one, and long or repeated regular expressions`)
 
 // add adds an expression that is evaluated a number of times for one instance. It compiles nothing.
 func (c *filterCost) add(e any, times int) error {
@@ -114,7 +120,10 @@ func (c *filterCost) add(e any, times int) error {
 	case *grammar.UnaryExpression:
 		return c.add(e.Operand, times)
 	case *grammar.BinaryExpression:
-		return cmp.Or(c.add(e.Left, times), c.add(e.Right, times))
+		if err := c.add(e.Left, times); err != nil {
+			return err
+		}
+		return c.add(e.Right, times)
 	case *grammar.CollectionExpression:
 		lengths := map[string]int{"checks": MaxChecks, "headers": maxHeaders}
 		length := cmp.Or(lengths[e.Selector.Path[len(e.Selector.Path)-1]], max(maxTags, maxMetadata))
@@ -200,8 +209,9 @@ func (s filterScope) checkCollection(e *grammar.CollectionExpression) error {
 	if names.Index != "" && names.Index == names.Value {
 		return fmt.Errorf("%q can't be both the index and the value of %s", names.Index, e.Selector)
 	}
-	inner[names.Index], inner[names.Value] = key, t.Elem()
-	delete(inner, "") // of names that the expression does not set
+	inner[names.Index] = key
+	inner[names.Value] = t.Elem()
+	delete(inner, "") // The names that the expression does not set are empty.
 	return inner.check(e.Inner)
 }
 
@@ -258,12 +268,15 @@ func validLiteral(kind reflect.Kind, raw string) bool {
 
 // resolve returns the type that a selector leads to. Durations are strings.
 func (s filterScope) resolve(path []string) (reflect.Type, error) {
-	t, first := reflect.TypeFor[Instance](), 0
+	t := reflect.TypeFor[Instance]()
+	first := 0
 	if variable, ok := s[path[0]]; ok {
-		t, first = variable, 1
+		t = variable
+		first = 1
 	}
 	for n := first; n < len(path); n++ {
-		part, parent := path[n], strings.Join(path[:n], ".")
+		part := path[n]
+		parent := strings.Join(path[:n], ".")
 		if t.Kind() == reflect.Pointer {
 			t = t.Elem()
 		}
@@ -290,6 +303,7 @@ func (s filterScope) resolve(path []string) (reflect.Type, error) {
 	return t, nil
 }
 
+// filterFields returns the types of the fields of a struct, by the names that expressions use.
 func filterFields(t reflect.Type) map[string]reflect.Type {
 	fields := map[string]reflect.Type{}
 	for field := range t.Fields() {

@@ -15,19 +15,23 @@ const DefaultWeight = 100
 // Instance is one running copy of a service.
 //
 // The client sets the fields up to RegistrationID. The registry sets the others and ignores them in a registration, so
-// that a client can register what it has read. Readers share the instances that the registry returns: do not change
-// them, change a copy that [Instance.Clone] returns.
+// that a client can register what it has read. All readers share the instances that the registry returns, so do
+// not change them. Change a copy from [Instance.Clone] instead.
 //
 // In Go, the zero value of a field means that it is not set, so it gets its default.
 // In a JSON request, an explicit zero is refused.
 type Instance struct {
-	Service  string            `json:"service" bexpr:"service"` // in any case; the registry returns it in lower case
-	ID       string            `json:"id,omitempty" bexpr:"id"` // unique within the service; default "<address>:<port>"
-	Address  string            `json:"address" bexpr:"address"` // an IP address or a host name
-	Port     int               `json:"port" bexpr:"port"`
-	Zone     string            `json:"zone,omitempty" bexpr:"zone"`
-	Weight   int               `json:"weight,omitempty" bexpr:"weight"` // share of the traffic, 1 to 65,535; default [DefaultWeight]
-	Tags     []string          `json:"tags,omitempty" bexpr:"tags"`     // a set: another order is no change
+	Service string `json:"service" bexpr:"service"` // in any case; the registry returns it in lower case
+	ID      string `json:"id,omitempty" bexpr:"id"` // unique within the service; default "<address>:<port>"
+	Address string `json:"address" bexpr:"address"` // an IP address or a host name
+	Port    int    `json:"port" bexpr:"port"`
+	Zone    string `json:"zone,omitempty" bexpr:"zone"`
+
+	// Weight sets the instance's share of the calls, relative to the other instances. It is 1 to 65,535, and the
+	// default is [DefaultWeight].
+	Weight int `json:"weight,omitempty" bexpr:"weight"`
+
+	Tags     []string          `json:"tags,omitempty" bexpr:"tags"` // a set: the order does not matter
 	Metadata map[string]string `json:"metadata,omitempty" bexpr:"metadata"`
 	Lease    *Lease            `json:"lease,omitempty" bexpr:"lease"`
 	Checks   []Check           `json:"checks,omitempty" bexpr:"checks"`
@@ -45,8 +49,8 @@ type Instance struct {
 	// The Go SDK sets it by itself.
 	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`
 
-	// Status is the worst status of Reported, the lease, the checks and the host: unhealthy, then unknown, then
-	// healthy.
+	// Status is the worst status among Reported, the lease, the checks and the host. Unhealthy is worse than unknown,
+	// and unknown is worse than healthy.
 	Status      Status      `json:"status" bexpr:"status"`
 	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease has expired and was not revived
 	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the last report about the instance itself
@@ -58,15 +62,17 @@ type Instance struct {
 	// StatusSince is when Status last changed, a maintenance began or ended, or the instance was created.
 	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
 
-	CreateIndex uint64 `json:"create_index" bexpr:"create_index"` // of the first registration
-	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"` // of the last change that watchers see
-	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`   // of the last registration that was a change
+	// CreateIndex is the index of the first registration, and ModifyIndex the index of the last change that watchers
+	// see. Incarnation is the index of the last registration that changed the instance.
+	CreateIndex uint64 `json:"create_index" bexpr:"create_index"`
+	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"`
+	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`
 
 	// LeaseIndex identifies the current lease: the index of the last registration or revival. It is 0 without a lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
-	// MaintenanceBy is the client that began the maintenance.
-	// If a server retains too many, the client with most loses one.
+	// MaintenanceBy is the client that began the maintenance. If a server retains too many maintenances of
+	// deregistered instances, it ends one of the client that has the most.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
 	// Superseded has the registration IDs of the last processes before the current one, the newest first.
@@ -93,7 +99,8 @@ func (i *Instance) Clone() *Instance {
 	c.Checks = slices.Clone(i.Checks)
 	for n := range c.Checks {
 		check := &c.Checks[n]
-		if check.Headers = maps.Clone(check.Headers); check.Consul != nil {
+		check.Headers = maps.Clone(check.Headers)
+		if check.Consul != nil {
 			check.Consul = new(*check.Consul)
 		}
 	}
@@ -105,26 +112,24 @@ func (i *Instance) Clone() *Instance {
 // without the fields that the registry sets. Call [Instance.Validate] on the result.
 func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
-	n.Status, n.Expired, n.Reported, n.Maintenance = "", false, Report{}, Maintenance{}
-	n.CreateIndex, n.ModifyIndex, n.Incarnation, n.LeaseIndex = 0, 0, 0, 0
-	n.StatusSince, n.Superseded, n.HostFailure, n.MaintenanceBy = 0, nil, "", ""
-	if n.Lease != nil {
-		n.Lease.ExpiredAt = 0
-	}
+	n.clearRegistryFields()
 
-	if n.Service = FoldName(i.Service); n.Service != i.Service {
+	n.Service = FoldName(i.Service)
+	if n.Service != i.Service {
 		n.DisplayName = i.Service
 	} else if FoldName(n.DisplayName) != n.Service {
 		n.DisplayName = "" // The client has copied an instance of another service.
 	}
 	n.Address = canonicalAddress(n.Address)
-	if n.ID == "" && n.Address != "" { // Without an address, Validate must complain about the address and not about the ID.
+	// Without an address, the ID stays empty: Validate must complain about the address and not about the ID.
+	if n.ID == "" && n.Address != "" {
 		n.ID = n.Address + ":" + strconv.Itoa(n.Port)
 	}
 	n.Weight = cmp.Or(n.Weight, DefaultWeight)
 	if n.Consul == nil {
 		n.Tags = withoutDuplicates(n.Tags)
 	}
+
 	if len(n.Tags) == 0 {
 		n.Tags = nil
 	}
@@ -140,8 +145,27 @@ func (i *Instance) Normalize() Instance {
 	return n
 }
 
-// canonicalAddress returns the one spelling of an address under which it is stored: 2001:db8::7 for 2001:DB8:0::7, and
-// payments.internal for Payments.internal with a dot at the end.
+// clearRegistryFields resets the fields that the registry sets. [Check.normalize] does the same for a check.
+func (i *Instance) clearRegistryFields() {
+	i.Status = ""
+	i.Expired = false
+	i.Reported = Report{}
+	i.Maintenance = Maintenance{}
+	i.HostFailure = ""
+	i.StatusSince = 0
+	i.CreateIndex = 0
+	i.ModifyIndex = 0
+	i.Incarnation = 0
+	i.LeaseIndex = 0
+	i.MaintenanceBy = ""
+	i.Superseded = nil
+	if i.Lease != nil {
+		i.Lease.ExpiredAt = 0
+	}
+}
+
+// canonicalAddress returns the spelling under which an address is stored. For example, "2001:DB8:0::7" becomes
+// "2001:db8::7", and "Payments.internal." becomes "payments.internal".
 func canonicalAddress(s string) string {
 	s = strings.TrimSuffix(s, ".")
 	if ip, err := netip.ParseAddr(s); err == nil {
@@ -150,7 +174,7 @@ func canonicalAddress(s string) string {
 	return strings.ToLower(s)
 }
 
-// withoutDuplicates keeps the first of equal tags. It changes the list.
+// withoutDuplicates keeps the first of equal tags. It changes the list in place.
 func withoutDuplicates(tags []string) []string {
 	seen := make(map[string]bool, len(tags))
 	return slices.DeleteFunc(tags, func(tag string) bool {
@@ -179,8 +203,7 @@ func (i *Instance) SameDocument(other *Instance) bool {
 		i.Weight == other.Weight &&
 		sameSet(i.Tags, other.Tags, func(a, b string) bool { return a == b }) &&
 		maps.Equal(i.Metadata, other.Metadata) &&
-		(i.Lease == nil) == (other.Lease == nil) &&
-		(i.Lease == nil || (i.Lease.TTL == other.Lease.TTL && i.Lease.DeregisterAfter == other.Lease.DeregisterAfter)) &&
+		i.Lease.sameDefinition(other.Lease) &&
 		sameSet(i.Checks, other.Checks, Check.SameDefinition) &&
 		i.sameConsulDocument(other)
 }
@@ -190,21 +213,32 @@ func (i *Instance) SameDocument(other *Instance) bool {
 //
 // Only a Muster server measures the TTL. A [Registry] stores the lease, but never lets it expire.
 type Lease struct {
-	TTL             Duration `json:"ttl" bexpr:"ttl"`
-	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"` // after the expiry; 0 means never
+	TTL Duration `json:"ttl" bexpr:"ttl"`
 
-	// ExpiredAt is when the registry recorded the expiry, or 0 unless [Instance.Expired]. The registry sets it.
+	// DeregisterAfter deregisters the instance when the lease has been expired for this long. 0 means never.
+	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"`
+
+	// ExpiredAt is when the registry recorded the expiry. It is 0 unless [Instance.Expired] is true.
+	// The registry sets it.
 	ExpiredAt Time `json:"expired_at,omitempty" bexpr:"-"`
+}
+
+// sameDefinition reports whether two leases are equal in the fields that a client sets. Both may be nil.
+func (l *Lease) sameDefinition(other *Lease) bool {
+	if l == nil || other == nil {
+		return l == other
+	}
+	return l.TTL == other.TTL && l.DeregisterAfter == other.DeregisterAfter
 }
 
 func (l *Lease) validate() error {
 	if l == nil {
 		return nil
 	}
-	return cmp.Or(
-		validateRange("lease.ttl", l.TTL, Duration(minLeaseTTL), Duration(maxLeaseTTL)),
-		validateDeregisterAfter("lease.deregister_after", l.DeregisterAfter),
-	)
+	if err := validateRange("lease.ttl", l.TTL, Duration(minLeaseTTL), Duration(maxLeaseTTL)); err != nil {
+		return err
+	}
+	return validateDeregisterAfter("lease.deregister_after", l.DeregisterAfter)
 }
 
 func validateDeregisterAfter(field string, d Duration) error {

@@ -15,8 +15,8 @@ type Maintenance struct {
 	Enabled bool   `json:"enabled" bexpr:"enabled"`
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
 
-	// Host is set by a server if the instance is only in maintenance because this host is.
-	// It ends with that of the host.
+	// Host names a host in maintenance, if that is the only reason for the maintenance of the instance. Only a server
+	// sets it. The maintenance of the instance then ends together with the maintenance of the host.
 	Host string `json:"host,omitempty" bexpr:"host"`
 }
 
@@ -36,15 +36,17 @@ type retainedMaintenance struct {
 // add retains the maintenance of a deregistered instance.
 func (r retainedMaintenances) add(i *Instance, at Revision) {
 	if len(r) == maxRetained {
-		oldest, index := instanceKey{}, at.Index
+		var oldest instanceKey
+		oldestIndex := at.Index
 		for key, m := range r {
-			if m.since.Index < index {
-				oldest, index = key, m.since.Index
+			if m.since.Index < oldestIndex {
+				oldest = key
+				oldestIndex = m.since.Index
 			}
 		}
 		delete(r, oldest)
 	}
-	r[instanceKey{i.Service, i.ID}] = retainedMaintenance{i.Maintenance, at}
+	r[instanceKey{i.Service, i.ID}] = retainedMaintenance{maintenance: i.Maintenance, since: at}
 }
 
 // take removes and returns the maintenance of an instance. The result is disabled if there is none, or if it has ended.

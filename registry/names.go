@@ -14,7 +14,7 @@ func ValidName(s string) bool { return validateName("", s) == nil }
 // this form. Only ASCII letters change, so an invalid name stays invalid: [strings.ToLower] would turn the Kelvin sign
 // into a "k".
 func FoldName(name string) string {
-	var folded []byte // Most names need no copy, and each call of a balancer has one.
+	var folded []byte // It stays nil for a name in lower case, because a balancer folds a name for each call.
 	for n, c := range []byte(name) {
 		if c >= 'A' && c <= 'Z' {
 			if folded == nil {
@@ -51,7 +51,10 @@ func validateName(field, s string) error {
 // ValidateNames returns an [InvalidError] unless the name of a service and the ID of an instance are valid; see
 // [ValidName].
 func ValidateNames(service, id string) error {
-	return cmp.Or(validateName("service", service), validateName("id", id))
+	if err := validateName("service", service); err != nil {
+		return err
+	}
+	return validateName("id", id)
 }
 
 // ValidateRegistrationID returns an [InvalidError] unless s is empty or a name of up to 64 bytes; see [ValidName].

@@ -24,25 +24,33 @@ const (
 )
 
 // Policy says how callers call a service: which versions get the calls, how long a call may take, and what is retried.
-// All fields are optional. A policy may exist before its service, and outlasts it. One that a registry returns is
-// shared: change only a [Policy.Clone].
+// All fields are optional. A policy may exist before its service, and outlasts it. All readers share the policy
+// that a registry returns, so do not change it. Change a copy from [Policy.Clone] instead.
 type Policy struct {
 	Service string `json:"service,omitempty"` // in lower case
 
-	Split     Split  `json:"split,omitempty"`
-	Sticky    Sticky `json:"sticky,omitzero"`
-	PinHeader string `json:"pin_header,omitempty"` // the request header whose value names the version for a call
+	Split  Split  `json:"split,omitempty"`
+	Sticky Sticky `json:"sticky,omitzero"`
 
-	Timeout    Duration `json:"timeout,omitempty"`     // of a call with all its tries, until the response headers arrive
-	TryTimeout Duration `json:"try_timeout,omitempty"` // of one try, until the response headers arrive
-	Retries    *int     `json:"retries,omitempty"`     // the tries after the first one; nil means the caller's default
-	Routes     []Route  `json:"routes,omitempty"`
+	// PinHeader is the request header with which a call can ask for a version.
+	PinHeader string `json:"pin_header,omitempty"`
+
+	// Timeout limits a call with all its tries, and TryTimeout limits one try. Both end when the response headers
+	// arrive.
+	Timeout    Duration `json:"timeout,omitempty"`
+	TryTimeout Duration `json:"try_timeout,omitempty"`
+
+	// Retries is how many tries may follow the first one. If it is nil, each caller uses its own default.
+	Retries *int `json:"retries,omitempty"`
+
+	// Routes override the timeouts and the retries for some paths; see [Policy.RouteFor].
+	Routes []Route `json:"routes,omitempty"`
 
 	// Access says who may call. Only an operator can change it.
-	// In a change, nil keeps the rules, and a pointer to the zero value removes them.
+	// When a policy is set, nil keeps the current rules, and a pointer to the zero value removes them.
 	Access *Access `json:"access,omitempty"`
 
-	// The registry sets these, and ignores them in a change.
+	// The registry sets these fields, and ignores the values that a client sends.
 	ModifyIndex uint64 `json:"modify_index,omitempty"`
 	SplitSince  Time   `json:"split_since,omitempty"` // when the split was last changed; 0 without one
 }
@@ -53,17 +61,21 @@ type Sticky struct {
 	Cookie string `json:"cookie,omitempty"`
 }
 
-// Route has the settings for the calls whose path begins with a prefix. Missing settings are those of the [Policy].
+// Route has the settings for the calls whose path begins with a prefix.
+// A setting that it lacks comes from the [Policy].
 type Route struct {
-	Prefix     string   `json:"prefix"`
-	Idempotent bool     `json:"idempotent,omitempty"` // Calls may be repeated with any method. That includes POST and gRPC.
+	Prefix string `json:"prefix"`
+
+	// Idempotent allows callers to repeat a call whatever its method is. That includes POST and gRPC.
+	Idempotent bool `json:"idempotent,omitempty"`
+
 	Timeout    Duration `json:"timeout,omitempty"`
 	TryTimeout Duration `json:"try_timeout,omitempty"`
 	Retries    *int     `json:"retries,omitempty"`
 }
 
-// RouteFor returns the settings for a path: those of the route with the longest matching prefix, completed by those of
-// the policy.
+// RouteFor returns the settings for a path. It takes the route with the longest matching prefix, if there is one, and
+// fills the missing settings from the policy.
 func (p *Policy) RouteFor(path string) Route {
 	var best Route
 	for _, r := range p.Routes {
@@ -93,7 +105,7 @@ func (s Split) Rest() float64 {
 	return hundredths / 100
 }
 
-// Share returns the share of a version in percent if it is listed, or else [Split.Rest].
+// Share returns the share of a version in percent. For a version that is not listed, it returns [Split.Rest].
 func (s Split) Share(version string) float64 {
 	if share, listed := s[version]; listed {
 		return share
@@ -113,7 +125,8 @@ func (s Split) String() string {
 // Clone returns a copy that shares no memory with p.
 func (p *Policy) Clone() *Policy {
 	c := *p
-	c.Split, c.Routes = maps.Clone(p.Split), slices.Clone(p.Routes)
+	c.Split = maps.Clone(p.Split)
+	c.Routes = slices.Clone(p.Routes)
 	if c.Retries != nil {
 		c.Retries = new(*c.Retries)
 	}
@@ -131,7 +144,9 @@ func (p *Policy) Clone() *Policy {
 // Normalize returns a copy with the service in lower case, and without the fields that the registry sets.
 func (p *Policy) Normalize() Policy {
 	c := p.Clone()
-	c.Service, c.ModifyIndex, c.SplitSince = FoldName(p.Service), 0, 0
+	c.Service = FoldName(p.Service)
+	c.ModifyIndex = 0
+	c.SplitSince = 0
 	if c.Access != nil {
 		c.Access.normalize()
 	}
@@ -169,21 +184,37 @@ func (p *Policy) Validate() error {
 	if p.Service == HostService || p.Service != FoldName(p.Service) {
 		return invalid("service", "must be in lower case, and not %q", HostService)
 	}
-	err := cmp.Or(
-		validateName("service", p.Service),
-		p.Split.validate(),
-		p.Sticky.validate(),
-		validateHTTPName("pin_header", p.PinHeader),
-		Route{Timeout: p.Timeout, TryTimeout: p.TryTimeout, Retries: p.Retries}.validateSettings(""),
-		p.validateRoutes(),
-		p.Access.validate(),
-	)
-	withoutAccess := *p // The two parts can come from different changes, so each has its own limit.
+
+	if err := validateName("service", p.Service); err != nil {
+		return err
+	}
+	if err := p.Split.validate(); err != nil {
+		return err
+	}
+	if err := p.Sticky.validate(); err != nil {
+		return err
+	}
+	if err := validateHTTPName("pin_header", p.PinHeader); err != nil {
+		return err
+	}
+	defaults := Route{Timeout: p.Timeout, TryTimeout: p.TryTimeout, Retries: p.Retries}
+	if err := defaults.validateSettings(""); err != nil {
+		return err
+	}
+	if err := p.validateRoutes(); err != nil {
+		return err
+	}
+	if err := p.Access.validate(); err != nil {
+		return err
+	}
+
+	// The access rules and the rest of the policy can come from different changes, so each part has its own limit.
+	withoutAccess := *p
 	withoutAccess.Access = nil
-	if size := len(withoutAccess.document()); err == nil && size > MaxPolicyBytes {
+	if size := len(withoutAccess.document()); size > MaxPolicyBytes {
 		return tooLong("policy", size, MaxPolicyBytes)
 	}
-	return err
+	return nil
 }
 
 func (s Split) validate() error {
@@ -191,11 +222,11 @@ func (s Split) validate() error {
 		return invalid("split", "must have at most %d versions, not %d", maxSplitVersions, len(s))
 	}
 	for _, version := range slices.Sorted(maps.Keys(s)) {
-		field, share := fmt.Sprintf("split[%.128q]", version), s[version]
+		field := fmt.Sprintf("split[%.128q]", version)
 		if err := validateText(field, version, 0, maxVersionBytes); err != nil {
 			return err
 		}
-		if math.Signbit(share) || share > 100 || math.Round(share*100)/100 != share {
+		if share := s[version]; !validShare(share) {
 			return invalid(field, "must be 0 to 100 percent in steps of 0.01, not %g", share)
 		}
 	}
@@ -205,11 +236,22 @@ func (s Split) validate() error {
 	return nil
 }
 
+// validShare reports whether a share is 0 to 100 percent in steps of 0.01. It is false for NaN and for -0.
+func validShare(share float64) bool {
+	const allCalls = 100 // percent
+	inRange := !math.Signbit(share) && share <= allCalls
+	rounded := math.Round(share*100) / 100
+	return inRange && rounded == share
+}
+
 func (s Sticky) validate() error {
 	if s.Header != "" && s.Cookie != "" {
 		return invalid("sticky", "must have either header or cookie, not both")
 	}
-	return cmp.Or(validateHTTPName("sticky.header", s.Header), validateHTTPName("sticky.cookie", s.Cookie))
+	if err := validateHTTPName("sticky.header", s.Header); err != nil {
+		return err
+	}
+	return validateHTTPName("sticky.cookie", s.Cookie)
 }
 
 // validateHTTPName accepts the name of a header or a cookie, and an empty string.
@@ -229,11 +271,15 @@ func (p *Policy) validateRoutes() error {
 	}
 	for n, r := range p.Routes {
 		parent := fmt.Sprintf("routes[%d].", n)
-		if err := cmp.Or(validateText(parent+"prefix", r.Prefix, 1, maxCheckPathBytes), r.validateSettings(parent)); err != nil {
+		if err := validateText(parent+"prefix", r.Prefix, 1, maxCheckPathBytes); err != nil {
+			return err
+		}
+		if err := r.validateSettings(parent); err != nil {
 			return err
 		}
 		if !strings.HasPrefix(r.Prefix, "/") || strings.ContainsAny(r.Prefix, "*?%") {
-			return invalid(parent+"prefix", `must be the start of a path such as "/prices/", without *, ? and %%, not %q`, r.Prefix)
+			return invalid(parent+"prefix",
+				`must be the start of a path such as "/prices/", without *, ? and %%, not %q`, r.Prefix)
 		}
 		if slices.ContainsFunc(p.Routes[:n], func(other Route) bool { return other.Prefix == r.Prefix }) {
 			return invalid(parent+"prefix", "%q is the prefix of an earlier route too", r.Prefix)
@@ -243,10 +289,13 @@ func (p *Policy) validateRoutes() error {
 }
 
 func (r Route) validateSettings(parent string) error {
-	err := cmp.Or(validatePolicyTimeout(parent+"timeout", r.Timeout), validatePolicyTimeout(parent+"try_timeout", r.TryTimeout))
-	switch {
-	case err != nil:
+	if err := validatePolicyTimeout(parent+"timeout", r.Timeout); err != nil {
 		return err
+	}
+	if err := validatePolicyTimeout(parent+"try_timeout", r.TryTimeout); err != nil {
+		return err
+	}
+	switch {
 	case r.Timeout != 0 && r.TryTimeout > r.Timeout:
 		return invalid(parent+"try_timeout", "must be at most the timeout of %s, not %s", r.Timeout, r.TryTimeout)
 	case r.Retries != nil:

@@ -18,24 +18,34 @@ type Query struct {
 	Filter   *Filter
 }
 
-// Validate returns an [InvalidError] if no instance can have the status, or that many tags or metadata.
+// Validate returns an [InvalidError] if the status is not valid, or if the query asks for more tags or metadata than an
+// instance can have.
 func (q Query) Validate() error {
 	switch q.Status {
 	case "", Healthy, Unhealthy, Unknown, StatusAny:
-		return cmp.Or(validateCount("tag", len(q.Tags), maxTags), validateCount("meta", len(q.Metadata), maxMetadata))
+		if err := validateCount("tag", len(q.Tags), maxTags); err != nil {
+			return err
+		}
+		return validateCount("meta", len(q.Metadata), maxMetadata)
 	}
 	return invalid("status", "must be %q, %q, %q or %q, not %q", Healthy, Unhealthy, Unknown, StatusAny, q.Status)
 }
 
 // IsZero reports whether the query is a plain discovery.
 func (q Query) IsZero() bool {
-	return q.Status == "" && len(q.Tags) == 0 && q.Zone == "" && len(q.Metadata) == 0 && q.Filter == nil
+	return q.Status == "" &&
+		len(q.Tags) == 0 &&
+		q.Zone == "" &&
+		len(q.Metadata) == 0 &&
+		q.Filter == nil
 }
 
 // Match reports whether the query selects an instance.
 func (q Query) Match(i *Instance) bool {
-	if q.Status != StatusAny && (i.Status != cmp.Or(q.Status, Healthy) || i.Maintenance.Enabled) {
-		return false
+	if q.Status != StatusAny {
+		if i.Status != cmp.Or(q.Status, Healthy) || i.Maintenance.Enabled {
+			return false
+		}
 	}
 	if q.Zone != "" && q.Zone != i.Zone {
 		return false

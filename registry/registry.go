@@ -10,8 +10,9 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// Registry is a service registry for one process. All methods are safe for concurrent use. Those that only read take no
-// lock. The instances that they return share their tags, maps, leases and checks with all readers: do not change these.
+// Registry is a service registry for one process. All methods are safe for concurrent use. Methods that only read
+// take no lock. The instances that they return share their tags, maps, leases and checks with all readers, so do not
+// change these parts.
 type Registry struct {
 	services atomic.Pointer[registryVersion]
 
@@ -64,7 +65,11 @@ func (v *version[T]) all(yield func(T) bool) {
 // New returns an empty Registry.
 func New() *Registry {
 	r := &Registry{retained: retainedMaintenances{}, manual: map[instanceKey]bool{}}
-	r.services.Store(&registryVersion{*newVersion[*serviceVersion](), newChange(), map[string]*Policy{}})
+	r.services.Store(&registryVersion{
+		version:  *newVersion[*serviceVersion](),
+		added:    newChange(),
+		policies: map[string]*Policy{},
+	})
 	return r
 }
 
@@ -72,11 +77,11 @@ func New() *Registry {
 // [Instance.Normalize]. It returns the [Instance.ModifyIndex], which stays the same if nothing changes. The error is
 // [ErrInvalid] or [ErrSuperseded].
 //
-// Registering an instance again with the same fields changes nothing that watchers see. With other fields, the instance
+// Registering an instance again with the same fields changes nothing that watchers see. If fields differ, the instance
 // keeps its maintenance, its last report, and the results of checks whose definition is the same. But it loses the
 // report and the results if its address or port has changed, because they describe another process.
 //
-// A new [Instance.RegistrationID] counts as a change. An empty one keeps the current one.
+// A new [Instance.RegistrationID] counts as a change. If it is empty, the instance keeps its current ID.
 func (r *Registry) Register(i Instance) (index uint64, err error) {
 	i = i.Normalize()
 	if err := i.Validate(); err != nil {
@@ -91,12 +96,21 @@ func (r *Registry) Register(i Instance) (index uint64, err error) {
 			next.Maintenance = r.retained.take(i.Service, i.ID, at.Time)
 		}
 		index = next.ModifyIndex
-		if old != nil && len(old.Checks) == 0 && len(next.Checks) > 0 && next.Reported.Status != "" && !r.manual[instanceKey{i.Service, i.ID}] {
-			return at.ReportHealth(next, "", Report{Status: Healthy}, false) // The default check no longer runs, so its result ends.
+
+		// The default check stops when an instance gets checks of its own, so its last result must not stay.
+		gotFirstChecks := old != nil && len(old.Checks) == 0 && len(next.Checks) > 0
+		if gotFirstChecks && r.hasDefaultCheckResult(next) {
+			return at.ReportHealth(next, "", Report{Status: Healthy}, false)
 		}
 		return next, nil
 	})
 	return index, err
+}
+
+// hasDefaultCheckResult reports whether [Instance.Reported] comes from [Registry.ReportDefaultCheck].
+// The caller must hold r.mu.
+func (r *Registry) hasDefaultCheckResult(i *Instance) bool {
+	return i.Reported.Status != "" && !r.manual[instanceKey{i.Service, i.ID}]
 }
 
 // Deregister removes an instance. The error is [ErrInstanceNotFound] or [ErrInvalid].
@@ -125,7 +139,10 @@ func (r *Registry) Deregister(service, id string) error {
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	service = FoldName(service)
 	report = report.Normalize()
-	if err := cmp.Or(ValidateNames(service, id), report.Validate(check)); err != nil {
+	if err := ValidateNames(service, id); err != nil {
+		return err
+	}
+	if err := report.Validate(check); err != nil {
 		return err
 	}
 	return r.update(service, id, func(old *Instance, at Revision) (*Instance, error) {
@@ -141,7 +158,7 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 
 // ReportDefaultCheck sets [Instance.Reported] to the result of the check that package health runs for an instance
 // without checks. As with other checks, the worse status counts: the result replaces a report of
-// [Registry.ReportHealth] only if that is healthy and the result is not. The error is [ErrInstanceNotFound] or
+// [Registry.ReportHealth] only if the report is healthy and the result is not. The error is [ErrInstanceNotFound] or
 // [ErrInvalid].
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
@@ -153,8 +170,12 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 		if old == nil {
 			return nil, instanceNotFound(service, id)
 		}
-		key, reported := instanceKey{service, id}, old.Reported.Status // It is empty if a registration has dropped the report.
-		if r.manual[key] && reported != "" && (reported != Healthy || result.Status == Healthy) {
+
+		key := instanceKey{service, id}
+		reported := old.Reported.Status // It is empty if a registration has dropped the report.
+		hasManualReport := r.manual[key] && reported != ""
+		resultIsWorse := reported == Healthy && result.Status != Healthy
+		if hasManualReport && !resultIsWorse {
 			return old, nil
 		}
 		delete(r.manual, key)
@@ -167,7 +188,10 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 // be ended in this time.
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
 	service = FoldName(service)
-	if err := cmp.Or(ValidateNames(service, id), m.Validate()); err != nil {
+	if err := ValidateNames(service, id); err != nil {
+		return err
+	}
+	if err := m.Validate(); err != nil {
 		return err
 	}
 	return r.update(service, id, func(old *Instance, at Revision) (*Instance, error) {
@@ -195,17 +219,20 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 		return err
 	}
 
-	if old == nil || next == nil || old.ModifyIndex != next.ModifyIndex {
+	addedOrRemoved := old == nil || next == nil
+	if addedOrRemoved || old.ModifyIndex != next.ModifyIndex {
 		// The changes are announced at the end, so that the watchers find the new version.
 		defer service.next.announce()
 		defer services.next.announce()
-		service.next, services.next = newChange(), newChange()
+		service.next = newChange()
+		services.next = newChange()
 		service.index = services.index
 	}
 	if service.Len() == 0 {
 		defer services.added.announce()
 		services.added = newChange()
 	}
+
 	service.cloneTree()
 	services.cloneTree()
 	if next != nil {
@@ -248,8 +275,10 @@ func (r *Registry) updatePolicy(name string, change func(old *Policy, at Revisio
 	if next == services.policies[name] {
 		return
 	}
+
 	services.policies = maps.Clone(services.policies)
-	if services.policies[name] = next; next == nil {
+	services.policies[name] = next
+	if next == nil {
 		delete(services.policies, name)
 	}
 	if old := services.get(name); old != nil {

@@ -17,7 +17,7 @@ const (
 	Healthy   Status = "healthy"
 	Unhealthy Status = "unhealthy"
 	Unknown   Status = "unknown"
-	Warning   Status = "warning" // only of checks; the instance counts as healthy
+	Warning   Status = "warning" // only for checks; the instance stays healthy
 )
 
 // updateStatus sets Status to the worst of what is known about the instance. A check without a result is unknown.

@@ -11,10 +11,13 @@ import (
 // heartbeat.
 const maxSuperseded = 4
 
-// Supersedes reports whether another process than the one with a registration ID has registered the instance. It
-// returns false if one of them has no ID.
+// Supersedes reports whether the instance belongs to another process than the one with the given registration ID. It
+// returns false if that ID is empty, or if the instance has no registration ID.
 func (i *Instance) Supersedes(registrationID string) bool {
-	return registrationID != "" && i.RegistrationID != "" && registrationID != i.RegistrationID
+	if registrationID == "" || i.RegistrationID == "" {
+		return false
+	}
+	return registrationID != i.RegistrationID
 }
 
 // VerifyProcess returns an [ErrSuperseded] that names the newer process if [Instance.Supersedes] is true.
@@ -33,9 +36,11 @@ func (i *Instance) setRegistrationIDs(old *Instance) error {
 	case slices.Contains(old.Superseded, i.RegistrationID):
 		return superseded(old)
 	case old.Supersedes(i.RegistrationID):
-		i.Superseded = append([]string{old.RegistrationID}, old.Superseded[:min(len(old.Superseded), maxSuperseded-1)]...)
+		kept := min(len(old.Superseded), maxSuperseded-1)
+		i.Superseded = append([]string{old.RegistrationID}, old.Superseded[:kept]...)
 	default:
-		i.RegistrationID, i.Superseded = cmp.Or(i.RegistrationID, old.RegistrationID), old.Superseded
+		i.RegistrationID = cmp.Or(i.RegistrationID, old.RegistrationID)
+		i.Superseded = old.Superseded
 	}
 	// A decoded string shares its memory with the whole registration, which later versions must not keep alive.
 	i.RegistrationID = strings.Clone(i.RegistrationID)
@@ -43,6 +48,7 @@ func (i *Instance) setRegistrationIDs(old *Instance) error {
 }
 
 func superseded(i *Instance) error {
-	return fmt.Errorf("%w: %q of service %q, at address %s and port %d; processes that run side by side need different ids",
+	return fmt.Errorf("%w: %q of service %q, at address %s and port %d; "+
+		"processes that run side by side need different ids",
 		ErrSuperseded, i.ID, i.Service, i.Address, i.Port)
 }

@@ -66,7 +66,7 @@ func (t Time) Time() time.Time {
 // String returns the time in the format of RFC 3339.
 func (t Time) String() string { return t.Time().Format(time.RFC3339Nano) }
 
-// MarshalText returns the same as String.
+// MarshalText returns the same text as [Time.String].
 func (t Time) MarshalText() ([]byte, error) {
 	return t.Time().AppendFormat(make([]byte, 0, 32), time.RFC3339Nano), nil
 }

@@ -1,7 +1,6 @@
 package registry
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -28,6 +27,7 @@ const (
 const (
 	maxRegistrationIDBytes = 64
 
+	maxPort      = 65_535
 	maxWeight    = 65_535
 	maxZoneBytes = 128
 
@@ -57,39 +57,77 @@ const (
 	maxFilterBytes = 4_096
 )
 
+// The limits of a host name and of each of its labels; see RFC 1035, section 2.3.4.
+const (
+	maxHostNameBytes = 253
+	maxLabelBytes    = 63
+)
+
 // Validate checks what a client may register. The instance must have gone through [Instance.Normalize]. The error is an
 // [InvalidError] for the first invalid field.
 func (i *Instance) Validate() error {
 	if FoldName(i.Spelling()) != i.Service {
 		return invalid("service", "is not normalized: %.130q must be %.130q in lower case", i.Service, i.Spelling())
 	}
-	minPort, address := 1, i.Address
-	if i.Consul != nil { // Docker Compose makes host names with underscores.
-		minPort, address = 0, strings.ReplaceAll(address, "_", "x")
+	if err := validateName("service", i.Service); err != nil {
+		return err
 	}
-	return cmp.Or(
-		validateName("service", i.Service),
-		i.validateConsul(),
-		validateAddress("address", address),
-		validateRange("port", i.Port, minPort, 65_535),
-		validateName("id", i.ID), // After address and port, which its default consists of.
-		validateText("zone", i.Zone, 0, maxZoneBytes),
-		validateRange("weight", i.Weight, 1, maxWeight),
-		i.validateTags(),
-		i.validateMetadata(),
-		i.Lease.validate(),
-		i.validateChecks(),
-		i.validateIdentity(),
-		ValidateRegistrationID(i.RegistrationID),
-	)
+	if err := i.validateConsul(); err != nil {
+		return err
+	}
+	if err := i.validateEndpoint(); err != nil {
+		return err
+	}
+	// The ID is checked after the address and the port, because its default consists of them.
+	if err := validateName("id", i.ID); err != nil {
+		return err
+	}
+	if err := validateText("zone", i.Zone, 0, maxZoneBytes); err != nil {
+		return err
+	}
+	if err := validateRange("weight", i.Weight, 1, maxWeight); err != nil {
+		return err
+	}
+	if err := i.validateTags(); err != nil {
+		return err
+	}
+	if err := i.validateMetadata(); err != nil {
+		return err
+	}
+	if err := i.Lease.validate(); err != nil {
+		return err
+	}
+	if err := i.validateChecks(); err != nil {
+		return err
+	}
+	if err := i.validateIdentity(); err != nil {
+		return err
+	}
+	return ValidateRegistrationID(i.RegistrationID)
+}
+
+// validateEndpoint checks the address and the port.
+func (i *Instance) validateEndpoint() error {
+	address := i.Address
+	minPort := 1
+	if i.Consul != nil {
+		address = strings.ReplaceAll(address, "_", "x") // Docker Compose makes host names with underscores.
+		minPort = 0
+	}
+	if err := validateAddress("address", address); err != nil {
+		return err
+	}
+	return validateRange("port", i.Port, minPort, maxPort)
 }
 
 func (i *Instance) validateTags() error {
-	count, minBytes, maxBytes := maxTags, 1, maxTagBytes
+	maxCount := maxTags
+	minBytes, maxBytes := 1, maxTagBytes
 	if i.Consul != nil {
-		count, minBytes, maxBytes = maxConsulTags, 0, maxConsulTagBytes
+		maxCount = maxConsulTags
+		minBytes, maxBytes = 0, maxConsulTagBytes
 	}
-	if err := validateCount("tags", len(i.Tags), count); err != nil {
+	if err := validateCount("tags", len(i.Tags), maxCount); err != nil {
 		return err
 	}
 	for n, tag := range i.Tags {
@@ -105,10 +143,10 @@ func (i *Instance) validateMetadata() error {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(i.Metadata)) { // Sorted, so that equal documents get equal errors.
-		err := cmp.Or(
-			validateText("key", key, 1, maxMetadataKeyBytes),
-			validateText("value", i.Metadata[key], 0, maxMetadataValueBytes),
-		)
+		err := validateText("key", key, 1, maxMetadataKeyBytes)
+		if err == nil {
+			err = validateText("value", i.Metadata[key], 0, maxMetadataValueBytes)
+		}
 		if err != nil {
 			return invalid(fmt.Sprintf("metadata[%q]", key), "%v", err)
 		}
@@ -121,7 +159,8 @@ func (i *Instance) validateChecks() error {
 		return err
 	}
 	for n := range i.Checks {
-		field, name := fmt.Sprintf("checks[%d].", n), i.Checks[n].Name
+		field := fmt.Sprintf("checks[%d].", n)
+		name := i.Checks[n].Name
 		if err := i.Checks[n].validate(field); err != nil {
 			return err
 		}
@@ -145,13 +184,15 @@ func validateAddress(field, s string) error {
 		if ip.Zone() != "" {
 			return invalid(field, "must not have a zone, which is valid on one machine only: %q", s)
 		}
-		if ip = ip.Unmap(); ip.IsUnspecified() || ip.IsMulticast() {
+		ip = ip.Unmap()
+		if ip.IsUnspecified() || ip.IsMulticast() {
 			return invalid(field, "%s is not the address of a single machine; clients must be able to reach it", s)
 		}
 		return nil
 	}
+
 	labels := strings.Split(s, ".")
-	if len(s) > 253 || slices.ContainsFunc(labels, invalidLabel) {
+	if len(s) > maxHostNameBytes || slices.ContainsFunc(labels, invalidLabel) {
 		return invalid(field, "is neither an IP address (without brackets and port) nor a host name: %.260q", s)
 	}
 	if strings.Trim(labels[len(labels)-1], "0123456789") == "" { // The last label of a host name is never a number.
@@ -161,12 +202,20 @@ func validateAddress(field, s string) error {
 }
 
 func invalidLabel(label string) bool {
-	return label == "" || len(label) > 63 || label[0] == '-' || label[len(label)-1] == '-' ||
-		strings.ContainsFunc(label, func(r rune) bool { return !isAlphanumeric(r) && r != '-' })
+	switch {
+	case label == "", len(label) > maxLabelBytes:
+		return true
+	case strings.HasPrefix(label, "-"), strings.HasSuffix(label, "-"):
+		return true
+	}
+	return strings.ContainsFunc(label, func(r rune) bool { return !isAlphanumeric(r) && r != '-' })
 }
 
 func isAlphanumeric(r rune) bool {
-	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9')
+	isLower := r >= 'a' && r <= 'z'
+	isUpper := r >= 'A' && r <= 'Z'
+	isDigit := r >= '0' && r <= '9'
+	return isLower || isUpper || isDigit
 }
 
 // validateText checks a string that is shown in terminals, logs and web pages. It rejects control characters, format

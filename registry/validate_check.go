@@ -1,7 +1,6 @@
 package registry
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net/textproto"
@@ -10,35 +9,147 @@ import (
 	"strings"
 )
 
-// validate checks the definition. The prefix precedes the field names in errors.
+// The lowest and the highest status code of HTTP; see RFC 9110, section 15.
+const (
+	minHTTPStatus = 100
+	maxHTTPStatus = 599
+)
+
+// validate checks the definition of a check. Errors name their field with the prefix, such as "checks[0].".
 func (c *Check) validate(prefix string) error {
 	nameBytes := maxCheckNameBytes
 	if c.Consul != nil {
 		nameBytes = MaxConsulCheckIDBytes
 	}
-	return cmp.Or(
-		c.validateType(prefix),
-		validateText(prefix+"name", c.Name, 1, nameBytes),
-		validateDeregisterAfter(prefix+"deregister_after", c.DeregisterAfter),
-		c.Consul.validate(prefix, c),
-	)
+	if err := c.validateType(prefix); err != nil {
+		return err
+	}
+	if err := validateText(prefix+"name", c.Name, 1, nameBytes); err != nil {
+		return err
+	}
+	if err := validateDeregisterAfter(prefix+"deregister_after", c.DeregisterAfter); err != nil {
+		return err
+	}
+	return c.Consul.validate(prefix, c)
 }
 
+// validateType checks the type and the fields that depend on it.
+func (c *Check) validateType(prefix string) error {
+	if !slices.Contains([]CheckType{CheckHTTP, CheckTCP, CheckGRPC, CheckTTL}, c.Type) {
+		return invalid(prefix+"type", "must be %q, %q, %q or %q, not %q",
+			CheckHTTP, CheckTCP, CheckGRPC, CheckTTL, c.Type)
+	}
+	if err := c.validateHTTPFields(prefix); err != nil {
+		return err
+	}
+	if err := c.validateGRPCFields(prefix); err != nil {
+		return err
+	}
+	if err := c.validateTLSFields(prefix); err != nil {
+		return err
+	}
+	if c.IsProbe() {
+		return c.validateProbe(prefix)
+	}
+	return c.validateTTLCheck(prefix)
+}
+
+// hasNoEffect returns the error for a field that the type of the check does not use. If such a field were accepted, it
+// would look as if it had an effect.
+func (c *Check) hasNoEffect(field string) error {
+	return invalid(field, "has no effect on checks of type %q", c.Type)
+}
+
+func (c *Check) validateHTTPFields(prefix string) error {
+	switch {
+	case c.Type == CheckHTTP:
+		return c.validateHTTP(prefix)
+	case c.Path != "":
+		return c.hasNoEffect(prefix + "path")
+	case c.Method != "":
+		return c.hasNoEffect(prefix + "method")
+	case len(c.Headers) > 0:
+		return c.hasNoEffect(prefix + "headers")
+	case c.ExpectStatus != 0:
+		return c.hasNoEffect(prefix + "expect_status")
+	case c.ExpectBody != "":
+		return c.hasNoEffect(prefix + "expect_body")
+	}
+	return nil
+}
+
+func (c *Check) validateGRPCFields(prefix string) error {
+	switch {
+	case c.Type == CheckGRPC:
+		return validateText(prefix+"grpc_service", c.GRPCService, 0, maxGRPCServiceBytes)
+	case c.GRPCService != "":
+		return c.hasNoEffect(prefix + "grpc_service")
+	}
+	return nil
+}
+
+func (c *Check) validateTLSFields(prefix string) error {
+	canUseTLS := c.Type == CheckHTTP || c.Type == CheckGRPC
+	switch {
+	case c.TLS && !canUseTLS:
+		return c.hasNoEffect(prefix + "tls")
+	case c.TLSSkipVerify && !c.TLS:
+		return invalid(prefix+"tls_skip_verify", "has no effect without tls")
+	}
+	return nil
+}
+
+// validateTTLCheck checks the TTL, and refuses the fields that say where and when a probe runs.
+func (c *Check) validateTTLCheck(prefix string) error {
+	if err := c.validateTTL(prefix + "ttl"); err != nil {
+		return err
+	}
+	switch {
+	case c.Port != 0:
+		return c.hasNoEffect(prefix + "port")
+	case c.Interval != 0:
+		return c.hasNoEffect(prefix + "interval")
+	case c.Timeout != 0:
+		return c.hasNoEffect(prefix + "timeout")
+	case c.Rise != 0:
+		return c.hasNoEffect(prefix + "rise")
+	case c.Fall != 0:
+		return c.hasNoEffect(prefix + "fall")
+	}
+	return nil
+}
+
+// validateTTL allows more for a check of Consul's API: a longer TTL, or none at all.
 func (c *Check) validateTTL(field string) error {
-	if c.Consul != nil && (c.TTL == 0 || c.TTL >= Duration(minLeaseTTL)) {
+	tooShort := c.TTL != 0 && c.TTL < Duration(minLeaseTTL)
+	if c.Consul != nil && !tooShort {
 		return validateRange(field, c.TTL, 0, Duration(maxConsulTTL))
 	}
 	return validateRange(field, c.TTL, Duration(minLeaseTTL), Duration(maxLeaseTTL))
 }
 
+// validateProbe checks the fields that say where and when a probe runs, and refuses a TTL.
 func (c *Check) validateProbe(prefix string) error {
-	return cmp.Or(
-		validateRange(prefix+"port", c.Port, 0, 65_535),
-		validateRange(prefix+"interval", c.Interval, Duration(minCheckInterval), Duration(maxCheckInterval)),
-		c.validateTimeout(prefix+"timeout"),
-		validateRange(prefix+"rise", c.Rise, 1, maxCheckThreshold),
-		validateRange(prefix+"fall", c.Fall, 1, maxCheckThreshold),
-	)
+	const shortest, longest = Duration(minCheckInterval), Duration(maxCheckInterval)
+	if err := validateRange(prefix+"port", c.Port, 0, maxPort); err != nil {
+		return err
+	}
+	if err := validateRange(prefix+"interval", c.Interval, shortest, longest); err != nil {
+		return err
+	}
+	if err := c.validateTimeout(prefix + "timeout"); err != nil {
+		return err
+	}
+	if err := validateRange(prefix+"rise", c.Rise, 1, maxCheckThreshold); err != nil {
+		return err
+	}
+	if err := validateRange(prefix+"fall", c.Fall, 1, maxCheckThreshold); err != nil {
+		return err
+	}
+	if c.TTL != 0 {
+		return c.hasNoEffect(prefix + "ttl")
+	}
+	return nil
 }
 
 func (c *Check) validateTimeout(field string) error {
@@ -49,58 +160,34 @@ func (c *Check) validateTimeout(field string) error {
 	return nil
 }
 
-// validateType checks the type and the fields that depend on it. A field that the type does not use is an error:
-// otherwise it would look as if it had an effect.
-func (c *Check) validateType(prefix string) error {
-	unused := func(field string, set bool) error {
-		if !set {
-			return nil
-		}
-		return invalid(prefix+field, "has no effect on checks of type %q", c.Type)
-	}
-	http := cmp.Or(
-		unused("path", c.Path != ""),
-		unused("method", c.Method != ""),
-		unused("headers", len(c.Headers) > 0),
-		unused("expect_status", c.ExpectStatus != 0),
-		unused("expect_body", c.ExpectBody != ""),
-	)
-	grpc := unused("grpc_service", c.GRPCService != "")
-	times := cmp.Or(c.validateProbe(prefix), unused("ttl", c.TTL != 0))
-	switch c.Type {
-	case CheckHTTP:
-		http = c.validateHTTP(prefix)
-	case CheckGRPC:
-		grpc = validateText(prefix+"grpc_service", c.GRPCService, 0, maxGRPCServiceBytes)
-	case CheckTCP:
-		grpc = cmp.Or(grpc, unused("tls", c.TLS))
-	case CheckTTL:
-		grpc = cmp.Or(grpc, unused("tls", c.TLS))
-		times = cmp.Or(c.validateTTL(prefix+"ttl"), unused("port", c.Port != 0), unused("interval", c.Interval != 0),
-			unused("timeout", c.Timeout != 0), unused("rise", c.Rise != 0), unused("fall", c.Fall != 0))
-	default:
-		return invalid(prefix+"type", "must be %q, %q, %q or %q, not %q", CheckHTTP, CheckTCP, CheckGRPC, CheckTTL, c.Type)
-	}
-	if c.TLSSkipVerify && !c.TLS {
-		return cmp.Or(http, grpc, invalid(prefix+"tls_skip_verify", "has no effect without tls"))
-	}
-	return cmp.Or(http, grpc, times)
-}
-
 func (c *Check) validateHTTP(prefix string) error {
 	if err := validateText(prefix+"path", c.Path, 1, maxCheckPathBytes); err != nil {
 		return err
 	}
-	if _, err := url.ParseRequestURI(c.Path); err != nil || c.Path[0] != '/' || strings.ContainsAny(c.Path, " #") {
+	if !isRequestPath(c.Path) {
 		return invalid(prefix+"path", `must be a percent-encoded path such as "/health?deep=1", not %q`, c.Path)
 	}
 	if !slices.Contains([]string{"GET", "HEAD", "OPTIONS", "POST", "PUT"}, c.Method) {
 		return invalid(prefix+"method", "must be GET, HEAD, OPTIONS, POST or PUT, not %q", c.Method)
 	}
-	if c.ExpectStatus != 0 && (c.ExpectStatus < 100 || c.ExpectStatus > 599) {
-		return invalid(prefix+"expect_status", "must be 100 to 599, not %d", c.ExpectStatus)
+	if c.ExpectStatus != 0 {
+		if err := validateRange(prefix+"expect_status", c.ExpectStatus, minHTTPStatus, maxHTTPStatus); err != nil {
+			return err
+		}
 	}
-	return cmp.Or(validateLength(prefix+"expect_body", c.ExpectBody, maxExpectBodyBytes), validateHeaders(prefix+"headers", c.Headers))
+	if err := validateLength(prefix+"expect_body", c.ExpectBody, maxExpectBodyBytes); err != nil {
+		return err
+	}
+	return validateHeaders(prefix+"headers", c.Headers)
+}
+
+// isRequestPath reports whether s is a percent-encoded path with an optional query, but without a host or a fragment.
+func isRequestPath(s string) bool {
+	if !strings.HasPrefix(s, "/") || strings.ContainsAny(s, " #") {
+		return false
+	}
+	_, err := url.ParseRequestURI(s)
+	return err == nil
 }
 
 func validateHeaders(field string, headers map[string]string) error {
@@ -114,14 +201,17 @@ func validateHeaders(field string, headers map[string]string) error {
 			return invalid(field, "%q and %q are the same header", other, name)
 		}
 		seen[canonical] = name
-		if name == "" || len(name) > maxHeaderNameBytes || strings.ContainsFunc(name, notTokenRune) {
+
+		isToken := name != "" && !strings.ContainsFunc(name, notTokenRune)
+		if !isToken || len(name) > maxHeaderNameBytes {
 			return invalid(field, "%q is not a header name of at most %d bytes", name, maxHeaderNameBytes)
 		}
 		if reason := forbiddenHeader(name); reason != "" {
 			return invalid(field, "%q is not allowed: %s", name, reason)
 		}
 		if canonical == "Host" && strings.ContainsFunc(headers[name], notHostRune) {
-			return invalid(field, `Host must be a name or an address with an optional port, such as "shop.example", not %.300q`, headers[name])
+			return invalid(field, `Host must be a name or an address with an optional port, `+
+				`such as "shop.example", not %.300q`, headers[name])
 		}
 		if err := validateText(fmt.Sprintf("%s[%q]", field, name), headers[name], 0, maxHeaderValueBytes); err != nil {
 			return err
@@ -142,8 +232,8 @@ func forbiddenHeader(name string) string {
 	switch textproto.CanonicalMIMEHeaderKey(name) {
 	case "Authorization", "Proxy-Authorization", "Cookie":
 		return "every client that can read the registry could see the secret; serve the path without authentication"
-	case "Connection", "Content-Length", "Expect", "Http2-Settings", "Keep-Alive", "Proxy-Authenticate", "Proxy-Connection",
-		"Te", "Trailer", "Transfer-Encoding", "Upgrade":
+	case "Connection", "Content-Length", "Expect", "Http2-Settings", "Keep-Alive", "Proxy-Authenticate",
+		"Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade":
 		return "the registry controls the connection"
 	default:
 		return ""

@@ -12,8 +12,8 @@ import (
 type Snapshot struct {
 	Service string // in lower case
 
-	// Index is that of the last change of the service. If the service does not exist, it is an index at which the
-	// service had disappeared, or 0 if the watch has never seen it. It never decreases within a watch.
+	// Index is the index of the last change of the service. If the service has disappeared, Index is an index at which
+	// it was gone. If the watch has never seen the service, Index is 0. It never decreases within a watch.
 	Index uint64
 
 	Instances []Instance // with any status, sorted by ID
@@ -33,7 +33,8 @@ func (c *Change) announce() {
 	close(c.done)
 }
 
-// Happened is true at the latest when the method that makes the change returns. It is false for nil.
+// Happened reports whether the change has happened. It is true by the time that the method which makes the change
+// returns. It is false for a nil Change.
 func (c *Change) Happened() bool { return c != nil && c.happened.Load() }
 
 // Snapshot returns the current version of a service, even if the service does not exist, and its next change that
@@ -49,7 +50,8 @@ func (v *registryVersion) snapshot(service string) (snapshot Snapshot, next *Cha
 	if s == nil {
 		return snapshot, v.added
 	}
-	snapshot.Index, snapshot.Policy = s.index, v.policies[service]
+	snapshot.Index = s.index
+	snapshot.Policy = v.policies[service]
 	return snapshot, s.next
 }
 
@@ -67,7 +69,9 @@ func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot
 			if existed && !exists {
 				snapshot.Index = services.index
 			}
-			if (first || existed || exists) && !yield(snapshot, nil) {
+			// While the service does not exist, the addition of any other service wakes the watch.
+			stillMissing := !first && !existed && !exists
+			if !stillMissing && !yield(snapshot, nil) {
 				return
 			}
 			existed = exists

@@ -33,7 +33,7 @@ func BucketOf(latency time.Duration) int {
 // UpperBound returns the highest latency of a bucket, which must be less than [NumBuckets].
 func UpperBound(bucket int) time.Duration { return bounds[bucket] }
 
-// BucketsOf returns the buckets that are not empty, as a report has them.
+// BucketsOf returns the buckets that are not empty, in the form that a report uses.
 func BucketsOf[T uint32 | uint64](latencies *[NumBuckets]T) (buckets []api.LatencyBucket) {
 	for n, count := range latencies {
 		if count > 0 {

@@ -1,7 +1,6 @@
 package callreport
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -21,7 +20,8 @@ func Validate(reports []api.CallReport) error {
 }
 
 func validateReport(r api.CallReport) *registry.InvalidError {
-	switch period := time.Duration(r.Period); {
+	period := time.Duration(r.Period)
+	switch {
 	case !registry.ValidName(r.From):
 		return invalid("from", "%q is not a valid name", r.From)
 	case !registry.ValidName(r.To):
@@ -37,11 +37,14 @@ func validateReport(r api.CallReport) *registry.InvalidError {
 	case r.Retries > maxCount:
 		return invalid("retries", "must be at most %d, not %d", maxCount, r.Retries)
 	}
-	return cmp.Or(
-		validateList("latencies", r.Latencies, maxBuckets, validateBucket),
-		validateList("tries", r.Tries, MaxTryReports, validateTries),
-		validateList("instances", r.Instances, MaxInstances, validateInstance),
-	)
+
+	if err := validateList("latencies", r.Latencies, maxBuckets, validateBucket); err != nil {
+		return err
+	}
+	if err := validateList("tries", r.Tries, MaxTryReports, validateTries); err != nil {
+		return err
+	}
+	return validateList("instances", r.Instances, MaxInstances, validateInstance)
 }
 
 func validateBucket(b api.LatencyBucket) *registry.InvalidError {
@@ -75,7 +78,7 @@ func validateInstance(i api.InstanceFailures) *registry.InvalidError {
 	return nil
 }
 
-// ValidateListener returns a [registry.InvalidError] if a report breaks a rule. It may be nil.
+// ValidateListener returns a [registry.InvalidError] if a report breaks a rule. The report may be nil.
 func ValidateListener(r *api.ListenerReport) error {
 	if r == nil {
 		return nil
@@ -90,17 +93,25 @@ func ValidateListener(r *api.ListenerReport) error {
 }
 
 func validateCaller(c api.SeenCaller) *registry.InvalidError {
-	ip, err := netip.ParseAddr(c.Address)
-	named, plain := c.Address == "" && registry.ValidateIdentity("", c.Name) == nil, c.Name == "" && err == nil && ip.Zone() == ""
-	if (!named && !plain) || c.Age < 0 || time.Duration(c.Age) > api.CallerRetention {
-		return invalid("", "must have either a name or an IP address, and an age of at most %s", api.CallerRetention)
+	onlyName := c.Address == "" && registry.ValidateIdentity("", c.Name) == nil
+	onlyAddress := c.Name == "" && isIPWithoutZone(c.Address)
+	validAge := c.Age >= 0 && time.Duration(c.Age) <= api.CallerRetention
+	if validAge && (onlyName || onlyAddress) {
+		return nil
 	}
-	return nil
+	return invalid("", "must have either a name or an IP address, and an age of at most %s", api.CallerRetention)
+}
+
+func isIPWithoutZone(address string) bool {
+	ip, err := netip.ParseAddr(address)
+	return err == nil && ip.Zone() == ""
 }
 
 // validateList checks the length of a list and its elements.
 // The field of the error begins with the position of the element.
-func validateList[T any](field string, list []T, limit int, validate func(T) *registry.InvalidError) *registry.InvalidError {
+func validateList[T any](
+	field string, list []T, limit int, validate func(T) *registry.InvalidError,
+) *registry.InvalidError {
 	if len(list) > limit {
 		return invalid(field, "must have at most %d elements, not %d", limit, len(list))
 	}

@@ -11,15 +11,18 @@ import (
 
 // The errors. They are always wrapped with details.
 var (
-	ErrNotReady        = errors.New("not ready") // The node is starting or stopping.
-	ErrNoLeader        = errors.New("no leader")
-	ErrTooStale        = errors.New("too stale") // The state is older than the client allows.
-	ErrOverloaded      = errors.New("overloaded")
-	ErrTimeout         = errors.New("timed out")
-	ErrIndexNotReached = errors.New("index not reached") // The node did not apply the index that the client asked for in time.
-	ErrConflict        = errors.New("conflict")
-	ErrNodeNotFound    = errors.New("node not found")
-	ErrDiskFull        = errors.New("disk full")
+	ErrNotReady   = errors.New("not ready") // The node is starting or stopping.
+	ErrNoLeader   = errors.New("no leader")
+	ErrTooStale   = errors.New("too stale") // The state is older than the client allows.
+	ErrOverloaded = errors.New("overloaded")
+	ErrTimeout    = errors.New("timed out")
+
+	// ErrIndexNotReached means that the node did not reach the index that the client asked for in time.
+	ErrIndexNotReached = errors.New("index not reached")
+
+	ErrConflict     = errors.New("conflict")
+	ErrNodeNotFound = errors.New("node not found")
+	ErrDiskFull     = errors.New("disk full")
 
 	// ErrNodeTooOld means that a write needs a command version which a node of the cluster does not support.
 	ErrNodeTooOld = errors.New("node too old")
@@ -28,7 +31,7 @@ var (
 	ErrOutcomeUnknown = errors.New("it is unknown whether the write was applied")
 
 	// ErrNotLeader means that a node got a request for the leader and is not the leader. Nothing was done. Clients
-	// never see this error, because the other node sends the request to the next leader.
+	// never see this error, because the node that forwarded the request sends it again to the next leader.
 	ErrNotLeader = errors.New("this node is not the leader")
 )
 
@@ -40,7 +43,7 @@ func Unknown(err error) error { return fmt.Errorf("%w (%w)", err, ErrOutcomeUnkn
 func IsUnknown(err error) bool { return errors.Is(err, ErrOutcomeUnknown) }
 
 // AtIndex marks the error with which the state machine rejected a write, with the index of the write's log entry.
-func AtIndex(err error, index uint64) error { return &atIndex{err, index} }
+func AtIndex(err error, index uint64) error { return &atIndex{error: err, index: index} }
 
 // IndexOf returns the index from [AtIndex], or 0 if err has none.
 func IndexOf(err error) uint64 {

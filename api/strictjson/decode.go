@@ -62,14 +62,15 @@ var options = json.JoinOptions(
 func limitElements[T any](limit int64) *json.Unmarshalers {
 	return json.UnmarshalFromFunc(func(decoder *jsontext.Decoder, _ *T) error {
 		if kind, decoded := decoder.StackIndex(decoder.StackDepth()); kind == '[' && decoded >= limit {
-			return invalidAt(decoder.StackPointer().Parent(), "must have at most %d elements, not %d or more", limit, limit+1)
+			array := decoder.StackPointer().Parent()
+			return invalidAt(array, "must have at most %d elements, not %d or more", limit, limit+1)
 		}
 		return errors.ErrUnsupported // The library decodes the element.
 	})
 }
 
 // allowLoneSurrogates decodes an escape such as \ud83d as U+FFFD.
-// Clients send it if they have shortened an output in UTF-16.
+// Clients that use UTF-16 send such an escape if they cut an output in the middle of a character.
 var allowLoneSurrogates = jsontext.AllowInvalidUTF8(true)
 
 // refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a map. A field
@@ -83,9 +84,11 @@ func refuseZero[T comparable](decoder *jsontext.Decoder, v *T) error {
 	if err := json.Unmarshal(value, v, allowLoneSurrogates); err != nil || *v != zero {
 		return err
 	}
+
 	at := decoder.StackPointer()
 	hint := zeroHints[at.LastToken()]
-	null, inMap := value.Kind() == 'n', isMap(at.Parent().LastToken())
+	null := value.Kind() == 'n'
+	inMap := isMap(at.Parent().LastToken())
 	switch {
 	case null && inMap:
 		return fmt.Errorf("must be %s, not null", describeType(reflect.TypeFor[T]()))
@@ -99,7 +102,14 @@ func refuseZero[T comparable](decoder *jsontext.Decoder, v *T) error {
 }
 
 // isMap reports whether clients choose the keys within a field.
-func isMap(field string) bool { return field == "metadata" || field == "headers" || field == "split" }
+func isMap(field string) bool {
+	switch field {
+	case "metadata", "headers", "split":
+		return true
+	default:
+		return false
+	}
+}
 
 const omitForDefault = "omit it to get the default"
 
@@ -110,7 +120,7 @@ var zeroHints = map[string]string{
 	"weight":           "to take the instance out of the traffic, start a maintenance",
 	"deregister_after": "omit it to keep the instance after its lease has expired",
 
-	// Of health checks.
+	// The fields of health checks.
 	"name":          omitForDefault,
 	"interval":      omitForDefault,
 	"timeout":       omitForDefault,
@@ -135,7 +145,8 @@ func explainJSON(err error) error {
 		case errors.Is(e.Err, json.ErrUnknownName):
 			return invalidAt(e.JSONPointer, "is not a known field")
 		case e.Err == nil, errors.Is(e.Err, strconv.ErrSyntax), errors.Is(e.Err, strconv.ErrRange):
-			return invalidAt(e.JSONPointer, "must be %s, not %s", describeType(e.GoType), cmp.Or(string(e.JSONValue), kindNames[e.JSONKind]))
+			got := cmp.Or(string(e.JSONValue), kindNames[e.JSONKind])
+			return invalidAt(e.JSONPointer, "must be %s, not %s", describeType(e.GoType), got)
 		default:
 			return invalidAt(e.JSONPointer, "%v", e.Err)
 		}
@@ -154,7 +165,8 @@ func explainJSON(err error) error {
 // invalidAt returns an error for a field such as "checks[0].port".
 // An error in a batch has the position of the operation.
 func invalidAt(at jsontext.Pointer, format string, args ...any) error {
-	field, previous, position := "", "", -1
+	var field, previous string
+	position := -1
 	for token := range at.Tokens() {
 		switch n, err := strconv.Atoi(token); {
 		case field == "":
@@ -162,7 +174,8 @@ func invalidAt(at jsontext.Pointer, format string, args ...any) error {
 		case err != nil || isMap(previous):
 			field += "." + token
 		case field == "operations":
-			field, position = "", n
+			field = ""
+			position = n
 		default:
 			field += "[" + token + "]"
 		}

@@ -32,13 +32,14 @@ func VerifyChecksum(b []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %d bytes are too few for a checksum", ErrCorrupt, len(b))
 	}
 	payload := b[crc32.Size:]
-	if want, got := binary.LittleEndian.Uint32(b), Checksum(payload); got != want {
+	want := binary.LittleEndian.Uint32(b)
+	if got := Checksum(payload); got != want {
 		return nil, fmt.Errorf("%w: the checksum is %08x, but the payload has %08x", ErrCorrupt, want, got)
 	}
 	return payload, nil
 }
 
-// EncodeJSON returns v as JSON after its checksum.
+// EncodeJSON returns a checksum, followed by v as JSON.
 // Use it for small records that all later versions must be able to read.
 func EncodeJSON(v any) ([]byte, error) {
 	b, err := json.Marshal(v)
@@ -100,8 +101,8 @@ type Reader struct {
 func NewReader(r io.Reader, limit int) *Reader { return &Reader{r: r, limit: limit} }
 
 // Next returns the payload of the next record, which is valid until the next call. It returns [io.EOF] at the end of
-// the stream, and [ErrCorrupt] if a record is corrupted, cut off or too large. The memory depends on the bytes that
-// arrive, not on the stored length.
+// the stream, and [ErrCorrupt] if a record is corrupted, cut off or too large. The buffer grows only with the bytes
+// that arrive, so a corrupt length can't cause a large allocation.
 func (r *Reader) Next() ([]byte, error) {
 	var header [headerSize]byte
 	switch _, err := io.ReadFull(r.r, header[:]); {
@@ -110,19 +111,24 @@ func (r *Reader) Next() ([]byte, error) {
 	case err != nil:
 		return nil, err
 	}
-	length, want := binary.LittleEndian.Uint32(header[:]), binary.LittleEndian.Uint32(header[lengthSize:])
+	length := binary.LittleEndian.Uint32(header[:])
+	want := binary.LittleEndian.Uint32(header[lengthSize:])
 	if int64(length) > int64(r.limit) {
-		return nil, fmt.Errorf("%w: the record at byte %d has %d bytes, the limit is %d", ErrCorrupt, r.offset, length, r.limit)
+		return nil, fmt.Errorf("%w: the record at byte %d has %d bytes, the limit is %d",
+			ErrCorrupt, r.offset, length, r.limit)
 	}
+
 	r.payload.Reset()
 	switch n, err := io.CopyN(&r.payload, r.r, int64(length)); {
 	case errors.Is(err, io.EOF):
-		return nil, fmt.Errorf("%w: the record at byte %d is cut off after %d of %d bytes", ErrCorrupt, r.offset, n, length)
+		return nil, fmt.Errorf("%w: the record at byte %d is cut off after %d of %d bytes",
+			ErrCorrupt, r.offset, n, length)
 	case err != nil:
 		return nil, err
 	}
 	if got := Checksum(header[:lengthSize], r.payload.Bytes()); got != want {
-		return nil, fmt.Errorf("%w: the record at byte %d has checksum %08x instead of %08x", ErrCorrupt, r.offset, got, want)
+		return nil, fmt.Errorf("%w: the record at byte %d has checksum %08x instead of %08x",
+			ErrCorrupt, r.offset, got, want)
 	}
 	r.offset += headerSize + int64(length)
 	return r.payload.Bytes(), nil

@@ -33,8 +33,8 @@ type Coder struct {
 	outline  bool   // see [DecodeOutline]
 	in       []byte // the whole record
 	at       cursor
-	elements int   // that [List] has decoded
-	err      error // the first one
+	elements int   // how many elements [List] has decoded
+	err      error // the first error
 }
 
 // cursor is the position of the decoder in a message. All offsets count from the start of the record.
@@ -66,14 +66,19 @@ func Append(b []byte, fields func(*Coder)) []byte {
 func Decode(b []byte, fields func(*Coder)) error { return coders.Get().(*Coder).decode(b, fields) }
 
 // decode is [Decode] with a coder from the pool. It puts the coder back.
-func (c *Coder) decode(b []byte, fields func(*Coder)) (err error) {
-	c.decoding, c.in = true, b
+func (c *Coder) decode(b []byte, fields func(*Coder)) error {
+	c.decoding = true
+	c.in = b
 	c.decodeMessage(0, len(b), func() { fields(c) })
-	if err = c.err; err != nil && !errors.Is(err, ErrCorrupt) {
+	err := c.err
+	if err != nil && !errors.Is(err, ErrCorrupt) {
 		err = fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
+
+	// The coder goes back to the pool only here, and not in a deferred call. If b is mapped from an unreadable file,
+	// the decoding panics and the caller recovers. The coder has not been reset then, so it must not be used again.
 	*c = Coder{out: c.out}
-	coders.Put(c) // Not deferred: after a panic the coder would still decode. Callers recover if b is in an unreadable file.
+	coders.Put(c)
 	return err
 }
 
@@ -81,14 +86,16 @@ func (c *Coder) decode(b []byte, fields func(*Coder)) (err error) {
 // by itself. That is faster, but each string keeps the whole copy in memory.
 func (c *Coder) ShareStrings() {
 	if c.at.number != 0 && c.at.strings == "" {
-		c.at.strings, c.at.stringsStart = string(c.in[c.at.start:c.at.limit]), c.at.start
+		c.at.strings = string(c.in[c.at.start:c.at.limit])
+		c.at.stringsStart = c.at.start
 	}
 }
 
 // decodeMessage calls fields until the message is used up. One call is enough if the message has only known fields, in
 // the order of the description.
 func (c *Coder) decodeMessage(start, limit int, fields func()) {
-	c.at.end, c.at.limit = start, limit
+	c.at.end = start
+	c.at.limit = limit
 	c.next()
 	fields()
 	for c.at.number != 0 {
@@ -112,6 +119,7 @@ func (c *Coder) next() {
 		c.fail(fmt.Errorf("byte %d: the start of a field is %s", at.end, describe(n)))
 		return
 	}
+
 	start := at.end + n
 	var value []byte
 	switch rest := c.in[start:at.limit]; wireType {
@@ -126,7 +134,11 @@ func (c *Coder) next() {
 		c.fail(fmt.Errorf("byte %d: the value of field %d is %s", start, number, describe(n)))
 		return
 	}
-	at.number, at.wireType, at.start, at.end = number, wireType, start, start+n
+
+	at.number = number
+	at.wireType = wireType
+	at.start = start
+	at.end = start + n
 	if wireType == protowire.BytesType {
 		at.start = at.end - len(value)
 	}
@@ -143,7 +155,8 @@ func describe(n int) string {
 // fail ends the decoding.
 func (c *Coder) fail(err error) {
 	if c.err == nil {
-		c.err, c.at.number = err, 0
+		c.err = err
+		c.at.number = 0
 	}
 }
 
@@ -152,7 +165,8 @@ func (c *Coder) failField(name, format string, args ...any) {
 	c.fail(fmt.Errorf("%s: byte %d: %s", name, c.at.start, fmt.Sprintf(format, args...)))
 }
 
-// reads reports whether the decoder is at a field. It fails if the field has another wire type.
+// reads reports whether the decoder is at the field with this number. If that field has another wire type, the
+// decoding fails.
 func (c *Coder) reads(number protowire.Number, name string, wireType protowire.Type) bool {
 	return c.at.number == number && c.checkType(name, wireType)
 }

@@ -12,7 +12,8 @@ func Number[T ~int | ~int64 | ~uint64 | ~uint8](c *Coder, number protowire.Numbe
 	case !c.decoding && *n != 0:
 		c.write(number, protowire.VarintType, uint64(*n))
 	case c.reads(number, name, protowire.VarintType):
-		if *n = T(c.at.varint); uint64(*n) != c.at.varint {
+		*n = T(c.at.varint)
+		if uint64(*n) != c.at.varint {
 			c.failField(name, "%d is out of range", int64(c.at.varint))
 		}
 		c.next()
@@ -100,7 +101,7 @@ func DecodeEach(c *Coder, number protowire.Number, name string, decode func(elem
 	}
 }
 
-// message describes a field that has fields of its own. It is left out if all of them are.
+// message describes a field that has fields of its own. It is left out if all its fields are left out.
 func message(c *Coder, number protowire.Number, name string, fields func()) {
 	switch {
 	case !c.decoding:
@@ -124,7 +125,7 @@ func optional[T any](c *Coder, number protowire.Number, name string, p **T, fiel
 }
 
 // maxElements limits the elements in all lists of a record, because two bytes can become a struct of hundreds of bytes.
-// The largest valid write has less than 9,000.
+// The largest valid write has fewer than 9,000 elements.
 const maxElements = 1 << 16
 
 // List describes a list with a message for each element.
@@ -135,7 +136,8 @@ func List[T any](c *Coder, number protowire.Number, name string, list *[]T, fiel
 		}
 	}
 	for c.reads(number, name, protowire.BytesType) {
-		if c.elements++; c.elements > maxElements {
+		c.elements++
+		if c.elements > maxElements {
 			c.failField(name, "the record has more than %d elements", maxElements)
 			return
 		}

@@ -26,7 +26,9 @@ func DecodeInstance(b []byte) (*registry.Instance, error) {
 // record. It allocates little, which matters when a node loads all instances.
 func DecodeOutline(record string, i *registry.Instance) error {
 	c := coders.Get().(*Coder)
-	c.outline, c.out, c.at.strings = true, append(c.out[:0], record...), record
+	c.outline = true
+	c.out = append(c.out[:0], record...)
+	c.at.strings = record
 	*i = registry.Instance{}
 	return c.decode(c.out, func(c *Coder) { instanceFields(c, i) })
 }
@@ -60,8 +62,8 @@ func instanceFields(c *Coder, i *registry.Instance) {
 	String(c, 25, "maintenance_by", &i.MaintenanceBy)
 }
 
-// documentFields describes what the client has registered. The results of the checks and the time of the expiry are not
-// a part of it, but stand among the other fields of a check or a lease.
+// documentFields describes what the client has registered. The results of the checks and the time of the expiry are
+// not a part of the document. But they are stored inside their check or lease, so withResults includes them here.
 func documentFields(c *Coder, i *registry.Instance, withResults bool) {
 	String(c, 1, "service", &i.Service)
 	String(c, 2, "id", &i.ID)

@@ -88,8 +88,8 @@ func operationKinds(c *Coder, op *operation.Operation) {
 	})
 }
 
-// kind describes the operations of type T. The function fields gets and returns a copy, because a pointer would need an
-// allocation.
+// kind describes the operations of type T. The function fields takes and returns the operation by value, because a
+// pointer would need an allocation.
 func kind[T operation.Operation](c *Coder, number protowire.Number, op *operation.Operation, fields func(T) T) {
 	switch o, ok := (*op).(T); {
 	case !c.decoding && ok:
@@ -141,8 +141,10 @@ const maxClientBytes = 256
 // Validate returns a [registry.InvalidError] unless the history and the events of the cluster can store the client.
 func (c Client) Validate() error {
 	for _, text := range [...]string{c.Address, c.UserAgent, c.Identity} {
-		if len(text) > maxClientBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
-			reason := fmt.Sprintf("must have strings of at most %d bytes, in UTF-8 and without control characters", maxClientBytes)
+		isPlainText := utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
+		if len(text) > maxClientBytes || !isPlainText {
+			reason := fmt.Sprintf("must have strings of at most %d bytes, in UTF-8 and without control characters",
+				maxClientBytes)
 			return &registry.InvalidError{Field: "by", Reason: reason}
 		}
 	}
