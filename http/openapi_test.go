@@ -151,7 +151,7 @@ func TestOpenAPIHasTheEnumerations(t *testing.T) {
 }
 
 // Real responses show only some of the optional fields. The types have all.
-func TestOpenAPIHasTheFieldsOfTheTypes(t *testing.T) {
+func TestEveryFieldIsInOpenAPI(t *testing.T) {
 	c := typeComparison{t: t, schemas: readOpenAPI(t).Components.Schemas, compared: map[string]bool{}}
 	for _, body := range []any{
 		api.Problem{}, api.HealthReport{}, api.DeregisterResponse{}, api.BatchRequest{}, api.BatchResponse{},

@@ -19,6 +19,9 @@ const (
 	CheckTTL  CheckType = "ttl"  // waits for the reports of a client
 )
 
+// CheckTypes returns all types of checks, in a new list.
+func CheckTypes() []CheckType { return []CheckType{CheckHTTP, CheckTCP, CheckGRPC, CheckTTL} }
+
 // The defaults of a check.
 const (
 	defaultCheckInterval = 10 * time.Second

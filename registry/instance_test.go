@@ -67,19 +67,6 @@ func TestNormalizeAddress(t *testing.T) {
 	}
 }
 
-func TestNormalizeClearsFieldsOfTheRegistry(t *testing.T) {
-	sent := sample.Checked()
-	read := *sent.Clone()
-	read.Status, read.Expired, read.LeaseIndex = registry.Unhealthy, true, 7
-	read.Reported = registry.Report{Status: registry.Unhealthy, Output: "out of disk"}
-	read.Maintenance = registry.Maintenance{Enabled: true, Reason: "deploy"}
-	read.CreateIndex, read.ModifyIndex, read.Incarnation = 12, 40, 40
-	read.Checks[0].Status, read.Checks[0].Output, read.Checks[0].Preserved = registry.Warning, "200 OK", true
-	if diff := cmp.Diff(sent, read.Normalize()); diff != "" {
-		t.Errorf("normalized (-want +got):\n%s", diff)
-	}
-}
-
 func TestNormalizeReturnsADeepCopy(t *testing.T) {
 	sent := registry.Instance{
 		Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080,

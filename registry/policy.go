@@ -131,7 +131,8 @@ func (p *Policy) Clone() *Policy {
 		c.Retries = new(*c.Retries)
 	}
 	if c.Access != nil {
-		c.Access = &Access{Allow: append([]string{}, c.Access.Allow...), Enforce: c.Access.Enforce}
+		c.Access = new(*c.Access)
+		c.Access.Allow = append([]string{}, c.Access.Allow...) // It is never nil, so that JSON has [] instead of null.
 	}
 	for n, r := range c.Routes {
 		if r.Retries != nil {

@@ -6,6 +6,7 @@ import (
 	"net/textproto"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -35,9 +36,8 @@ func (c *Check) validate(prefix string) error {
 
 // validateType checks the type and the fields that depend on it.
 func (c *Check) validateType(prefix string) error {
-	if !slices.Contains([]CheckType{CheckHTTP, CheckTCP, CheckGRPC, CheckTTL}, c.Type) {
-		return invalid(prefix+"type", "must be %q, %q, %q or %q, not %q",
-			CheckHTTP, CheckTCP, CheckGRPC, CheckTTL, c.Type)
+	if !slices.Contains(CheckTypes(), c.Type) {
+		return invalid(prefix+"type", "must be %s, not %q", describeCheckTypes(), c.Type)
 	}
 	if err := c.validateHTTPFields(prefix); err != nil {
 		return err
@@ -52,6 +52,16 @@ func (c *Check) validateType(prefix string) error {
 		return c.validateProbe(prefix)
 	}
 	return c.validateTTLCheck(prefix)
+}
+
+// describeCheckTypes lists the types for an error message: "a", "b" or "c".
+func describeCheckTypes() string {
+	var quoted []string
+	for _, checkType := range CheckTypes() {
+		quoted = append(quoted, strconv.Quote(string(checkType)))
+	}
+	last := len(quoted) - 1
+	return strings.Join(quoted[:last], ", ") + " or " + quoted[last]
 }
 
 // hasNoEffect returns the error for a field that the type of the check does not use. If such a field were accepted, it

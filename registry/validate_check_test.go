@@ -1,43 +1,11 @@
 package registry_test
 
 import (
-	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 )
-
-func TestValidateFieldsOfOtherCheckTypes(t *testing.T) {
-	fields := map[registry.CheckType]string{
-		registry.CheckHTTP: "path method headers expect_status expect_body tls tls_skip_verify",
-		registry.CheckTCP:  "",
-		registry.CheckGRPC: "grpc_service tls tls_skip_verify",
-	}
-	for field, set := range map[string]func(*registry.Check){
-		"path":            func(c *registry.Check) { c.Path = "/health" },
-		"method":          func(c *registry.Check) { c.Method = "GET" },
-		"headers":         func(c *registry.Check) { c.Headers = map[string]string{"a": "b"} },
-		"expect_status":   func(c *registry.Check) { c.ExpectStatus = 200 },
-		"expect_body":     func(c *registry.Check) { c.ExpectBody = "ok" },
-		"grpc_service":    func(c *registry.Check) { c.GRPCService = "payments.v1" },
-		"tls":             func(c *registry.Check) { c.TLS = true },
-		"tls_skip_verify": func(c *registry.Check) { c.TLS, c.TLSSkipVerify = true, true },
-	} {
-		for kind, valid := range fields {
-			t.Run(fmt.Sprintf("%s of %s", field, kind), func(t *testing.T) {
-				i := sample.Checked(func(c *registry.Check) { c.Type = kind })
-				set(&i.Checks[0])
-				want := ""
-				if !strings.Contains(" "+valid+" ", " "+field+" ") {
-					want = "checks[0]." + strings.TrimSuffix(field, "_skip_verify") // tls is reported first
-				}
-				sample.WantInvalid(t, i.Validate(), want)
-			})
-		}
-	}
-}
 
 func TestValidateChecks(t *testing.T) {
 	i := sample.Instance(func(i *registry.Instance) {

@@ -2,10 +2,8 @@ package operation_test
 
 import (
 	"errors"
-	"fmt"
 	"reflect"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -71,88 +69,6 @@ func TestRegisterIgnoresOrderOfTagsAndChecks(t *testing.T) {
 			t.Errorf("not a change: %+v", changed)
 		}
 	}
-}
-
-// TestRegisterDetectsChangeOfAnyField changes one field at a time, so that a new field can't be forgotten in the
-// comparison.
-func TestRegisterDetectsChangeOfAnyField(t *testing.T) {
-	full := sample.Instance(func(i *registry.Instance) {
-		i.Zone, i.Tags, i.Metadata = "eu-1a", []string{"v1"}, map[string]string{"version": "1"}
-		i.Lease = &registry.Lease{TTL: registry.Duration(time.Minute), DeregisterAfter: registry.Duration(time.Hour)}
-		i.Checks = []registry.Check{{Type: registry.CheckHTTP, Headers: map[string]string{"a": "b"}}}
-	})
-	full.Superseded = []string{"old"}
-	setByRegistry := map[string]bool{
-		"status": true, "reported.status": true, "reported.output": true,
-		"maintenance.enabled": true, "maintenance.reason": true, "maintenance.host": true, "display_name": true,
-		"create_index": true, "modify_index": true, "incarnation": true, "expired": true, "host_failure": true,
-		"-": true, "-[0]": true,
-		"checks[0].status": true, "checks[0].output": true, "checks[0].preserved": true, "checks[0].-": true,
-		"lease.-": true,
-	}
-	fields := 0
-	eachField(reflect.ValueOf(&full).Elem(), func(name string, change func(*registry.Instance)) {
-		fields++
-		changed := full.Clone()
-		change(changed)
-		if cmp.Equal(&full, changed) {
-			t.Fatalf("%s: the test changed nothing", name)
-		}
-		if name == "service" || name == "id" {
-			return // another instance
-		}
-		_, result := apply(t, stateAfter(t, sample.Register(*full.Clone())), sample.Register(*changed))
-		if result.Changed == setByRegistry[name] {
-			t.Errorf("%s: changed = %t; want the opposite", name, result.Changed)
-		}
-	})
-	if fields < 35 {
-		t.Errorf("the test found only %d fields; want at least 35", fields)
-	}
-}
-
-// eachField calls visit for every field of v, including nested ones, with a function that changes the field.
-func eachField(v reflect.Value, visit func(name string, change func(*registry.Instance))) {
-	var walk func(t reflect.Type, name string, get func(reflect.Value) reflect.Value)
-	walk = func(t reflect.Type, name string, get func(reflect.Value) reflect.Value) {
-		change := func(set func(reflect.Value)) {
-			visit(name, func(i *registry.Instance) { set(get(reflect.ValueOf(i).Elem())) })
-		}
-		switch t.Kind() {
-		case reflect.Struct:
-			for field := range t.Fields() {
-				if field.Name == "Consul" {
-					continue // see TestConsulRegistrationIsAChangeOnlyIfItDiffers in package http/consul
-				}
-				within := field.Tag.Get("bexpr")
-				if name != "" {
-					within = name + "." + within
-				}
-				walk(field.Type, within, func(v reflect.Value) reflect.Value {
-					return get(v).FieldByIndex(field.Index)
-				})
-			}
-		case reflect.Pointer:
-			change(func(v reflect.Value) { v.SetZero() })
-			walk(t.Elem(), name, func(v reflect.Value) reflect.Value { return get(v).Elem() })
-		case reflect.Slice:
-			change(func(v reflect.Value) { v.SetZero() })
-			walk(t.Elem(), name+"[0]", func(v reflect.Value) reflect.Value { return get(v).Index(0) })
-		case reflect.Map:
-			change(func(v reflect.Value) { v.SetMapIndex(reflect.ValueOf("another"), reflect.ValueOf("pair")) })
-		case reflect.String:
-			change(func(v reflect.Value) { v.SetString(v.String() + "x") })
-		case reflect.Bool:
-			change(func(v reflect.Value) { v.SetBool(!v.Bool()) })
-		case reflect.Int, reflect.Int64:
-			change(func(v reflect.Value) { v.SetInt(v.Int() + 1) })
-		case reflect.Uint64:
-			change(func(v reflect.Value) { v.SetUint(v.Uint() + 1) })
-		default:
-			panic(fmt.Sprintf("%s has an unknown type: %s", name, t))
-		}
-	}
-	walk(v.Type(), "", func(v reflect.Value) reflect.Value { return v })
 }
 
 func TestRegisterKeepsHealthAndMaintenance(t *testing.T) {

@@ -1,4 +1,5 @@
-// Package sample has instances and operations for the tests of registry, registry/operation and store/catalog.
+// Package sample has instances and operations for tests. It also lists all fields of instances and policies, so that
+// tests can name each place that a new field is missing from.
 package sample
 
 import (
