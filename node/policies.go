@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"iter"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // Policy returns the policy of a service, or [registry.ErrPolicyNotFound].
@@ -74,34 +72,4 @@ func (n *Node) ChangePolicy(ctx context.Context, caller Caller, c fsm.PolicyChan
 		response.DrainResult = n.drain(ctx, []string{c.Policy.Service}, result.Index, drain)
 	}
 	return response, result.Index, nil
-}
-
-// withoutSplit yields the instances of a service for clients that can't split their calls: those of DNS and of Consul's
-// API. Instances with a share of 0 are in maintenance there, unless the service has no other healthy ones. So a
-// rollback reaches these clients too.
-func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
-	policy := s.Policy()
-	if policy == nil || !hasHealthyShare(s, policy.Split) {
-		return s.Instances()
-	}
-	return func(yield func(*registry.Instance) bool) {
-		for i := range s.Instances() {
-			if policy.Split.Share(i.Version()) == 0 && !i.Maintenance.Enabled {
-				i = new(*i)
-				i.Maintenance = registry.Maintenance{Enabled: true, Reason: "its version has a share of 0; see 'muster split'"}
-			}
-			if !yield(i) {
-				return
-			}
-		}
-	}
-}
-
-func hasHealthyShare(s *catalog.Service, split registry.Split) bool {
-	for i := range s.Instances() {
-		if i.Discoverable() && split.Share(i.Version()) > 0 {
-			return true
-		}
-	}
-	return false
 }

@@ -4,18 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"iter"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/registry/operation"
-	"github.com/musterhq/muster/store/catalog"
-	"github.com/musterhq/muster/store/codec"
 )
 
 // maxTokenLifetime keeps the time of expiry within the range of its type.
@@ -44,28 +39,6 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 		return api.CreatedToken{}, err
 	}
 	return api.CreatedToken{Token: apiToken(token), Secret: string(secret)}, nil
-}
-
-// RevokeToken removes the token with an ID, and returns it.
-// The errors are those of [Node.Write], and [api.ErrTokenNotFound].
-func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.Token, error) {
-	revoke := fsm.RevokeToken(id)
-	if err := cmp.Or(n.authorizeOperator(ctx, caller), revoke.Validate()); err != nil {
-		return api.Token{}, err
-	}
-	if err := n.waitForReadIndex(ctx); err != nil {
-		return api.Token{}, err
-	}
-	token := n.machine.Tokens().Get(id)
-	if token == nil {
-		return api.Token{}, fmt.Errorf("%w: no token has the id %s; it may have been revoked already", api.ErrTokenNotFound, id)
-	}
-	err := n.changeTokens(ctx, revoke)
-	n.logChange(caller, err, "a token was revoked", "name", token.Name, "id", id)
-	if err != nil {
-		return api.Token{}, err
-	}
-	return apiToken(token), nil
 }
 
 // changeTokens commits a command, and waits briefly until this node has applied it.
@@ -109,84 +82,4 @@ func apiToken(t *auth.Token) api.Token {
 		token.ExpiresAt = time.Unix(0, t.ExpiresAt).UTC()
 	}
 	return token
-}
-
-// OnRevoked calls f in a new goroutine when the token of a caller is revoked or expires, unless the returned function
-// is called before. A front end uses it to close the connection of a client that does not read. The parameter of f is
-// an [api.ErrUnauthorized].
-func (n *Node) OnRevoked(c Caller, f func(reason error)) (unregister func() bool) {
-	if c.token == nil {
-		return func() bool { return true }
-	}
-	valid := n.revocations.validity(c.token)
-	return context.AfterFunc(valid, func() { f(context.Cause(valid)) })
-}
-
-// untilRevoked returns a context that also ends when the token of a caller is revoked or expires, with the reason as
-// its cause.
-func (n *Node) untilRevoked(ctx context.Context, c Caller) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	unregister := n.OnRevoked(c, cancel)
-	return ctx, func() {
-		unregister()
-		cancel(nil)
-	}
-}
-
-// revocations has a context for each token that has made a long call, and ends it at the revocation.
-// It is an [fsm.Observer].
-type revocations struct {
-	machine *fsm.Machine
-
-	mu      sync.Mutex
-	checked codec.Hash // of the tokens when the contexts were last compared with them
-	valid   map[string]tokenValidity
-}
-
-type tokenValidity struct {
-	ctx context.Context
-	end func()
-}
-
-// validity returns a context that ends when a token is revoked or expires.
-func (r *revocations) validity(token *auth.Token) context.Context {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	id := token.ID()
-	if known, ok := r.valid[id]; ok {
-		return known.ctx
-	}
-	ctx, cancel := context.WithCancelCause(context.Background())
-	if r.machine.Tokens().Get(id) == nil {
-		cancel(errUnknownToken)
-		return ctx
-	}
-	stopTimer := func() bool { return false }
-	if token.ExpiresAt != 0 {
-		stopTimer = time.AfterFunc(time.Until(time.Unix(0, token.ExpiresAt)), func() { cancel(errExpired(token)) }).Stop
-	}
-	r.valid[id] = tokenValidity{ctx, func() {
-		stopTimer()
-		cancel(errUnknownToken)
-	}}
-	return ctx
-}
-
-func (r *revocations) Applied(iter.Seq[operation.Change]) { r.check() }
-func (r *revocations) Replaced(*catalog.State)            { r.check() }
-
-func (r *revocations) check() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	tokens := r.machine.Tokens()
-	if tokens.Hash() == r.checked {
-		return
-	}
-	r.checked = tokens.Hash()
-	for id, validity := range r.valid {
-		if tokens.Get(id) == nil {
-			validity.end()
-			delete(r.valid, id)
-		}
-	}
 }

@@ -1,0 +1,133 @@
+package node
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/auth"
+)
+
+// Credentials are what a caller has sent to prove who it is. If it has sent both, only the token counts.
+type Credentials struct {
+	Token auth.Secret
+	Chain []*x509.Certificate // of a client certificate, whose key TLS has checked
+}
+
+// Authenticate returns the caller with the identity that its credentials prove. A front end calls it before it decodes
+// a request. It passes whether the request only reads, because anonymous callers may do nothing else. An insecure
+// cluster ignores credentials.
+//
+// The error is [api.ErrUnauthorized], or one of package fault if this node can't tell now whether a token exists.
+func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, readOnly bool) (_ Caller, err error) {
+	if n.config.Access == nil {
+		return c, nil
+	}
+	switch {
+	case sent.Token != "" && !sent.Token.WellFormed():
+		err = errUnknownToken
+	case sent.Token != "":
+		hash := sent.Token.Hash()
+		c.tokenID = hash.ID()
+		if c.token, err = n.findToken(ctx, c.tokenID, hash); err == nil {
+			err = n.checkCredentials(c)
+		}
+	case len(sent.Chain) > 0:
+		identity, err := n.config.Access.Identify(sent.Chain, auth.RoleOperator)
+		if err != nil {
+			return c, n.refuse(c, fmt.Errorf("%w: %w; send a token or the certificate of an operator", api.ErrUnauthorized, err))
+		}
+		c.operator, c.chain = printable(identity.Name), sent.Chain
+	case !readOnly || len(n.config.Access.Public) == 0:
+		err = errNoCredentials
+	}
+	return c, n.refuse(c, err)
+}
+
+var (
+	errNoCredentials = fmt.Errorf("%w: this cluster is secure: send a token in the header Authorization: Bearer, or with --token-file",
+		api.ErrUnauthorized)
+	errUnknownToken = fmt.Errorf("%w: the token is wrong, or it was revoked; ask an operator for a new one", api.ErrUnauthorized)
+)
+
+// findToken returns the token with an ID and a hash.
+// Before it refuses, it catches up: the token may have just been created.
+func (n *Node) findToken(ctx context.Context, id string, hash auth.Hash) (*auth.Token, error) {
+	find := func() *auth.Token {
+		if token := n.machine.Tokens().Get(id); token != nil && token.Hash.Equal(hash) {
+			return token
+		}
+		return nil
+	}
+	if token := find(); token != nil {
+		return token, nil
+	}
+	err := n.catchUp(ctx)
+	if token := find(); token != nil {
+		return token, nil
+	}
+	switch _, caughtUpOnce := n.log.Age(); {
+	case err == nil:
+		return nil, errUnknownToken
+	case !caughtUpOnce:
+		return nil, n.notCaughtUp()
+	case errors.Is(n.log.FollowError(), fault.ErrNoLeader):
+		return nil, fmt.Errorf("%w; this node has no leader, so it may also lack a token that is new", errUnknownToken)
+	default:
+		return nil, fmt.Errorf("this node does not know the token, and can't catch up: %w", err)
+	}
+}
+
+const (
+	// catchUpInterval is the time between two rounds of [Node.catchUp].
+	catchUpInterval = 50 * time.Millisecond
+
+	// catchUpTimeout limits a round, so that a client can still ask another node.
+	catchUpTimeout = time.Second
+)
+
+// catchUp waits until this node has applied every write that was acknowledged before. All callers of one interval share
+// the round at its end. So a flood of wrong tokens neither loads the leader, nor delays a new token.
+func (n *Node) catchUp(ctx context.Context) error {
+	if err := n.log.FollowError(); err != nil {
+		return err
+	}
+	start := time.Now().Truncate(catchUpInterval).Add(catchUpInterval)
+	round := n.catchUps.DoChan(start.String(), func() (any, error) {
+		time.Sleep(min(time.Until(start), catchUpInterval))
+		ctx, cancel := context.WithTimeout(n.shutdown, catchUpTimeout)
+		defer cancel()
+		return nil, n.waitForReadIndex(ctx)
+	})
+	select {
+	case result := <-round:
+		return result.Err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// checkCredentials returns an [api.ErrUnauthorized] if the token or the certificate of a caller is no longer valid. To
+// send nothing that was written after a revocation, call it after the state was read.
+func (n *Node) checkCredentials(c Caller) error {
+	switch {
+	case c.token != nil && n.machine.Tokens().Get(c.tokenID) == nil:
+		return errUnknownToken
+	case c.token != nil && c.token.Expired(time.Now()):
+		return errExpired(c.token)
+	case c.chain != nil:
+		if _, err := n.config.Access.Identify(c.chain, auth.RoleOperator); err != nil {
+			return fmt.Errorf("%w: %w", api.ErrUnauthorized, err)
+		}
+	}
+	return nil
+}
+
+func errExpired(token *auth.Token) error {
+	return fmt.Errorf("%w: the token has expired at %s; ask an operator for a new one",
+		api.ErrUnauthorized, time.Unix(0, token.ExpiresAt).UTC().Format(time.RFC3339))
+}

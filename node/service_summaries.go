@@ -1,0 +1,83 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
+)
+
+// Summaries counts the instances of each service that match a query, in any status. It omits services without a match.
+// Do not change the tags and zones in the result. Call it within [Node.Compute].
+func (v View) Summaries(ctx context.Context, query registry.Query) ([]api.ServiceSummary, error) {
+	query.Status = "" // The status does not count as a condition.
+	unfiltered := query.IsZero()
+	query.Status = registry.StatusAny
+	summaries := []api.ServiceSummary{}
+	for s := range v.Services() {
+		if unfiltered {
+			summaries = append(summaries, catalog.Summary(s, func(s *catalog.Service) api.ServiceSummary {
+				return summarize(s, slices.Collect(s.Instances()))
+			}))
+			continue
+		}
+		instances, err := s.Select(ctx, query)
+		if err != nil {
+			return nil, err
+		}
+		if len(instances) > 0 {
+			summaries = append(summaries, summarize(s, instances))
+		}
+	}
+	return summaries, nil
+}
+
+func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSummary {
+	summary := api.ServiceSummary{
+		Name: strings.Clone(instances[0].Spelling()), Instances: len(instances), Tags: tagsOf(instances), Zones: map[string]api.ZoneSummary{},
+		ModifyIndex: s.Index(), ChangedAt: s.ChangedAt(),
+	}
+	var consulDefault, ownDefault bool
+	for _, i := range instances {
+		consulDefault = consulDefault || i.Weight == 1
+		ownDefault = ownDefault || i.Weight == registry.DefaultWeight
+		zone := summary.Zones[i.Zone]
+		zone.Instances++
+		if i.Discoverable() {
+			zone.Healthy++
+			summary.Healthy++
+		}
+		summary.Zones[strings.Clone(i.Zone)] = zone
+		switch {
+		case i.Maintenance.Enabled:
+			summary.Maintenance++
+		case i.Status == registry.Unhealthy:
+			summary.Unhealthy++
+		case i.Status != registry.Healthy:
+			summary.Unknown++
+		case i.Preserved():
+			summary.Preserved++
+		case slices.ContainsFunc(i.Checks, func(c registry.Check) bool { return c.Status == registry.Warning }):
+			summary.Warning++
+		}
+	}
+	summary.MixedWeights = consulDefault && ownDefault
+	return summary
+}
+
+// tagsOf returns copies of the tags of instances, sorted and without duplicates.
+func tagsOf(instances []*registry.Instance) []string {
+	tags := []string{}
+	for _, i := range instances {
+		tags = append(tags, i.Tags...)
+	}
+	slices.Sort(tags)
+	copies := []string{}
+	for _, tag := range slices.Compact(tags) {
+		copies = append(copies, strings.Clone(tag))
+	}
+	return copies
+}
