@@ -19,7 +19,7 @@ type Credentials struct {
 }
 
 // Authenticate returns the caller with the identity that its credentials prove. A front end calls it before it decodes
-// a request. It passes whether the request only reads, because anonymous callers may do nothing else. An insecure
+// a request. readOnly says whether the request only reads, because anonymous callers may do nothing else. An insecure
 // cluster ignores credentials.
 //
 // The error is [api.ErrUnauthorized], or one of package fault if this node can't tell now whether a token exists.
@@ -33,15 +33,18 @@ func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, rea
 	case sent.Token != "":
 		hash := sent.Token.Hash()
 		c.tokenID = hash.ID()
-		if c.token, err = n.findToken(ctx, c.tokenID, hash); err == nil {
+		c.token, err = n.findToken(ctx, c.tokenID, hash)
+		if err == nil {
 			err = n.checkCredentials(c)
 		}
 	case len(sent.Chain) > 0:
 		identity, err := n.config.Access.Identify(sent.Chain, auth.RoleOperator)
 		if err != nil {
-			return c, n.refuse(c, fmt.Errorf("%w: %w; send a token or the certificate of an operator", api.ErrUnauthorized, err))
+			err = fmt.Errorf("%w: %w; send a token or the certificate of an operator", api.ErrUnauthorized, err)
+			return c, n.refuse(c, err)
 		}
-		c.operator, c.chain = printable(identity.Name), sent.Chain
+		c.operator = printable(identity.Name)
+		c.chain = sent.Chain
 	case !readOnly || len(n.config.Access.Public) == 0:
 		err = errNoCredentials
 	}
@@ -49,13 +52,16 @@ func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, rea
 }
 
 var (
-	errNoCredentials = fmt.Errorf("%w: this cluster is secure: send a token in the header Authorization: Bearer, or with --token-file",
+	errNoCredentials = fmt.Errorf(
+		"%w: this cluster is secure: send a token in the header Authorization: Bearer, or with --token-file",
 		api.ErrUnauthorized)
-	errUnknownToken = fmt.Errorf("%w: the token is wrong, or it was revoked; ask an operator for a new one", api.ErrUnauthorized)
+	errUnknownToken = fmt.Errorf(
+		"%w: the token is wrong, or it was revoked; ask an operator for a new one",
+		api.ErrUnauthorized)
 )
 
 // findToken returns the token with an ID and a hash.
-// Before it refuses, it catches up: the token may have just been created.
+// Before it refuses a token, it catches up with the leader, because the token may have just been created.
 func (n *Node) findToken(ctx context.Context, id string, hash auth.Hash) (*auth.Token, error) {
 	find := func() *auth.Token {
 		if token := n.machine.Tokens().Get(id); token != nil && token.Hash.Equal(hash) {
@@ -70,7 +76,9 @@ func (n *Node) findToken(ctx context.Context, id string, hash auth.Hash) (*auth.
 	if token := find(); token != nil {
 		return token, nil
 	}
-	switch _, caughtUpOnce := n.log.Age(); {
+
+	_, caughtUpOnce := n.log.Age()
+	switch {
 	case err == nil:
 		return nil, errUnknownToken
 	case !caughtUpOnce:
@@ -90,8 +98,9 @@ const (
 	catchUpTimeout = time.Second
 )
 
-// catchUp waits until this node has applied every write that was acknowledged before. All callers of one interval share
-// the round at its end. So a flood of wrong tokens neither loads the leader, nor delays a new token.
+// catchUp waits until this node has applied every write that was acknowledged before the call. All calls that begin
+// within one interval share one round, which asks the leader at the end of that interval. So a flood of wrong tokens
+// neither loads the leader, nor delays a new token.
 func (n *Node) catchUp(ctx context.Context) error {
 	if err := n.log.FollowError(); err != nil {
 		return err
@@ -111,8 +120,8 @@ func (n *Node) catchUp(ctx context.Context) error {
 	}
 }
 
-// checkCredentials returns an [api.ErrUnauthorized] if the token or the certificate of a caller is no longer valid. To
-// send nothing that was written after a revocation, call it after the state was read.
+// checkCredentials returns an [api.ErrUnauthorized] if the token or the certificate of a caller is no longer valid.
+// Call it after reading the state: then the caller gets nothing that was written after the revocation of its token.
 func (n *Node) checkCredentials(c Caller) error {
 	switch {
 	case c.token != nil && n.machine.Tokens().Get(c.tokenID) == nil:

@@ -16,24 +16,31 @@ import (
 
 // Backup returns a state that satisfies c as a snapshot, and its age. The errors are those of [Node.Read].
 //
-// Unlike a read, a backup that is not linearizable also works before the node has caught up since its start: without a
-// majority, it never does. Only a node without instances refuses then, so that an empty snapshot does not replace a
-// good one.
+// Unlike a read, a backup that is not linearizable also works before the node has caught up since its start, because a
+// node without a majority never catches up. Such a node refuses only if it has no instances, so that an empty snapshot
+// does not replace a good one.
 func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.Backup, age time.Duration, _ error) {
 	if err := n.authorize(caller, auth.Operator, ""); err != nil {
 		return fsm.Backup{}, 0, err
 	}
-	if _, caughtUp := n.log.Age(); !c.Linearizable && !caughtUp && n.state().Len() == 0 {
+	_, caughtUp := n.log.Age()
+	notLoaded := !caughtUp && n.state().Len() == 0
+	if notLoaded && !c.Linearizable {
 		return fsm.Backup{}, 0, n.notCaughtUp()
 	}
+
 	c.allowStaleStart = true
 	view, err := n.Read(ctx, caller, c)
-	if c.Linearizable && n.Applied() > 0 && (errors.Is(err, fault.ErrNoLeader) || errors.Is(err, fault.ErrTimeout)) {
-		err = fmt.Errorf("%w; to save the state of this node, which may miss writes, use --stale or the parameter stale", err)
+	noQuorum := errors.Is(err, fault.ErrNoLeader) || errors.Is(err, fault.ErrTimeout)
+	staleWouldWork := c.Linearizable && n.Applied() > 0
+	if noQuorum && staleWouldWork {
+		const advice = "to save the state of this node, which may miss writes, use --stale or the parameter stale"
+		err = fmt.Errorf("%w; %s", err, advice)
 	}
 	if err != nil {
 		return fsm.Backup{}, view.Age, err
 	}
+
 	// A backup keeps the records in memory until it is sent.
 	if err := caller.Reserve(nil, view.state.Size()/2+fsm.StreamBuffer); err != nil {
 		return fsm.Backup{}, view.Age, err
@@ -44,7 +51,9 @@ func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.
 
 // Restore replaces the state of the cluster with a snapshot, which may take long. It reads and checks the whole
 // snapshot before it changes anything. A node runs one restore at a time, and returns [fault.ErrConflict] for others.
-func (n *Node) Restore(ctx context.Context, caller Caller, tokens fsm.TokenChoice, upload io.Reader) (api.RestoreResponse, error) {
+func (n *Node) Restore(
+	ctx context.Context, caller Caller, tokens fsm.TokenChoice, upload io.Reader,
+) (api.RestoreResponse, error) {
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return api.RestoreResponse{}, err
 	}
@@ -52,6 +61,7 @@ func (n *Node) Restore(ctx context.Context, caller Caller, tokens fsm.TokenChoic
 		return api.RestoreResponse{}, fmt.Errorf("%w: this node is already restoring a snapshot", fault.ErrConflict)
 	}
 	defer n.restoring.Unlock()
+
 	snapshot, err := n.config.SaveUpload(upload)
 	if err != nil {
 		return api.RestoreResponse{}, err
@@ -61,21 +71,28 @@ func (n *Node) Restore(ctx context.Context, caller Caller, tokens fsm.TokenChoic
 	if err != nil {
 		return api.RestoreResponse{}, err
 	}
-	if err := n.refuse(caller, n.checkCredentials(caller)); err != nil { // The upload may have taken hours.
+
+	// The upload may have taken hours, so the caller's credentials may no longer be valid.
+	if err := n.refuse(caller, n.checkCredentials(caller)); err != nil {
 		return api.RestoreResponse{}, err
 	}
-	log := n.config.Logger.With("instances", summary.Instances, "services", len(summary.Services), "bytes", summary.Bytes)
+
+	services := len(summary.Services)
+	log := n.config.Logger.With("instances", summary.Instances, "services", services, "bytes", summary.Bytes)
 	log.InfoContext(ctx, "restoring a snapshot",
 		"by", caller.client().String(), "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
-	restored, err := fsm.Restore(ctx, n.propose, fsm.RestoreOptions{By: caller.client(), Tokens: tokens}, snapshot, summary.SHA256)
-	n.logChange(caller, err, "the snapshot was restored", "index", restored.Index) // It can bring back tokens.
+	options := fsm.RestoreOptions{By: caller.client(), Tokens: tokens}
+	restored, err := fsm.Restore(ctx, n.propose, options, snapshot, summary.SHA256)
+
+	// A restore belongs in the audit log, because it can bring back revoked tokens.
+	n.logChange(caller, err, "the snapshot was restored", "index", restored.Index)
 	if err != nil {
 		log.WarnContext(ctx, "the snapshot was not restored", "error", err)
 		return api.RestoreResponse{}, err
 	}
-	return api.RestoreResponse{Index: restored.Index, Instances: summary.Instances, Services: len(summary.Services)}, nil
+	return api.RestoreResponse{Index: restored.Index, Instances: summary.Instances, Services: services}, nil
 }
 
 // inspect checks a snapshot and seeks back to the start.

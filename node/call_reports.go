@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -14,9 +13,13 @@ import (
 )
 
 // mayReport reports whether a caller may read the service that was called, and does not report in the name of another
-// service. Other reports are dropped: a refusal would also cost the leases and the other reports of the request.
+// service. A report that fails this test is dropped without an error, because refusing the request would also lose its
+// heartbeats and its other reports.
 func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
-	return n.allows(caller, auth.Read, r.To) && (n.allows(caller, auth.Write, r.From) || n.state().Service(r.From) == nil)
+	if !n.allows(caller, auth.Read, r.To) {
+		return false
+	}
+	return n.allows(caller, auth.Write, r.From) || n.state().Service(r.From) == nil
 }
 
 // Calls returns the calls from and to a service that clients have reported to any node, or all calls if the name is
@@ -26,22 +29,35 @@ func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
 // It shows only the pairs that [Node.maySeeCall] allows.
 // The totals of a service name no caller, so they need only the permission to read it.
 func (n *Node) Calls(ctx context.Context, caller Caller, service string, window time.Duration) (api.CallList, error) {
-	if err := cmp.Or(n.authorizeFilter(caller, service), n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
-		return api.CallList{}, err
+	refusal := n.authorizeList(caller, service)
+	memoryErr := caller.Reserve(nil, reportMemory)
+	if refusal != nil {
+		return api.CallList{}, refusal
+	}
+	if memoryErr != nil {
+		return api.CallList{}, memoryErr
 	}
 	if window > callreport.Window {
-		return api.CallList{}, invalid(api.ParamWindow, "must be at most %s, because nodes keep no older reports", registry.Duration(callreport.Window))
+		return api.CallList{}, invalid(api.ParamWindow,
+			"must be at most %s, because nodes keep no older reports", registry.Duration(callreport.Window))
 	}
+
 	state := n.state()
-	list := n.traffic.Calls(ctx, service, max(window, n.traffic.ShortestWindow(state.Len())), func(service, id string) bool {
+	window = max(window, n.callMonitor.ShortestWindow(state.Len()))
+	list := n.callMonitor.Calls(ctx, service, window, func(service, id string) bool {
 		i, err := state.Instance(service, id)
 		return err == nil && i.Discoverable()
 	})
-	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool { return !n.maySeeCall(caller, c.From, c.To) })
+
+	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool {
+		return !n.maySeeCall(caller, c.From, c.To)
+	})
 	for position, c := range list.Calls {
 		list.Calls[position].Access = verdictFor(state.Policy(c.To).AccessRules(), c.Identities)
 	}
-	list.Services = slices.DeleteFunc(list.Services, func(s api.ServiceCalls) bool { return !n.mayList(caller.withoutPublic(), s.Service) })
+	list.Services = slices.DeleteFunc(list.Services, func(s api.ServiceCalls) bool {
+		return !n.mayList(caller.withoutPublic(), s.Service)
+	})
 	return list, nil
 }
 
@@ -49,7 +65,8 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 // call only if the caller may see it, and needs neither a leader nor the state.
 func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string) (api.CallSeries, error) {
 	if len(services) == 0 || len(services) > calls.MaxSeries {
-		return api.CallSeries{}, invalid(api.ParamService, "must be given 1 to %d times, not %d", calls.MaxSeries, len(services))
+		return api.CallSeries{}, invalid(api.ParamService,
+			"must be given 1 to %d times, not %d", calls.MaxSeries, len(services))
 	}
 	for _, service := range services {
 		if !registry.ValidName(service) {
@@ -59,17 +76,29 @@ func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string)
 			return api.CallSeries{}, err
 		}
 	}
-	if err := cmp.Or(n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
-		return api.CallSeries{}, err
+	refusal := n.authorizeAny(caller)
+	memoryErr := caller.Reserve(nil, reportMemory)
+	if refusal != nil {
+		return api.CallSeries{}, refusal
 	}
-	return n.traffic.Series(ctx, services, func(from, to string) bool { return n.maySeeCall(caller, from, to) })
+	if memoryErr != nil {
+		return api.CallSeries{}, memoryErr
+	}
+
+	visible := func(from, to string) bool { return n.maySeeCall(caller, from, to) }
+	return n.callMonitor.Series(ctx, services, visible)
 }
 
 // TryCounters returns the tries that callers have reported under one policy of a service.
 // Like [Node.Calls], it needs no leader.
 func (n *Node) TryCounters(ctx context.Context, caller Caller, service string, policy uint64) (api.TryCounters, error) {
-	if err := cmp.Or(n.authorize(caller.withoutPublic(), auth.Read, service), caller.Reserve(nil, reportMemory)); err != nil {
-		return api.TryCounters{}, err
+	refusal := n.authorize(caller.withoutPublic(), auth.Read, service)
+	memoryErr := caller.Reserve(nil, reportMemory)
+	if refusal != nil {
+		return api.TryCounters{}, refusal
 	}
-	return n.traffic.TryCounters(ctx, service, policy), nil
+	if memoryErr != nil {
+		return api.TryCounters{}, memoryErr
+	}
+	return n.callMonitor.TryCounters(ctx, service, policy), nil
 }

@@ -23,7 +23,7 @@ type Caller struct {
 	Span trace.Span // of the request; nil unless [Node.StartSpan] has started one
 
 	token   *auth.Token
-	tokenID string // also of a token that was not found
+	tokenID string // is set even if the token was not found
 
 	operator string              // the name in the certificate
 	chain    []*x509.Certificate // of an operator
@@ -32,7 +32,7 @@ type Caller struct {
 
 	memory        *quota.Reservation // nil until [Node.Admit]
 	requestMemory int                // bytes of the decoded headers and body
-	heartbeats    bool
+	heartbeats    bool               // the request counts against the limits for heartbeats
 }
 
 func (c Caller) isAnonymous() bool { return c.token == nil && c.chain == nil }
@@ -52,7 +52,8 @@ func (c Caller) owner() string {
 
 // identity names the caller's token or certificate, or is "" if the caller has sent none.
 func (c Caller) identity() string {
-	if c.tokenID != "" { // The log of a refusal then tells which revoked token is still in use.
+	if c.tokenID != "" {
+		// With the ID, the log of a refusal tells which revoked token is still in use.
 		return cmp.Or(c.owner(), "unknown token") + " (" + c.tokenID + ")"
 	}
 	return c.owner()
@@ -71,7 +72,8 @@ func (c Caller) client() codec.Client {
 	return codec.Client{Address: c.Address, UserAgent: printable(c.UserAgent), Identity: c.identity()}
 }
 
-// maxText is how many bytes of a user agent or of an operator's name are kept. Every write in the log has them.
+// maxText is how many bytes of a user agent or of an operator's name are kept. It is small, because every write in the
+// log contains both strings.
 const maxText = 100
 
 // printable returns the start of a string from outside, without characters that can't be shown.

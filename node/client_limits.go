@@ -24,8 +24,8 @@ const (
 	// maxFilterTime is how long a filter may run for one response.
 	maxFilterTime = 5 * time.Second
 
-	// smallRequest is how many bytes of each request are exempt from the quota.
-	// The connection limit already accounts for them.
+	// smallRequest is how many bytes of each request are exempt from the memory quota.
+	// The connection limit already accounts for these bytes.
 	smallRequest = 4 << 10
 
 	// reportMemory is the memory reserved for a request that collects reports from all nodes.
@@ -48,7 +48,8 @@ const (
 
 // limits keeps one client from hurting the others.
 type limits struct {
-	requests, heartbeats requestLimits // Heartbeats have limits of their own, so other requests can't use them up.
+	// Heartbeats have limits of their own, so that other requests can't keep them from renewing leases.
+	requests, heartbeats requestLimits
 
 	headers, watches *quota.Memory
 	connections      *quota.Connections
@@ -72,9 +73,10 @@ func (l *requestLimits) toLeader(ctx context.Context, c Caller, weight int, send
 
 func newLimits(n *Node) *limits {
 	memory := n.config.Memory
+	requestMemory := func() int { return memory.Requests(n.state().Size()) }
 	l := &limits{
 		requests: requestLimits{
-			memory:  quota.NewMemory("request_memory", func() int { return memory.Requests(n.state().Size()) }, smallRequest),
+			memory:  quota.NewMemory("request_memory", requestMemory, smallRequest),
 			cpu:     quota.NewConcurrencyLimit("cpu", memory.Encoding()/2, memory.Encoding()),
 			leader:  quota.NewConcurrencyLimit("writes", writeBytes, busyClients*writeBytes),
 			maxWait: 5 * time.Second,
@@ -108,7 +110,8 @@ func (l *limits) metrics() []prometheus.Collector {
 		metric.Refusals("filter_time", l.slowFilters.Load),
 		metric.Refusals("slow_client", l.slowClients.Load),
 	}
-	for _, limit := range []*quota.ConcurrencyLimit{l.requests.cpu, l.requests.leader, l.heartbeats.cpu, l.heartbeats.leader} {
+	queues := []*quota.ConcurrencyLimit{l.requests.cpu, l.requests.leader, l.heartbeats.cpu, l.heartbeats.leader}
+	for _, limit := range queues {
 		metrics = append(metrics, metric.Refusals(limit.Name, limit.Refusals))
 	}
 	for _, memory := range []*quota.Memory{l.requests.memory, l.heartbeats.memory, l.headers, l.watches} {
@@ -133,7 +136,8 @@ func (n *Node) CountSlowClient() { n.limits.slowClients.Add(1) }
 // The error is [api.ErrRateLimited] if the caller uses too much, and [fault.ErrOverloaded] if other clients do. All
 // methods that take a Caller can return these errors.
 func (n *Node) Admit(c Caller, bytes int, heartbeats bool) (Caller, error) {
-	c.requestMemory, c.heartbeats = bytes*decodedSize, heartbeats
+	c.requestMemory = bytes * decodedSize
+	c.heartbeats = heartbeats
 	c.memory = new(n.limits.of(c).memory.NewReservation(c.account()))
 	return c, c.Reserve(nil, c.requestMemory)
 }
@@ -143,7 +147,7 @@ func (c Caller) account() quota.Client {
 	return quota.Client{Address: c.Address, Credential: cmp.Or(c.tokenID, c.operator)}
 }
 
-// Reserve charges memory to the caller until the request ends, such as an unsent response. If other requests may
+// Reserve charges memory, such as an unsent response, to the caller until the request ends. If other requests may
 // reserve the same memory, shared is a pointer to that memory. Otherwise shared is nil. A caller that was not admitted
 // has no limit.
 func (c Caller) Reserve(shared any, bytes int) error {
@@ -167,11 +171,13 @@ func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context)
 	return n.compute(ctx, c, n.limits.of(c).maxWait, work)
 }
 
-var errFilterTime = fmt.Errorf("%w: limit filter_time: the filter has run for %s; use a simpler filter", api.ErrRateLimited, maxFilterTime)
+var errFilterTime = fmt.Errorf("%w: limit filter_time: the filter has run for %s; use a simpler filter",
+	api.ErrRateLimited, maxFilterTime)
 
 // compute is like [Node.Compute]. A maxWait of 0 waits until ctx ends.
 func (n *Node) compute(ctx context.Context, c Caller, maxWait time.Duration, work func(context.Context) error) error {
-	weight := max(n.limits.minCPUWeight, 2*n.state().LargestService()) // Encoding a service takes twice its size in temporary buffers.
+	// Encoding a service takes twice its size in temporary buffers.
+	weight := max(n.limits.minCPUWeight, 2*n.state().LargestService())
 	err := n.limits.of(c).cpu.Do(ctx, c.account(), weight, maxWait, func() error {
 		ctx, cancel := context.WithTimeoutCause(ctx, maxFilterTime, errFilterTime)
 		defer cancel()

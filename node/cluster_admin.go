@@ -23,8 +23,8 @@ type Admin interface {
 	TransferLeadership(ctx context.Context, to string) (leader string, err error)
 	RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error)
 
-	// Nodes returns the nodes, sorted by name, with what this node knows without asking.
-	// Only the leader has a known state.
+	// Nodes returns the nodes, sorted by name, with what this node knows about them without asking them.
+	// The Raft state is known only for the leader.
 	Nodes() []api.Node
 
 	// Events returns the events that this node has seen, the oldest first.
@@ -96,13 +96,18 @@ func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses
 func (n *Node) NameServers() (addresses []string) {
 	for _, m := range n.members().all {
 		listener, err := netip.ParseAddrPort(m.DNS)
+		if err != nil {
+			continue
+		}
 		ip := listener.Addr()
 		onlyForItsMachine := ip.IsLoopback() && !net.ParseIP(m.Address).IsLoopback()
-		switch {
-		case err != nil, m.RaftID != n.peers.RaftID() && (!m.Alive || onlyForItsMachine):
-		case ip.IsUnspecified():
+		reachable := m.Alive && !onlyForItsMachine
+		if m.RaftID != n.peers.RaftID() && !reachable {
+			continue
+		}
+		if ip.IsUnspecified() {
 			addresses = append(addresses, m.Address)
-		default:
+		} else {
 			addresses = append(addresses, ip.String())
 		}
 	}
@@ -111,14 +116,17 @@ func (n *Node) NameServers() (addresses []string) {
 }
 
 // ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of
-// the period open, and the limit 0 means all events. They are those that this node has seen since its start.
-func (n *Node) ClusterEvents(_ context.Context, caller Caller, since, until time.Time, limit int) ([]api.ClusterEvent, error) {
+// the period open, and the limit 0 means all events. This node knows only the events since its own start.
+func (n *Node) ClusterEvents(
+	_ context.Context, caller Caller, since, until time.Time, limit int,
+) ([]api.ClusterEvent, error) {
 	if err := n.authorize(caller, auth.Metrics, ""); err != nil {
 		return nil, err
 	}
 	events := []api.ClusterEvent{}
 	for _, event := range slices.Backward(n.config.Admin.Events()) {
-		if event.Time.Before(since) || (limit > 0 && len(events) == limit) {
+		full := limit > 0 && len(events) == limit
+		if full || event.Time.Before(since) {
 			break
 		}
 		if until.IsZero() || !event.Time.After(until) {
@@ -129,7 +137,7 @@ func (n *Node) ClusterEvents(_ context.Context, caller Caller, since, until time
 }
 
 // Diagnose makes a node measure its disk and contact the other nodes. It may take some seconds, and needs no leader.
-// The parameter node and the errors are those of [Node.SelfOf].
+// It finds the node like [Node.SelfOf], and has the same errors.
 func (n *Node) Diagnose(ctx context.Context, caller Caller, node string) (api.Diagnosis, error) {
 	if err := n.authorize(caller, auth.Operator, ""); err != nil {
 		return api.Diagnosis{}, err
@@ -153,10 +161,15 @@ func (n *Node) InitCluster(ctx context.Context, caller Caller, force bool) (api.
 // TransferLeadership transfers leadership to the node with a name or Raft ID, or to any node if to is empty. It returns
 // the name of the new leader.
 func (n *Node) TransferLeadership(ctx context.Context, caller Caller, to string) (leader string, err error) {
-	if err := cmp.Or(n.authorizeOperator(ctx, caller), n.peers.Removed()); err != nil {
+	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return "", err
 	}
-	leader, err = withWriteTimeout(ctx, func(ctx context.Context) (string, error) { return n.config.Admin.TransferLeadership(ctx, to) })
+	if err := n.peers.Removed(); err != nil {
+		return "", err
+	}
+	leader, err = withWriteTimeout(ctx, func(ctx context.Context) (string, error) {
+		return n.config.Admin.TransferLeadership(ctx, to)
+	})
 	n.logChange(caller, err, "an operator has transferred the leadership", "to", cmp.Or(leader, to))
 	return leader, err
 }
@@ -164,7 +177,10 @@ func (n *Node) TransferLeadership(ctx context.Context, caller Caller, to string)
 // RemoveNode removes the node with a name or Raft ID from the cluster. Without force, it returns [fault.ErrConflict] if
 // the cluster would lose its quorum.
 func (n *Node) RemoveNode(ctx context.Context, caller Caller, node string, force bool) (api.RemoveNodeResponse, error) {
-	if err := cmp.Or(n.authorizeOperator(ctx, caller), n.peers.Removed()); err != nil {
+	if err := n.authorizeOperator(ctx, caller); err != nil {
+		return api.RemoveNodeResponse{}, err
+	}
+	if err := n.peers.Removed(); err != nil {
 		return api.RemoveNodeResponse{}, err
 	}
 	return withWriteTimeout(ctx, func(ctx context.Context) (api.RemoveNodeResponse, error) {

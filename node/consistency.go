@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,9 +25,15 @@ const (
 
 // Consistency is what a read requires of the state. The zero value accepts any state after the node has caught up.
 type Consistency struct {
-	Linearizable bool           // The state must include every write that was acknowledged before the read.
-	Latest       bool           // The state should include what the leader has applied. The read waits for that for a second at most.
-	MaxStale     *time.Duration // limit for [View.Age]; nil means none
+	// Linearizable requires a state that includes every write that was acknowledged before the read.
+	Linearizable bool
+
+	// Latest asks for a state that includes what the leader has applied. The read waits at most a second for that
+	// state, and then uses the state that this node has.
+	Latest bool
+
+	// MaxStale is the limit for [View.Age]. Nil means no limit.
+	MaxStale *time.Duration
 
 	MinIndex uint64        // The state must include this index.
 	Wait     time.Duration // for MinIndex, at most 10 minutes
@@ -37,7 +42,7 @@ type Consistency struct {
 	allowStaleStart bool // like [Config.AllowStaleStart], for one read
 }
 
-// Read waits for a state that satisfies c and returns it. The error is one of package fault, or that of ctx. With
+// Read waits for a state that satisfies c and returns it. The error is one of package fault, or ctx.Err(). With
 // [fault.ErrTooStale] the view has its age, but no state. The view shows only what the caller may read.
 func (n *Node) Read(ctx context.Context, caller Caller, c Consistency) (View, error) {
 	confirmedAt, err := n.waitForConsistency(ctx, caller, c)
@@ -48,7 +53,7 @@ func (n *Node) Read(ctx context.Context, caller Caller, c Consistency) (View, er
 }
 
 // CheckCluster returns an error if a request is meant for another cluster than this node's; "" means any. A node
-// without a cluster refuses too: it may join another one before it responds.
+// without a cluster refuses too, because it may join a different cluster before it responds.
 func (n *Node) CheckCluster(expected string) error {
 	switch ours := n.ClusterID(); {
 	case expected == "" || expected == ours:
@@ -79,13 +84,16 @@ func (n *Node) view(caller Caller, c Consistency, confirmedAt time.Time) (View, 
 		return View{}, n.notCaughtUp()
 	}
 	if c.MaxStale != nil && age > *c.MaxStale {
-		return View{Age: age}, fmt.Errorf("%w: the state of this node may be %s old, and the limit is %s; ask another node%s",
+		return View{Age: age}, fmt.Errorf(
+			"%w: the state of this node may be %s old, and the limit is %s; ask another node%s",
 			fault.ErrTooStale, age.Round(time.Millisecond), *c.MaxStale, n.whyBehind())
 	}
 	if err := n.machine.Healthy(); err != nil {
 		return View{}, err
 	}
-	state := n.state() // after the age, so it is at least as new as the age says
+
+	// The state is read after its age, so the state is at least as new as the age says.
+	state := n.state()
 	if err := n.checkCredentials(caller); err != nil {
 		return View{}, n.refuse(caller, err)
 	}
@@ -94,8 +102,12 @@ func (n *Node) view(caller Caller, c Consistency, confirmedAt time.Time) (View, 
 
 // waitForConsistency waits until this node has applied what c requires. For a linearizable read, it returns the time at
 // which it has requested the read index.
-func (n *Node) waitForConsistency(ctx context.Context, caller Caller, c Consistency) (confirmedAt time.Time, err error) {
-	if ours := n.ClusterID(); c.Cluster != "" && ours != "" && c.Cluster != ours {
+func (n *Node) waitForConsistency(
+	ctx context.Context, caller Caller, c Consistency,
+) (confirmedAt time.Time, err error) {
+	ours := n.ClusterID()
+	bothKnown := c.Cluster != "" && ours != ""
+	if bothKnown && c.Cluster != ours {
 		return confirmedAt, fmt.Errorf("%w: the index belongs to cluster %q, and this node to cluster %q; "+
 			"start again without an index", fault.ErrConflict, c.Cluster, ours)
 	}
@@ -115,7 +127,7 @@ func (n *Node) waitForConsistency(ctx context.Context, caller Caller, c Consiste
 }
 
 // tryCatchUp waits until this node has applied what the leader has, but not for long.
-// It has no error, because a view tells its age.
+// It returns no error, because [View.Age] tells the caller how old the state is.
 func (n *Node) tryCatchUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaderContactWait)
 	defer cancel()
@@ -151,7 +163,8 @@ func (n *Node) waitForReadIndex(ctx context.Context) (err error) {
 		return err
 	}
 	if n.log.FollowError() != nil {
-		// There is a leader, but its writes do not reach this node. If that lasts, another node can respond sooner.
+		// There is a leader, but its writes do not reach this node. Wait only briefly for that to change, because
+		// another node can respond sooner.
 		if err := n.waitForIndex(ctx, index, leaderContactWait, n.log.FollowError); err != nil {
 			return err
 		}
@@ -164,7 +177,9 @@ func (n *Node) waitForReadIndex(ctx context.Context) (err error) {
 
 // waitForIndex waits until this node has applied an index or the shutdown begins.
 // It returns the error of onTimeout after the timeout.
-func (n *Node) waitForIndex(ctx context.Context, index uint64, timeout time.Duration, onTimeout func() error) (err error) {
+func (n *Node) waitForIndex(
+	ctx context.Context, index uint64, timeout time.Duration, onTimeout func() error,
+) (err error) {
 	if n.Applied() >= index {
 		return nil
 	}
@@ -174,28 +189,33 @@ func (n *Node) waitForIndex(ctx context.Context, index uint64, timeout time.Dura
 	defer cancel()
 	limited, cancelLimited := context.WithTimeout(ctx, timeout)
 	defer cancelLimited()
-	switch err := n.machine.WaitForIndex(limited, index); {
-	case err == nil:
+
+	err = n.machine.WaitForIndex(limited, index)
+	if err == nil {
 		return nil
-	case errors.Is(limited.Err(), context.DeadlineExceeded):
-		return onTimeout()
-	default:
-		return cmp.Or(context.Cause(ctx), err)
 	}
+	if errors.Is(limited.Err(), context.DeadlineExceeded) {
+		return onTimeout()
+	}
+	if cause := context.Cause(ctx); cause != nil {
+		return cause
+	}
+	return err
 }
 
 // awaitOwnWrite waits briefly until this node has applied a write.
-// It has no error, because the write is committed in any case.
+// It returns no error, because the write is committed in any case.
 func (n *Node) awaitOwnWrite(ctx context.Context, index uint64) {
 	_ = n.waitForIndex(ctx, index, leaderContactWait, func() error { return nil })
 }
 
 func (n *Node) notCaughtUp() error {
-	return fmt.Errorf("%w: this node has not caught up with the cluster since its start; ask another node, or retry soon%s",
+	return fmt.Errorf(
+		"%w: this node has not caught up with the cluster since its start; ask another node, or retry soon%s",
 		fault.ErrNotReady, n.whyBehind())
 }
 
-// whyBehind returns the end of an error about a state that is too old: the reason, if it is known.
+// whyBehind returns the reason why the state is old, as a suffix for an error message, or "" if no reason is known.
 func (n *Node) whyBehind() string {
 	if err := n.log.FollowError(); err != nil {
 		return ": " + err.Error()

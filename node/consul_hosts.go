@@ -17,7 +17,7 @@ import (
 // a call, or a name that a client of Consul's catalog has chosen. See decision 26.
 type Host struct {
 	Key     string // as in [registry.Consul.Host]
-	Name    string // that of the member, or else the key
+	Name    string // the name of the member, or the key if the host has no member
 	Address string
 
 	Member *MemberHost        // the node of the cluster that runs there, or nil
@@ -29,7 +29,8 @@ type Host struct {
 // isStored reports whether the state has the host itself, and not only instances on it.
 func (h Host) isStored() bool { return h.Record != nil || h.Maintenance != nil }
 
-// hasChecks reports whether Consul's API shows checks of the host that a client has caused. A maintenance is one.
+// hasChecks reports whether Consul's API shows checks of the host that a client has caused. A maintenance is shown as
+// such a check.
 func (h Host) hasChecks() bool {
 	if h.Maintenance != nil {
 		return true
@@ -50,7 +51,10 @@ func canonicalHost(name string) string {
 type Hosts struct {
 	view    View
 	members *memberList
-	records map[string]*registry.Instance // each is decoded once, not for each of its instances; nil if no host has one
+
+	// records caches the records of hosts by key, so that a record is not decoded again for each instance on its host.
+	// The map is nil if no host has a record.
+	records map[string]*registry.Instance
 }
 
 // Hosts returns the hosts, with the members as they are now.
@@ -66,8 +70,8 @@ func (v View) Hosts() Hosts {
 // decides what [Hosts.Of] returns for its instances.
 func (h Hosts) Version() uint64 { return h.members.version + h.view.state.HostOutputs() }
 
-// Of returns the host of an instance that the caller has read. Only the host of an instance of Consul's API has its
-// record and its maintenance.
+// Of returns the host of an instance that the caller has read. The result has a record and a maintenance only if the
+// instance was registered through Consul's API.
 func (h Hosts) Of(i *registry.Instance) Host {
 	if i.Consul == nil {
 		return h.describe(Host{Key: i.Address})
@@ -112,8 +116,8 @@ func (h Hosts) describe(host Host) Host {
 func (h Hosts) OfCaller() Host { return h.withKey(h.members.keyOf(h.view.caller)) }
 
 // keyOf returns the key of a caller's host. A call from 127.0.0.1 or ::1 comes from the machine of this node. If this
-// node has an address in 127.0.0.0/8, all nodes run on this machine, and must name the same host although their
-// addresses may differ.
+// node has an address in 127.0.0.0/8, all nodes run on this machine. They must then all return the same key, although
+// their addresses may differ.
 func (l *memberList) keyOf(caller Caller) string {
 	switch key := canonicalHost(caller.Address); {
 	case key != "127.0.0.1" && key != "::1":
@@ -132,11 +136,11 @@ func (n *Node) HostOf(caller Caller) (Host, error) {
 	return Hosts{members: members}.describe(Host{Key: members.keyOf(caller)}), n.authorizeAny(caller)
 }
 
-// Named returns the host with a name in any case.
-// It may not exist, or be hidden from the caller: use [Hosts.Visible] for reads.
+// Named returns the host with a name, ignoring case.
+// The host may not exist, or may be hidden from the caller: use [Hosts.Visible] for reads.
 //
-// The name of a member always means the member.
-// A host that had the name before the member joined has a dot at its end from then on.
+// The name of a member always means the member. If another host had that name before the member joined, that host is
+// from then on named with a dot at the end.
 func (h Hosts) Named(name string) Host {
 	host := h.withKey(canonicalHost(name))
 	meansEarlierHost := host.isStored() && strings.HasSuffix(name, ".")
@@ -209,7 +213,9 @@ func (h Hosts) AllInstances() iter.Seq[*registry.Instance] {
 func (h Hosts) instancesOf(services iter.Seq[*catalog.Service], withMembers bool) iter.Seq[*registry.Instance] {
 	return func(yield func(*registry.Instance) bool) {
 		for n := range h.members.all {
-			if m := &h.members.all[n]; withMembers && m.Alive && h.view.mayRead(MembersService) && !yield(h.instanceOf(m)) {
+			m := &h.members.all[n]
+			listed := withMembers && m.Alive && h.view.mayRead(MembersService)
+			if listed && !yield(h.instanceOf(m)) {
 				return
 			}
 		}
@@ -225,8 +231,12 @@ func (h Hosts) instancesOf(services iter.Seq[*catalog.Service], withMembers bool
 
 func (h Hosts) instanceOf(m *MemberHost) *registry.Instance {
 	i := &registry.Instance{
-		Service: MembersService, Address: m.Address, Port: PortOf(m.Peer), Weight: 1, CreateIndex: 1,
-		Consul: &registry.Consul{Host: m.HostKey, ID: MembersService, WarningWeight: 1},
+		Service:     MembersService,
+		Address:     m.Address,
+		Port:        PortOf(m.Peer),
+		Weight:      1,
+		CreateIndex: 1,
+		Consul:      &registry.Consul{Host: m.HostKey, ID: MembersService, WarningWeight: 1},
 	}
 	state := h.view.state
 	follow := operation.FollowHost{Record: state.HostRecord(m.HostKey), MaintenanceFor: state.MaintenanceFor}
@@ -234,18 +244,22 @@ func (h Hosts) instanceOf(m *MemberHost) *registry.Instance {
 	return i
 }
 
-// WeightOf returns the weight of an instance. In Consul's API, it has another one while it or its host has a warning.
+// WeightOf returns the weight of an instance. An instance of Consul's API has its warning weight while a check of the
+// instance or of its host warns.
 func (h Hosts) WeightOf(i *registry.Instance) int {
 	warns := func(i *registry.Instance) bool {
 		return i != nil && slices.ContainsFunc(i.Checks, func(c registry.Check) bool { return c.Warns() })
 	}
-	if i.Consul != nil && (warns(i) || warns(h.Of(i).Record)) {
+	if i.Consul == nil {
+		return i.Weight
+	}
+	if warns(i) || warns(h.Of(i).Record) {
 		return i.Consul.WarningWeight
 	}
 	return i.Weight
 }
 
-// HasTags reports whether an instance has all tags, in any case.
+// HasTags reports whether an instance has all tags, ignoring case.
 func HasTags(i *registry.Instance, tags ...string) bool {
 	for _, want := range tags {
 		if !slices.ContainsFunc(i.Tags, func(tag string) bool { return strings.EqualFold(tag, want) }) {

@@ -23,28 +23,31 @@ type MemberHost struct {
 	Address string // without a port
 	Alive   bool   // it responds to this node
 
-	// HostKey is the address. If several nodes have the same one, it belongs to the first, and the others have their
-	// names.
+	// HostKey is the key of the member's host, which is usually its address. If several members have the same address,
+	// only the first of them uses the address as its key. The other members use their names.
 	HostKey string
 }
 
-// membersMaxAge is how long the list of members is reused. Each read of Consul's API needs it.
+// membersMaxAge is how long the list of members is reused. Each read of Consul's API needs the list.
 const membersMaxAge = 250 * time.Millisecond
 
 type memberList struct {
 	all     []MemberHost // sorted by name
 	own     string       // the address of this node; "" if it is no member yet
-	version uint64       // a hash of all
+	version uint64       // a hash of the field all
 	index   uint64       // see [View.membersIndex]
 	readAt  time.Time
 }
 
 func (n *Node) members() *memberList {
 	list := n.memberCache.Load()
-	if list != nil && list.own != "" && time.Since(list.readAt) < membersMaxAge {
-		return list
+	if list == nil || list.own == "" {
+		return n.readMembers()
 	}
-	return n.readMembers()
+	if time.Since(list.readAt) >= membersMaxAge {
+		return n.readMembers()
+	}
+	return list
 }
 
 func (n *Node) readMembers() *memberList {
@@ -56,11 +59,13 @@ func (n *Node) readMembers() *memberList {
 		if list.find(m.HostKey) != nil {
 			m.HostKey = canonicalHost(m.ID)
 		}
-		if list.all = append(list.all, m); m.RaftID == n.peers.RaftID() {
+		list.all = append(list.all, m)
+		if m.RaftID == n.peers.RaftID() {
 			list.own = m.Address
 		}
 	}
-	encoded, _ := json.Marshal(list.all) // Strings and numbers can't fail.
+
+	encoded, _ := json.Marshal(list.all) // Encoding strings and numbers can't fail.
 	list.version = xxhash.Sum64(encoded)
 	if last := n.memberCache.Load(); last != nil && last.version == list.version {
 		list.index = last.index
@@ -72,7 +77,7 @@ func (n *Node) readMembers() *memberList {
 }
 
 // membersIndex returns an index after which the members have not changed.
-// No log entry marks such a change, so it counts for the next one.
+// No log entry marks such a change, so the change is attributed to the next entry.
 func (v View) membersIndex() uint64 { return min(v.node.members().index, v.Index()) }
 
 func (l *memberList) find(key string) *MemberHost {
@@ -82,7 +87,7 @@ func (l *memberList) find(key string) *MemberHost {
 	return nil
 }
 
-// named returns the member whose name is a key, or nil.
+// named returns the member whose folded name equals key, or nil.
 func (l *memberList) named(key string) *MemberHost {
 	if n := slices.IndexFunc(l.all, func(m MemberHost) bool { return registry.FoldName(m.ID) == key }); n >= 0 {
 		return &l.all[n]

@@ -21,41 +21,56 @@ func (v View) authorizeFound(permission auth.Permission, service string) error {
 	if service == registry.HostService || v.mayRead(service) {
 		return v.node.authorize(v.caller, permission, service)
 	}
-	detail := fmt.Sprintf("the call needs %s on another service, which uses this ID or host; choose another ID or name", permission)
+	detail := fmt.Sprintf(
+		"the call needs %s on another service, which uses this ID or host; choose another ID or name", permission)
 	return v.node.refuse(v.caller, api.NewProblem(api.CodeForbidden, detail))
 }
 
 // authorize checks the permissions for a draft.
 func (e *Edit) authorize(d *draft, changes bool) error {
-	v, i := e.Hosts.view, cmp.Or(d.next, d.old)
-	switch host := e.Hosts.withKey(consulhost.Of(i)); {
-	case i.Service == registry.HostService && !changes && len(d.putChecks) == 0:
-		return nil
-	case i.Service == registry.HostService:
+	i := cmp.Or(d.next, d.old)
+	host := e.Hosts.withKey(consulhost.Of(i))
+	if i.Service == registry.HostService {
+		if !changes && len(d.putChecks) == 0 {
+			return nil
+		}
 		return e.authorizeRecord(d, host)
-	case host.Key != e.Hosts.OfCaller().Key && d.next != nil && (d.old == nil || d.old.Consul == nil):
-		return cmp.Or(v.authorizeFound(auth.Write, i.Service), e.authorizeNewInstance(host))
-	default:
-		return v.authorizeFound(auth.Write, i.Service)
 	}
+
+	onOtherHost := host.Key != e.Hosts.OfCaller().Key
+	wasOnHost := d.old != nil && d.old.Consul != nil
+	joinsHost := d.next != nil && !wasOnHost
+
+	err := e.Hosts.view.authorizeFound(auth.Write, i.Service)
+	if onOtherHost && joinsHost {
+		if hostErr := e.authorizeNewInstance(host); err == nil {
+			err = hostErr
+		}
+	}
+	return err
 }
 
 // IsMachine reports whether applications can register from a host. Other hosts are only names in the catalog.
 func (h Host) IsMachine() bool { return h.Member != nil || !consulhost.IsNamed(h.Key) }
 
-// authorizeRecord checks a change of a host. Checks, and the record of a machine, also apply to instances that others
-// register later. So they need the permission for all hosts. A client that may write all services on a named host may
-// change its description.
+// authorizeRecord checks a change to the record of a host. The checks of a host, and the whole record of a machine,
+// also apply to instances that other clients register later. So changing them needs the permission to write all hosts.
+// A client that may write all services on a named host may change the description of that host.
 func (e *Edit) authorizeRecord(d *draft, host Host) error {
-	v, old := e.Hosts.view, cmp.Or(d.old, d.next)
+	v := e.Hosts.view
+	old := cmp.Or(d.old, d.next)
+
 	mayWriteHosts := v.node.allows(v.caller, auth.Write, registry.HostService)
 	onlyReads := v.caller.token == nil || len(v.caller.token.Permissions.Write) == 0
 	hasChecks := host.hasChecks() || len(d.putChecks) > 0
 	appliesToOthers := host.IsMachine() || hasChecks
-	if !mayWriteHosts && (onlyReads || appliesToOthers) {
+	needsAllHosts := onlyReads || appliesToOthers
+	if needsAllHosts && !mayWriteHosts {
 		return v.authorizeFound(auth.Write, registry.HostService)
 	}
-	if mayWriteHosts && (d.next == nil || d.next.Address == old.Address) {
+
+	keepsAddress := d.next == nil || d.next.Address == old.Address
+	if mayWriteHosts && keepsAddress {
 		return nil // Only a new address redirects the calls to the services on the host.
 	}
 	for i := range v.state.OnHost(host.Key) {
@@ -63,18 +78,24 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 			return err
 		}
 	}
-	return v.node.authorizeChecks(v.caller, &registry.Instance{Checks: old.Checks}) // They go to the new address.
+
+	// The nodes will run the existing checks of the host against its new address.
+	return v.node.authorizeChecks(v.caller, &registry.Instance{Checks: old.Checks})
 }
 
-// authorizeNewInstance checks a new instance on another host than the caller's. On a machine, it would take an ID from
-// the applications there. It also makes its host visible, which must reveal nothing: the caller sees the host already,
-// or the call itself sets the host's address and metadata, and the host has no checks.
+// authorizeNewInstance checks a new instance on a host other than the caller's. On a machine, the instance would take
+// an ID away from the applications there. The instance also makes its host visible to the caller, and that must reveal
+// nothing. So a stored host must be visible to the caller already, or else the call itself must set the host's address
+// and metadata, and the host must have no checks.
 func (e *Edit) authorizeNewInstance(host Host) error {
 	if host.IsMachine() {
 		return e.Hosts.view.authorizeFound(auth.Write, registry.HostService)
 	}
-	described := slices.ContainsFunc(e.drafts, func(d *draft) bool { return d.next != nil && d.next.Service == registry.HostService })
-	revealsNothing := !host.isStored() || (described && !host.hasChecks())
+	described := slices.ContainsFunc(e.drafts, func(d *draft) bool {
+		return d.next != nil && d.next.Service == registry.HostService
+	})
+	overwritesAll := described && !host.hasChecks()
+	revealsNothing := !host.isStored() || overwritesAll
 	if _, visible := e.Hosts.Visible(host); visible || revealsNothing {
 		return nil
 	}

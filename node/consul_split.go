@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// withoutSplit yields the instances of a service for clients that can't split their calls: those of DNS and of Consul's
-// API. Instances with a share of 0 are in maintenance there, unless the service has no other healthy ones. So a
-// rollback reaches these clients too.
+// withoutSplit yields the instances of a service for the clients of DNS and of Consul's API, which can't split their
+// calls between versions. These clients see an instance whose version has a share of 0 as in maintenance, so that a
+// rollback reaches them too. That applies only while a version with a share above 0 has a healthy instance.
 func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	policy := s.Policy()
 	if policy == nil || !hasHealthyShare(s, policy.Split) {
@@ -19,7 +19,10 @@ func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 		for i := range s.Instances() {
 			if policy.Split.Share(i.Version()) == 0 && !i.Maintenance.Enabled {
 				i = new(*i)
-				i.Maintenance = registry.Maintenance{Enabled: true, Reason: "its version has a share of 0; see 'muster split'"}
+				i.Maintenance = registry.Maintenance{
+					Enabled: true,
+					Reason:  "its version has a share of 0; see 'muster split'",
+				}
 			}
 			if !yield(i) {
 				return

@@ -46,8 +46,8 @@ type draft struct {
 }
 
 // Edit calls change with a state that has all acknowledged writes, and commits its changes as [Node.Write] does. If
-// another write changes one of the instances in between, Edit calls it again. Afterwards, this node shows the changes
-// unless it is far behind.
+// another write changes one of the instances in between, Edit calls change again. Afterwards, this node shows the
+// changes unless it is far behind.
 func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error) error {
 	for range maxEditTries {
 		view, err := n.readBeforeWrite(ctx, caller)
@@ -62,14 +62,16 @@ func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error
 			return err
 		}
 	}
-	return fmt.Errorf("%w: other writes have changed the same instances %d times; try again", fault.ErrOverloaded, maxEditTries)
+	return fmt.Errorf("%w: other writes have changed the same instances %d times; try again",
+		fault.ErrOverloaded, maxEditTries)
 }
 
 // readBeforeWrite is a linearizable read that waits about as long for an election as a write does.
 func (n *Node) readBeforeWrite(ctx context.Context, caller Caller) (view View, err error) {
-	const tries = 3 // Each waits for 2 s.
+	const tries = 3 // Each try waits up to 2 s for a leader.
 	for range tries {
-		if view, err = n.Read(ctx, caller, Consistency{Linearizable: true}); !errors.Is(err, fault.ErrNoLeader) {
+		view, err = n.Read(ctx, caller, Consistency{Linearizable: true})
+		if !errors.Is(err, fault.ErrNoLeader) {
 			break
 		}
 	}
@@ -78,7 +80,8 @@ func (n *Node) readBeforeWrite(ctx context.Context, caller Caller) (view View, e
 
 // isOutdated reports whether a write has failed because the state in which it was prepared is no longer the latest.
 func isOutdated(err error) bool {
-	return errors.Is(err, registry.ErrPreconditionFailed) || errors.Is(err, registry.ErrInstanceNotFound) ||
+	return errors.Is(err, registry.ErrPreconditionFailed) ||
+		errors.Is(err, registry.ErrInstanceNotFound) ||
 		errors.Is(err, registry.ErrCheckNotFound)
 }
 
@@ -89,8 +92,15 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 		if op == nil {
 			continue
 		}
-		// Each is checked by itself, because the positions in the write mean nothing to the caller.
-		if err := cmp.Or(e.authorize(d, changes), n.authorizeChecks(caller, &registry.Instance{Checks: d.putChecks}), op.Validate()); err != nil {
+		// Each draft is checked here and not by Write, whose errors name a position that means nothing to the caller.
+		err := e.authorize(d, changes)
+		if checksErr := n.authorizeChecks(caller, &registry.Instance{Checks: d.putChecks}); err == nil {
+			err = checksErr
+		}
+		if err != nil {
+			return err
+		}
+		if err := op.Validate(); err != nil {
 			return err
 		}
 		if changes {
@@ -125,15 +135,17 @@ func (n *Node) writeWithHostMaintenance(
 }
 
 func (n *Node) writeInChunks(ctx context.Context, caller Caller, ops []operation.Operation) error {
-	for some := range slices.Chunk(ops, api.MaxOperations) { // Only the removal of a large host needs several writes.
-		if err := n.writeAndApply(ctx, caller, some...); err != nil {
+	// Only the removal of a large host needs several writes.
+	for chunk := range slices.Chunk(ops, api.MaxOperations) {
+		if err := n.writeAndApply(ctx, caller, chunk...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// writeAndApply writes for a client that knows neither idempotency keys nor indexes.
+// writeAndApply writes, and waits briefly until this node has applied the write. It is for the clients of Consul's API,
+// which send neither idempotency keys nor a minimum index for their next read.
 func (n *Node) writeAndApply(ctx context.Context, caller Caller, ops ...operation.Operation) error {
 	result, err := n.Write(ctx, caller, WriteRequest{Operations: ops, fromEdit: true})
 	if err == nil {
@@ -142,7 +154,8 @@ func (n *Node) writeAndApply(ctx context.Context, caller Caller, ops ...operatio
 	return err
 }
 
-// operation returns the operation for a draft that was made at an index, or nil, and whether it would change anything.
+// operation returns the operation that commits a draft, and whether it would change anything. The operation is nil if
+// the instance neither existed nor will exist. The index belongs to the state from which the draft was made.
 func (d *draft) operation(index uint64) (op operation.Operation, changes bool) {
 	condition := operation.Precondition{Absent: true}
 	if d.old != nil {
@@ -164,18 +177,26 @@ func (d *draft) operation(index uint64) (op operation.Operation, changes bool) {
 
 // isEmptyRecord reports whether an instance is the record of a host that needs none.
 func isEmptyRecord(i *registry.Instance) bool {
-	return i.Service == registry.HostService && !consulhost.IsNamed(consulhost.Of(i)) && i.Consul.Details == "" && len(i.Checks) == 0
+	if i.Service != registry.HostService || consulhost.IsNamed(consulhost.Of(i)) {
+		return false
+	}
+	return i.Consul.Details == "" && len(i.Checks) == 0
 }
 
 // draftOf returns the draft of an instance. It begins as the current version, which may be nil.
 func (e *Edit) draftOf(service, id string) *draft {
 	for _, d := range e.drafts {
-		if i := cmp.Or(d.old, d.next); i != nil && i.Service == service && i.ID == id {
+		i := cmp.Or(d.old, d.next)
+		if i == nil {
+			continue
+		}
+		if i.Service == service && i.ID == id {
 			return d
 		}
 	}
 	d := &draft{}
-	if d.old, _ = e.Hosts.view.state.Instance(service, id); d.old != nil {
+	d.old, _ = e.Hosts.view.state.Instance(service, id)
+	if d.old != nil {
 		d.next = d.old.Clone()
 	}
 	e.drafts = append(e.drafts, d)
@@ -183,14 +204,17 @@ func (e *Edit) draftOf(service, id string) *draft {
 }
 
 // Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the instance that has
-// Consul's ID on the same host, even one of another service. With keepChecks, checks stay that it does not name.
+// Consul's ID on the same host, even one of another service. With keepChecks, the instance keeps those of its old
+// checks that the new registration does not name.
 func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
-	if i = i.Normalize(); i.Service == registry.HostService {
+	i = i.Normalize()
+	if i.Service == registry.HostService {
 		return invalid("service", "%q is reserved for the records of hosts", i.Service)
 	}
 	if err := e.Hosts.view.node.authorize(e.Hosts.view.caller, auth.Write, i.Service); err != nil {
 		return err
 	}
+
 	i.ID = consulhost.IDOf(&i)
 	checks := i.Checks
 	i.Checks = nil
@@ -201,12 +225,20 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 		}
 		e.Deregister(old)
 	}
-	if old := e.draftOf(i.Service, i.ID).next; old != nil && old.Consul != nil && keepChecks {
-		// Its ID has another spelling. The client will not report to the checks that are named after it.
-		i.Checks = slices.DeleteFunc(old.Checks, func(c registry.Check) bool { return strings.HasPrefix(c.Name, "service:"+old.Consul.ID) })
+
+	old := e.draftOf(i.Service, i.ID).next
+	replacesOtherSpelling := old != nil && old.Consul != nil
+	if replacesOtherSpelling && keepChecks {
+		// The old instance has the same Consul ID in another spelling. The client will no longer report to the checks
+		// that are named after the old spelling.
+		i.Checks = slices.DeleteFunc(old.Checks, func(c registry.Check) bool {
+			return strings.HasPrefix(c.Name, "service:"+old.Consul.ID)
+		})
 	}
+
 	if host := e.Hosts.withKey(consulhost.Of(&i)); host.Member != nil && consulhost.IsNamed(host.Key) {
-		e.Record(host).Address = host.Address // It keeps the address if the member is removed.
+		// With a record, the host keeps its address if the member is removed from the cluster.
+		e.Record(host).Address = host.Address
 	}
 	e.draftOf(i.Service, i.ID).next = &i
 	for _, c := range checks {
@@ -240,8 +272,12 @@ func (e *Edit) EndHostMaintenance(host Host) {
 // Instance returns the instance with one of Consul's IDs on a host as this edit has it, or nil.
 func (e *Edit) Instance(host Host, id string) *registry.Instance {
 	for _, d := range e.drafts {
-		if i := d.next; i != nil && i.Consul != nil && i.Service != registry.HostService &&
-			consulhost.Of(i) == host.Key && i.Consul.ID == id {
+		i := d.next
+		if i == nil || i.Service == registry.HostService {
+			continue
+		}
+		onHost := i.Consul != nil && consulhost.Of(i) == host.Key
+		if onHost && i.Consul.ID == id {
 			return i
 		}
 	}
@@ -287,8 +323,10 @@ func (e *Edit) Record(host Host) *registry.Instance {
 	d := e.draftOf(registry.HostService, id)
 	if d.next == nil {
 		d.next = &registry.Instance{
-			Service: registry.HostService, ID: id, Address: host.Address,
-			Consul: &registry.Consul{Host: host.Key, ID: consulhost.RecordConsulID},
+			Service: registry.HostService,
+			ID:      id,
+			Address: host.Address,
+			Consul:  &registry.Consul{Host: host.Key, ID: consulhost.RecordConsulID},
 		}
 	}
 	return d.next
@@ -300,12 +338,15 @@ func (e *Edit) SetRecord(host Host, address string, metadata map[string]string, 
 	if host.Member != nil {
 		return host, nil
 	}
-	// Otherwise a client could redirect the instances that this address registers later.
+	// A host that is named by an IP address must keep that address. Otherwise a client could redirect the calls to
+	// instances that register from that address later.
 	if !consulhost.IsNamed(host.Key) && canonicalHost(address) != host.Key {
 		return host, invalid("address", "must be %s, because this is the name of the node", host.Key)
 	}
 	record := e.Record(host)
-	record.Address, record.Metadata, record.Consul.Details = address, metadata, details
+	record.Address = address
+	record.Metadata = metadata
+	record.Consul.Details = details
 	host.Address = address
 	return host, nil
 }
@@ -323,10 +364,12 @@ func (e *Edit) RemoveHost(host Host) {
 // [Hosts.AgentCheck]. The error is [registry.ErrCheckNotFound] if there is no such check, and [fault.ErrConflict] if it
 // has no TTL.
 func (n *Node) ReportCheck(ctx context.Context, caller Caller, id string, report registry.Report) error {
-	// Nearly every report finds its check in the state of this node.
-	// The others may follow a write that it has not applied yet.
+	// Nearly every report finds its check in the state of this node, and needs no linearizable read. If the check is
+	// not there, this node may not have applied its registration yet, so the report is tried again as an edit.
 	hosts := View{state: n.state(), node: n, caller: caller}.Hosts()
-	if i, err := hosts.AgentCheck(id); err == nil && i != nil && i.Check(id).TTL > 0 {
+	i, err := hosts.AgentCheck(id)
+	found := err == nil && i != nil
+	if found && i.Check(id).TTL > 0 {
 		if err := n.writeAndApply(ctx, caller, reportOn(i, id, report)); !isOutdated(err) {
 			return err
 		}
@@ -334,8 +377,10 @@ func (n *Node) ReportCheck(ctx context.Context, caller Caller, id string, report
 	return n.Edit(ctx, caller, func(e *Edit) error {
 		i, err := e.Hosts.AgentCheck(id)
 		switch {
-		case err != nil || i == nil:
-			return cmp.Or(err, registry.ErrCheckNotFound)
+		case err != nil:
+			return err
+		case i == nil:
+			return registry.ErrCheckNotFound
 		case i.Check(id).TTL == 0:
 			return fmt.Errorf("%w: the check has no TTL", fault.ErrConflict)
 		}

@@ -48,15 +48,19 @@ func FuzzPeerCall(f *testing.F) {
 				`"count": 3}]}]`,
 		},
 		"traffic-series": {`"web db"`, `[{"from": "a", "to": "web", "now": "2000-01-01T00:01:00Z", "pending": 1000,
-			"slots": [{"count": 3, "failed": 1, "latencies": [3], "begin": "2000-01-01T00:00:00Z", "end": "2000-01-01T00:00:10Z"}]}]`},
+			"slots": [{"count": 3, "failed": 1, "latencies": [3], ` +
+			`"begin": "2000-01-01T00:00:00Z", "end": "2000-01-01T00:00:10Z"}]}]`},
 		"traffic-watchers": {`"web"`, `{"shop": 2}`},
 		"node-self":        {`{"id": "n2"}`},
 		"node-diagnose":    {"{}"},
 		"watch-update":     {`{"id": "w", "owner": "", "index": 1, "end": false}`},
-		"check-report": {`[{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "healthy", "seen_by": ["n2"]},
-			{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "unhealthy", "output": "no", "timed_out": true}]`},
+		"check-report": {`[{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "healthy", ` +
+			`"seen_by": ["n2"]},
+			{"service": "web", "id": "a", "incarnation": 1, "check": "tcp", "status": "unhealthy", ` +
+			`"output": "no", "timed_out": true}]`},
 		"check-responses": {`[{"service": "web", "within": 1000}]`},
-		"check-confirm": {`{"Address": "127.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", "method": "GET",
+		"check-confirm": {`{"Address": "127.0.0.1", "Port": 80, "Check": {"name": "h", "type": "http", "path": "/", ` +
+			`"method": "GET",
 			"interval": "1s", "timeout": "1s", "rise": 1, "fall": 1}}`},
 	}
 	calls := slices.Sorted(maps.Keys(seeds))

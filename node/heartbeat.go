@@ -20,28 +20,40 @@ import (
 // may have been renewed. Retrying the request is harmless. If the caller may not write one of the services, nothing is
 // renewed, and the error is an [operation.Error] with the position of that heartbeat.
 func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequest) (api.HeartbeatResponse, error) {
-	response := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
-	err := cmp.Or(n.authorizeHeartbeats(caller, r.Instances), validateHeartbeats(r))
-	if err == nil && len(r.Instances) > 0 {
-		response, err = n.renew(ctx, caller, r.Instances)
-	}
-	if err != nil {
+	if err := n.authorizeHeartbeats(caller, r.Instances); err != nil {
 		return api.HeartbeatResponse{}, err
 	}
-	// The caller may retry a failed request, so its reports must not count.
-	reports := slices.DeleteFunc(slices.Clone(r.Calls), func(report api.CallReport) bool { return !n.mayReport(caller, report) })
-	n.traffic.Report(cmp.Or(caller.owner(), caller.Address), reports, n.state().Len()) // A token gains nothing from many addresses.
+	if err := validateHeartbeats(r); err != nil {
+		return api.HeartbeatResponse{}, err
+	}
+
+	response := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
+	if len(r.Instances) > 0 {
+		var err error
+		response, err = n.renew(ctx, caller, r.Instances)
+		if err != nil {
+			return api.HeartbeatResponse{}, err
+		}
+	}
+
+	// Reports are stored last. The caller may retry a failed request, and its reports would then count twice.
+	reports := slices.DeleteFunc(slices.Clone(r.Calls), func(report api.CallReport) bool {
+		return !n.mayReport(caller, report)
+	})
+	// A token counts as one client, so it can't store more reports by sending them from many addresses.
+	client := cmp.Or(caller.owner(), caller.Address)
+	n.callMonitor.Report(client, reports, n.state().Len())
 	if r.Listener != nil {
 		n.reportListener(caller, *r.Listener)
 	}
 	if len(r.Calls) > 0 || r.Listener != nil {
-		response.NextReport = registry.Duration(n.traffic.NextReport(n.state().Len()))
+		response.NextReport = registry.Duration(n.callMonitor.NextReport(n.state().Len()))
 	}
 	return response, nil
 }
 
-// authorizeHeartbeats checks the permission for each heartbeat, and the credentials once: a request can have 10,000
-// heartbeats.
+// authorizeHeartbeats checks the permission for each heartbeat, but the credentials only once, because a request can
+// have 10,000 heartbeats.
 func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) error {
 	for position, h := range heartbeats {
 		if !n.allows(caller, auth.Write, h.Service) {
@@ -54,7 +66,10 @@ func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) er
 // HeartbeatOne renews the lease of one instance. Unlike [Node.Heartbeat], it returns an error of package registry if
 // the instance is missing or superseded.
 func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat) error {
-	if err := cmp.Or(n.authorize(caller, auth.Write, h.Service), validateHeartbeat(h)); err != nil {
+	if err := n.authorize(caller, auth.Write, h.Service); err != nil {
+		return err
+	}
+	if err := validateHeartbeat(h); err != nil {
 		return err
 	}
 	response, err := n.renew(ctx, caller, []api.Heartbeat{h})
@@ -62,16 +77,21 @@ func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat)
 	case err != nil:
 		return err
 	case len(response.Conflict) > 0:
-		return fmt.Errorf("%w: %q of service %q; stop sending heartbeats for it", registry.ErrSuperseded, h.ID, h.Service)
+		return fmt.Errorf("%w: %q of service %q; stop sending heartbeats for it",
+			registry.ErrSuperseded, h.ID, h.Service)
 	case len(response.Missing) > 0:
 		// The leader does not know the instance. This node may still have it in an older state.
-		_, err := n.state().Instance(h.Service, h.ID)
-		return cmp.Or(err, fmt.Errorf("%w: %q of service %q", registry.ErrInstanceNotFound, h.ID, h.Service))
+		if _, err := n.state().Instance(h.Service, h.ID); err != nil {
+			return err
+		}
+		return fmt.Errorf("%w: %q of service %q", registry.ErrInstanceNotFound, h.ID, h.Service)
 	}
 	return nil
 }
 
-func (n *Node) renew(ctx context.Context, caller Caller, heartbeats []api.Heartbeat) (response api.HeartbeatResponse, err error) {
+func (n *Node) renew(
+	ctx context.Context, caller Caller, heartbeats []api.Heartbeat,
+) (response api.HeartbeatResponse, err error) {
 	if err := n.usable(); err != nil {
 		return response, err
 	}
@@ -85,33 +105,47 @@ func (n *Node) renew(ctx context.Context, caller Caller, heartbeats []api.Heartb
 	return response, err
 }
 
-// renewCheck sends a write as a heartbeat if it only repeats the result of a TTL check. Unless it returns true or an
-// error, the write must be committed.
-func (n *Node) renewCheck(ctx context.Context, caller Caller, w fsm.Write) (result WriteResult, renewed bool, err error) {
-	report, ok := w.Operations[0].(operation.ReportHealth)
-	if !ok || report.Check == "" || len(w.Operations) > 1 || w.Key != "" {
+// renewCheck sends a write as a heartbeat if the write only repeats the result of a TTL check. If renewCheck returns
+// neither true nor an error, the write must be committed as usual.
+func (n *Node) renewCheck(
+	ctx context.Context, caller Caller, w fsm.Write,
+) (result WriteResult, renewed bool, err error) {
+	if len(w.Operations) > 1 || w.Key != "" {
 		return result, false, nil
 	}
+	report, ok := w.Operations[0].(operation.ReportHealth)
+	if !ok || report.Check == "" {
+		return result, false, nil
+	}
+
 	state := n.state()
 	i, _ := state.Instance(report.Target())
 	if i == nil {
 		return result, false, nil
 	}
-	if c := i.Check(report.Check); c == nil || c.TTL == 0 || c.Status != report.Report.Status || c.Output != report.Report.Output {
+	check := i.Check(report.Check)
+	if check == nil || check.TTL == 0 {
 		return result, false, nil
 	}
+	if check.Status != report.Report.Status || check.Output != report.Report.Output {
+		return result, false, nil
+	}
+
 	err = n.limits.heartbeats.toLeader(ctx, caller, 1, func() (err error) {
 		renewed, err = n.heartbeats.SendReport(ctx, report)
 		return err
 	})
 	if errors.Is(err, fault.ErrNoLeader) {
-		err = nil // A write waits longer for an election.
+		err = nil // Commit the write instead: a write waits longer for an election than a heartbeat does.
 	}
 	return WriteResult{Index: state.Index(), Results: []operation.Result{{Instance: i}}}, renewed, err
 }
 
 func validateHeartbeats(r api.HeartbeatRequest) error {
-	if count := len(r.Instances); (count == 0 && len(r.Calls) == 0 && r.Listener == nil) || count > api.MaxHeartbeats {
+	count := len(r.Instances)
+	hasReports := len(r.Calls) > 0 || r.Listener != nil
+	empty := count == 0 && !hasReports
+	if empty || count > api.MaxHeartbeats {
 		return invalid("instances", "must have 1 to %d elements, not %d", api.MaxHeartbeats, count)
 	}
 	for position, h := range r.Instances {
@@ -119,7 +153,10 @@ func validateHeartbeats(r api.HeartbeatRequest) error {
 			return invalid(fmt.Sprintf("instances[%d].%s", position, err.Field), "%s", err.Reason)
 		}
 	}
-	return cmp.Or(callreport.Validate(r.Calls), callreport.ValidateListener(r.Listener))
+	if err := callreport.Validate(r.Calls); err != nil {
+		return err
+	}
+	return callreport.ValidateListener(r.Listener)
 }
 
 // validateHeartbeat returns nil or a [registry.InvalidError].
@@ -130,7 +167,8 @@ func validateHeartbeat(h api.Heartbeat) error {
 	case !registry.ValidName(h.ID):
 		return invalid("id", "%q is not a valid name", h.ID)
 	case len(h.Digest) > api.MaxDigest:
-		return invalid("digest", "is longer than %d characters; use the value of the header %s", api.MaxDigest, api.HeaderDigest)
+		return invalid("digest", "is longer than %d characters; use the value of the header %s",
+			api.MaxDigest, api.HeaderDigest)
 	}
 	return registry.ValidateRegistrationID(h.RegistrationID)
 }

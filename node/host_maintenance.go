@@ -14,9 +14,10 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// SetHostMaintenance starts or ends the maintenance of a host, which is an address, a name, or "" for the caller's
-// host. It covers all instances on the host or at its address, also later ones. Then it waits up to drain for their
-// callers; see [WriteRequest.Drain]. It has the errors of [Node.Write], and may be repeated.
+// SetHostMaintenance starts or ends the maintenance of a host. The name is an address, a host's name, or "" for the
+// caller's host. The maintenance covers all instances on the host or at its address, including instances that register
+// later. After it has started a maintenance, SetHostMaintenance waits up to drain for the callers of these instances;
+// see [WriteRequest.Drain]. It has the errors of [Node.Write], and may be repeated.
 func (n *Node) SetHostMaintenance(
 	ctx context.Context, caller Caller, name string, m registry.Maintenance, drain time.Duration,
 ) (result api.HostMaintenanceResponse, err error) {
@@ -97,7 +98,7 @@ func (n *Node) commitHostMaintenance(ctx context.Context, view View, host string
 	ctx, s := span.Child(ctx, "write")
 	defer func() { span.End(s, api.Failure(err)) }()
 
-	// The change searches all instances, so it counts in the caller's queue as if it changed them all.
+	// Applying the change searches all instances, so it counts in the caller's queue as if it changed them all.
 	bytes := (1 + view.state.Len()) * operationBytes
 	result, err := n.proposeFor(ctx, view.caller, change, bytes)
 	if err != nil {

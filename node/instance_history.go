@@ -31,10 +31,13 @@ func (v View) History(service, id string) ([]api.Transition, error) {
 // Transitions returns the transitions that a query includes, up to the index of the view. A limit of 0 means 1,000.
 func (v View) Transitions(q history.Query) (api.TransitionList, error) {
 	v.caller = v.caller.withoutPublic()
-	if err := cmp.Or(v.node.authorizeFilter(v.caller, q.Service), v.node.authorizeAny(v.caller)); err != nil {
+	if err := v.node.authorizeList(v.caller, q.Service); err != nil {
 		return api.TransitionList{}, err
 	}
-	q.UpTo, q.Limit, q.Visible = v.Index(), cmp.Or(q.Limit, defaultTransitions), v.mayRead
+
+	q.UpTo = v.Index()
+	q.Limit = cmp.Or(q.Limit, defaultTransitions)
+	q.Visible = v.mayRead
 	found := v.node.machine.Transitions(q)
 	list := api.TransitionList{Index: v.Index(), Transitions: apiTransitions(found.Transitions), More: found.More}
 	if !found.CompleteSince.IsZero() {

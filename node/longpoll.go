@@ -32,7 +32,9 @@ func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (
 	if p.Transitions != nil {
 		caller = caller.withoutPublic()
 		query := *p.Transitions
-		service, query.Visible, p.Transitions = query.Service, n.readable(caller), &query
+		query.Visible = n.readable(caller)
+		p.Transitions = &query
+		service = query.Service
 	}
 	// Refuse before the wait. Otherwise the time of the refusal would tell when the service changes.
 	if err := n.authorizeFilter(caller, service); err != nil {
@@ -46,6 +48,7 @@ func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (
 	if err != nil {
 		return view, err
 	}
+
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
 	ctx, release := n.untilRevoked(ctx, caller)
@@ -78,9 +81,12 @@ func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 		return waitFor(ctx, n.machine.Catalog().Subscribe(p.Service), changed)
 	case p.Transitions != nil:
 		q := *p.Transitions
-		q.UpTo, q.Limit = p.After, 1
+		q.UpTo = p.After
+		q.Limit = 1
 		return waitFor(ctx, n.machine.Catalog().SubscribeAll(), func() bool {
-			q.After, q.UpTo = q.UpTo, n.Applied() // Each transition is read once.
+			// Each query begins where the previous one ended, so each transition is read once.
+			q.After = q.UpTo
+			q.UpTo = n.Applied()
 			return len(n.machine.Transitions(q).Transitions) > 0
 		})
 	case p.AnyService:
@@ -106,7 +112,8 @@ func waitFor(ctx context.Context, changes *catalog.Subscription, condition func(
 	return nil
 }
 
-// waitForMembers waits until a condition holds or the members change. They have no subscriptions.
+// waitForMembers waits until a condition holds or the members change.
+// It polls, because there is no subscription for changes of the members.
 func (n *Node) waitForMembers(ctx context.Context, condition func() bool) error {
 	for version := n.members().version; !condition() && n.members().version == version; {
 		if !concurrent.Sleep(ctx, membersMaxAge) {
@@ -124,13 +131,13 @@ func (n *Node) waitForMembers(ctx context.Context, condition func() bool) error 
 func (n *Node) isForeignIndex(ctx context.Context, index uint64) (bool, error) {
 	logReached := false // The log of the leader had reached the index in the previous iteration.
 	for n.Applied() < index {
-		maxCommit, err := query(ctx, n.log.MaxCommitIndex)
+		maxCommit, err := queryIndex(ctx, n.log.MaxCommitIndex)
 		if err == nil && maxCommit < index {
 			return true, nil
 		}
 		if err == nil && logReached {
 			// The log may end with entries of Raft itself. They change no state, so no client has received their index.
-			if readIndex, err := query(ctx, n.log.ReadIndex); err == nil && readIndex < index {
+			if readIndex, err := queryIndex(ctx, n.log.ReadIndex); err == nil && readIndex < index {
 				return true, nil
 			}
 		}
@@ -145,7 +152,8 @@ func (n *Node) isForeignIndex(ctx context.Context, index uint64) (bool, error) {
 	return false, nil
 }
 
-func query(ctx context.Context, f func(context.Context) (uint64, error)) (uint64, error) {
+// queryIndex asks the cluster for an index, and waits at most [queryTimeout].
+func queryIndex(ctx context.Context, f func(context.Context) (uint64, error)) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	return f(ctx)

@@ -50,7 +50,7 @@ type Config struct {
 	// MaxConnections limits the connections of clients, in addition to Memory. 0 means no further limit.
 	MaxConnections int
 
-	// AllowStaleStart allows local reads after the start, before the node has received what it has missed.
+	// AllowStaleStart allows local reads right after the start, before the node has received the writes that it missed.
 	AllowStaleStart bool
 
 	Tracer trace.Tracer // nil means no spans
@@ -60,27 +60,27 @@ type Config struct {
 // Node serves the callers of one node. All methods are safe for concurrent use. Errors that [api.ErrorCode] knows are
 // meant for the caller. A front end logs other errors, and does not show them.
 //
-// Each method with a [Caller] checks the caller's permissions. It may return [api.ErrUnauthorized] and
-// [api.ErrForbidden] besides the errors that it names.
+// Each method with a [Caller] checks the caller's permissions. Such a method may return [api.ErrUnauthorized] and
+// [api.ErrForbidden] besides the errors that its comment names.
 type Node struct {
 	config  Config
 	machine *fsm.Machine
 	log     Log
 	peers   Peers
 
-	leases     *lease.Manager
-	heartbeats *lease.Forwarder
-	watchers   *drain.Watchers
-	drainer    *drain.Drainer
-	traffic    *calls.Monitor
-	limits     *limits
+	leases      *lease.Manager
+	heartbeats  *lease.Forwarder
+	watchers    *drain.Watchers
+	drainer     *drain.Drainer
+	callMonitor *calls.Monitor
+	limits      *limits
 
 	memberCache atomic.Pointer[memberList]
 
 	revocations *revocations
 	catchUps    singleflight.Group // see [Node.catchUp]
 	refusalLog  *slog.Logger
-	operatorLog *slog.Logger // has a rate of its own, so that refusals can't hide its lines
+	operatorLog *slog.Logger // has its own rate limit, so that a flood of refusals can't hide its lines
 
 	restoring sync.Mutex // held while this node restores a snapshot
 
@@ -96,7 +96,7 @@ func New(c Config) *Node {
 	c.Machine.SetCapacity(c.Memory.State())
 
 	lessor := lease.NewLessor(c.Name, c.Machine.RecentlyRestored, n.limits.connections.Reconnecting)
-	cluster := leaseCluster{c.Log, c.Peers, n}
+	cluster := leaseCluster{Log: c.Log, Peers: c.Peers, node: n}
 	n.leases = lease.NewManager(cluster, lessor, n.Decide, n.state, c.Logger)
 	n.heartbeats = lease.NewForwarder(cluster, c.Name)
 	n.leases.HandleCalls(c.Peers)
@@ -105,12 +105,13 @@ func New(c Config) *Node {
 	n.drainer = drain.New(c.Peers, n.watchers, c.Machine.WaitForIndex)
 	n.drainer.HandleCalls(c.Peers)
 
-	n.traffic = calls.NewMonitor(c.Peers)
-	n.traffic.HandleCalls(c.Peers)
+	n.callMonitor = calls.NewMonitor(c.Peers)
+	n.callMonitor.HandleCalls(c.Peers)
 
 	n.handleRelayedCalls()
 	n.revocations = &revocations{machine: c.Machine, valid: map[string]tokenValidity{}}
-	n.refusalLog, n.operatorLog = ratelog.New(c.Logger), ratelog.New(c.Logger)
+	n.refusalLog = ratelog.New(c.Logger)
+	n.operatorLog = ratelog.New(c.Logger)
 
 	for _, o := range []fsm.Observer{lessor, n.revocations, c.Observer} {
 		if o != nil {
@@ -167,7 +168,7 @@ type Log interface {
 	ProposeAsLeader(ctx context.Context, command fsm.Command) (fsm.Result, error)
 
 	// ReadIndex returns an index that includes every write that was acknowledged before the call.
-	// A quorum has confirmed it.
+	// A quorum has confirmed the index.
 	ReadIndex(ctx context.Context) (uint64, error)
 
 	// LeaderIndex is like ReadIndex without the quorum.
@@ -175,14 +176,14 @@ type Log interface {
 	LeaderIndex(ctx context.Context) (uint64, error)
 
 	// MaxCommitIndex returns an index that no committed entry had exceeded when the call began.
-	// A quorum has confirmed it.
+	// A quorum has confirmed the index.
 	MaxCommitIndex(ctx context.Context) (uint64, error)
 
 	// Age returns how old the state may be. The age is unknown until the node has caught up after its start.
 	Age() (age time.Duration, known bool)
 
-	// FollowError returns nil if this node receives new writes. Otherwise the error says what prevents it. It is a
-	// [fault.ErrNotReady] if other nodes receive new writes.
+	// FollowError returns nil if this node receives new writes. Otherwise the error gives the reason. The error is a
+	// [fault.ErrNotReady] if other nodes do receive new writes.
 	FollowError() error
 
 	// VoteError returns a [fault.ErrNotReady] if this node is meant to vote, and its promotion is not committed.
@@ -194,7 +195,7 @@ type Log interface {
 	// ReadyTerm returns the term in which this node is the leader and has applied all entries of earlier terms, or 0.
 	ReadyTerm() uint64
 
-	// Elected receives a value after ReadyTerm has got a new term. It is for a single receiver.
+	// Elected receives a value when ReadyTerm has changed to a new term. Only one goroutine may read the channel.
 	Elected() <-chan struct{}
 }
 
@@ -204,11 +205,11 @@ type Peers interface {
 	// ClusterID returns the ID of the cluster, or "" if this node has not joined one.
 	ClusterID() string
 
-	// RaftID returns the ID of this node, and Voters those of all voters.
+	// RaftID returns the Raft ID of this node, and Voters returns the Raft IDs of all voters.
 	RaftID() string
 	Voters() []string
 
-	// NodeNames returns different names for all nodes by Raft ID, this one included.
+	// NodeNames maps the Raft ID of each node, including this one, to a name that no other node in the map has.
 	NodeNames() map[string]string
 
 	// LeaderURL returns the base URL of the leader's API, or "" if it is unknown.
@@ -224,6 +225,6 @@ type Peers interface {
 	rpc.Caller
 
 	// CallLeaderIdempotent calls a handler of the leader.
-	// It tries again until the leader has responded, so the handler may run again.
+	// It tries again until the leader has responded, so the handler may run more than once.
 	CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error)
 }

@@ -18,7 +18,7 @@ import (
 
 // Access makes a node secure: callers need a token or the certificate of an operator.
 type Access struct {
-	// Public selects the services whose instances every caller may read, also an anonymous one.
+	// Public selects the services whose instances every caller may read, even an anonymous caller.
 	Public auth.Patterns
 
 	// Identify is [auth.NodeDir.Identify].
@@ -34,9 +34,16 @@ type Access struct {
 // allows reports whether a caller has a permission. It does not check that the caller's credentials are still valid.
 func (n *Node) allows(c Caller, permission auth.Permission, service string) bool {
 	access := n.config.Access
-	return access == nil || c.chain != nil ||
-		(c.token != nil && c.token.Permissions.Allows(permission, service)) ||
-		(permission == auth.Read && !c.ignorePublic && service != registry.HostService && access.Public.Match(service))
+	if access == nil || c.chain != nil {
+		return true // The cluster is insecure, or the caller has the certificate of an operator.
+	}
+	if c.token != nil && c.token.Permissions.Allows(permission, service) {
+		return true
+	}
+	if permission != auth.Read || c.ignorePublic {
+		return false
+	}
+	return service != registry.HostService && access.Public.Match(service)
 }
 
 // withoutPublic returns the caller with only its own permissions. [Access.Public] opens the instances of a service, but
@@ -46,11 +53,14 @@ func (c Caller) withoutPublic() Caller {
 	return c
 }
 
-// maySeeCall reports whether a caller may know that an application calls or watches a service. It must be able to read
-// both, and one of them with its own permissions.
+// maySeeCall reports whether a caller may know that an application calls or watches a service. The caller must be able
+// to read both services, and at least one of them with its own permissions and not through [Access.Public].
 func (n *Node) maySeeCall(c Caller, from, to string) bool {
+	if !n.mayList(c, from) || !n.mayList(c, to) {
+		return false
+	}
 	own := c.withoutPublic()
-	return (n.mayList(own, from) && n.mayList(c, to)) || (n.mayList(c, from) && n.mayList(own, to))
+	return n.mayList(own, from) || n.mayList(own, to)
 }
 
 // readable returns a function that reports whether a caller may read a service. Lists show no other services, and never
@@ -63,23 +73,26 @@ func (n *Node) mayList(c Caller, service string) bool {
 	return service != registry.HostService && n.allows(c, auth.Read, service)
 }
 
-// authorize returns nil if a caller has a permission. The service is "" for permissions without one. Otherwise the
-// error names the permission. It is an [api.ErrForbidden], or an [api.ErrUnauthorized] for a caller without valid
-// credentials.
+// authorize returns nil if a caller has a permission. The service is "" for a permission that is not about a service.
+// The error is an [api.ErrForbidden] that names the missing permission, or an [api.ErrUnauthorized] for a caller
+// without valid credentials.
 func (n *Node) authorize(c Caller, permission auth.Permission, service string) error {
 	if err := n.checkCredentials(c); err != nil {
 		return n.refuse(c, err)
 	}
 	if n.allows(c, permission, service) {
 		if permission == auth.Operator && n.config.Access != nil {
-			n.operatorLog.InfoContext(c.LogContext(), "an operator has made a call", "call", c.Call, "by", c.identity(), "from", c.Address)
+			n.operatorLog.InfoContext(c.LogContext(), "an operator has made a call",
+				"call", c.Call, "by", c.identity(), "from", c.Address)
 		}
 		return nil
 	}
+
 	service = printable(service) // The name has not been validated yet.
-	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s lacks the permission: %s", c.identity(), permission.WithAdvice(service)))
+	missing := permission.WithAdvice(service)
+	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s lacks the permission: %s", c.identity(), missing))
 	if c.isAnonymous() {
-		refusal = api.NewProblem(api.CodeUnauthorized, "the request needs a token with the permission: "+permission.WithAdvice(service))
+		refusal = api.NewProblem(api.CodeUnauthorized, "the request needs a token with the permission: "+missing)
 	}
 	refusal.Needs = permission.On(service)
 	return n.refuse(c, refusal)
@@ -94,6 +107,15 @@ func (n *Node) authorizeFilter(c Caller, service string) error {
 	return n.authorize(c, auth.Read, service)
 }
 
+// authorizeList is like [Node.authorizeFilter], but also refuses anonymous callers.
+func (n *Node) authorizeList(c Caller, service string) error {
+	err := n.authorizeFilter(c, service)
+	if credentialsErr := n.authorizeAny(c); err == nil {
+		err = credentialsErr
+	}
+	return err
+}
+
 // authorizeAny is like [Node.authorize] for what every token may do, such as finding the nodes.
 func (n *Node) authorizeAny(c Caller) error {
 	if n.config.Access != nil && c.isAnonymous() {
@@ -102,7 +124,7 @@ func (n *Node) authorizeAny(c Caller) error {
 	return n.refuse(c, n.checkCredentials(c))
 }
 
-// AuthorizeMetrics returns an error unless a caller may read the metrics, which the front end has.
+// AuthorizeMetrics returns an error unless a caller may read the metrics. The front end serves them itself.
 func (n *Node) AuthorizeMetrics(c Caller) error { return n.authorize(c, auth.Metrics, "") }
 
 // authorizeOperator is [Node.authorize] for changes that only operators may make.
@@ -153,7 +175,14 @@ func (n *Node) Me(_ context.Context, c Caller) (api.Me, error) {
 		return api.Me{}, err
 	}
 	all := auth.Patterns{auth.AllServices}
-	permissions := auth.Permissions{Read: all, Write: all, Identity: all, Checks: true, Metrics: true, Operator: true}
+	permissions := auth.Permissions{
+		Read:     all,
+		Write:    all,
+		Identity: all,
+		Checks:   true,
+		Metrics:  true,
+		Operator: true,
+	}
 	if !n.allows(c, auth.Operator, "") {
 		permissions = apiToken(c.token).Permissions
 		permissions.Read = append(permissions.Read, slices.Concat(permissions.Write, n.config.Access.Public)...)

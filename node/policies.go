@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -23,7 +22,7 @@ func (v View) Policy(service string) (*registry.Policy, error) {
 	return nil, fmt.Errorf("%w: service %q has none", registry.ErrPolicyNotFound, service)
 }
 
-// Policies returns the policies of all services, also of those without instances.
+// Policies returns the policies of all services, including services without instances.
 func (v View) Policies() api.PolicyList {
 	list := api.PolicyList{Index: v.Index(), Policies: []*registry.Policy{}}
 	for p := range v.state.Policies() {
@@ -34,24 +33,40 @@ func (v View) Policies() api.PolicyList {
 	return list
 }
 
-// ChangePolicy sets or deletes a policy, and returns the index of the change. The key, the drain and the errors are
-// those of [Node.Write]. Unless the caller is an operator, the access rules stay as they are.
-func (n *Node) ChangePolicy(ctx context.Context, caller Caller, c fsm.PolicyChange, drain time.Duration) (api.PolicyResponse, uint64, error) {
-	limits := WriteRequest{Key: c.Key, Drain: drain}
-	c.Policy, c.Key, c.By = c.Policy.Normalize(), caller.ownKey(c.Key), caller.client()
+// ChangePolicy sets or deletes a policy, and returns the index of the change. The key, the drain and the errors
+// work as in [Node.Write]. Unless the caller is an operator, the access rules stay as they are.
+func (n *Node) ChangePolicy(
+	ctx context.Context, caller Caller, c fsm.PolicyChange, drain time.Duration,
+) (api.PolicyResponse, uint64, error) {
+	request := WriteRequest{Key: c.Key, Drain: drain}
+	c.Policy = c.Policy.Normalize()
+	c.Key = caller.ownKey(c.Key)
+	c.By = caller.client()
 	isOperator := n.allows(caller, auth.Operator, "")
 	c.DeleteAccess = c.Delete && isOperator
 	if !isOperator {
 		c.Policy.Access = nil
 	}
-	if err := cmp.Or(n.authorize(caller, auth.Write, c.Policy.Service), limits.validate(), c.Validate(), n.usable()); err != nil {
+
+	if err := n.authorize(caller, auth.Write, c.Policy.Service); err != nil {
+		return api.PolicyResponse{}, 0, err
+	}
+	if err := request.validate(); err != nil {
+		return api.PolicyResponse{}, 0, err
+	}
+	if err := c.Validate(); err != nil {
+		return api.PolicyResponse{}, 0, err
+	}
+	if err := n.usable(); err != nil {
 		return api.PolicyResponse{}, 0, err
 	}
 	if err := n.confirmToken(ctx, caller); err != nil {
 		return api.PolicyResponse{}, 0, err
 	}
+
 	setsAccess := c.DeleteAccess || c.Policy.Access != nil
-	if setsAccess { // A node that is behind could take the new rules for the present ones, and log no change.
+	if setsAccess {
+		// A node that is behind may have outdated rules that equal the new ones, and would then not log the change.
 		if err := n.waitForReadIndex(ctx); err != nil {
 			return api.PolicyResponse{}, 0, err
 		}
@@ -59,11 +74,13 @@ func (n *Node) ChangePolicy(ctx context.Context, caller Caller, c fsm.PolicyChan
 	before := n.state().Policy(c.Policy.Service).AccessRules().String()
 	result, err := n.proposeFor(ctx, caller, c, registry.MaxPolicyBytes)
 	if setsAccess && c.Policy.Access.String() != before {
-		n.logChange(caller, err, "access rules were changed", "service", c.Policy.Service, "access", c.Policy.Access.String())
+		n.logChange(caller, err, "access rules were changed",
+			"service", c.Policy.Service, "access", c.Policy.Access.String())
 	}
 	if err != nil {
 		return api.PolicyResponse{}, 0, err
 	}
+
 	var response api.PolicyResponse
 	if result.Policy != nil {
 		response.Policy = *result.Policy

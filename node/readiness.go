@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
@@ -31,8 +30,11 @@ func (n *Node) ready(followError error) error {
 			return fmt.Errorf("%w: nobody can connect to this node, because %w", fault.ErrNotReady, err)
 		}
 	}
-	if err := cmp.Or(n.usable(), followError); err != nil {
+	if err := n.usable(); err != nil {
 		return err
+	}
+	if followError != nil {
+		return followError
 	}
 	if _, known := n.log.Age(); !known {
 		return fmt.Errorf("%w: the node is catching up and has applied index %d", fault.ErrNotReady, n.Applied())
@@ -49,4 +51,9 @@ func (n *Node) MissesWrites() error {
 }
 
 // usable returns an error if this node was removed from the cluster, or if its state is corrupted.
-func (n *Node) usable() error { return cmp.Or(n.peers.Removed(), n.machine.Healthy()) }
+func (n *Node) usable() error {
+	if err := n.peers.Removed(); err != nil {
+		return err
+	}
+	return n.machine.Healthy()
+}

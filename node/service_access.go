@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -14,24 +13,33 @@ import (
 func (n *Node) reportListener(caller Caller, r api.ListenerReport) {
 	r.Service = registry.FoldName(r.Service)
 	i, err := n.state().Instance(r.Service, r.ID)
-	if err == nil && r.IsFrom(i) && n.allows(caller, auth.UseIdentity, r.Service) {
-		n.traffic.ReportListener(r, n.state().Len())
+	if err != nil || !r.IsFrom(i) {
+		return
+	}
+	if n.allows(caller, auth.UseIdentity, r.Service) {
+		n.callMonitor.ReportListener(r, n.state().Len())
 	}
 }
 
 // ServiceAccess returns the access rules of a service in a view, and who has connected to its instances. That shows the
 // names and addresses of other clients, so it needs the permission to write the service.
 func (n *Node) ServiceAccess(ctx context.Context, caller Caller, v View, service string) (api.ServiceAccess, error) {
-	if err := cmp.Or(n.authorize(caller, auth.Write, service), caller.Reserve(nil, reportMemory)); err != nil {
-		return api.ServiceAccess{}, err
+	refusal := n.authorize(caller, auth.Write, service)
+	memoryErr := caller.Reserve(nil, reportMemory)
+	if refusal != nil {
+		return api.ServiceAccess{}, refusal
 	}
+	if memoryErr != nil {
+		return api.ServiceAccess{}, memoryErr
+	}
+
 	rules := v.state.Policy(service).AccessRules()
 	s, err := v.Service(service)
 	switch {
 	case err == nil:
-		return n.traffic.Access(ctx, service, rules, s.Instances()), nil
+		return n.callMonitor.Access(ctx, service, rules, s.Instances()), nil
 	case rules != nil:
-		return n.traffic.Access(ctx, service, rules, slices.Values([]*registry.Instance{})), nil
+		return n.callMonitor.Access(ctx, service, rules, slices.Values([]*registry.Instance{})), nil
 	default:
 		return api.ServiceAccess{}, err
 	}
@@ -39,8 +47,11 @@ func (n *Node) ServiceAccess(ctx context.Context, caller Caller, v View, service
 
 // verdictFor returns the worst verdict for the identities that callers with one name have, or "" if there are no rules.
 func verdictFor(rules *registry.Access, identities []string) (verdict api.Verdict) {
+	if rules == nil {
+		return ""
+	}
 	for _, identity := range identities {
-		if rules != nil && (verdict == "" || verdict == api.Allowed) {
+		if verdict == "" || verdict == api.Allowed {
 			verdict = api.VerdictFor(rules, identity)
 		}
 	}

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,19 +13,35 @@ import (
 
 // IssueCertificate signs a certificate for a service. It needs no leader, and writes nothing. The error is
 // [fault.ErrConflict] if this node can't sign.
-func (n *Node) IssueCertificate(ctx context.Context, caller Caller, r api.CertificateRequest) (issued auth.IssuedCertificate, err error) {
+func (n *Node) IssueCertificate(
+	ctx context.Context, caller Caller, r api.CertificateRequest,
+) (issued auth.IssuedCertificate, err error) {
 	if n.config.Access == nil || n.config.Access.SignService == nil {
-		return issued, fmt.Errorf("%w: identities need a secure cluster: start its nodes with --tls-dir, or try 'muster dev --secure'", fault.ErrConflict)
+		return issued, fmt.Errorf(
+			"%w: identities need a secure cluster: start its nodes with --tls-dir, or try 'muster dev --secure'",
+			fault.ErrConflict)
 	}
 	if age, known := n.log.Age(); !known || age > maxTokenAge {
-		_ = n.catchUp(ctx) // The token may have been revoked. Without a leader, the tokens that this node knows must do.
+		// The caller's token may have been revoked. The error is ignored, because certificates must also be renewed
+		// without a leader. The node then relies on the tokens that it knows.
+		_ = n.catchUp(ctx)
 	}
+
 	service := registry.FoldName(r.Service)
-	if err := cmp.Or(registry.ValidateIdentity("service", service), n.authorize(caller, auth.UseIdentity, service), n.usable()); err != nil {
+	refusal := n.authorize(caller, auth.UseIdentity, service)
+	if err := registry.ValidateIdentity("service", service); err != nil {
 		return issued, err
 	}
+	if refusal != nil {
+		return issued, refusal
+	}
+	if err := n.usable(); err != nil {
+		return issued, err
+	}
+
 	err = n.Compute(ctx, caller, func(context.Context) error {
-		if issued, err = n.config.Access.SignService(service, r.CSR); err != nil && !errors.Is(err, registry.ErrInvalid) {
+		issued, err = n.config.Access.SignService(service, r.CSR)
+		if err != nil && !errors.Is(err, registry.ErrInvalid) {
 			return fmt.Errorf("%w: %w", fault.ErrConflict, err)
 		}
 		return err

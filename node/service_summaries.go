@@ -10,6 +10,9 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
+// consulDefaultWeight is the weight of an instance that is registered through Consul's API without one.
+const consulDefaultWeight = 1
+
 // Summaries counts the instances of each service that match a query, in any status. It omits services without a match.
 // Do not change the tags and zones in the result. Call it within [Node.Compute].
 func (v View) Summaries(ctx context.Context, query registry.Query) ([]api.ServiceSummary, error) {
@@ -37,12 +40,16 @@ func (v View) Summaries(ctx context.Context, query registry.Query) ([]api.Servic
 
 func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSummary {
 	summary := api.ServiceSummary{
-		Name: strings.Clone(instances[0].Spelling()), Instances: len(instances), Tags: tagsOf(instances), Zones: map[string]api.ZoneSummary{},
-		ModifyIndex: s.Index(), ChangedAt: s.ChangedAt(),
+		Name:        strings.Clone(instances[0].Spelling()),
+		Instances:   len(instances),
+		Tags:        tagsOf(instances),
+		Zones:       map[string]api.ZoneSummary{},
+		ModifyIndex: s.Index(),
+		ChangedAt:   s.ChangedAt(),
 	}
 	var consulDefault, ownDefault bool
 	for _, i := range instances {
-		consulDefault = consulDefault || i.Weight == 1
+		consulDefault = consulDefault || i.Weight == consulDefaultWeight
 		ownDefault = ownDefault || i.Weight == registry.DefaultWeight
 		zone := summary.Zones[i.Zone]
 		zone.Instances++

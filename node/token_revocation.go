@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -19,8 +18,11 @@ import (
 // RevokeToken removes the token with an ID, and returns it.
 // The errors are those of [Node.Write], and [api.ErrTokenNotFound].
 func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.Token, error) {
+	if err := n.authorizeOperator(ctx, caller); err != nil {
+		return api.Token{}, err
+	}
 	revoke := fsm.RevokeToken(id)
-	if err := cmp.Or(n.authorizeOperator(ctx, caller), revoke.Validate()); err != nil {
+	if err := revoke.Validate(); err != nil {
 		return api.Token{}, err
 	}
 	if err := n.waitForReadIndex(ctx); err != nil {
@@ -28,7 +30,8 @@ func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.T
 	}
 	token := n.machine.Tokens().Get(id)
 	if token == nil {
-		return api.Token{}, fmt.Errorf("%w: no token has the id %s; it may have been revoked already", api.ErrTokenNotFound, id)
+		return api.Token{}, fmt.Errorf("%w: no token has the id %s; it may have been revoked already",
+			api.ErrTokenNotFound, id)
 	}
 	err := n.changeTokens(ctx, revoke)
 	n.logChange(caller, err, "a token was revoked", "name", token.Name, "id", id)
@@ -60,7 +63,7 @@ func (n *Node) untilRevoked(ctx context.Context, c Caller) (context.Context, con
 	}
 }
 
-// revocations has a context for each token that has made a long call, and ends it at the revocation.
+// revocations has a context for each token that has made a long call, and ends that context when the token is revoked.
 // It is an [fsm.Observer].
 type revocations struct {
 	machine *fsm.Machine
@@ -90,12 +93,14 @@ func (r *revocations) validity(token *auth.Token) context.Context {
 	}
 	stopTimer := func() bool { return false }
 	if token.ExpiresAt != 0 {
-		stopTimer = time.AfterFunc(time.Until(time.Unix(0, token.ExpiresAt)), func() { cancel(errExpired(token)) }).Stop
+		lifetime := time.Until(time.Unix(0, token.ExpiresAt))
+		stopTimer = time.AfterFunc(lifetime, func() { cancel(errExpired(token)) }).Stop
 	}
-	r.valid[id] = tokenValidity{ctx, func() {
+	end := func() {
 		stopTimer()
 		cancel(errUnknownToken)
-	}}
+	}
+	r.valid[id] = tokenValidity{ctx: ctx, end: end}
 	return ctx
 }
 

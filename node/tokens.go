@@ -22,10 +22,14 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return api.CreatedToken{}, err
 	}
-	if n.config.Access == nil { // An attacker could create a token now, and use it after TLS and tokens are enabled.
-		return api.CreatedToken{}, fmt.Errorf("%w: an insecure cluster uses no tokens; start its nodes with --tls-dir", fault.ErrConflict)
+	if n.config.Access == nil {
+		// An attacker could create a token now, and use it after TLS and tokens are enabled.
+		err := fmt.Errorf("%w: an insecure cluster uses no tokens; start its nodes with --tls-dir", fault.ErrConflict)
+		return api.CreatedToken{}, err
 	}
-	secret, now := auth.NewSecret(), time.Now()
+
+	secret := auth.NewSecret()
+	now := time.Now()
 	token := &auth.Token{Name: r.Name, Hash: secret.Hash(), Permissions: r.Permissions, CreatedAt: now.UnixNano()}
 	switch lifetime := time.Duration(r.ExpiresIn); {
 	case lifetime < 0 || lifetime > maxTokenLifetime:
@@ -33,6 +37,7 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	case lifetime > 0:
 		token.ExpiresAt = now.Add(lifetime).UnixNano()
 	}
+
 	err := n.changeTokens(ctx, fsm.CreateToken(token))
 	n.logChange(caller, err, "a token was created", "name", token.Name, "id", token.ID())
 	if err != nil {
@@ -43,10 +48,15 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 
 // changeTokens commits a command, and waits briefly until this node has applied it.
 func (n *Node) changeTokens(ctx context.Context, command fsm.Command) error {
-	if err := cmp.Or(command.Validate(), n.usable()); err != nil {
+	if err := command.Validate(); err != nil {
 		return err
 	}
-	result, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.log.Propose(ctx, command) })
+	if err := n.usable(); err != nil {
+		return err
+	}
+	result, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) {
+		return n.log.Propose(ctx, command)
+	})
 	if err == nil {
 		n.awaitOwnWrite(ctx, result.Index)
 	}

@@ -15,7 +15,8 @@ import (
 func (n *Node) Traces() bool { return n.config.Tracer != nil }
 
 // StartSpan starts the span of a request after [Node.Authenticate], if the request is traced. A front end calls it only
-// if [Node.Traces] reports true. It passes the context on to the node, and ends [Caller.Span] after the response.
+// if [Node.Traces] reports true. The front end passes the returned context on to the node, and ends [Caller.Span] after
+// the response.
 //
 // The traceparent is what the caller has sent, or "". Without a valid one, only a change starts a trace, because
 // applications and dashboards poll. The anonymous callers of a secure cluster are never traced: they could fill the
@@ -24,14 +25,17 @@ func (n *Node) StartSpan(
 	ctx context.Context, c Caller, name, traceparent string, changes bool, options ...trace.SpanStartOption,
 ) (context.Context, Caller) {
 	traced, continues := span.WithParent(ctx, traceparent)
-	if (!continues && !changes) || (n.config.Access != nil && c.isAnonymous()) {
+	if !continues && !changes {
+		return ctx, c
+	}
+	if n.config.Access != nil && c.isAnonymous() {
 		return ctx, c
 	}
 	traced, c.Span = n.config.Tracer.Start(traced, name, append(options, trace.WithSpanKind(trace.SpanKindServer))...)
 	return traced, c
 }
 
-// LogContext returns a context for log lines about the request, which has its span and nothing else.
+// LogContext returns a context for log lines about the request. The context has only the span of the request.
 func (c Caller) LogContext() context.Context {
 	if c.Span == nil {
 		return context.Background()

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// View is the result of a read: one immutable state of the registry, as far as the caller may read it. Lists omit other
-// services. A method for one of them returns a refusal, whether the service exists or not. Methods take names from
-// [registry.FoldName].
+// View is the result of a read: one immutable state of the registry, as far as the caller may read it. Lists omit the
+// services that the caller may not read. A method that is asked for such a service returns a refusal, whether the
+// service exists or not. Methods take names from [registry.FoldName].
 type View struct {
 	Age time.Duration // how old the state may be
 
@@ -72,7 +72,8 @@ func (v View) Discover(ctx context.Context, name string, query registry.Query) (
 	}
 	var response *catalog.Encoding
 	if query.IsZero() {
-		response, err = service.Encoded(encode) // Most discoveries find it, and need not wait in the queue.
+		// Most discoveries find a cached encoding, and need not wait in the queue for the CPUs.
+		response, err = service.Encoded(encode)
 	} else {
 		response, err = encode()
 	}

@@ -49,8 +49,12 @@ type WatchRequest struct {
 	Resume bool
 	Index  uint64 // after which to resume
 
-	Ack         string // the name of an acknowledging watch, which drains wait for; "" for other watches. See [Node.Watch].
-	Application string // for [Node.Watchers]; the default is Ack, or else the application in the user agent
+	// Ack is the name of an acknowledging watch, which drains wait for. It is "" for other watches. See [Node.Watch].
+	Ack string
+
+	// Application is the name under which [Node.Watchers] lists the watch. The default is Ack, or else the application
+	// in the user agent.
+	Application string
 }
 
 func (r WatchRequest) validate() error {
@@ -60,7 +64,8 @@ func (r WatchRequest) validate() error {
 	case !r.All && len(r.Services) == 0:
 		return invalid(api.ParamService, "is missing: name one or more services, or set %s=true", api.ParamAll)
 	case len(r.Services) > maxWatchedServices:
-		return invalid(api.ParamService, "is given %d times, but a watch can name %d services; use %s=true or several watches",
+		return invalid(api.ParamService,
+			"is given %d times, but a watch can name %d services; use %s=true or several watches",
 			len(r.Services), maxWatchedServices, api.ParamAll)
 	}
 	for _, name := range r.Services {
@@ -86,15 +91,20 @@ type Watch struct {
 	Index uint64        // of the state when the watch was opened
 	Age   time.Duration // of that state
 
-	node      *Node
-	caller    Caller
-	request   WatchRequest
-	memory    quota.Reservation  // of the watch itself; the caller reserves memory only for the events that are being sent
-	ackMemory *quota.Reservation // is kept as long as drains remember the watch
-	changes   *catalog.Subscription
-	cursor    *watch.Cursor
-	ack       *drain.Watch // nil if the watch does not acknowledge
-	unlist    func()       // removes the watch from [Node.Watchers]
+	node    *Node
+	caller  Caller
+	request WatchRequest
+
+	// memory is reserved for the watch itself. The caller reserves memory only for the events that are being sent.
+	memory quota.Reservation
+
+	// ackMemory is reserved as long as drains remember the watch, which may be longer than the watch is open.
+	ackMemory *quota.Reservation
+
+	changes *catalog.Subscription
+	cursor  *watch.Cursor
+	ack     *drain.Watch // nil if the watch does not acknowledge
+	unlist  func()       // removes the watch from [Node.Watchers]
 }
 
 // Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and [registry.ErrInvalid]. If the
@@ -105,7 +115,15 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 	if n.config.Access != nil && caller.isAnonymous() {
 		r.Ack = ""
 	}
-	if err := cmp.Or(r.validate(), n.authorizeWatch(caller, r), n.MissesWrites()); err != nil {
+
+	refusal := n.authorizeWatch(caller, r)
+	if err := r.validate(); err != nil {
+		return nil, err
+	}
+	if refusal != nil {
+		return nil, refusal
+	}
+	if err := n.MissesWrites(); err != nil {
 		return nil, err
 	}
 	if n.ShuttingDown() {
@@ -115,9 +133,19 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 	if err != nil {
 		return nil, err
 	}
-	r.Services, r.Visible = slices.Sorted(slices.Values(r.Services)), n.readable(caller)
+
+	r.Services = slices.Sorted(slices.Values(r.Services))
+	r.Visible = n.readable(caller)
 	r.Reserve = func(e *catalog.Encoding) error { return caller.Reserve(e, len(e.Data)) }
-	w := &Watch{Index: view.Index(), Age: view.Age, node: n, caller: caller, request: r, cursor: watch.New(r.Selection), unlist: func() {}}
+	w := &Watch{
+		Index:   view.Index(),
+		Age:     view.Age,
+		node:    n,
+		caller:  caller,
+		request: r,
+		cursor:  watch.New(r.Selection),
+		unlist:  func() {},
+	}
 	if r.Resume {
 		w.cursor = watch.Resume(r.Selection, r.Index)
 	}
@@ -126,25 +154,37 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 		w.ackMemory.Release()
 		return nil, err
 	}
+
 	// The subscription begins before the state for the first events is read, so that no change is missed.
 	if r.All {
 		w.changes = n.machine.Catalog().SubscribeAll()
 	} else {
 		w.changes = n.machine.Catalog().Subscribe(r.Services...)
 	}
-	if !r.All || r.Ack != "" { // A plain watch of all services, such as a dashboard's, is not a user of each of them.
-		w.unlist = n.traffic.AddWatch(cmp.Or(r.Application, r.Ack, caller.application()), r.Services)
+
+	// A plain watch of all services, such as a dashboard's, is not listed as a watcher of each service.
+	if !r.All || r.Ack != "" {
+		application := cmp.Or(r.Application, r.Ack, caller.application())
+		w.unlist = n.callMonitor.AddWatch(application, r.Services)
 	}
 	return w, nil
 }
 
-// reserve takes the memory of the watch in place of that of its request, and registers an acknowledging watch.
+// reserve releases the memory of the request, and reserves the memory of the watch instead. It also registers an
+// acknowledging watch for drains.
 func (w *Watch) reserve() (err error) {
-	memory, client, r := w.node.limits.watches, w.caller.account(), w.request
-	w.memory, w.ackMemory = memory.NewReservation(client), new(memory.NewReservation(client))
+	memory := w.node.limits.watches
+	client := w.caller.account()
+	w.memory = memory.NewReservation(client)
+	w.ackMemory = new(memory.NewReservation(client))
 	w.caller.Release()
-	if err := w.memory.Add(w.caller.requestMemory + r.size()); err != nil || r.Ack == "" {
+
+	r := w.request
+	if err := w.memory.Add(w.caller.requestMemory + r.size()); err != nil {
 		return err
+	}
+	if r.Ack == "" {
+		return nil
 	}
 	if err := w.ackMemory.Add(ackServiceBytes * max(len(r.Services), 1)); err != nil {
 		return err
@@ -201,28 +241,36 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 	if err := w.start(ctx, send); err != nil {
 		return err
 	}
-	ticker := time.NewTicker((bookmarkInterval - time.Second - rand.N(2*time.Second)) / refreshesPerBookmark)
+
+	bookmarkPeriod := bookmarkInterval - time.Second - rand.N(2*time.Second)
+	ticker := time.NewTicker(bookmarkPeriod / refreshesPerBookmark)
 	defer ticker.Stop()
 	var ackRequested <-chan struct{}
 	if w.ack != nil {
 		ackRequested = w.ack.Notify()
 	}
 	limiter := rate.NewLimiter(rate.Every(updateInterval), updateBurst)
-	for ticks, bookmark := 0, noBookmark; ; {
+
+	ticks := 0
+	bookmark := noBookmark
+	for {
 		if err := w.sendState(ctx, send, bookmark); err != nil {
 			return err
 		}
 		bookmark = noBookmark
 		select {
 		case <-w.changes.C():
-			if !limiter.Allow() { // Wait alone costs more, because it searches ctx for a deadline.
+			// Allow comes first because it is cheaper than Wait, which searches ctx for a deadline.
+			if !limiter.Allow() {
 				_ = limiter.Wait(ctx) // The next select notices that ctx has ended.
 			}
 		case <-ticker.C:
 			if err := w.node.MissesWrites(); err != nil {
-				return err // The watch would send nothing, and its caller would not look for another node.
+				// If the watch stayed open, it would send no changes, and its caller would not look for another node.
+				return err
 			}
-			if ticks++; ticks%refreshesPerBookmark == 0 {
+			ticks++
+			if ticks%refreshesPerBookmark == 0 {
 				bookmark = plainBookmark
 			}
 		case <-ackRequested:
@@ -258,7 +306,9 @@ func (w *Watch) start(ctx context.Context, send Send) error {
 // sendState sends what has changed up to the latest state, and a bookmark if requested.
 func (w *Watch) sendState(ctx context.Context, send Send, bookmark bookmarkKind) error {
 	defer w.caller.Release()
-	events, err := []watch.Event(nil), watch.ErrNotCheap
+
+	var events []watch.Event
+	err := watch.ErrNotCheap // A watch with transitions always waits in the queue for the CPUs.
 	if !w.request.Transitions {
 		events, err = w.nextEvents(ctx, bookmark, w.cursor.AdvanceIfCheap)
 	}
@@ -285,15 +335,19 @@ func (w *Watch) computeEvents(ctx context.Context, bookmark bookmarkKind) (event
 	return events, err
 }
 
-func (w *Watch) nextEvents(
-	ctx context.Context, bookmark bookmarkKind, advance func(context.Context, *catalog.State, time.Duration) ([]watch.Event, error),
-) ([]watch.Event, error) {
-	age, _ := w.node.freshness() // before the state, which is at least as new as the age says
+// advanceFunc is [watch.Cursor.Advance] or [watch.Cursor.AdvanceIfCheap].
+type advanceFunc func(ctx context.Context, state *catalog.State, age time.Duration) ([]watch.Event, error)
+
+func (w *Watch) nextEvents(ctx context.Context, bookmark bookmarkKind, advance advanceFunc) ([]watch.Event, error) {
+	// The state is read after its age, so the state is at least as new as the age says.
+	age, _ := w.node.freshness()
 	state := w.node.state()
 	if err := w.node.checkCredentials(w.caller); err != nil {
 		return nil, err
 	}
-	position, synced := w.cursor.Position(), w.cursor.Synced()
+
+	position := w.cursor.Position()
+	synced := w.cursor.Synced()
 	events, err := advance(ctx, state, age)
 	if err != nil {
 		return nil, err
@@ -301,7 +355,8 @@ func (w *Watch) nextEvents(
 	if bookmark != noBookmark {
 		events = append(events, w.cursor.Bookmark(state.Index(), age, bookmark == ackBookmark))
 	}
-	if w.request.Transitions && synced && position < state.Index() {
+	advanced := synced && position < state.Index()
+	if w.request.Transitions && advanced {
 		return w.addTransitions(events, position, state.Index())
 	}
 	return events, nil
@@ -311,7 +366,11 @@ func (w *Watch) nextEvents(
 // client that resumes with the id has the transitions too.
 func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
 	list := w.node.machine.Transitions(history.Query{
-		Services: w.request.Services, Visible: w.node.readable(w.caller.withoutPublic()), After: after, UpTo: upTo, Limit: defaultTransitions,
+		Services: w.request.Services,
+		Visible:  w.node.readable(w.caller.withoutPublic()),
+		After:    after,
+		UpTo:     upTo,
+		Limit:    defaultTransitions,
 	})
 	if len(list.Transitions) == 0 {
 		return events, nil
@@ -319,7 +378,8 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watc
 	body := api.TransitionList{Index: upTo, Transitions: apiTransitions(list.Transitions), More: list.More}
 	e := watch.NewEvent(api.EventTransitions, body)
 	if len(events) == 0 {
-		e.Last, e.ID = true, upTo
+		e.Last = true
+		e.ID = upTo
 	}
 	firstID := slices.IndexFunc(events, func(e watch.Event) bool { return e.Last })
 	return slices.Insert(events, max(firstID, 0), e), w.caller.Reserve(nil, len(e.Data))
@@ -328,10 +388,21 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watc
 // Watchers returns the open watches of a service on all nodes. The service may have no instances. An application is
 // usually named after its service, so the list has only names that [Node.maySeeCall] allows.
 func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
-	if err := cmp.Or(n.authorize(caller, auth.Read, service), n.authorizeAny(caller), caller.Reserve(nil, reportMemory)); err != nil {
-		return api.WatcherList{}, err
+	refusal := n.authorize(caller, auth.Read, service)
+	if credentialsErr := n.authorizeAny(caller); refusal == nil {
+		refusal = credentialsErr
 	}
-	list := n.traffic.Watchers(ctx, service)
-	list.Watchers = slices.DeleteFunc(list.Watchers, func(w api.WatcherCount) bool { return !n.maySeeCall(caller, w.Name, service) })
+	memoryErr := caller.Reserve(nil, reportMemory)
+	if refusal != nil {
+		return api.WatcherList{}, refusal
+	}
+	if memoryErr != nil {
+		return api.WatcherList{}, memoryErr
+	}
+
+	list := n.callMonitor.Watchers(ctx, service)
+	list.Watchers = slices.DeleteFunc(list.Watchers, func(w api.WatcherCount) bool {
+		return !n.maySeeCall(caller, w.Name, service)
+	})
 	return list, nil
 }

@@ -44,7 +44,8 @@ func (n *Node) updateWatch(ctx context.Context, caller Caller, watchID string, u
 	update.ID, raftID, _ = strings.Cut(watchID, watchIDSeparator)
 	_, err := callWatch.Send(ctx, n.relayTo(raftID, relayTimeout), update)
 	if errors.Is(err, fault.ErrNodeNotFound) {
-		return fmt.Errorf("%w: its id names no node of this cluster; resume the watch, and use its new id", api.ErrWatchNotFound)
+		return fmt.Errorf("%w: its id names no node of this cluster; resume the watch, and use its new id",
+			api.ErrWatchNotFound)
 	}
 	return n.refuse(caller, err)
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -24,7 +23,7 @@ const writeTimeout = 15 * time.Second
 
 // WriteRequest is a request to change instances. Either all of its operations are applied or none.
 type WriteRequest struct {
-	Operations []operation.Operation // 1 to [api.MaxOperations], each on another instance
+	Operations []operation.Operation // 1 to [api.MaxOperations], each on a different instance
 
 	// Key is an idempotency key, or "". A write with a key that the caller has used before is not applied again, and
 	// gets the same result.
@@ -59,13 +58,23 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 		r.Operations[i] = operation.Normalize(op)
 	}
 	write := fsm.Write{Key: caller.ownKey(r.Key), By: caller.client(), Operations: r.Operations}
-	err := cmp.Or(n.authorizeWrite(caller, r), r.validate(), write.Validate())
-	if err := cmp.Or(err, n.usable()); err != nil {
+
+	if err := n.authorizeWrite(caller, r); err != nil {
+		return WriteResult{}, err
+	}
+	if err := r.validate(); err != nil {
+		return WriteResult{}, err
+	}
+	if err := write.Validate(); err != nil {
+		return WriteResult{}, err
+	}
+	if err := n.usable(); err != nil {
 		return WriteResult{}, err
 	}
 	if err := n.confirmToken(ctx, caller); err != nil {
 		return WriteResult{}, err
 	}
+
 	if result, renewed, err := n.renewCheck(ctx, caller, write); renewed || err != nil {
 		return result, err
 	}
@@ -81,6 +90,7 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 		return WriteResult{}, fault.Unknown(fmt.Errorf("the leader returned %d results for %d operations",
 			len(result.Results), len(r.Operations)))
 	}
+
 	if r.Drain > 0 {
 		service, _ := write.Operations[0].Target()
 		result.Drain = n.drain(ctx, []string{service}, result.Index, r.Drain)
@@ -96,7 +106,7 @@ func (c Caller) ownKey(key string) string {
 	return key
 }
 
-// drain waits until the acknowledging watches of some services have an index.
+// drain waits until the acknowledging watches of some services have acknowledged an index.
 func (n *Node) drain(ctx context.Context, services []string, index uint64, timeout time.Duration) *api.DrainResult {
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
@@ -112,8 +122,11 @@ const operationBytes = 1 << 10
 func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (result fsm.Result, err error) {
 	ctx, s := span.Child(ctx, "write")
 	defer func() { endWrite(s, write, result, err) }()
-	state, bytes, indirect := n.state(), 0, 0
-	for _, op := range write.Operations { // A small operation on a large instance has a large result.
+
+	state := n.state()
+	var bytes, indirect int
+	for _, op := range write.Operations {
+		// The size of the instance counts, because a small operation on a large instance has a large result.
 		bytes += operationBytes + decodedSize*state.RecordSize(op.Target())
 		indirect += state.IndirectChanges(op)
 	}
@@ -124,9 +137,13 @@ func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (resu
 }
 
 // proposeFor waits in the caller's queue for the log, and proposes a command that takes some bytes of memory.
-func (n *Node) proposeFor(ctx context.Context, caller Caller, command fsm.Command, bytes int) (result fsm.Result, err error) {
+func (n *Node) proposeFor(
+	ctx context.Context, caller Caller, command fsm.Command, bytes int,
+) (result fsm.Result, err error) {
 	err = n.limits.requests.toLeader(ctx, caller, caller.requestMemory+bytes, func() (err error) {
-		result, err = withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) { return n.propose(ctx, command) })
+		result, err = withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) {
+			return n.propose(ctx, command)
+		})
 		return err
 	})
 	return result, err
@@ -150,7 +167,11 @@ func (n *Node) authorizeWrite(caller Caller, r WriteRequest) error {
 			continue
 		}
 		register, _ := op.(operation.Register)
-		if err := cmp.Or(n.authorize(caller, auth.Write, service), n.authorizeChecks(caller, &register.Instance)); err != nil {
+		err := n.authorize(caller, auth.Write, service)
+		if checksErr := n.authorizeChecks(caller, &register.Instance); err == nil {
+			err = checksErr
+		}
+		if err != nil {
 			return operation.ErrorAt(position, r.Operations, err)
 		}
 	}
@@ -159,7 +180,9 @@ func (n *Node) authorizeWrite(caller Caller, r WriteRequest) error {
 
 // authorizeChecks checks the permissions for health checks that make the nodes connect to an address.
 func (n *Node) authorizeChecks(caller Caller, i *registry.Instance) error {
-	return auth.RequireForChecks(i, func(p auth.Permission, service string) error { return n.authorize(caller, p, service) })
+	return auth.RequireForChecks(i, func(p auth.Permission, service string) error {
+		return n.authorize(caller, p, service)
+	})
 }
 
 // validate checks the limits of a request. [fsm.Write.Validate] checks the operations.
@@ -173,7 +196,8 @@ func (r WriteRequest) validate() error {
 	case !r.fromEdit && slices.ContainsFunc(r.Operations, changesHost):
 		return invalid("service", "%q is reserved for the hosts of Consul's API", registry.HostService)
 	case len(r.Key) > api.MaxIdempotencyKey || strings.ContainsFunc(r.Key, invisible):
-		return invalid(api.HeaderIdempotencyKey, "must have 1 to %d visible ASCII characters, such as a UUID", api.MaxIdempotencyKey)
+		return invalid(api.HeaderIdempotencyKey,
+			"must have 1 to %d visible ASCII characters, such as a UUID", api.MaxIdempotencyKey)
 	case r.Drain > api.MaxDrain:
 		return invalid(api.ParamDrain, "must be at most %s, not %s", api.MaxDrain, r.Drain)
 	case r.Drain > 0 && count > 1:
@@ -191,14 +215,15 @@ func withWriteTimeout[T any](ctx context.Context, call func(context.Context) (T,
 	if ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
 		return result, err
 	}
-	if errors.Is(err, fault.ErrTimeout) || errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err) {
+	explained := errors.Is(err, fault.ErrTimeout) || errors.Is(err, fault.ErrNoLeader) || fault.IsUnknown(err)
+	if explained {
 		return result, err
 	}
 	return result, fault.Unknown(fmt.Errorf("%w: no result after %s: %w", fault.ErrTimeout, writeTimeout, err))
 }
 
 // LeaderTerm returns the term in which this node may decide as the leader, or 0. A node with a corrupted state decides
-// nothing, although a leadership transfer may take some seconds.
+// nothing, even during the seconds that it may need to transfer its leadership.
 func (n *Node) LeaderTerm() uint64 {
 	if n.machine.Healthy() != nil {
 		return 0

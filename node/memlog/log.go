@@ -48,7 +48,13 @@ func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
 	m := &Member{log: l, name: name, url: url, elected: make(chan struct{}, 1)}
 	m.Machine = fsm.NewMachine(store.NewState(), m.ClusterID)
 	config := node.Config{
-		Name: name, Machine: m.Machine, Log: m, Peers: m, Admin: m, SaveUpload: saveUpload, Logger: slog.New(slog.DiscardHandler),
+		Name:       name,
+		Machine:    m.Machine,
+		Log:        m,
+		Peers:      m,
+		Admin:      m,
+		SaveUpload: saveUpload,
+		Logger:     slog.New(slog.DiscardHandler),
 	}
 	for _, option := range options {
 		option(&config)
@@ -57,7 +63,8 @@ func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.members = append(l.members, m); len(l.members) == 1 {
+	l.members = append(l.members, m)
+	if len(l.members) == 1 {
 		l.leader = m
 	}
 	m.catchUp()
@@ -105,10 +112,14 @@ func (l *Log) commit(command fsm.Command) (fsm.Result, error) {
 	if l.leader == nil {
 		return fsm.Result{}, errNoLeader
 	}
+	data := l.leader.Machine.EncodeEntry(command.MinVersion(), l.leader.name, [][]byte{command.Encode()})
 	l.entries = append(l.entries, &raft.Log{
-		Index: uint64(len(l.entries)) + 1, Term: l.term, Type: raft.LogCommand,
-		Data: l.leader.Machine.EncodeEntry(command.MinVersion(), l.leader.name, [][]byte{command.Encode()}),
+		Index: uint64(len(l.entries)) + 1,
+		Term:  l.term,
+		Type:  raft.LogCommand,
+		Data:  data,
 	})
+
 	results, applied := l.leader.catchUp()[0].([]any)
 	for _, m := range l.members {
 		if m.pausedAt.IsZero() {
@@ -142,7 +153,8 @@ type Member struct {
 // catchUp applies the missing entries and returns the response to each. The caller holds the lock.
 func (m *Member) catchUp() []any {
 	missing := m.log.entries[m.applied:]
-	m.applied, m.pausedAt = len(m.log.entries), time.Time{}
+	m.applied = len(m.log.entries)
+	m.pausedAt = time.Time{}
 	return m.Machine.ApplyBatch(missing)
 }
 
@@ -303,26 +315,34 @@ func (m *Member) Cluster(context.Context) api.Cluster {
 	leader, term := m.log.leadership()
 	c := api.Cluster{ID: m.ClusterID(), Term: term, Writes: api.Writes{Reason: errNoLeader.Error()}}
 	if leader != nil {
-		c.Leader, c.Writes = leader.name, api.Writes{Available: true}
+		c.Leader = leader.name
+		c.Writes = api.Writes{Available: true}
 		c.FailureTolerance = (len(m.log.all()) - 1) / 2
 	}
 	for _, member := range m.log.all() {
 		applied := member.Machine.Applied()
 		c.CommitIndex = max(c.CommitIndex, applied)
 		c.Nodes = append(c.Nodes, api.Node{
-			ID: member.name, RaftID: member.name, HTTP: member.url, Role: "voter", State: member.RaftState(), Health: api.NodeHealthy,
+			ID:           member.name,
+			RaftID:       member.name,
+			HTTP:         member.url,
+			Role:         "voter",
+			State:        member.RaftState(),
+			Health:       api.NodeHealthy,
 			AppliedIndex: applied,
 		})
 	}
 	return c
 }
 
-// Nodes implements [node.Admin]. All have addresses on the loopback interface, at which nothing listens.
+// Nodes implements [node.Admin]. All nodes have addresses on the loopback interface, at which nothing listens.
 func (m *Member) Nodes() []api.Node {
 	nodes := m.Cluster(context.Background()).Nodes
 	for n := range nodes {
-		nodes[n].Peer, nodes[n].Gossip = fmt.Sprintf("127.0.0.1:%d", 7301+10*n), fmt.Sprintf("127.0.0.1:%d", 7302+10*n)
-		nodes[n].GossipState, nodes[n].AppliedIndex = "alive", 0
+		nodes[n].Peer = fmt.Sprintf("127.0.0.1:%d", 7301+10*n)
+		nodes[n].Gossip = fmt.Sprintf("127.0.0.1:%d", 7302+10*n)
+		nodes[n].GossipState = "alive"
+		nodes[n].AppliedIndex = 0
 	}
 	return nodes
 }
@@ -344,7 +364,8 @@ func (m *Member) TargetIndex() uint64 { return 0 }
 // Diagnose implements [node.Admin]. There is no disk or network to measure.
 func (m *Member) Diagnose(context.Context) api.Diagnosis { return api.Diagnosis{} }
 
-var errFixedCluster = fmt.Errorf("%w: this cluster runs in the memory of a test, and requests can't change it", fault.ErrConflict)
+var errFixedCluster = fmt.Errorf("%w: this cluster runs in the memory of a test, and requests can't change it",
+	fault.ErrConflict)
 
 // InitCluster implements [node.Admin]. It always fails.
 func (m *Member) InitCluster(context.Context, bool) (api.InitClusterResponse, error) {
