@@ -29,13 +29,11 @@ func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
 // It shows only the pairs that [Node.maySeeCall] allows.
 // The totals of a service name no caller, so they need only the permission to read it.
 func (n *Node) Calls(ctx context.Context, caller Caller, service string, window time.Duration) (api.CallList, error) {
-	refusal := n.authorizeList(caller, service)
-	memoryErr := caller.Reserve(nil, reportMemory)
-	if refusal != nil {
-		return api.CallList{}, refusal
+	if err := n.authorizeList(caller, service); err != nil {
+		return api.CallList{}, err
 	}
-	if memoryErr != nil {
-		return api.CallList{}, memoryErr
+	if err := caller.Reserve(nil, reportMemory); err != nil {
+		return api.CallList{}, err
 	}
 	if window > callreport.Window {
 		return api.CallList{}, invalid(api.ParamWindow,
@@ -76,13 +74,11 @@ func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string)
 			return api.CallSeries{}, err
 		}
 	}
-	refusal := n.authorizeAny(caller)
-	memoryErr := caller.Reserve(nil, reportMemory)
-	if refusal != nil {
-		return api.CallSeries{}, refusal
+	if err := n.authorizeAny(caller); err != nil {
+		return api.CallSeries{}, err
 	}
-	if memoryErr != nil {
-		return api.CallSeries{}, memoryErr
+	if err := caller.Reserve(nil, reportMemory); err != nil {
+		return api.CallSeries{}, err
 	}
 
 	visible := func(from, to string) bool { return n.maySeeCall(caller, from, to) }
@@ -92,13 +88,11 @@ func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string)
 // TryCounters returns the tries that callers have reported under one policy of a service.
 // Like [Node.Calls], it needs no leader.
 func (n *Node) TryCounters(ctx context.Context, caller Caller, service string, policy uint64) (api.TryCounters, error) {
-	refusal := n.authorize(caller.withoutPublic(), auth.Read, service)
-	memoryErr := caller.Reserve(nil, reportMemory)
-	if refusal != nil {
-		return api.TryCounters{}, refusal
+	if err := n.authorize(caller.withoutPublic(), auth.Read, service); err != nil {
+		return api.TryCounters{}, err
 	}
-	if memoryErr != nil {
-		return api.TryCounters{}, memoryErr
+	if err := caller.Reserve(nil, reportMemory); err != nil {
+		return api.TryCounters{}, err
 	}
 	return n.callMonitor.TryCounters(ctx, service, policy), nil
 }

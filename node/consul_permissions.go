@@ -41,13 +41,13 @@ func (e *Edit) authorize(d *draft, changes bool) error {
 	wasOnHost := d.old != nil && d.old.Consul != nil
 	joinsHost := d.next != nil && !wasOnHost
 
-	err := e.Hosts.view.authorizeFound(auth.Write, i.Service)
-	if onOtherHost && joinsHost {
-		if hostErr := e.authorizeNewInstance(host); err == nil {
-			err = hostErr
-		}
+	if err := e.Hosts.view.authorizeFound(auth.Write, i.Service); err != nil {
+		return err
 	}
-	return err
+	if onOtherHost && joinsHost {
+		return e.authorizeNewInstance(host)
+	}
+	return nil
 }
 
 // IsMachine reports whether applications can register from a host. Other hosts are only names in the catalog.

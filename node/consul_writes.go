@@ -93,11 +93,10 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 			continue
 		}
 		// Each draft is checked here and not by Write, whose errors name a position that means nothing to the caller.
-		err := e.authorize(d, changes)
-		if checksErr := n.authorizeChecks(caller, &registry.Instance{Checks: d.putChecks}); err == nil {
-			err = checksErr
+		if err := e.authorize(d, changes); err != nil {
+			return err
 		}
-		if err != nil {
+		if err := n.authorizeChecks(caller, &registry.Instance{Checks: d.putChecks}); err != nil {
 			return err
 		}
 		if err := op.Validate(); err != nil {

@@ -109,11 +109,10 @@ func (n *Node) authorizeFilter(c Caller, service string) error {
 
 // authorizeList is like [Node.authorizeFilter], but also refuses anonymous callers.
 func (n *Node) authorizeList(c Caller, service string) error {
-	err := n.authorizeFilter(c, service)
-	if credentialsErr := n.authorizeAny(c); err == nil {
-		err = credentialsErr
+	if err := n.authorizeFilter(c, service); err != nil {
+		return err
 	}
-	return err
+	return n.authorizeAny(c)
 }
 
 // authorizeAny is like [Node.authorize] for what every token may do, such as finding the nodes.

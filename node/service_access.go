@@ -24,13 +24,11 @@ func (n *Node) reportListener(caller Caller, r api.ListenerReport) {
 // ServiceAccess returns the access rules of a service in a view, and who has connected to its instances. That shows the
 // names and addresses of other clients, so it needs the permission to write the service.
 func (n *Node) ServiceAccess(ctx context.Context, caller Caller, v View, service string) (api.ServiceAccess, error) {
-	refusal := n.authorize(caller, auth.Write, service)
-	memoryErr := caller.Reserve(nil, reportMemory)
-	if refusal != nil {
-		return api.ServiceAccess{}, refusal
+	if err := n.authorize(caller, auth.Write, service); err != nil {
+		return api.ServiceAccess{}, err
 	}
-	if memoryErr != nil {
-		return api.ServiceAccess{}, memoryErr
+	if err := caller.Reserve(nil, reportMemory); err != nil {
+		return api.ServiceAccess{}, err
 	}
 
 	rules := v.state.Policy(service).AccessRules()

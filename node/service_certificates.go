@@ -28,12 +28,11 @@ func (n *Node) IssueCertificate(
 	}
 
 	service := registry.FoldName(r.Service)
-	refusal := n.authorize(caller, auth.UseIdentity, service)
 	if err := registry.ValidateIdentity("service", service); err != nil {
 		return issued, err
 	}
-	if refusal != nil {
-		return issued, refusal
+	if err := n.authorize(caller, auth.UseIdentity, service); err != nil {
+		return issued, err
 	}
 	if err := n.usable(); err != nil {
 		return issued, err

@@ -116,12 +116,11 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 		r.Ack = ""
 	}
 
-	refusal := n.authorizeWatch(caller, r)
 	if err := r.validate(); err != nil {
 		return nil, err
 	}
-	if refusal != nil {
-		return nil, refusal
+	if err := n.authorizeWatch(caller, r); err != nil {
+		return nil, err
 	}
 	if err := n.MissesWrites(); err != nil {
 		return nil, err
@@ -388,16 +387,14 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watc
 // Watchers returns the open watches of a service on all nodes. The service may have no instances. An application is
 // usually named after its service, so the list has only names that [Node.maySeeCall] allows.
 func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
-	refusal := n.authorize(caller, auth.Read, service)
-	if credentialsErr := n.authorizeAny(caller); refusal == nil {
-		refusal = credentialsErr
+	if err := n.authorize(caller, auth.Read, service); err != nil {
+		return api.WatcherList{}, err
 	}
-	memoryErr := caller.Reserve(nil, reportMemory)
-	if refusal != nil {
-		return api.WatcherList{}, refusal
+	if err := n.authorizeAny(caller); err != nil {
+		return api.WatcherList{}, err
 	}
-	if memoryErr != nil {
-		return api.WatcherList{}, memoryErr
+	if err := caller.Reserve(nil, reportMemory); err != nil {
+		return api.WatcherList{}, err
 	}
 
 	list := n.callMonitor.Watchers(ctx, service)

@@ -168,8 +168,8 @@ func (n *Node) authorizeWrite(caller Caller, r WriteRequest) error {
 		}
 		register, _ := op.(operation.Register)
 		err := n.authorize(caller, auth.Write, service)
-		if checksErr := n.authorizeChecks(caller, &register.Instance); err == nil {
-			err = checksErr
+		if err == nil {
+			err = n.authorizeChecks(caller, &register.Instance)
 		}
 		if err != nil {
 			return operation.ErrorAt(position, r.Operations, err)

@@ -172,10 +172,10 @@ func (i *Instance) validateChecks() error {
 	return nil
 }
 
-// validateAddress accepts an IP address of a single machine, or a host name; see RFC 1123, section 2.1.
 // ValidateAddress returns an [InvalidError] unless an instance can have the address.
 func ValidateAddress(address string) error { return validateAddress("address", address) }
 
+// validateAddress accepts an IP address of a single machine, or a host name; see RFC 1123, section 2.1.
 func validateAddress(field, s string) error {
 	if s == "" {
 		return invalid(field, "must be the IP address or host name at which clients reach the instance")
