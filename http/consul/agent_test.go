@@ -198,20 +198,22 @@ func TestChecksAreTranslated(t *testing.T) {
 func TestRefusalsNameWhatIsMissing(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a, unchanged := c.from("10.0.0.1"), c.wantNoWrite()
+		const badHost = `"Check": {"HTTP": "http://localhost", "Interval": "1s", "Header": {"Host": ["/"]}}`
 		for fields, text := range map[string]string{
-			`"Check": {"Args": ["/bin/true"], "Interval": "1s"}`:                                 "no script or Docker checks",
-			`"Check": {"UDP": "localhost:53", "Interval": "1s"}`:                                 "no UDP",
-			`"Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}`:                                  "third machine",
-			`"Check": {"HTTP": "http://u:p@localhost", "Interval": "1s"}`:                        "no password",
-			`"Check": {"HTTP": "http://localhost", "Interval": "1s", "Header": {"Host": ["/"]}}`: "Host must be",
-			`"Connect": {"SidecarService": {}}`:                                                  "Connect",
-			`"Connect": {"Native": true}`:                                                        "Connect",
-			`"Proxy": {"Upstreams": [{"Config": {"a": [[1]]}}]}`:                                 "must not contain lists",
-			`"Check": {"Name": "only a name"}`:                                                   "TTL must be",
-			`"Kind": "connect-proxy"`:                                                            "Connect",
-			`"Namespace": "team"`:                                                                "no namespaces",
-			`"Name": "_hosts"`:                                                                   "reserved",
-			`"Name": "_hosts", "ID": "host"`:                                                     "reserved",
+			badHost: "Host must be",
+
+			`"Check": {"Args": ["/bin/true"], "Interval": "1s"}`:          "no script or Docker checks",
+			`"Check": {"UDP": "localhost:53", "Interval": "1s"}`:          "no UDP",
+			`"Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}`:           "third machine",
+			`"Check": {"HTTP": "http://u:p@localhost", "Interval": "1s"}`: "no password",
+			`"Connect": {"SidecarService": {}}`:                           "Connect",
+			`"Connect": {"Native": true}`:                                 "Connect",
+			`"Proxy": {"Upstreams": [{"Config": {"a": [[1]]}}]}`:          "must not contain lists",
+			`"Check": {"Name": "only a name"}`:                            "TTL must be",
+			`"Kind": "connect-proxy"`:                                     "Connect",
+			`"Namespace": "team"`:                                         "no namespaces",
+			`"Name": "_hosts"`:                                            "reserved",
+			`"Name": "_hosts", "ID": "host"`:                              "reserved",
 		} {
 			a.want(400, text, "PUT", "agent/service/register", `{"Name": "web", `+fields+`}`)
 		}

@@ -28,8 +28,12 @@ type serviceRequest struct {
 }
 
 // instance returns the instance of a service on a host, without checks.
+// agent says whether the request has come through the agent's endpoints.
 func (r *serviceRequest) instance(service string, host node.Host, agent bool) (registry.Instance, error) {
-	w := *cmp.Or(r.Weights, &weights{1, 1})
+	w := weights{Passing: 1, Warning: 1}
+	if r.Weights != nil {
+		w = *r.Weights
+	}
 	if w.Passing <= 0 {
 		return registry.Instance{}, badRequest("Invalid Weights: Passing must be greater than 0")
 	}
@@ -39,15 +43,26 @@ func (r *serviceRequest) instance(service string, host node.Host, agent bool) (r
 	if err := checkNamespace(r.Namespace, r.Partition); err != nil {
 		return registry.Instance{}, err
 	}
+
 	i := registry.Instance{
-		Service: service, Address: cmp.Or(strings.Trim(r.Address, "[]"), host.Address), Port: r.Port,
-		Weight: w.Passing, Tags: r.Tags, Metadata: r.Meta,
+		Service:  service,
+		Address:  cmp.Or(strings.Trim(r.Address, "[]"), host.Address),
+		Port:     r.Port,
+		Weight:   w.Passing,
+		Tags:     r.Tags,
+		Metadata: r.Meta,
 		Consul: &registry.Consul{
-			Host: host.Key, ID: cmp.Or(r.ID, service), Agent: agent, Address: r.Address, WarningWeight: w.Warning,
-			Details: encodeDetails(r.serviceDetails),
+			Host:          host.Key,
+			ID:            cmp.Or(r.ID, service),
+			Agent:         agent,
+			Address:       r.Address,
+			WarningWeight: w.Warning,
+			Details:       encodeDetails(r.serviceDetails),
 		},
 	}
-	if n := slices.IndexFunc(r.Ports, func(p namedPort) bool { return p.Default }); len(r.Ports) > 0 {
+	if len(r.Ports) > 0 {
+		// An instance has one port: the default port, or else the first one.
+		n := slices.IndexFunc(r.Ports, func(p namedPort) bool { return p.Default })
 		i.Port = r.Ports[max(n, 0)].Port
 	}
 	if r.Locality != nil {
@@ -57,7 +72,9 @@ func (r *serviceRequest) instance(service string, host node.Host, agent bool) (r
 }
 
 // usesConnect reports whether a registration asks for a part of Consul's service mesh.
-func (r *serviceRequest) usesConnect() bool { return r.Kind != "" || r.Connect != connect{} }
+func (r *serviceRequest) usesConnect() bool {
+	return r.Kind != "" || r.Connect != connect{}
+}
 
 // edit changes the state, and responds as the agent's endpoints do.
 func (c *call) edit(change func(*node.Edit) error) (Response, error) {
@@ -71,19 +88,25 @@ func registerService(c *call) (Response, error) {
 		Check  checkRequest
 		Checks []checkRequest
 	}
-	replace, err := c.flag("replace-existing-checks")
-	switch err := cmp.Or(err, c.decode(&r)); {
-	case err != nil:
-		return Response{}, err
+	replace, flagErr := c.flag("replace-existing-checks")
+	decodeErr := c.decode(&r)
+	switch {
+	case flagErr != nil:
+		return Response{}, flagErr
+	case decodeErr != nil:
+		return Response{}, decodeErr
 	case r.Name == "":
 		return Response{}, badRequest("Missing service name")
 	case r.usesConnect():
 		return Response{}, badRequest("%s; register the service without Kind and Connect", noConnect)
 	}
-	requests := slices.DeleteFunc(append([]checkRequest{r.Check}, r.Checks...), checkRequest.isEmpty)
+
+	requests := append([]checkRequest{r.Check}, r.Checks...)
+	requests = slices.DeleteFunc(requests, checkRequest.isEmpty)
 	if len(requests) > registry.MaxChecks {
 		return Response{}, badRequest("Invalid check: a service can have at most %d checks", registry.MaxChecks)
 	}
+
 	return c.edit(func(e *node.Edit) error {
 		host := e.Hosts.OfCaller()
 		i, err := r.instance(r.Name, host, true)
@@ -95,8 +118,14 @@ func registerService(c *call) (Response, error) {
 			if len(requests) > 1 {
 				id += ":" + strconv.Itoa(n+1)
 			}
-			request.Name = cmp.Or(request.Name, "Service '"+r.Name+"' check")
-			check, err := request.check(c, cmp.Or(request.CheckID, id), &i, host)
+			if request.CheckID != "" {
+				id = request.CheckID
+			}
+			if request.Name == "" {
+				request.Name = "Service '" + r.Name + "' check"
+			}
+
+			check, err := request.check(c, id, &i, host)
 			if err != nil {
 				return err
 			}
@@ -106,13 +135,17 @@ func registerService(c *call) (Response, error) {
 	})
 }
 
-// editInstance changes the instance that the caller means with an ID.
+// editInstance changes the instance that has the given ID on the caller's host.
 func (c *call) editInstance(id string, change func(*node.Edit, *registry.Instance) error) (Response, error) {
 	return c.edit(func(e *node.Edit) error {
 		i, err := e.Hosts.AgentInstance(id)
-		if err != nil || i == nil {
-			return cmp.Or(err, refuse(http.StatusNotFound,
-				"Unknown service ID %q on the host %s; for an instance of another host, use the catalog's endpoints", id, e.Hosts.OfCaller().Name))
+		if err != nil {
+			return err
+		}
+		if i == nil {
+			return refuse(http.StatusNotFound,
+				"Unknown service ID %q on the host %s; for an instance of another host, use the catalog's endpoints",
+				id, e.Hosts.OfCaller().Name)
 		}
 		return change(e, i)
 	})
@@ -125,7 +158,7 @@ func deregisterService(c *call) (Response, error) {
 	})
 }
 
-// maintenance returns the maintenance in the parameters.
+// maintenance returns the maintenance that the parameters enable and reason describe.
 func (c *call) maintenance() (m registry.Maintenance, err error) {
 	if c.params.Get("enable") == "" {
 		return m, badRequest("Missing value for enable")
@@ -170,15 +203,19 @@ func registerCheck(c *call) (Response, error) {
 	if r.Name == "" {
 		return Response{}, badRequest("Missing check name")
 	}
+
+	id := cmp.Or(r.ID, r.CheckID, r.Name)
 	add := func(e *node.Edit, i *registry.Instance) error {
-		check, err := r.check(c, cmp.Or(r.ID, r.CheckID, r.Name), i, e.Hosts.Of(i))
+		check, err := r.check(c, id, i, e.Hosts.Of(i))
 		putCheck(e, i, check)
 		return err
 	}
 	if r.ServiceID != "" {
 		return c.editInstance(r.ServiceID, add)
 	}
-	return c.edit(func(e *node.Edit) error { return add(e, e.Record(e.Hosts.OfCaller())) })
+	return c.edit(func(e *node.Edit) error {
+		return add(e, e.Record(e.Hosts.OfCaller()))
+	})
 }
 
 func deregisterCheck(c *call) (Response, error) {
@@ -187,8 +224,11 @@ func deregisterCheck(c *call) (Response, error) {
 	}
 	return c.edit(func(e *node.Edit) error {
 		i, err := e.Hosts.AgentCheck(c.argument)
-		if err != nil || i == nil {
-			return cmp.Or(err, c.unknownCheck())
+		if err != nil {
+			return err
+		}
+		if i == nil {
+			return c.unknownCheck()
 		}
 		e.RemoveCheck(e.Hosts.Of(i), c.argument)
 		return nil
@@ -200,7 +240,9 @@ func (c *call) unknownCheck() error {
 }
 
 func reportAs(status registry.Status) func(*call) (Response, error) {
-	return func(c *call) (Response, error) { return c.report(status, c.params.Get("note")) }
+	return func(c *call) (Response, error) {
+		return c.report(status, c.params.Get("note"))
+	}
 }
 
 func updateCheck(c *call) (Response, error) {
@@ -215,8 +257,10 @@ func updateCheck(c *call) (Response, error) {
 	return c.report(status, r.Output)
 }
 
+// report updates the TTL check in the path.
 func (c *call) report(status registry.Status, output string) (Response, error) {
-	err := c.node.ReportCheck(c.request.Context(), c.caller, c.argument, registry.Report{Status: status, Output: output})
+	report := registry.Report{Status: status, Output: output}
+	err := c.node.ReportCheck(c.request.Context(), c.caller, c.argument, report)
 	switch {
 	case errors.Is(err, registry.ErrCheckNotFound):
 		err = c.unknownCheck()

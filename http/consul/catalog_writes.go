@@ -12,8 +12,11 @@ import (
 	"github.com/musterhq/muster/registry/consulhost"
 )
 
-// catalogRequest describes a host that has no agent in Consul, such as a hosted database, with one of its instances and
-// checks.
+// maxChecksPerRequest limits the checks in one catalog/register, which has checks of both a host and an instance.
+const maxChecksPerRequest = 2 * registry.MaxChecks
+
+// catalogRequest is the body of catalog/register. It describes a host that would have no agent in Consul, such as a
+// hosted database. It may also have one instance on the host, and checks.
 type catalogRequest struct {
 	nodeDetails
 	scope
@@ -31,17 +34,20 @@ type catalogRequest struct {
 // scope says where a request applies.
 type scope struct{ Datacenter, Namespace, Partition string }
 
-// catalogCheck is a check whose status only further registrations change.
+// catalogCheck is a check that nobody runs and that has no TTL. A client changes its status by registering it again.
 type catalogCheck struct {
 	Node, CheckID, Name, Status, Notes, Output, ServiceID string
 	checkDetails
 }
 
 // editCatalog changes the state, and responds as the catalog's endpoints do.
-// They have the status 500 for an invalid request.
+// In Consul, these endpoints respond to an invalid request with the status 500.
 func (c *call) editCatalog(hostName string, s scope, change func(*node.Edit, node.Host) error) (Response, error) {
 	_, err := c.edit(func(e *node.Edit) error {
-		if err := cmp.Or(c.checkDatacenter(s.Datacenter), checkNamespace(s.Namespace, s.Partition)); err != nil {
+		if err := c.checkDatacenter(s.Datacenter); err != nil {
+			return err
+		}
+		if err := checkNamespace(s.Namespace, s.Partition); err != nil {
 			return err
 		}
 		if hostName == "" {
@@ -49,7 +55,9 @@ func (c *call) editCatalog(hostName string, s scope, change func(*node.Edit, nod
 		}
 		return change(e, e.Hosts.Named(hostName))
 	})
-	if _, refused := errors.AsType[*refusal](err); refused || errors.Is(err, registry.ErrInvalid) {
+
+	_, refused := errors.AsType[*refusal](err)
+	if refused || errors.Is(err, registry.ErrInvalid) {
 		err = refuse(http.StatusInternalServerError, "%v", err)
 	}
 	return jsonResponse([]byte("true")), err
@@ -61,26 +69,15 @@ func registerInCatalog(c *call) (Response, error) {
 		return Response{}, err
 	}
 	return c.editCatalog(r.Node, r.scope, func(e *node.Edit, host node.Host) error {
-		host, err := r.describe(e, host)
+		host, err := r.registerHost(e, host)
 		if err != nil {
 			return err
 		}
-		if s := r.Service; s != nil {
-			if s.Service == "" {
-				return badRequest("Must provide service name (Service.Service)")
-			}
-			if s.Weights != nil && *s.Weights == (weights{}) { // Consul's Go client always sends the field.
-				s.Weights = nil
-			}
-			i, err := s.instance(s.Service, host, false)
-			if err == nil {
-				err = e.Register(i, true)
-			}
-			if err != nil {
-				return err
-			}
+		if err := r.registerInstance(e, host); err != nil {
+			return err
 		}
-		if len(r.Checks) > 2*registry.MaxChecks {
+
+		if len(r.Checks) > maxChecksPerRequest {
 			return badRequest("a node and a service can each have at most %d checks", registry.MaxChecks)
 		}
 		for _, check := range append([]*catalogCheck{r.Check}, r.Checks...) {
@@ -94,11 +91,13 @@ func registerInCatalog(c *call) (Response, error) {
 
 var uuid = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
-// describe creates or updates the host.
-func (r *catalogRequest) describe(e *node.Edit, host node.Host) (node.Host, error) {
-	// A host that is only a name can be visible because of its maintenance, but its instances need a record.
+// registerHost creates or updates the record of the host.
+func (r *catalogRequest) registerHost(e *node.Edit, host node.Host) (node.Host, error) {
+	// A host that is only a name can be visible because of its maintenance. It does not count as existing then, because
+	// its instances need a record.
 	_, visible := e.Hosts.Visible(host)
-	exists := host.Record != nil || (visible && host.IsMachine())
+	isVisibleMachine := visible && host.IsMachine()
+	exists := host.Record != nil || isVisibleMachine
 	switch {
 	case r.ID != "" && !uuid.MatchString(r.ID):
 		return host, badRequest("Bad node ID: %.100q is not a UUID", r.ID)
@@ -107,8 +106,30 @@ func (r *catalogRequest) describe(e *node.Edit, host node.Host) (node.Host, erro
 	case r.Address == "" && !r.SkipNodeUpdate:
 		return host, badRequest("Must provide address if SkipNodeUpdate is not set")
 	}
-	// An instance may be registered before its host. Until then, Consul shows no address, and Muster shows the name.
+
+	// With SkipNodeUpdate, an instance may be registered before its host has an address. Consul then shows no address
+	// for the host. Muster uses the name of the host as its address.
 	return e.SetRecord(host, cmp.Or(r.Address, host.Key), r.NodeMeta, encodeDetails(r.nodeDetails))
+}
+
+// registerInstance registers the instance in the request, if there is one. The instance keeps its checks.
+func (r *catalogRequest) registerInstance(e *node.Edit, host node.Host) error {
+	s := r.Service
+	if s == nil {
+		return nil
+	}
+	if s.Service == "" {
+		return badRequest("Must provide service name (Service.Service)")
+	}
+	if s.Weights != nil && *s.Weights == (weights{}) {
+		s.Weights = nil // Consul's Go client sends the field even if the application has not set it.
+	}
+
+	i, err := s.instance(s.Service, host, false)
+	if err != nil {
+		return err
+	}
+	return e.Register(i, true)
 }
 
 // addTo adds a check, which may be nil, to a host or one of its instances.
@@ -126,16 +147,26 @@ func (r *catalogCheck) addTo(e *node.Edit, host node.Host, hostName string) erro
 	case r.Node != "" && !strings.EqualFold(r.Node, hostName):
 		return badRequest("Node %q for check %q doesn't match register request node %q", r.Node, id, hostName)
 	}
+
 	var owner *registry.Instance
 	if r.ServiceID == "" {
 		owner = e.Record(host)
-	} else if owner = e.Instance(host, r.ServiceID); owner == nil {
-		return badRequest("Unknown service ID %q for check ID %q", r.ServiceID, id)
+	} else {
+		owner = e.Instance(host, r.ServiceID)
+		if owner == nil {
+			return badRequest("Unknown service ID %q for check ID %q", r.ServiceID, id)
+		}
 	}
+
 	details := r.checkDetails
-	details.Type = cmp.Or(details.Type, details.Definition.checkType())
+	if details.Type == "" {
+		details.Type = details.Definition.checkType()
+	}
 	putCheck(e, owner, registry.Check{
-		Name: id, Type: registry.CheckTTL, Status: status, Output: r.Output,
+		Name:   id,
+		Type:   registry.CheckTTL,
+		Status: status,
+		Output: r.Output,
 		Consul: &registry.ConsulCheck{Name: r.Name, Notes: r.Notes, Details: encodeDetails(details)},
 	})
 	return nil
@@ -154,7 +185,8 @@ func (d *definition) checkType() string {
 	}
 }
 
-// deregisterFromCatalog removes an instance, or else a check, or else a whole host. What does not exist is no error.
+// deregisterFromCatalog removes the instance that the request names, or else the check, or else the whole host.
+// It succeeds even if there is nothing to remove.
 func deregisterFromCatalog(c *call) (Response, error) {
 	var r struct {
 		scope

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/registry/consulhost"
 )
 
-// Consul's names for the statuses of a check. Only an aggregate can have the last one.
+// These are Consul's names for the statuses of a check. Only the result of [aggregate] can be maintenance.
 const (
 	passing     = "passing"
 	warning     = "warning"
@@ -36,7 +36,8 @@ type wireCheck struct {
 	ModifyIndex uint64
 }
 
-// definition tells other tools how to run a check of the catalog. Neither Consul nor Muster runs it.
+// definition says how to run a check. For a check of catalog/register, it only informs other tools: neither Consul nor
+// Muster runs such a check.
 type definition struct {
 	HTTP                           string              `json:",omitzero"`
 	Header                         map[string][]string `json:",omitempty"`
@@ -54,7 +55,7 @@ type definition struct {
 	DeregisterCriticalServiceAfter duration            `json:",omitzero"`
 }
 
-// checkDetails are the details of a check without a timer.
+// checkDetails are the fields of a [catalogCheck] that Muster stores as JSON, to return them later.
 type checkDetails struct {
 	Type       string     `json:",omitzero"`
 	Definition definition `json:",omitzero"`
@@ -71,8 +72,8 @@ func parseStatus(status string) (_ registry.Status, ok bool) {
 	}
 }
 
-// statusOf returns Consul's status of a check. A warning about the network counts as passing, because its purpose is to
-// keep the instance in discovery.
+// statusOf returns Consul's status of a check. Muster also gives a check a warning if the fault seems to be in the
+// network, in order to keep the instance in discovery. Such a warning counts as passing.
 func statusOf(c *registry.Check) string {
 	switch {
 	case c.Warns():
@@ -88,41 +89,60 @@ func statusOf(c *registry.Check) string {
 func aggregate(checks []wireCheck) string {
 	status := passing
 	for _, c := range checks {
-		switch {
-		case c.CheckID == consulhost.MaintenanceCheck, strings.HasPrefix(c.CheckID, consulhost.ServiceMaintenanceCheck):
+		if isMaintenanceCheck(c.CheckID) {
 			return maintenance
-		case c.Status == critical, status == passing:
+		}
+		if c.Status == critical || status == passing {
 			status = c.Status
 		}
 	}
 	return status
 }
 
-// showCheck completes a check that has its host and instance.
+func isMaintenanceCheck(id string) bool {
+	return id == consulhost.MaintenanceCheck || strings.HasPrefix(id, consulhost.ServiceMaintenanceCheck)
+}
+
+// showCheck returns shown with the fields of c. The caller has already set the fields about the host and the instance.
 func showCheck(shown wireCheck, c *registry.Check) wireCheck {
-	shown.Status, shown.Output, shown.Type = statusOf(c), c.Output, string(c.Type)
+	shown.Status = statusOf(c)
+	shown.Output = c.Output
+	shown.Type = string(c.Type)
 	if c.IsProbe() {
-		shown.Interval, shown.Timeout = c.Interval.String(), c.Timeout.String()
+		shown.Interval = c.Interval.String()
+		shown.Timeout = c.Timeout.String()
 	}
+
 	if c.Consul == nil {
-		shown.CheckID, shown.Name = "service:"+shown.ServiceID+":"+c.Name, c.Name
+		shown.CheckID = "service:" + shown.ServiceID + ":" + c.Name
+		shown.Name = c.Name
 		return shown
 	}
-	shown.CheckID, shown.Name, shown.Notes = c.Name, c.Consul.Name, c.Consul.Notes
+
+	shown.CheckID = c.Name
+	shown.Name = c.Consul.Name
+	shown.Notes = c.Consul.Notes
 	if !c.IsProbe() && c.TTL == 0 {
 		details := decodeDetails[checkDetails](c.Consul.Details)
-		shown.Type, shown.Definition = details.Type, details.Definition
+		shown.Type = details.Type
+		shown.Definition = details.Definition
 	}
 	return shown
 }
 
-// checksOfHost returns the checks of a host itself. Clients expect serfHealth where Consul has an agent. It always
-// passes, because the instances of a host do not depend on the node that took their registration.
+// checksOfHost returns the checks of a host itself. Clients expect the check serfHealth on each host that would have an
+// agent in Consul. That check always passes, because the instances of a host do not depend on the node that took their
+// registration.
 func checksOfHost(host node.Host) (checks []wireCheck) {
 	if !isExternal(host) {
 		checks = append(checks, wireCheck{
-			Node: host.Name, CheckID: consulhost.AgentCheck, Name: "Serf Health Status", Status: passing, Output: "Muster has no agents",
-			CreateIndex: 1, ModifyIndex: 1,
+			Node:        host.Name,
+			CheckID:     consulhost.AgentCheck,
+			Name:        "Serf Health Status",
+			Status:      passing,
+			Output:      "Muster has no agents",
+			CreateIndex: 1,
+			ModifyIndex: 1,
 		})
 	}
 	return append(checks, registeredChecks(host)...)
@@ -142,38 +162,58 @@ func registeredChecks(host node.Host) (checks []wireCheck) {
 	return checks
 }
 
-// checksOfInstance returns the checks of an instance under an ID.
-// Its maintenance, its lease and its reports are shown as checks too.
+// checksOfInstance returns the checks of an instance, with id as their ServiceID.
+// The maintenance, the lease and the reported health of the instance are shown as checks too.
 func checksOfInstance(i *registry.Instance, id string, host node.Host) (checks []wireCheck) {
 	common := wireCheck{
-		Node: nameOf(host), ServiceID: id, ServiceName: serviceName(i.Spelling()), ServiceTags: i.Tags,
-		CreateIndex: i.CreateIndex, ModifyIndex: i.ModifyIndex,
+		Node:        nameOf(host),
+		ServiceID:   id,
+		ServiceName: serviceName(i.Spelling()),
+		ServiceTags: i.Tags,
+		CreateIndex: i.CreateIndex,
+		ModifyIndex: i.ModifyIndex,
 	}
-	// An instance of the native API always has this check, because fabio and a watching Traefik only see instances with
-	// one.
+
+	// An instance of the native API always has this check, because fabio, and Traefik when it watches, only see
+	// instances that have a check.
 	if i.Consul == nil || i.Reported.Status != "" {
-		c := common
-		c.CheckID, c.Name, c.Output = "service:"+c.ServiceID, "Lease and reported health", i.Reported.Output
-		c.Status = statusOf(&registry.Check{Status: cmp.Or(i.Reported.Status, registry.Healthy)})
-		if i.Consul != nil {
-			c.CheckID = "_service_report:" + c.ServiceID // One of its checks may have the other ID.
-		}
-		if i.Lease != nil {
-			c.Type = string(registry.CheckTTL)
-		}
-		if i.Expired {
-			c.Status, c.Output = critical, "the lease has expired"
-		}
-		checks = append(checks, c)
+		checks = append(checks, showLeaseAndReport(common, i))
 	}
 	for n := range i.Checks {
 		checks = append(checks, showCheck(common, &i.Checks[n]))
 	}
-	if m := i.Maintenance; m.Enabled && (i.Consul == nil || m.Host != i.Consul.Host) { // Otherwise its host has the check.
+
+	// A maintenance that the instance has from its host is shown as a check of that host.
+	shownOnHost := i.Consul != nil && i.Maintenance.Host == i.Consul.Host
+	if i.Maintenance.Enabled && !shownOnHost {
 		c := common
-		c.CheckID, c.Name, c.Type = consulhost.ServiceMaintenanceCheck+c.ServiceID, "Service Maintenance Mode", maintenance
-		c.Status, c.Notes = critical, m.Reason
+		c.CheckID = consulhost.ServiceMaintenanceCheck + c.ServiceID
+		c.Name = "Service Maintenance Mode"
+		c.Type = maintenance
+		c.Status = critical
+		c.Notes = i.Maintenance.Reason
 		checks = append(checks, c)
 	}
 	return checks
+}
+
+// showLeaseAndReport is like [showCheck], for the check that stands for the lease and the reported health of i.
+func showLeaseAndReport(shown wireCheck, i *registry.Instance) wireCheck {
+	shown.CheckID = "service:" + shown.ServiceID
+	if i.Consul != nil {
+		// "service:ID" is also the default ID of a check that a client of Consul registers.
+		shown.CheckID = "_service_report:" + shown.ServiceID
+	}
+	shown.Name = "Lease and reported health"
+	if i.Lease != nil {
+		shown.Type = string(registry.CheckTTL)
+	}
+
+	shown.Status = statusOf(&registry.Check{Status: cmp.Or(i.Reported.Status, registry.Healthy)})
+	shown.Output = i.Reported.Output
+	if i.Expired {
+		shown.Status = critical
+		shown.Output = "the lease has expired"
+	}
+	return shown
 }

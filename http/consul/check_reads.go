@@ -18,23 +18,32 @@ func addChecks(l *list, checks []wireCheck) {
 // checksAcrossServices yields the checks of each instance on the selected hosts.
 //
 // Clients such as fabio group these checks by Node and ServiceID, but a native ID is unique only within its service. So
-// an ID belongs to the instance that the host itself has registered, or else to the oldest one. Others are shown as "ID
-// of SERVICE". Native instances share an ID while both are in discovery, because one process often registers several
-// services with the default ID.
+// each ID on a host has one owner: the instance that was registered through the agent's endpoints, or else the oldest
+// instance. Other instances with that ID are shown as "ID of SERVICE". As an exception, a native instance shares the ID
+// with a native owner while both are in discovery, because one process often registers several services with the
+// default ID.
 func checksAcrossServices(l *list, hosts node.Hosts, selects func(node.Host) bool) iter.Seq[[]wireCheck] {
-	type key struct{ node, id string }
-	owners := map[key]idClaim{}
+	type idOnHost struct{ host, id string }
+	owners := map[idOnHost]idClaim{}
 	for i := range l.from(hosts.AllInstances()) {
 		host := hosts.Of(i)
-		k := key{strings.ToLower(host.Name), idOf(i)}
-		if owner, taken := owners[k]; selects(host) && (!taken || claimOf(i).since < owner.since) {
-			owners[k] = claimOf(i)
+		if !selects(host) {
+			continue
+		}
+		key := idOnHost{host: strings.ToLower(host.Name), id: idOf(i)}
+		claim := claimOf(i)
+		if owner, taken := owners[key]; !taken || claim.since < owner.since {
+			owners[key] = claim
 		}
 	}
+
 	return func(yield func([]wireCheck) bool) {
 		for i := range l.from(hosts.AllInstances()) {
-			host, id := hosts.Of(i), idOf(i)
-			if owner := owners[key{strings.ToLower(host.Name), id}]; owner.service != i.Service && (!owner.shares || !claimOf(i).shares) {
+			host := hosts.Of(i)
+			id := idOf(i)
+			owner := owners[idOnHost{host: strings.ToLower(host.Name), id: id}]
+			bothShare := owner.shares && claimOf(i).shares
+			if owner.service != i.Service && !bothShare {
 				id += " of " + i.Service
 			}
 			if selects(host) && !yield(checksOfInstance(i, id, host)) {
@@ -47,15 +56,19 @@ func checksAcrossServices(l *list, hosts node.Hosts, selects func(node.Host) boo
 // idClaim decides which instance keeps an ID in [checksAcrossServices].
 type idClaim struct {
 	service string
-	since   uint64 // the lowest one wins
-	shares  bool
+	since   uint64 // the lowest value wins; 0 for an instance of the agent's endpoints
+	shares  bool   // the instance is native and in discovery
 }
 
 func claimOf(i *registry.Instance) idClaim {
 	if i.Consul != nil && i.Consul.Agent {
 		return idClaim{service: i.Service}
 	}
-	return idClaim{service: i.Service, since: i.CreateIndex, shares: i.Consul == nil && i.Discoverable()}
+	return idClaim{
+		service: i.Service,
+		since:   i.CreateIndex,
+		shares:  i.Consul == nil && i.Discoverable(),
+	}
 }
 
 // checksInState responds with all checks that have the status in the path.
@@ -64,9 +77,13 @@ func checksInState(c *call) (Response, error) {
 		return Response{}, badRequest("Missing check state")
 	}
 	return serveAll[wireCheck](c, func(view node.View, l *list) []byte {
-		add := func(checks []wireCheck) {
-			addChecks(l, slices.DeleteFunc(checks, func(check wireCheck) bool { return c.argument != "any" && c.argument != check.Status }))
+		hasOtherStatus := func(check wireCheck) bool {
+			return c.argument != "any" && c.argument != check.Status
 		}
+		add := func(checks []wireCheck) {
+			addChecks(l, slices.DeleteFunc(checks, hasOtherStatus))
+		}
+
 		hosts := view.Hosts()
 		for _, host := range c.allHosts(l, hosts) {
 			add(checksOfHost(host))
@@ -86,7 +103,8 @@ func checksOfNode(c *call) (Response, error) {
 	return serveAll[wireCheck](c, func(view node.View, l *list) []byte {
 		hosts := view.Hosts()
 		host, exists := hosts.Visible(hosts.Named(c.argument))
-		for checks := range checksAcrossServices(l, hosts, func(other node.Host) bool { return other.Key == host.Key }) {
+		isThisHost := func(other node.Host) bool { return other.Key == host.Key }
+		for checks := range checksAcrossServices(l, hosts, isThisHost) {
 			exists = true
 			addChecks(l, checks)
 		}

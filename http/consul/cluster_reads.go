@@ -11,7 +11,10 @@ import (
 // version is the version of Consul whose API this package follows. Nomad places no service below 1.8.0.
 const version = "1.22.0"
 
-// wireMember is a node of the cluster, or the caller's host in its place.
+// disabledPort is how Consul's configuration shows a port that is switched off.
+const disabledPort = -1
+
+// wireMember is a member as Consul shows it. It describes a node of the cluster or, in agent/self, the caller's host.
 type wireMember struct {
 	Name   string
 	Addr   string
@@ -27,11 +30,22 @@ const (
 )
 
 func (c *call) showMember(host node.Host) wireMember {
-	shown := wireMember{Name: host.Name, Addr: host.Address, Status: memberAlive, Tags: map[string]string{
-		"role": "node", "dc": c.node.Datacenter(), "id": nodeID(host.Name), "build": version + ":muster", "segment": "",
-	}}
+	shown := wireMember{
+		Name:   host.Name,
+		Addr:   host.Address,
+		Status: memberAlive,
+		Tags: map[string]string{
+			"role":    "node",
+			"dc":      c.node.Datacenter(),
+			"id":      nodeID(host.Name),
+			"build":   version + ":muster",
+			"segment": "",
+		},
+	}
 	if m := host.Member; m != nil {
-		shown.Port, shown.Tags["role"], shown.Tags["port"] = node.PortOf(m.Gossip), "consul", strconv.Itoa(node.PortOf(m.Peer))
+		shown.Port = node.PortOf(m.Gossip)
+		shown.Tags["role"] = "consul"
+		shown.Tags["port"] = strconv.Itoa(node.PortOf(m.Peer))
 		if !m.Alive {
 			shown.Status = memberFailed
 		}
@@ -55,26 +69,42 @@ func members(c *call) (Response, error) {
 	})
 }
 
-// self describes the caller's host as an agent. Clients ask for it first, so it needs no leader.
+// self describes the caller's host as an agent. Clients call agent/self first, so it works without a leader.
 func self(c *call) (Response, error) {
 	host, err := c.node.HostOf(c.caller)
 	if err != nil {
 		return Response{}, err
 	}
-	datacenter, dnsPort, dnsAddrs := c.node.Datacenter(), -1, []string{}
+
+	dnsPort := disabledPort
+	dnsAddrs := []string{}
 	if c.dnsAddr != "" {
-		dnsPort, dnsAddrs = node.PortOf(c.dnsAddr), []string{"tcp://" + c.dnsAddr, "udp://" + c.dnsAddr}
+		dnsPort = node.PortOf(c.dnsAddr)
+		dnsAddrs = []string{"tcp://" + c.dnsAddr, "udp://" + c.dnsAddr}
 	}
+
 	type fields = map[string]any
+	datacenter := c.node.Datacenter()
 	return c.respond(fields{
 		"Config": fields{
-			"Datacenter": datacenter, "PrimaryDatacenter": datacenter, "NodeName": host.Name, "NodeID": nodeID(host.Name),
-			"Server": host.Member != nil, "Version": version, "Revision": "muster",
+			"Datacenter":        datacenter,
+			"PrimaryDatacenter": datacenter,
+			"NodeName":          host.Name,
+			"NodeID":            nodeID(host.Name),
+			"Server":            host.Member != nil,
+			"Version":           version,
+			"Revision":          "muster",
 		},
-		"DebugConfig": fields{"ConnectEnabled": false, "GRPCPort": -1, "GRPCTLSPort": -1, "DNSPort": dnsPort, "DNSAddrs": dnsAddrs},
-		"Member":      c.showMember(host),
-		"Meta":        c.showNode(host).Meta,
-		"Stats":       fields{},
+		"DebugConfig": fields{
+			"ConnectEnabled": false,
+			"GRPCPort":       disabledPort,
+			"GRPCTLSPort":    disabledPort,
+			"DNSPort":        dnsPort,
+			"DNSAddrs":       dnsAddrs,
+		},
+		"Member": c.showMember(host),
+		"Meta":   c.showNode(host).Meta,
+		"Stats":  fields{},
 	})
 }
 
@@ -84,7 +114,10 @@ func hostInfo(c *call) (Response, error) {
 	if err != nil {
 		return Response{}, err
 	}
-	return c.respond(map[string]any{"Host": map[string]string{"hostname": host.Name}, "CollectionTime": time.Now().UnixNano()})
+	return c.respond(map[string]any{
+		"Host":           map[string]string{"hostname": host.Name},
+		"CollectionTime": time.Now().UnixNano(),
+	})
 }
 
 // leader responds with the peer address of the leader, or with "".
@@ -116,4 +149,6 @@ func peers(c *call) (Response, error) {
 	return c.respond(addresses)
 }
 
-func datacenters(c *call) (Response, error) { return c.respond([]string{c.node.Datacenter()}) }
+func datacenters(c *call) (Response, error) {
+	return c.respond([]string{c.node.Datacenter()})
+}

@@ -1,7 +1,6 @@
 package consul
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,8 +31,10 @@ type filter struct {
 	instructions int
 }
 
-// matches reports whether an element matches. All match the nil filter.
-func (f *filter) matches(element any) bool { return f == nil || f.holds(reflect.ValueOf(element)) }
+// matches reports whether an element matches. A nil filter matches every element.
+func (f *filter) matches(element any) bool {
+	return f == nil || f.holds(reflect.ValueOf(element))
+}
 
 // takeFilter compiles the filter of a call, if it has one, for elements of type T.
 func takeFilter[T any](c *call) error {
@@ -45,7 +46,12 @@ func takeFilter[T any](c *call) error {
 		if c.filter, err = compileFilter(expression, reflect.TypeFor[T]()); err != nil {
 			return refuse(http.StatusInternalServerError, "Failed to create boolean expression evaluator: %v", err)
 		}
-		const syntaxTreeBytes, instructionBytes = 16, 128
+
+		// These are estimates of the memory that the compiled filter takes.
+		const (
+			syntaxTreeBytes  = 16  // for each byte of the expression
+			instructionBytes = 128 // for each instruction of a regular expression
+		)
 		return c.caller.Reserve(nil, syntaxTreeBytes*len(expression)+instructionBytes*c.filter.instructions)
 	})
 }
@@ -94,21 +100,45 @@ func (f *filter) compile(e any, t reflect.Type) (predicate, error) {
 // isNegation reports whether an operator is the opposite of another one.
 func isNegation(operator grammar.MatchOperator) bool {
 	switch operator {
-	case grammar.MatchNotEqual, grammar.MatchNotIn, grammar.MatchNotContains, grammar.MatchIsNotEmpty, grammar.MatchNotMatches:
+	case grammar.MatchNotEqual,
+		grammar.MatchNotIn,
+		grammar.MatchNotContains,
+		grammar.MatchIsNotEmpty,
+		grammar.MatchNotMatches:
 		return true
 	default:
 		return false
 	}
 }
 
+// holdsForMissing reports whether a comparison holds for a nil pointer, or for a key that a map does not have.
+// A missing value is empty, and it neither equals, contains nor matches anything.
+func holdsForMissing(operator grammar.MatchOperator) bool {
+	switch operator {
+	case grammar.MatchIsEmpty:
+		return true
+	case grammar.MatchIsNotEmpty:
+		return false
+	default:
+		return isNegation(operator)
+	}
+}
+
 // follow compiles a comparison with the value at the end of a path.
 func (f *filter) follow(e *grammar.MatchExpression, path []string, t reflect.Type) (predicate, error) {
 	negated := isNegation(e.Operator)
-	ifMissing := e.Operator == grammar.MatchIsEmpty || (negated && e.Operator != grammar.MatchIsNotEmpty)
-	switch kind := t.Kind(); {
+	ifMissing := holdsForMissing(e.Operator)
+	kind := t.Kind()
+
+	switch {
 	case kind == reflect.Pointer:
 		inner, err := f.follow(e, path, t.Elem())
-		return func(v reflect.Value) bool { return (v.IsNil() && ifMissing) || (!v.IsNil() && inner(v.Elem())) }, err
+		return func(v reflect.Value) bool {
+			if v.IsNil() {
+				return ifMissing
+			}
+			return inner(v.Elem())
+		}, err
 	case len(path) == 0:
 		holds, err := f.compare(e, t)
 		return func(v reflect.Value) bool { return holds(v) != negated }, err
@@ -119,8 +149,11 @@ func (f *filter) follow(e *grammar.MatchExpression, path []string, t reflect.Typ
 		inner, err := f.follow(e, path[1:], t.Elem())
 		key := reflect.ValueOf(path[0])
 		return func(v reflect.Value) bool {
-			v = v.MapIndex(key)
-			return (!v.IsValid() && ifMissing) || (v.IsValid() && inner(v))
+			value := v.MapIndex(key)
+			if !value.IsValid() {
+				return ifMissing
+			}
+			return inner(value)
 		}, err
 	case kind == reflect.Struct:
 		if field, ok := t.FieldByName(path[0]); ok && field.IsExported() {
@@ -140,7 +173,8 @@ func anyElement(list reflect.Value, holds predicate) bool {
 	return false
 }
 
-// compare compiles a comparison with a value of a type, without its negation.
+// compare compiles a comparison with a value of type t. It treats a negated operator like its opposite, so the caller
+// must negate the result.
 func (f *filter) compare(e *grammar.MatchExpression, t reflect.Type) (predicate, error) {
 	kind := t.Kind()
 	switch e.Operator {
@@ -157,7 +191,8 @@ func (f *filter) compare(e *grammar.MatchExpression, t reflect.Type) (predicate,
 			return func(v reflect.Value) bool { return anyElement(v, equal) }, err
 		}
 	case grammar.MatchIsEmpty, grammar.MatchIsNotEmpty:
-		if kind == reflect.String || kind == reflect.Map || kind == reflect.Slice {
+		switch kind {
+		case reflect.String, reflect.Map, reflect.Slice:
 			return func(v reflect.Value) bool { return v.Len() == 0 }, nil
 		}
 	case grammar.MatchMatches, grammar.MatchNotMatches:
@@ -191,17 +226,21 @@ func (f *filter) matching(pattern string) (predicate, error) {
 	if len(pattern) > maxPatternBytes {
 		return nil, tooLarge
 	}
+
+	// Package regexp does not tell the size of a program, so the pattern is first compiled to count its instructions.
 	parsed, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
 		return nil, err
 	}
 	program, err := syntax.Compile(parsed.Simplify())
-	if err == nil {
-		f.instructions += len(program.Inst)
+	if err != nil {
+		return nil, err
 	}
-	if err != nil || f.instructions > maxInstructions {
-		return nil, cmp.Or(err, tooLarge)
+	f.instructions += len(program.Inst)
+	if f.instructions > maxInstructions {
+		return nil, tooLarge
 	}
+
 	re, err := regexp.Compile(pattern)
 	return func(v reflect.Value) bool { return re.MatchString(v.String()) }, err
 }

@@ -15,13 +15,15 @@ import (
 func FuzzCall(f *testing.F) {
 	f.Add(true, "agent/service/register", "replace-existing-checks",
 		`{"name": "web", "ID": "a b", "Ports": [{"Name": "x", "Port": 1}],
-		"Meta": {"a": "b"}, "Checks": [{"TTL": 1e9}, {"HTTP": "http://localhost/a b", "Interval": "1s", "Header": {"A": ["b"]}}]}`)
+		"Meta": {"a": "b"}, "Checks": [{"TTL": 1e9}, `+
+			`{"HTTP": "http://localhost/a b", "Interval": "1s", "Header": {"A": ["b"]}}]}`)
 	f.Add(true, "agent/check/register", "", `{"Name": "x", "GRPC": "[::1]:1/a", "Interval": "1s"}`)
 	f.Add(true, "agent/check/update/service:web", "", `{"Status": "warning", "Output": "a\nb"}`)
 	f.Add(true, "agent/maintenance", "enable=1&reason=%00%ff", "")
 	f.Add(true, "catalog/register", "", `{"Node": "x1", "Address": "a.example",
 		"Checks": [null, {"Name": "c", "Definition": {"Interval": 5}}],
-		"Service": {"Service": "db", "Kind": "connect-proxy", "Proxy": {"Upstreams": [{"Config": {"a": 1}}]}, "Connect": {"Native": true}}}`)
+		"Service": {"Service": "db", "Kind": "connect-proxy", `+
+		`"Proxy": {"Upstreams": [{"Config": {"a": 1}}]}, "Connect": {"Native": true}}}`)
 	f.Add(true, "catalog/deregister", "", `{"Node": "x1", "CheckID": "\u0000"}`)
 	f.Add(false, "health/service/web",
 		"pretty&index=2&wait=1s&tag=a&filter=Checks.Definition.Header.A is empty or x in Node.Meta", "")

@@ -12,7 +12,7 @@ import (
 // Consul keeps the maintenance of a host as the critical check _node_maintenance. Muster has a record for it, and never
 // stores that check. This file translates between the two.
 
-// hostDrain is how long the maintenance of a host waits for its callers.
+// hostDrain is how long agent/maintenance waits until the callers of the host's instances have seen the maintenance.
 // It is short, because Consul's clients expect no wait.
 const hostDrain = 3 * time.Second
 
@@ -39,8 +39,8 @@ func showHostMaintenance(host node.Host) wireCheck {
 	}
 }
 
-// putCheck adds a check to an instance or to the record of a host. A host's check with the ID _node_maintenance starts
-// its maintenance instead, with any status. Only the notes are kept, as the reason.
+// putCheck adds a check to an instance or to the record of a host. A host's check with the ID _node_maintenance is not
+// added. It starts the maintenance of the host, whatever its status is, and its notes become the reason.
 func putCheck(e *node.Edit, owner *registry.Instance, check registry.Check) {
 	if owner.Service == registry.HostService && check.Name == consulhost.MaintenanceCheck {
 		e.StartHostMaintenance(e.Hosts.Of(owner), asReason(check.Consul.Notes))

@@ -27,7 +27,8 @@ type wireNode struct {
 
 type locality struct{ Region, Zone string }
 
-// nodeDetails are the details in the record of a host.
+// nodeDetails are the fields of catalog/register that Muster stores as JSON in the record of a host, to return them
+// later.
 type nodeDetails struct {
 	ID              string            `json:",omitzero"`
 	Node            string            // as it was sent
@@ -37,7 +38,10 @@ type nodeDetails struct {
 
 // isExternal reports whether a host comes from the catalog's endpoints. In Consul, such a node has no agent.
 func isExternal(host node.Host) bool {
-	return host.Member == nil && host.Record != nil && host.Record.Consul != nil && host.Record.Consul.Details != ""
+	if host.Member != nil || host.Record == nil {
+		return false
+	}
+	return host.Record.Consul != nil && host.Record.Consul.Details != ""
 }
 
 // nameOf returns the name under which a host is shown.
@@ -49,17 +53,29 @@ func nameOf(host node.Host) string {
 }
 
 func (c *call) showNode(host node.Host) wireNode {
-	n := wireNode{Node: host.Name, Address: host.Address, Datacenter: c.node.Datacenter(), CreateIndex: 1, ModifyIndex: 1}
+	n := wireNode{
+		Node:        host.Name,
+		Address:     host.Address,
+		Datacenter:  c.node.Datacenter(),
+		CreateIndex: 1,
+		ModifyIndex: 1,
+	}
 	if isExternal(host) {
 		details := decodeDetails[nodeDetails](host.Record.Consul.Details)
-		n.ID, n.Node, n.TaggedAddresses, n.Locality = details.ID, nameOf(host), details.TaggedAddresses, details.Locality
-		n.Meta, n.CreateIndex, n.ModifyIndex = host.Record.Metadata, host.Record.CreateIndex, host.Record.ModifyIndex
+		n.ID = details.ID
+		n.Node = nameOf(host)
+		n.TaggedAddresses = details.TaggedAddresses
+		n.Locality = details.Locality
+		n.Meta = host.Record.Metadata
+		n.CreateIndex = host.Record.CreateIndex
+		n.ModifyIndex = host.Record.ModifyIndex
 	} else {
 		n.TaggedAddresses = map[string]string{"lan": host.Address, "wan": host.Address}
 		for _, tag := range addressTags(host.Address) {
 			n.TaggedAddresses[tag] = host.Address
 		}
 	}
+
 	if host.Member != nil {
 		n.Meta = map[string]string{"consul-version": version, "consul-network-segment": ""}
 		maps.Copy(n.Meta, host.Member.Meta)
@@ -71,7 +87,7 @@ func (c *call) showNode(host node.Host) wireNode {
 }
 
 // nodeID returns a UUID that depends only on the name of a host.
-// Traefik tells the instances of different hosts apart by it.
+// Traefik uses this ID to tell the instances of different hosts apart.
 func nodeID(name string) string {
 	b := sha256.Sum256([]byte(name))
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
@@ -79,14 +95,14 @@ func nodeID(name string) string {
 
 // addressTags returns the tags under which Consul repeats an IP address. A host name has none.
 func addressTags(address string) []string {
-	switch ip, err := netip.ParseAddr(address); {
-	case err != nil:
+	ip, err := netip.ParseAddr(address)
+	if err != nil {
 		return nil
-	case ip.Is4():
-		return []string{"lan_ipv4", "wan_ipv4"}
-	default:
-		return []string{"lan_ipv6", "wan_ipv6"}
 	}
+	if ip.Is4() {
+		return []string{"lan_ipv4", "wan_ipv4"}
+	}
+	return []string{"lan_ipv6", "wan_ipv6"}
 }
 
 // hasNodeMeta reports whether a host has all the metadata that the parameter node-meta asks for.
@@ -112,7 +128,9 @@ func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 	}
 	for i := range l.from(hosts.AllInstances()) {
 		if _, ok := all[consulhost.Of(i)]; !ok {
-			host, _ := hosts.Visible(hosts.Named(strings.Clone(consulhost.Of(i)))) // The string is a part of the whole instance.
+			// The name shares its memory with the whole instance. Without a copy, the map would keep all of it alive.
+			name := strings.Clone(consulhost.Of(i))
+			host, _ := hosts.Visible(hosts.Named(name))
 			all[host.Key] = host
 		}
 	}
@@ -129,7 +147,10 @@ func catalogNodes(c *call) (Response, error) {
 	})
 }
 
-func catalogNode(c *call) (Response, error) { return c.serveNode((*list).object, "null") }
+func catalogNode(c *call) (Response, error) {
+	return c.serveNode((*list).object, "null")
+}
+
 func catalogNodeServices(c *call) (Response, error) {
 	return c.serveNode((*list).array, `{"Node":null,"Services":null}`)
 }
@@ -142,6 +163,7 @@ func (c *call) serveNode(join func(*list) []byte, ifUnknown string) (Response, e
 	return serveAll[wireService](c, func(view node.View, l *list) []byte {
 		hosts := view.Hosts()
 		host, exists := hosts.Visible(hosts.Named(c.argument))
+
 		taken := map[string]bool{}
 		for i := range l.from(hosts.AllInstances()) {
 			if consulhost.Of(i) != host.Key {
@@ -155,6 +177,7 @@ func (c *call) serveNode(join func(*list) []byte, ifUnknown string) (Response, e
 			taken[key] = true
 			l.add(s, key)
 		}
+
 		if len(taken) == 0 && !exists {
 			return []byte(ifUnknown)
 		}

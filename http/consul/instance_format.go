@@ -47,7 +47,8 @@ type namedPort struct {
 
 type weights struct{ Passing, Warning int }
 
-// serviceDetails are the details of an instance, in a request and in the state.
+// serviceDetails are the fields of a registration that Muster stores as JSON in [registry.Consul.Details], to return
+// them later.
 type serviceDetails struct {
 	Kind              string                   `json:",omitzero"`
 	TaggedAddresses   map[string]taggedAddress `json:",omitempty"`
@@ -69,9 +70,17 @@ func idOf(i *registry.Instance) string {
 
 func showService(i *registry.Instance) wireService {
 	s := wireService{
-		ID: idOf(i), Service: serviceName(i.Spelling()), Tags: i.Tags, Address: i.Address, Meta: i.Metadata, Port: i.Port,
-		Weights: weights{i.Weight, i.Weight}, Proxy: &proxy{}, Connect: &connect{},
-		CreateIndex: i.CreateIndex, ModifyIndex: i.ModifyIndex,
+		ID:          idOf(i),
+		Service:     serviceName(i.Spelling()),
+		Tags:        i.Tags,
+		Address:     i.Address,
+		Meta:        i.Metadata,
+		Port:        i.Port,
+		Weights:     weights{Passing: i.Weight, Warning: i.Weight},
+		Proxy:       &proxy{},
+		Connect:     &connect{},
+		CreateIndex: i.CreateIndex,
+		ModifyIndex: i.ModifyIndex,
 	}
 	if i.Zone != "" {
 		s.Locality = &locality{Zone: i.Zone}
@@ -79,18 +88,30 @@ func showService(i *registry.Instance) wireService {
 	if i.Consul == nil {
 		return s
 	}
-	d := decodeDetails[serviceDetails](i.Consul.Details)
-	s.Address, s.Weights.Warning = i.Consul.Address, i.Consul.WarningWeight
-	s.Kind, s.TaggedAddresses, s.Ports, s.SocketPath = d.Kind, d.TaggedAddresses, d.Ports, d.SocketPath
-	s.EnableTagOverride, s.Locality, s.Proxy, s.Connect = d.EnableTagOverride, d.Locality, &d.Proxy, &d.Connect
-	if tags := addressTags(s.Address); i.Consul.Agent && tags != nil { // Consul's agent adds these to the ones that were sent.
-		s.TaggedAddresses = map[string]taggedAddress{tags[0]: {s.Address, s.Port}, tags[1]: {s.Address, s.Port}}
-		maps.Copy(s.TaggedAddresses, d.TaggedAddresses)
+
+	s.Address = i.Consul.Address
+	s.Weights.Warning = i.Consul.WarningWeight
+
+	details := decodeDetails[serviceDetails](i.Consul.Details)
+	s.Kind = details.Kind
+	s.TaggedAddresses = details.TaggedAddresses
+	s.Ports = details.Ports
+	s.SocketPath = details.SocketPath
+	s.EnableTagOverride = details.EnableTagOverride
+	s.Locality = details.Locality
+	s.Proxy = &details.Proxy
+	s.Connect = &details.Connect
+
+	// Consul's agent repeats an IP address under two tags, unless the client has sent addresses with these tags.
+	if tags := addressTags(s.Address); i.Consul.Agent && tags != nil {
+		own := taggedAddress{Address: s.Address, Port: s.Port}
+		s.TaggedAddresses = map[string]taggedAddress{tags[0]: own, tags[1]: own}
+		maps.Copy(s.TaggedAddresses, details.TaggedAddresses)
 	}
 	return s
 }
 
-// encodeDetails returns the fields that Muster only stores, or "" if none is set.
+// encodeDetails returns the JSON of fields that Muster only stores and returns, or "" if no field is set.
 func encodeDetails(v any) string {
 	if details := string(encode(v)); details != "{}" {
 		return details
@@ -98,7 +119,8 @@ func encodeDetails(v any) string {
 	return ""
 }
 
-// decodeDetails returns what [encodeDetails] has encoded. A backup can contain any string, which then counts as empty.
+// decodeDetails returns what [encodeDetails] has encoded. It returns the zero value for details that it can't decode,
+// because a restored backup can contain any string.
 func decodeDetails[T any](details string) (v T) {
 	if details != "" && json.Unmarshal([]byte(details), &v) != nil {
 		return *new(T)

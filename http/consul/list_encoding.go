@@ -1,7 +1,6 @@
 package consul
 
 import (
-	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -16,7 +15,7 @@ type list struct {
 	call     *call
 	ctx      context.Context
 	elements []element
-	err      error // the first one
+	err      error // the first error; no elements are added after it
 }
 
 type element struct {
@@ -26,7 +25,9 @@ type element struct {
 
 // failed reports whether the response has become too large, or has taken too long.
 func (l *list) failed() bool {
-	l.err = cmp.Or(l.err, context.Cause(l.ctx))
+	if l.err == nil {
+		l.err = context.Cause(l.ctx)
+	}
 	return l.err != nil
 }
 
@@ -37,16 +38,21 @@ func (l *list) from(instances iter.Seq[*registry.Instance]) iter.Seq[*registry.I
 	}
 }
 
-// add adds an element. The keys give the order. A response repeats hosts and tags, so it can be much larger than the
-// state. It counts for the caller while it grows.
+// add adds an element if it matches the filter. The keys give the order. A response repeats hosts and tags, so it can
+// be much larger than the state. Therefore the memory of each element is charged to the caller as it is added.
 func (l *list) add(v any, keys ...string) {
-	if !l.failed() && l.call.filter.matches(v) {
-		e := element{strings.Join(keys, "\x00"), encode(v)}
-		l.elements, l.err = append(l.elements, e), l.call.caller.Reserve(nil, len(e.encoded))
+	if l.failed() || !l.call.filter.matches(v) {
+		return
 	}
+	e := element{key: strings.Join(keys, "\x00"), encoded: encode(v)}
+	l.elements = append(l.elements, e)
+	l.err = l.call.caller.Reserve(nil, len(e.encoded))
 }
 
-func (l *list) array() []byte { return l.join('[', ']', func(element) []byte { return nil }) }
+// array returns the elements as a JSON array.
+func (l *list) array() []byte {
+	return l.join('[', ']', func(element) []byte { return nil })
+}
 
 // object returns the elements as a JSON object. Each must have one key, which is its name.
 func (l *list) object() []byte {
@@ -58,21 +64,25 @@ func (l *list) join(open, end byte, prefix func(element) []byte) []byte {
 		return nil
 	}
 	slices.SortStableFunc(l.elements, func(a, b element) int { return strings.Compare(a.key, b.key) })
-	size := 2
+
+	size := 2 // the brackets
 	for _, e := range l.elements {
 		size += len(e.encoded) + 1
 	}
-	b := append(make([]byte, 0, size), open)
+
+	b := make([]byte, 0, size)
+	b = append(b, open)
 	for n, e := range l.elements {
 		if n > 0 {
 			b = append(b, ',')
 		}
-		b = append(append(b, prefix(e)...), e.encoded...)
+		b = append(b, prefix(e)...)
+		b = append(b, e.encoded...)
 	}
 	return append(b, end)
 }
 
-// serveList responds with what build returns after it has filled a list.
+// serveList calls build with an empty list, and responds with the JSON that build returns.
 func (c *call) serveList(build func(*list) []byte) (response Response, err error) {
 	err = c.compute(func(ctx context.Context) error {
 		l := &list{call: c, ctx: ctx}

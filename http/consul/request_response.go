@@ -24,7 +24,7 @@ type call struct {
 	*API
 	request  *http.Request
 	caller   node.Caller
-	route    string // its path
+	route    string // the path of the route
 	argument string // the rest of the request's path
 	params   url.Values
 	body     []byte
@@ -40,10 +40,12 @@ type Response struct {
 	Body        []byte
 }
 
-func jsonResponse(body []byte) Response { return Response{http.StatusOK, api.TypeJSON, body} }
+func jsonResponse(body []byte) Response {
+	return Response{Status: http.StatusOK, ContentType: api.TypeJSON, Body: body}
+}
 
 func textResponse(status int, text string) Response {
-	return Response{status, "text/plain; charset=utf-8", []byte(text)}
+	return Response{Status: status, ContentType: "text/plain; charset=utf-8", Body: []byte(text)}
 }
 
 // refusal is an error with the status that Consul has for it.
@@ -55,15 +57,16 @@ type refusal struct {
 func (r *refusal) Error() string { return r.text }
 
 func refuse(status int, format string, args ...any) error {
-	return &refusal{status, fmt.Sprintf(format, args...)}
+	return &refusal{status: status, text: fmt.Sprintf(format, args...)}
 }
 
 func badRequest(format string, args ...any) error {
 	return refuse(http.StatusBadRequest, format, args...)
 }
 
-// ResponseFor returns the response for an error of package node. Consul's clients retry after the status 500 and know
-// some error messages, but they give up after 400, and take 401 to mean that there are no tokens.
+// ResponseFor returns the response for an error of package node. It chooses the status and the text for Consul's
+// clients. They retry after the status 500, and recognize some error messages. They give up after 400. They take 401 to
+// mean that the cluster does not use tokens, so a missing or wrong token gets 403.
 func ResponseFor(p *api.Problem) Response {
 	switch p.Code {
 	case api.CodeUnauthorized, api.CodeForbidden:
@@ -82,17 +85,26 @@ func (c *call) finish(response Response, err error) (Response, error) {
 	if r, ok := errors.AsType[*refusal](err); ok {
 		return textResponse(r.status, escape.Line(r.text)), nil
 	}
-	if err != nil || response.ContentType != api.TypeJSON || !c.params.Has("pretty") {
+	if err != nil {
 		return response, err
 	}
-	const growth = 6 // of a list of empty strings, at the depth of tags
+	if response.ContentType != api.TypeJSON || !c.params.Has("pretty") {
+		return response, nil
+	}
+
+	// Indenting multiplies the size by about this factor for a list of empty strings that is nested as deep as tags.
+	const growth = 6
 	if err := c.caller.Reserve(nil, growth*len(response.Body)); err != nil {
 		return response, err
 	}
+
 	indented := jsontext.Value(slices.Clone(response.Body))
-	err = c.compute(func(context.Context) error { return indented.Indent(jsontext.WithIndent("    ")) })
+	err = c.compute(func(context.Context) error {
+		return indented.Indent(jsontext.WithIndent("    "))
+	})
 	indented = append(indented, '\n')
-	return Response{response.Status, response.ContentType, indented}, err
+	response.Body = indented
+	return response, err
 }
 
 func (c *call) compute(work func(context.Context) error) error {
@@ -103,29 +115,31 @@ func (c *call) compute(work func(context.Context) error) error {
 func encode(v any) []byte {
 	encoded, err := json.Marshal(v, json.Deterministic(true), jsontext.AllowInvalidUTF8(true))
 	if err != nil {
-		panic(fmt.Sprintf("encode %T: %v", v, err)) // The types of this package can't fail.
+		panic(fmt.Sprintf("encode %T: %v", v, err)) // Encoding can't fail for the types of this package.
 	}
 	return encoded
 }
 
-// respond returns a response whose size has a small limit.
+// respond returns v as a JSON response. It charges the memory to the caller only after encoding, so v must be small.
+// Use a [list] for a response that grows with the state.
 func (c *call) respond(v any) (Response, error) {
 	body := encode(v)
 	return jsonResponse(body), c.caller.Reserve(nil, len(body))
 }
 
-// decode decodes the body as leniently as Consul's clients need it: names may have any case and underscores, and may be
-// unknown.
+// decode decodes the body as leniently as Consul's clients need it. The names of fields may have any case and
+// underscores, and unknown fields are ignored.
 func (c *call) decode(v any) error {
 	return c.compute(func(context.Context) error {
-		if err := json.Unmarshal(c.body, v, json.MatchCaseInsensitiveNames(true), jsontext.AllowDuplicateNames(true)); err != nil {
+		err := json.Unmarshal(c.body, v, json.MatchCaseInsensitiveNames(true), jsontext.AllowDuplicateNames(true))
+		if err != nil {
 			return badRequest("Request decode failed: %v", err)
 		}
 		return nil
 	})
 }
 
-// flag returns a parameter that is true if it has no value.
+// flag returns a boolean parameter. A parameter that is present without a value, as in ?passing, is true.
 func (c *call) flag(name string) (bool, error) {
 	if text := c.params.Get(name); text != "" {
 		value, err := strconv.ParseBool(text)
@@ -145,10 +159,11 @@ func (d duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d)
 func (d *duration) UnmarshalJSON(b []byte) error {
 	var nanoseconds float64
 	if json.Unmarshal(b, &nanoseconds) == nil {
-		const limit = 1 << 62
+		const limit = 1 << 62 // keeps the conversion to int64 from overflowing
 		*d = duration(max(min(nanoseconds, limit), -limit))
 		return nil
 	}
+
 	var text string
 	if err := json.Unmarshal(b, &text); err != nil {
 		return err

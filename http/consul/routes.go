@@ -20,7 +20,8 @@ type API struct {
 	routes  map[string][]Route // by the first part of the path
 }
 
-// New returns the API of a node. The address of its DNS server may be "". Reads of keys are logged.
+// New returns the API of a node. dnsAddr is the address of the node's DNS server, or "" if it has none.
+// Reads of Consul's key-value store are reported to log.
 func New(n *node.Node, dnsAddr string, log *slog.Logger) *API {
 	a := &API{node: n, dnsAddr: dnsAddr, keyLog: ratelog.New(log), routes: map[string][]Route{}}
 	for _, rt := range append(routes(), missingRoutes()...) {
@@ -114,19 +115,34 @@ func (a *API) Find(r *http.Request) (Route, bool) {
 	if !ok || a.routes[area] == nil {
 		return Route{}, false
 	}
+
 	for _, rt := range a.routes[area] {
-		if prefix, isPrefix := strings.CutSuffix(rt.path, "/"); (path == prefix && rt.method == "") || path == rt.path ||
-			(isPrefix && strings.HasPrefix(path, rt.path)) {
+		if rt.matches(path) {
 			rt.HasBody = rt.HasBody && r.Method == rt.method
 			return rt, true
 		}
 	}
-	return Route{Name: "consul_unmatched", api: a, handle: func(*call) (Response, error) {
-		return Response{}, refuse(http.StatusNotFound, "Invalid URL path: Muster has no such endpoint of Consul's API; see docs/guides/consul.md")
-	}}, true
+	return Route{Name: "consul_unmatched", api: a, handle: unknownEndpoint}, true
 }
 
-// Token returns the token that a request has in one of Consul's own places, or "".
+// matches reports whether the route serves a path below /v1/.
+func (rt Route) matches(path string) bool {
+	withoutSlash, takesArgument := strings.CutSuffix(rt.path, "/")
+	if !takesArgument {
+		return path == rt.path
+	}
+	if path == withoutSlash {
+		return rt.method == "" // Only the routes of missing features also match without their last slash.
+	}
+	return strings.HasPrefix(path, rt.path)
+}
+
+func unknownEndpoint(*call) (Response, error) {
+	return Response{}, refuse(http.StatusNotFound,
+		"Invalid URL path: Muster has no such endpoint of Consul's API; see docs/guides/consul.md")
+}
+
+// Token returns the token in the header X-Consul-Token or in the parameter token, or "".
 func (Route) Token(r *http.Request) auth.Secret {
 	token := r.Header.Get("X-Consul-Token")
 	if token == "" && strings.Contains(r.URL.RawQuery, "token=") {
@@ -138,8 +154,17 @@ func (Route) Token(r *http.Request) auth.Secret {
 // Serve handles the request of an admitted caller, and sets the headers of the response.
 // Pass its error to [ResponseFor].
 func (rt Route) Serve(r *http.Request, caller node.Caller, body []byte, header http.Header) (Response, error) {
-	c := &call{API: rt.api, request: r, caller: caller, body: body, header: header, route: rt.path, params: r.URL.Query()}
-	c.argument = strings.TrimPrefix(r.URL.Path, "/v1/"+rt.path)
+	c := &call{
+		API:      rt.api,
+		request:  r,
+		caller:   caller,
+		route:    rt.path,
+		argument: strings.TrimPrefix(r.URL.Path, "/v1/"+rt.path),
+		params:   r.URL.Query(),
+		body:     body,
+		header:   header,
+	}
+
 	if rt.method != "" && r.Method != rt.method {
 		header.Set("Allow", "OPTIONS,"+rt.method)
 		if r.Method == http.MethodOptions {
@@ -147,19 +172,29 @@ func (rt Route) Serve(r *http.Request, caller node.Caller, body []byte, header h
 		}
 		return textResponse(http.StatusMethodNotAllowed, "method "+r.Method+" not allowed"), nil
 	}
-	err := checkNamespace(c.params.Get("ns"), c.params.Get("partition"), c.params.Get("peer"))
-	if !strings.HasPrefix(rt.path, "agent/") && rt.path != "catalog/datacenters" { // These are about no data center.
-		err = cmp.Or(err, c.checkDatacenter(cmp.Or(c.params.Get("dc"), c.params.Get("datacenter"))))
-	}
-	if err != nil {
+
+	if err := c.checkScopeParams(); err != nil {
 		return c.finish(Response{}, err)
 	}
 	return c.finish(rt.handle(c))
 }
 
+// checkScopeParams refuses a request whose parameters name another namespace, partition, peer or data center.
+func (c *call) checkScopeParams() error {
+	if err := checkNamespace(c.params.Get("ns"), c.params.Get("partition"), c.params.Get("peer")); err != nil {
+		return err
+	}
+	if strings.HasPrefix(c.route, "agent/") || c.route == "catalog/datacenters" {
+		return nil // These endpoints are not about one data center, so they ignore the parameter.
+	}
+	return c.checkDatacenter(cmp.Or(c.params.Get("dc"), c.params.Get("datacenter")))
+}
+
 func (c *call) checkDatacenter(datacenter string) error {
-	if ours := c.node.Datacenter(); datacenter != "" && !strings.EqualFold(datacenter, ours) {
-		return refuse(http.StatusInternalServerError, "No path to datacenter: this cluster is in %q, and knows no other", ours)
+	ours := c.node.Datacenter()
+	if datacenter != "" && !strings.EqualFold(datacenter, ours) {
+		return refuse(http.StatusInternalServerError,
+			"No path to datacenter: this cluster is in %q, and knows no other", ours)
 	}
 	return nil
 }

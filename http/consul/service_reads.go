@@ -48,14 +48,32 @@ type catalogEntry struct {
 }
 
 func (c *call) showInCatalog(i *registry.Instance, host node.Host) catalogEntry {
-	n, s := c.showNode(host), showService(i)
+	n := c.showNode(host)
+	s := showService(i)
 	return catalogEntry{
-		ID: n.ID, Node: n.Node, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: n.TaggedAddresses, NodeMeta: n.Meta,
-		ServiceKind: s.Kind, ServiceID: s.ID, ServiceName: s.Service, ServiceTags: s.Tags, ServiceAddress: s.Address,
-		ServiceTaggedAddresses: s.TaggedAddresses, ServiceWeights: s.Weights, ServiceMeta: s.Meta, ServicePort: s.Port,
-		ServicePorts: s.Ports, ServiceSocketPath: s.SocketPath, ServiceEnableTagOverride: s.EnableTagOverride,
-		ServiceProxy: s.Proxy, ServiceConnect: s.Connect, ServiceLocality: s.Locality,
-		CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex,
+		ID:                       n.ID,
+		Node:                     n.Node,
+		Address:                  n.Address,
+		Datacenter:               n.Datacenter,
+		TaggedAddresses:          n.TaggedAddresses,
+		NodeMeta:                 n.Meta,
+		ServiceKind:              s.Kind,
+		ServiceID:                s.ID,
+		ServiceName:              s.Service,
+		ServiceTags:              s.Tags,
+		ServiceAddress:           s.Address,
+		ServiceTaggedAddresses:   s.TaggedAddresses,
+		ServiceWeights:           s.Weights,
+		ServiceMeta:              s.Meta,
+		ServicePort:              s.Port,
+		ServicePorts:             s.Ports,
+		ServiceSocketPath:        s.SocketPath,
+		ServiceEnableTagOverride: s.EnableTagOverride,
+		ServiceProxy:             s.Proxy,
+		ServiceConnect:           s.Connect,
+		ServiceLocality:          s.Locality,
+		CreateIndex:              s.CreateIndex,
+		ModifyIndex:              s.ModifyIndex,
 	}
 }
 
@@ -67,13 +85,14 @@ func healthOfService(c *call) (Response, error) {
 	return serveService[healthEntry](c, func(l *list, i *registry.Instance, host node.Host) {
 		checks := slices.Concat(checksOfHost(host), checksOfInstance(i, idOf(i), host))
 		if !onlyPassing || aggregate(checks) == passing {
-			l.add(healthEntry{c.showNode(host), showService(i), checks}, strings.ToLower(host.Name), idOf(i))
+			entry := healthEntry{Node: c.showNode(host), Service: showService(i), Checks: checks}
+			l.add(entry, strings.ToLower(host.Name), idOf(i))
 		}
 	})
 }
 
 func checksOfService(c *call) (Response, error) {
-	c.params.Del("tag") // Consul ignores it here.
+	c.params.Del("tag") // Consul ignores this parameter in health/checks.
 	return serveService[wireCheck](c, func(l *list, i *registry.Instance, host node.Host) {
 		addChecks(l, checksOfInstance(i, idOf(i), host))
 	})
@@ -95,14 +114,18 @@ func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)
 	if err := takeFilter[T](c); err != nil {
 		return Response{}, err
 	}
-	view, err := c.read(node.Poll{Service: name}, func(v node.View) (uint64, error) { return v.ServiceIndex(name) })
+
+	serviceIndex := func(v node.View) (uint64, error) { return v.ServiceIndex(name) }
+	view, err := c.read(node.Poll{Service: name}, serviceIndex)
 	if err != nil {
 		return Response{}, err
 	}
+
 	hosts := view.Hosts()
 	build := func(l *list) []byte {
 		for i := range l.from(hosts.InService(name)) {
-			if host := hosts.Of(i); node.HasTags(i, c.params["tag"]...) && c.hasNodeMeta(host) {
+			host := hosts.Of(i)
+			if node.HasTags(i, c.params["tag"]...) && c.hasNodeMeta(host) {
 				add(l, i, host)
 			}
 		}
@@ -112,13 +135,14 @@ func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)
 	if err != nil || name == node.MembersService {
 		return c.serveList(build)
 	}
+
 	var shared *catalog.Encoding
-	counted := false
+	charged := false // A call that builds the list is charged for it while it grows.
 	err = c.compute(func(ctx context.Context) error {
 		shared, err = service.EncodedAs(c.encodingKey(hosts), func() ([]byte, error) {
 			l := &list{call: c, ctx: ctx}
 			body := build(l)
-			counted = true
+			charged = true
 			return body, l.err
 		})
 		return err
@@ -126,13 +150,14 @@ func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)
 	if err != nil {
 		return Response{}, err
 	}
-	if !counted {
+	if !charged {
 		err = c.caller.Reserve(shared, len(shared.Data))
 	}
 	return jsonResponse(shared.Data), err
 }
 
-// encodingKey identifies all that a response about a service depends on, except the service.
+// encodingKey returns the key under which calls share a response about one service. The key covers everything else that
+// the response depends on: the route, the parameters and the hosts.
 func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
 	query := strconv.AppendUint(nil, hosts.Version(), 10)
 	for _, name := range []string{"passing", "tag", "node-meta", "filter"} {
@@ -147,30 +172,44 @@ func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
 // catalogServices responds with the tags of each service.
 func catalogServices(c *call) (Response, error) {
 	return serveAll[catalogEntry](c, func(view node.View, l *list) []byte {
-		hosts, tags := view.Hosts(), map[string][]string{}
-		instances, spellings := hosts.AllInstances(), map[string]string{}
-		add := func(name string, more []string) { // A service is listed once, in its first spelling.
+		// A service is listed once, under the first spelling of its name that is found.
+		spellings := map[string]string{} // by folded name
+		tags := map[string][]string{}    // by spelling
+		add := func(name string, more []string) {
 			folded := registry.FoldName(name)
-			spellings[folded] = cmp.Or(spellings[folded], name)
-			tags[spellings[folded]] = append(tags[spellings[folded]], more...)
+			spelling := cmp.Or(spellings[folded], name)
+			spellings[folded] = spelling
+			tags[spelling] = append(tags[spelling], more...)
 		}
-		if c.filter == nil && !c.params.Has("node-meta") { // Then the summaries are enough, which each service keeps.
-			summaries, _ := view.Summaries(l.ctx, registry.Query{}) // Only a filter can fail.
+
+		hosts := view.Hosts()
+		instances := hosts.AllInstances()
+		if c.filter == nil && !c.params.Has("node-meta") {
+			// All instances count, so the summary that each service keeps is enough. Only the members have no summary.
+			summaries, _ := view.Summaries(l.ctx, registry.Query{}) // It can only fail for a query with a filter.
 			for _, s := range summaries {
 				add(s.Name, s.Tags)
 			}
 			instances = hosts.InService(node.MembersService)
 		}
 		for i := range l.from(instances) {
-			if host := hosts.Of(i); c.hasNodeMeta(host) && (c.filter == nil || c.filter.matches(c.showInCatalog(i, host))) {
+			host := hosts.Of(i)
+			if !c.hasNodeMeta(host) {
+				continue
+			}
+			if c.filter == nil || c.filter.matches(c.showInCatalog(i, host)) {
 				add(i.Spelling(), i.Tags)
 			}
 		}
+
 		for name, list := range tags {
 			tags[name] = slices.Compact(slices.Sorted(slices.Values(list)))
 		}
 		body := encode(tags)
-		l.err = cmp.Or(l.err, c.caller.Reserve(nil, len(body)))
+		err := c.caller.Reserve(nil, len(body))
+		if l.err == nil {
+			l.err = err
+		}
 		return body
 	})
 }

@@ -2,8 +2,8 @@ package consul
 
 import "net/http"
 
-// What Muster does not have. A write to it must never look as if it had worked: two applications could then hold one
-// lock.
+// These texts explain why an endpoint is missing. A write to a missing feature must never look as if it had worked,
+// because two applications could then both believe that they hold the same lock.
 const (
 	noKeys     = "Muster is a service registry and has no key-value store"
 	noSessions = "Muster is a service registry and has no sessions or locks"
@@ -11,19 +11,21 @@ const (
 	noAgents   = "Muster has no agents to manage; use the command muster"
 )
 
+// maxLoggedKeyBytes limits how much of a key is logged, because the client chooses its length.
+const maxLoggedKeyBytes = 200
+
 // missingRoutes lists the endpoints of the parts of Consul that Muster does not have.
 func missingRoutes() []Route {
 	all := []Route{
 		{Name: "consul_kv", path: "kv/", handle: readKeys},
-		{Name: "consul_missing", path: "acl/", handle: func(*call) (Response, error) {
-			return Response{}, refuse(http.StatusUnauthorized, "ACL support disabled: use 'muster token' to manage the tokens of Muster")
-		}},
+		{Name: "consul_missing", path: "acl/", handle: aclDisabled},
 	}
 	add := func(handle func(*call) (Response, error), paths ...string) {
 		for _, path := range paths {
 			all = append(all, Route{Name: "consul_missing", path: path, handle: handle})
 		}
 	}
+
 	add(alwaysEmpty(noSessions), "session/list", "session/info/", "session/node/")
 	add(alwaysEmpty("Muster has no prepared queries"), "query")
 	add(alwaysEmpty("Muster has no user events"), "event/list")
@@ -33,16 +35,24 @@ func missingRoutes() []Route {
 	add(missing("Muster has no prepared queries"), "query/")
 	add(missing("Muster has no user events"), "event/")
 	add(missing("Muster has no network coordinates"), "coordinate/")
-	add(missing(noConnect), "connect/", "agent/connect/", "catalog/connect/", "health/connect/", "health/ingress/",
+	add(missing(noConnect),
+		"connect/", "agent/connect/", "catalog/connect/", "health/connect/", "health/ingress/",
 		"catalog/gateway-services/", "config/", "discovery-chain/", "peering/", "peerings")
-	add(missing(noAgents), "agent/join/", "agent/leave", "agent/force-leave/", "agent/reload", "agent/monitor", "agent/metrics",
-		"agent/token/", "operator/", "snapshot")
+	add(missing(noAgents),
+		"agent/join/", "agent/leave", "agent/force-leave/", "agent/reload", "agent/monitor",
+		"agent/metrics", "agent/token/", "operator/", "snapshot")
 	return all
+}
+
+func aclDisabled(*call) (Response, error) {
+	return Response{}, refuse(http.StatusUnauthorized,
+		"ACL support disabled: use 'muster token' to manage the tokens of Muster")
 }
 
 func missing(what string) func(*call) (Response, error) {
 	return func(c *call) (Response, error) {
-		return Response{}, refuse(http.StatusNotImplemented, "%s %.200s is not implemented: %s", c.request.Method, c.request.URL.Path, what)
+		return Response{}, refuse(http.StatusNotImplemented,
+			"%s %.200s is not implemented: %s", c.request.Method, c.request.URL.Path, what)
 	}
 }
 
@@ -56,15 +66,18 @@ func alwaysEmpty(what string) func(*call) (Response, error) {
 	}
 }
 
-// readKeys responds as an empty store does, because many applications read optional keys. One that has kept its
-// configuration there starts with its defaults, so the read is logged.
+// readKeys responds as an empty key-value store does, because many applications read optional keys. An application that
+// kept its configuration in Consul would silently start with its defaults, so the read is logged.
 func readKeys(c *call) (Response, error) {
 	if c.request.Method != http.MethodGet {
 		return missing(noKeys)(c)
 	}
-	if c.params.Get("index") != "1" { // Otherwise it is a blocking query that follows a logged read.
+
+	// A query with the index 1 follows an earlier read, which was logged already.
+	if c.params.Get("index") != "1" {
+		key := c.argument[:min(len(c.argument), maxLoggedKeyBytes)]
 		c.keyLog.Warn("a client has read a key of Consul's key-value store, which is always empty in Muster",
-			"key", c.argument[:min(len(c.argument), 200)], "from", c.caller.Address)
+			"key", key, "from", c.caller.Address)
 	}
 	return Response{Status: http.StatusNotFound}, c.readNothing()
 }
