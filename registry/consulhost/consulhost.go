@@ -19,37 +19,51 @@ import (
 // RecordConsulID is the [registry.Consul.ID] of the record of every host.
 const RecordConsulID = "host"
 
-// The IDs of the checks that clients of Consul know.
-// They say something about other instances, so no instance may register them.
+// These IDs of checks have a special meaning for clients of Consul. A client takes them as the health of a whole host
+// or of a named instance. [ValidateID] keeps an instance from using them to affect other instances.
 const (
 	AgentCheck              = "serfHealth"
 	MaintenanceCheck        = "_node_maintenance"     // shown for a host in maintenance, but never stored
 	ServiceMaintenanceCheck = "_service_maintenance:" // followed by the ID of the instance
 )
 
-// hashSuffix matches the end of an ID with a hash. No other ID may end so, or two hosts could have the same record.
+// hashSuffix matches the hash that [InstanceID] appends. An ID that was not hashed must not end like this. Otherwise it
+// could equal the hashed ID for another host, and both hosts would have the same record.
 var hashSuffix = regexp.MustCompile(`-[0-9a-f]{16}$`)
 
-// InstanceID returns the ID of the instance that has one of Consul's IDs on a host, such as "web:10.0.0.7". If that is
-// ambiguous or not a valid name, the ID ends with a hash.
+// InstanceID returns Muster's ID for the instance that has Consul's ID id on a host, such as "web:10.0.0.7". If this
+// form would be ambiguous or not a valid name, the ID ends with a hash.
 func InstanceID(id, host string) string {
 	name := id + ":" + host
-	if registry.ValidName(name) && !strings.Contains(host, ":") && !hashSuffix.MatchString(host) {
+	if registry.ValidName(name) && !isAmbiguous(host) {
 		return name
 	}
-	name = strings.Map(func(r rune) rune {
-		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == ':' || r == '-' {
-			return r
-		}
-		return '_'
-	}, name)
+
+	name = strings.Map(replaceSpecial, name)
 	sum := sha256.Sum256([]byte(id + "\x00" + host))
 	suffix := "-" + hex.EncodeToString(sum[:8])
 	return name[:min(len(name), registry.MaxNameBytes-len(suffix))] + suffix
 }
 
+// isAmbiguous reports whether "id:host" could also be the instance ID for another host.
+func isAmbiguous(host string) bool {
+	return strings.Contains(host, ":") || hashSuffix.MatchString(host)
+}
+
+// replaceSpecial returns '_' for a character that an ID with a hash does not keep, and otherwise the character itself.
+func replaceSpecial(r rune) rune {
+	switch {
+	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
+		return r
+	case r == ':', r == '-':
+		return r
+	default:
+		return '_'
+	}
+}
+
 // IDOf returns the [InstanceID] for a normalized instance of Consul's API. Consul's default ID is the name of the
-// service, so all spellings of it give the same instance.
+// service. Such names match in any case, so all spellings of this ID give the same instance.
 func IDOf(i *registry.Instance) string {
 	if registry.FoldName(i.Consul.ID) == i.Service {
 		return InstanceID(i.Service, i.Consul.Host)
@@ -60,7 +74,7 @@ func IDOf(i *registry.Instance) string {
 // RecordID returns the instance ID of the record of a host.
 func RecordID(host string) string { return InstanceID(RecordConsulID, host) }
 
-// Of returns the host of an instance. Without [registry.Instance.Consul], that is its address.
+// Of returns the host of an instance. The host of an instance of the native API is its address.
 func Of(i *registry.Instance) string {
 	if i.Consul != nil {
 		return i.Consul.Host
@@ -75,7 +89,7 @@ func IsNamed(host string) bool {
 }
 
 // Apply changes an instance so that it follows the record of its host, which may be nil. An instance of Consul's API
-// gets the address of its host, and fails while a check of the host does not pass.
+// fails while a check of its host does not pass. If it was registered without an address, it gets the host's address.
 func Apply(i, record *registry.Instance) {
 	i.HostFailure = ""
 	if record == nil || i.Consul == nil {
@@ -85,7 +99,9 @@ func Apply(i, record *registry.Instance) {
 		i.Address = record.Address
 	}
 
-	fails := func(c registry.Check) bool { return c.Status == registry.Unhealthy || c.Status == registry.Unknown }
+	fails := func(c registry.Check) bool {
+		return c.Status == registry.Unhealthy || c.Status == registry.Unknown
+	}
 	if n := slices.IndexFunc(record.Checks, fails); n >= 0 {
 		const maxNameBytes = 64
 		name := record.Checks[n].Name
@@ -94,23 +110,33 @@ func Apply(i, record *registry.Instance) {
 	}
 }
 
-// ValidateID returns a [registry.InvalidError] if the service or an ID in an instance of Consul's API does not fit its
-// host.
+// ValidateID checks the IDs in an instance of Consul's API. It returns a [registry.InvalidError] if the instance ID is
+// not [IDOf] the instance, or if the name of the service or the ID of a check is reserved.
 func ValidateID(i *registry.Instance) error {
-	switch c := i.Consul; {
-	case c != nil && i.Service == registry.HostService && c.ID != RecordConsulID:
-		return &registry.InvalidError{Field: "service", Reason: fmt.Sprintf("%q is reserved for the hosts of Consul's API", i.Service)}
-	case c != nil && i.ID != IDOf(i):
-		return &registry.InvalidError{Field: "id", Reason: fmt.Sprintf("must be %q, not %q", IDOf(i), i.ID)}
-	case c != nil && i.Check(MaintenanceCheck) != nil:
+	if i.Consul == nil {
+		return nil
+	}
+
+	isRecord := i.Service == registry.HostService
+	if isRecord && i.Consul.ID != RecordConsulID {
+		reason := fmt.Sprintf("%q is reserved for the hosts of Consul's API", i.Service)
+		return &registry.InvalidError{Field: "service", Reason: reason}
+	}
+	if want := IDOf(i); i.ID != want {
+		return &registry.InvalidError{Field: "id", Reason: fmt.Sprintf("must be %q, not %q", want, i.ID)}
+	}
+	if i.Check(MaintenanceCheck) != nil {
 		return errReservedCheck(MaintenanceCheck)
-	case c != nil && i.Service != registry.HostService:
-		for _, check := range i.Checks {
-			id, isMaintenance := strings.CutPrefix(check.Name, ServiceMaintenanceCheck)
-			ofOtherInstance := isMaintenance && id != c.ID
-			if check.Name == AgentCheck || ofOtherInstance {
-				return errReservedCheck(check.Name)
-			}
+	}
+	if isRecord {
+		return nil
+	}
+
+	for _, check := range i.Checks {
+		id, isMaintenance := strings.CutPrefix(check.Name, ServiceMaintenanceCheck)
+		ofOtherInstance := isMaintenance && id != i.Consul.ID
+		if check.Name == AgentCheck || ofOtherInstance {
+			return errReservedCheck(check.Name)
 		}
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 // FollowHostMaintenance updates an instance after the maintenance of its host has started, changed or ended.
 type FollowHostMaintenance struct {
 	Service, ID string
-	Maintenance registry.Maintenance // that the instance has afterwards
+	Maintenance registry.Maintenance // the maintenance that the instance has afterwards
 }
 
 // Target returns the instance on the host.

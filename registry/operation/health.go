@@ -1,8 +1,6 @@
 package operation
 
 import (
-	"cmp"
-
 	"github.com/musterhq/muster/registry"
 )
 
@@ -21,7 +19,13 @@ func (r ReportHealth) Target() (service, id string) { return r.Service, r.ID }
 
 // Validate checks the names and the report.
 func (r ReportHealth) Validate() error {
-	return cmp.Or(registry.ValidateNames(r.Target()), registry.ValidateRegistrationID(r.RegistrationID), r.Report.Validate(r.Check))
+	if err := registry.ValidateNames(r.Target()); err != nil {
+		return err
+	}
+	if err := registry.ValidateRegistrationID(r.RegistrationID); err != nil {
+		return err
+	}
+	return r.Report.Validate(r.Check)
 }
 
 // Next implements [Operation].
@@ -57,12 +61,16 @@ func (u UpdateCheck) Validate() error {
 	if u.Check == "" || !validText(u.Check, registry.MaxConsulCheckIDBytes) {
 		return invalid("check", "must be the name of a check, not %.200q", u.Check)
 	}
-	return cmp.Or(validateWithCause(u, u.Cause), u.Report.Validate(u.Check))
+	if err := validateWithCause(u, u.Cause); err != nil {
+		return err
+	}
+	return u.Report.Validate(u.Check)
 }
 
 // Next implements [Operation].
 func (u UpdateCheck) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
-	if old == nil || old.Incarnation != u.Incarnation || old.Check(u.Check) == nil {
+	sameIncarnation := old != nil && old.Incarnation == u.Incarnation
+	if !sameIncarnation || old.Check(u.Check) == nil {
 		return old, nil
 	}
 	return at.ReportHealth(old, u.Check, u.Report, u.Preserved)

@@ -16,15 +16,18 @@ type LeaseName struct {
 // Target returns the instance that has the lease.
 func (l LeaseName) Target() (service, id string) { return l.Service, l.ID }
 
-// Lease returns the name from any operation that embeds it.
+// Lease returns l. The method lets a caller get the LeaseName from any operation that embeds one.
 func (l LeaseName) Lease() LeaseName { return l }
 
 // isLeaseOf reports whether an instance still has this lease.
 func (l LeaseName) isLeaseOf(i *registry.Instance) bool {
-	return i != nil && l.Check == "" && i.Lease != nil && i.LeaseIndex == l.Index
+	if i == nil || i.Lease == nil {
+		return false
+	}
+	return l.Check == "" && i.LeaseIndex == l.Index
 }
 
-// checkOf returns the check of an instance that still has this lease, or nil.
+// checkOf returns the named check of an instance if that check still has this lease, or else nil.
 func (l LeaseName) checkOf(i *registry.Instance) *registry.Check {
 	if i == nil {
 		return nil
@@ -47,8 +50,8 @@ func (e ExpireLease) Validate() error { return validateWithCause(e, e.Cause) }
 // Next implements [Operation].
 func (e ExpireLease) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
 	if c := e.checkOf(old); c != nil && c.AwaitsReport() {
-		report := registry.Report{Status: registry.Unhealthy, Output: "TTL expired: " + e.Cause.Evidence}.Normalize()
-		return at.ReportHealth(old, c.Name, report, false)
+		report := registry.Report{Status: registry.Unhealthy, Output: "TTL expired: " + e.Cause.Evidence}
+		return at.ReportHealth(old, c.Name, report.Normalize(), false)
 	}
 	if !e.isLeaseOf(old) || old.Expired {
 		return old, nil
@@ -85,7 +88,10 @@ func (d DeregisterExpired) Validate() error { return validateWithCause(d, d.Caus
 
 // Next implements [Operation].
 func (d DeregisterExpired) Next(old *registry.Instance, _ registry.Revision) (*registry.Instance, error) {
-	if c := d.checkOf(old); (c != nil && c.AwaitsDeregistration()) || (d.isLeaseOf(old) && old.Expired) {
+	if c := d.checkOf(old); c != nil && c.AwaitsDeregistration() {
+		return nil, nil
+	}
+	if d.isLeaseOf(old) && old.Expired {
 		return nil, nil
 	}
 	return old, nil

@@ -1,8 +1,6 @@
 package operation
 
 import (
-	"cmp"
-
 	"github.com/musterhq/muster/registry"
 )
 
@@ -20,7 +18,10 @@ func (s SetMaintenance) Target() (service, id string) { return s.Service, s.ID }
 
 // Validate checks the names and the reason.
 func (s SetMaintenance) Validate() error {
-	return cmp.Or(registry.ValidateNames(s.Target()), s.Maintenance.Validate())
+	if err := registry.ValidateNames(s.Target()); err != nil {
+		return err
+	}
+	return s.Maintenance.Validate()
 }
 
 // Next implements [Operation].

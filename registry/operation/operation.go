@@ -35,7 +35,8 @@ func Normalize(op Operation) Operation {
 		op.Instance = op.Instance.Normalize()
 		return op
 	case ReportHealth:
-		op.Service, op.Report = registry.FoldName(op.Service), op.Report.Normalize()
+		op.Service = registry.FoldName(op.Service)
+		op.Report = op.Report.Normalize()
 		return op
 	case Deregister:
 		op.Service = registry.FoldName(op.Service)
@@ -49,9 +50,12 @@ func Normalize(op Operation) Operation {
 
 // Result is the outcome of an operation.
 type Result struct {
-	Instance *registry.Instance // the new version, or the last one if the instance was removed; nil if it does not exist
-	Created  bool
-	Changed  bool // whether watchers see the change
+	// Instance is the new version, or the last version if the operation removed the instance.
+	// It is nil if the instance did not exist.
+	Instance *registry.Instance
+
+	Created bool
+	Changed bool // whether watchers see the change
 }
 
 // Change is what an operation did to one instance.
@@ -67,7 +71,8 @@ func (c Change) Instance() *registry.Instance { return cmp.Or(c.New, c.Old) }
 
 // Visible reports whether watchers see the change. They do not see a new output of a check, or a new lease.
 func (c Change) Visible() bool {
-	return c.Old == nil || c.New == nil || c.Old.ModifyIndex != c.New.ModifyIndex
+	createdOrRemoved := c.Old == nil || c.New == nil
+	return createdOrRemoved || c.Old.ModifyIndex != c.New.ModifyIndex
 }
 
 // Cause explains to users why the registry changed the status of an instance.
@@ -90,7 +95,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // ErrorAt returns the error of a write whose operation at a position has failed: an [Error] if there are several
 // operations, or else err itself.
 func ErrorAt(position int, ops []Operation, err error) error {
-	if len(ops) < 2 {
+	if len(ops) <= 1 {
 		return err
 	}
 	return &Error{Position: position, Err: err}

@@ -1,7 +1,6 @@
 package operation
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/musterhq/muster/registry"
@@ -11,16 +10,16 @@ import (
 // Register creates an instance or replaces the one with the same service and ID.
 // [registry.Registry.Register] describes what it keeps.
 type Register struct {
-	Instance registry.Instance // normalized; the registry keeps what it points to
+	Instance registry.Instance // normalized; the registry keeps its slices, maps and pointers without a copy
 	If       Precondition
 
 	// Again means that the process has registered the instance before. So it is not a new process, and the operation
 	// fails with [registry.ErrSuperseded] if the instance has another registration ID.
 	Again bool
 
-	// HostIndex keeps one tenant from moving a named host of Consul's API while another one adds an instance to it. It
-	// is the index at which the host was read, or 0. A new instance is refused if the record has changed since. A
-	// change of the record is refused if the host has gained an instance since.
+	// HostIndex is the index at which a named host of Consul's API was read, or 0. It keeps one tenant from changing
+	// the address of the host while another tenant adds an instance to it. A new instance is refused if the record of
+	// the host has changed since this index. A change of the record is refused if the host has gained an instance.
 	HostIndex uint64
 }
 
@@ -29,7 +28,13 @@ func (r Register) Target() (service, id string) { return r.Instance.Service, r.I
 
 // Validate checks the instance and the precondition.
 func (r Register) Validate() error {
-	return cmp.Or(consulhost.ValidateID(&r.Instance), r.Instance.Validate(), r.If.validate())
+	if err := consulhost.ValidateID(&r.Instance); err != nil {
+		return err
+	}
+	if err := r.Instance.Validate(); err != nil {
+		return err
+	}
+	return r.If.validate()
 }
 
 // Next implements [Operation].
@@ -59,7 +64,13 @@ func (d Deregister) Target() (service, id string) { return d.Service, d.ID }
 
 // Validate checks the names and the precondition.
 func (d Deregister) Validate() error {
-	return cmp.Or(registry.ValidateNames(d.Target()), d.If.validate(), registry.ValidateRegistrationID(d.RegistrationID))
+	if err := registry.ValidateNames(d.Target()); err != nil {
+		return err
+	}
+	if err := d.If.validate(); err != nil {
+		return err
+	}
+	return registry.ValidateRegistrationID(d.RegistrationID)
 }
 
 // Next implements [Operation].
