@@ -125,12 +125,24 @@ func (n *Node) writeWithHostMaintenance(
 		if err := n.commitHostMaintenance(ctx, view, m.host, m.next); err != nil {
 			return err
 		}
-		return n.writeInChunks(ctx, view.caller, ops)
+		return afterPartialWrite(n.writeInChunks(ctx, view.caller, ops))
+	}
+	if len(ops) == 0 {
+		return n.commitHostMaintenance(ctx, view, m.host, m.next)
 	}
 	if err := n.writeInChunks(ctx, view.caller, ops); err != nil {
 		return err
 	}
-	return n.commitHostMaintenance(ctx, view, m.host, m.next)
+	return afterPartialWrite(n.commitHostMaintenance(ctx, view, m.host, m.next))
+}
+
+// afterPartialWrite marks the error of the second write of a call. An unmarked error would promise that the call has
+// changed nothing. [Node.Edit] repeats an outdated write, so that error needs no mark.
+func afterPartialWrite(err error) error {
+	if err == nil || isOutdated(err) || fault.IsUnknown(err) {
+		return err
+	}
+	return fault.Unknown(err)
 }
 
 func (n *Node) writeInChunks(ctx context.Context, caller Caller, ops []operation.Operation) error {

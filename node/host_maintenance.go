@@ -101,6 +101,8 @@ func (n *Node) commitHostMaintenance(ctx context.Context, view View, host string
 	// Applying the change searches all instances, so it counts in the caller's queue as if it changed them all.
 	bytes := (1 + view.state.Len()) * operationBytes
 	result, err := n.proposeFor(ctx, view.caller, change, bytes)
+	// The history has only the changes of instances, and a host may have none.
+	n.logChange(view.caller, err, "the maintenance of a host was changed", "host", host, "enabled", m.Enabled)
 	if err != nil {
 		return err
 	}

@@ -104,6 +104,22 @@ func TestFollowerThatIsBehindLogsAChangeOfAccessRules(t *testing.T) {
 	})
 }
 
+func TestMaintenanceOfAHostIsLogged(t *testing.T) {
+	log := new(testutil.LogBuffer)
+	m := newCluster(t).Join("n3", "", func(c *node.Config) { c.Logger = slog.New(slog.NewTextHandler(log, nil)) })
+	for _, enabled := range []bool{true, true, false} {
+		maintenance := registry.Maintenance{Enabled: enabled}
+		if _, err := m.Node.SetHostMaintenance(t.Context(), node.Caller{}, "127.0.0.7", maintenance, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, want := range []string{"host=127.0.0.7 enabled=true", "host=127.0.0.7 enabled=false"} {
+		if n := strings.Count(log.String(), want); n != 1 {
+			t.Errorf("got %d lines with %q, want 1:\n%s", n, want, log)
+		}
+	}
+}
+
 func TestViewHasNoLaterTransitions(t *testing.T) {
 	c := newCluster(t)
 	write(t, c.leader, 0, registration("a"))

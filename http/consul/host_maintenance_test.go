@@ -117,6 +117,20 @@ func TestInstanceThatComesOrGoesWithTheMaintenanceIsNeverInDiscovery(t *testing.
 	})
 }
 
+func TestRefusalAfterTheMaintenanceHasStartedDoesNotPromiseThatNothingChanged(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		a.register(`{"Name": "web"}`)
+		for _, m := range c.members {
+			m.Machine.SetCapacity(1)
+		}
+		a.want(503, "unknown whether the write was applied", "PUT", "catalog/register",
+			`{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "db"},
+			"Check": {"CheckID": "_node_maintenance"}}`)
+		a.wantValues("maintenance", "hosts.host", "x1")
+	})
+}
+
 func TestInstancesOfANamedHostFollowTheMaintenanceOfItsAddress(t *testing.T) {
 	withCluster(t, func(c cluster) {
 		a := c.from("10.0.0.1")
