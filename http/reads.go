@@ -2,13 +2,10 @@ package http
 
 import (
 	"context"
-	"errors"
 	nethttp "net/http"
-	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
-	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/store/history"
 )
@@ -128,76 +125,4 @@ func (h *handler) transitions(w *response, r *nethttp.Request) error {
 		return err
 	}
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.Transitions(query) })
-}
-
-const (
-	defaultWait = 5 * time.Second  // for min_index
-	defaultPoll = 30 * time.Second // for a change after index
-)
-
-func (p *params) consistency() node.Consistency {
-	c := p.minIndex()
-	if maxStale, ok := p.duration(api.ParamMaxStale); ok {
-		c.MaxStale = new(maxStale)
-	}
-	if level, ok := p.text(api.ParamConsistency); ok {
-		c.Linearizable = level == api.Linearizable
-		if !c.Linearizable {
-			p.fail(api.ParamConsistency, "must be %s, not %q", api.Linearizable, level)
-		}
-	}
-	return c
-}
-
-// minIndex takes only the parameters for the minimum index.
-func (p *params) minIndex() node.Consistency {
-	c := node.Consistency{Wait: defaultWait}
-	c.Cluster, _ = p.text(api.ParamCluster)
-	var hasIndex bool
-	c.MinIndex, hasIndex = p.index(api.ParamMinIndex)
-	if wait, ok := p.duration(api.ParamWait); ok {
-		c.Wait = wait
-		if !hasIndex {
-			p.fail(api.ParamWait, "is the time to wait for %s, which is missing", api.ParamMinIndex)
-		}
-	}
-	return c
-}
-
-// read takes the last parameters of a request, those for the consistency, and returns the state.
-func (h *handler) read(w *response, r *nethttp.Request, p *params) (node.View, error) {
-	c := p.consistency()
-	if err := p.err(); err != nil {
-		return node.View{}, err
-	}
-	return w.describe(h.node.Read(r.Context(), w.caller, c))
-}
-
-// readOrPoll is like read. If the request has an index, it is a long poll for a change after that index.
-func (h *handler) readOrPoll(w *response, r *nethttp.Request, p *params, change node.Poll) (node.View, error) {
-	index, polls := p.index(api.ParamIndex)
-	if !polls {
-		return h.read(w, r, p)
-	}
-	change.After, change.Timeout = index, defaultPoll
-	wait, hasWait := p.duration(api.ParamWait)
-	c := p.consistency()
-	if hasWait {
-		change.Timeout, c.Wait = wait, wait
-	}
-	if err := p.err(); err != nil {
-		return node.View{}, err
-	}
-	return w.describe(h.node.Wait(r.Context(), w.caller, c, change))
-}
-
-// describe sets the headers that describe the result of a read, and returns that result.
-func (w *response) describe(view node.View, err error) (node.View, error) {
-	if err == nil {
-		w.setIndex(view.Index())
-	}
-	if err == nil || errors.Is(err, fault.ErrTooStale) {
-		w.setAge(view.Age)
-	}
-	return view, err
 }

@@ -2,18 +2,11 @@ package http
 
 import (
 	"bytes"
-	"crypto/tls"
 	"net"
 	"sync"
 
 	"golang.org/x/sync/semaphore"
 )
-
-// ServeTLS is like [Server.Serve] for HTTPS.
-func (s *Server) ServeTLS(l net.Listener, config *tls.Config) error {
-	l = batchingListener{s.handler.node.LimitConnections(l), semaphore.NewWeighted(maxBatches)}
-	return s.serve(tls.NewListener(l, queueHandshakes(config)))
-}
 
 type batchingListener struct {
 	net.Listener

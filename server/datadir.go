@@ -3,12 +3,8 @@ package server
 import (
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"path/filepath"
-	"syscall"
 
-	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/checkpoint"
 	"github.com/musterhq/muster/store/datadir"
@@ -78,42 +74,4 @@ func (s *Server) checkClusterID(checkpoint string) error {
 		s.config.Logger.Warn("the checkpoint is missing; the state is rebuilt from Raft's snapshot and log")
 	}
 	return nil
-}
-
-// saveUpload copies an upload to a file, because it may be slow or invalid. The file has no name, so that it disappears
-// when it is closed or the process exits.
-func (s *Server) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
-	file, err := os.CreateTemp(s.config.DataDir, "restore-*.tmp")
-	if err != nil {
-		return nil, fmt.Errorf("create a file for the snapshot: %w", err)
-	}
-	err = os.Remove(file.Name())
-	if err == nil {
-		_, err = io.Copy(&reservingWriter{file, s.disk.Err}, upload)
-	}
-	if err == nil {
-		_, err = file.Seek(0, io.SeekStart)
-	}
-	if err != nil {
-		_ = file.Close()
-		return nil, err
-	}
-	return file, nil
-}
-
-// reservingWriter fails before it uses the disk reserve.
-type reservingWriter struct {
-	to       io.Writer
-	diskFull func() error
-}
-
-func (w *reservingWriter) Write(b []byte) (int, error) {
-	if err := w.diskFull(); err != nil {
-		return 0, err
-	}
-	n, err := w.to.Write(b)
-	if errors.Is(err, syscall.ENOSPC) {
-		err = fmt.Errorf("%w: %w", fault.ErrDiskFull, err)
-	}
-	return n, err
 }

@@ -3,11 +3,13 @@ package server
 import (
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/metric"
 	"github.com/musterhq/muster/store/history"
@@ -103,4 +105,33 @@ func (c writesCollector) Collect(metrics chan<- prometheus.Metric) {
 		reason = string(api.ErrorCode(err))
 	}
 	metrics <- prometheus.MustNewConstMetric(writesDesc, prometheus.GaugeValue, metric.Bool(err == nil), reason)
+}
+
+func (s *Server) certificateMetrics() []prometheus.Collector {
+	if s.tls == nil {
+		return nil
+	}
+	const name, help = "muster_certificate_expiry_time_seconds", "When a certificate in use expires, in seconds since 1970."
+	return []prometheus.Collector{
+		metric.Gauge(name, help, prometheus.Labels{"certificate": "node"},
+			func() float64 { return float64(s.tls.Status().ExpiresAt.Unix()) }),
+		metric.Gauge(name, help, prometheus.Labels{"certificate": "ca"},
+			func() float64 { return float64(s.tls.Status().CAExpiresAt.Unix()) }),
+		servicesCAMetric{s.tls},
+	}
+}
+
+// servicesCAMetric has a value only while the node has a CA for services.
+type servicesCAMetric struct{ dir *auth.NodeDir }
+
+var servicesCAExpiry = prometheus.NewDesc("muster_services_ca_expiry_time_seconds",
+	"When the CA that signs the certificates of services expires, in seconds since 1970. The labels have fingerprints of CAs.",
+	[]string{"issuer", "trusted"}, nil)
+
+func (servicesCAMetric) Describe(out chan<- *prometheus.Desc) { out <- servicesCAExpiry }
+
+func (m servicesCAMetric) Collect(out chan<- prometheus.Metric) {
+	if s := m.dir.Status().Services; s != nil {
+		out <- prometheus.MustNewConstMetric(servicesCAExpiry, prometheus.GaugeValue, float64(s.ExpiresAt.Unix()), s.Issuer, strings.Join(s.Trusted, ","))
+	}
 }
