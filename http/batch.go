@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	nethttp "net/http"
 
 	"github.com/musterhq/muster/api"
@@ -13,24 +12,30 @@ import (
 func (h *handler) batch(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	again := p.flag(api.ParamAgain)
-	if err := cmp.Or(p.err(), refuseHeaders(r, ifMatch, ifNoneMatch)); err != nil {
+	if err := p.err(); err != nil {
+		return err
+	}
+	if err := refuseHeaders(r, ifMatch, ifNoneMatch); err != nil {
 		return err
 	}
 	ops, err := h.decodeBatch(w, r, again)
 	if err != nil {
 		return err
 	}
+
 	written, err := h.write(w, r, 0, ops...)
 	if err != nil {
 		return addPosition(ops, err)
 	}
+
 	results := make([]api.BatchResult, len(ops))
 	for n, result := range written.Results {
 		service, id := ops[n].Target()
 		results[n] = api.BatchResult{Service: service, ID: id, Created: result.Created, Changed: result.Changed}
 		switch ops[n].(type) {
 		case operation.Register:
-			results[n].ID, results[n].Instance = result.Instance.ID, result.Instance // The request may have no id.
+			results[n].ID = result.Instance.ID // The request may have no id.
+			results[n].Instance = result.Instance
 			results[n].Digest = codec.Digest(result.Instance)
 		case operation.ReportHealth:
 			results[n].Instance = result.Instance
@@ -67,13 +72,14 @@ func decodeOperation(body api.BatchOperation, again bool) (operation.Operation, 
 		ops = append(ops, reportOperation(report.Service, report.ID, report.HealthReport))
 	}
 	if len(ops) != 1 {
-		return nil, invalid("operations", "must each be an object with exactly one of register, deregister and health, not %d", len(ops))
+		return nil, invalid("operations",
+			"must each be an object with exactly one of register, deregister and health, not %d", len(ops))
 	}
 	return ops[0], nil
 }
 
-// addPosition adds the position to the error of a batch with a single operation, which the node omits. Errors that do
-// not concern the operation, such as a missing leader, have no position.
+// addPosition adds the position to the error of a batch with a single operation, because the node gives a position only
+// if there are several. Errors that do not concern the operation, such as a missing leader, have no position.
 func addPosition(ops []operation.Operation, err error) error {
 	if len(ops) != 1 {
 		return err

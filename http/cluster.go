@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	"context"
 	nethttp "net/http"
 
@@ -16,7 +15,7 @@ func show[T any](method func(context.Context, node.Caller) (T, error)) handlerFu
 	})
 }
 
-// showOfNode is like show, for a method that describes the node in the parameter node.
+// showOfNode is like [show], for a method that describes one node. The query parameter "node" names that node.
 func showOfNode[T any](method func(context.Context, node.Caller, string) (T, error)) handlerFunc {
 	return func(w *response, r *nethttp.Request) error {
 		p := newParams(r)
@@ -54,9 +53,14 @@ func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 
 func (h *handler) initCluster(w *response, r *nethttp.Request) error {
 	var body api.InitClusterRequest
-	if err := cmp.Or(refuseHeaders(r, api.HeaderIdempotencyKey), h.decodeOptionalBody(w, r, &body)); err != nil {
+	bodyErr := h.decodeOptionalBody(w, r, &body)
+	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
+	if bodyErr != nil {
+		return bodyErr
+	}
+
 	formed, err := h.node.InitCluster(r.Context(), w.caller, body.Force)
 	if err != nil {
 		return err
@@ -67,9 +71,14 @@ func (h *handler) initCluster(w *response, r *nethttp.Request) error {
 // transfer transfers leadership to the node in the body, or to any node if the body is empty.
 func (h *handler) transfer(w *response, r *nethttp.Request) error {
 	var body api.TransferRequest
-	if err := cmp.Or(refuseHeaders(r, api.HeaderIdempotencyKey), h.decodeOptionalBody(w, r, &body)); err != nil {
+	bodyErr := h.decodeOptionalBody(w, r, &body)
+	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
+	if bodyErr != nil {
+		return bodyErr
+	}
+
 	leader, err := h.node.TransferLeadership(r.Context(), w.caller, body.To)
 	return w.respond(api.TransferResponse{Leader: leader}, err)
 }
@@ -77,8 +86,14 @@ func (h *handler) transfer(w *response, r *nethttp.Request) error {
 func (h *handler) removeNode(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	force := p.flag(api.ParamForce)
+	if err := p.err(); err != nil {
+		return err
+	}
+	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
+		return err
+	}
 	name, err := pathName(r, "id")
-	if err := cmp.Or(p.err(), refuseHeaders(r, api.HeaderIdempotencyKey), err); err != nil {
+	if err != nil {
 		return err
 	}
 	return w.respond(h.node.RemoveNode(r.Context(), w.caller, name, force))

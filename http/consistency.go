@@ -44,7 +44,8 @@ func (p *params) minIndex() node.Consistency {
 	return c
 }
 
-// read takes the last parameters of a request, those for the consistency, and returns the state.
+// read takes the parameters for consistency, and returns a view of the state that satisfies them. The handler must have
+// taken its own parameters before, because read refuses all that remain.
 func (h *handler) read(w *response, r *nethttp.Request, p *params) (node.View, error) {
 	c := p.consistency()
 	if err := p.err(); err != nil {
@@ -59,11 +60,14 @@ func (h *handler) readOrPoll(w *response, r *nethttp.Request, p *params, change 
 	if !polls {
 		return h.read(w, r, p)
 	}
-	change.After, change.Timeout = index, defaultPoll
+
+	change.After = index
+	change.Timeout = defaultPoll
 	wait, hasWait := p.duration(api.ParamWait)
 	c := p.consistency()
 	if hasWait {
-		change.Timeout, c.Wait = wait, wait
+		change.Timeout = wait
+		c.Wait = wait
 	}
 	if err := p.err(); err != nil {
 		return node.View{}, err
@@ -71,7 +75,7 @@ func (h *handler) readOrPoll(w *response, r *nethttp.Request, p *params, change 
 	return w.describe(h.node.Wait(r.Context(), w.caller, c, change))
 }
 
-// describe sets the headers that describe the result of a read, and returns that result.
+// describe sets the headers with the index and the age of the state that a read has returned. It returns its arguments.
 func (w *response) describe(view node.View, err error) (node.View, error) {
 	if err == nil {
 		w.setIndex(view.Index())

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// readPaths are the paths of all reads. They are found if payments-1 is registered.
+// readPaths are the paths of all reads. Each of them succeeds if payments-1 is registered.
 var readPaths = []string{"/v1/services", "/v1/services/payments", instance1}
 
 func newReadFixture(t *testing.T) *fixture {
@@ -325,7 +325,7 @@ func TestLongPollEndsWhenServerStops(t *testing.T) {
 	})
 }
 
-// Other nodes receive new writes. The errors of this node say why it does not.
+// Other nodes receive new writes. The errors of this node say why it does not receive them.
 func TestNodeThatMissesWritesSaysWhy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newReadFixture(t)

@@ -22,16 +22,17 @@ func (h *handler) serveConsul(w *response, r *nethttp.Request, rt consul.Route) 
 		}
 		return err
 	}
+	served := route{name: rt.Name, method: rt.Method(), path: rt.Path(), maxBody: maxBody, handle: handle}
 	token := cmp.Or(rt.Token(r), bearerToken(r))
-	if err := h.serve(w, r, route{name: rt.Name, method: rt.Method(), path: rt.Path(), maxBody: maxBody, handle: handle}, token); err != nil {
+	if err := h.serve(w, r, served, token); err != nil {
 		w.writeConsul(consul.ResponseFor(h.problemOf(w, r, err)))
 	}
 }
 
-func (w *response) writeConsul(a consul.Response) {
-	if len(a.Body) == 0 {
-		w.WriteHeader(a.Status)
+func (w *response) writeConsul(result consul.Response) {
+	if len(result.Body) == 0 {
+		w.WriteHeader(result.Status)
 	} else {
-		w.writeBody(a.Status, a.ContentType, a.Body)
+		w.writeBody(result.Status, result.ContentType, result.Body)
 	}
 }

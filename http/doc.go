@@ -4,9 +4,9 @@
 // The package only translates: it decodes requests strictly, limits their size and time, and calls package node, which
 // decides.
 //
-// routes.go lists all routes. A handler returns an error if it fails, and the error becomes a problem document. Package
-// api has the names and types that clients share.
-// consul.go passes the requests for Consul's API to package http/consul.
+// routes.go lists all routes, and middleware.go has the steps that every request passes before its handler. A handler
+// returns an error if it fails, and the error becomes a problem document. consul.go passes the requests for Consul's
+// API to package http/consul. Package api has the names and types that the server shares with clients.
 //
 // This package is part of the Muster server. It is not a stable API.
 package http

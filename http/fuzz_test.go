@@ -27,9 +27,11 @@ func wantValidResponse(t *testing.T, r result) {
 func FuzzRegister(f *testing.F) {
 	f.Add(minimalInstance)
 	f.Add(
-		`{"service": "payments", "id": "payments-1", "address": "10.0.0.7", "port": 8080, "zone": "eu-1a", "weight": 100,
+		`{"service": "payments", "id": "payments-1", "address": "10.0.0.7", "port": 8080,
+		"zone": "eu-1a", "weight": 100,
 		"tags": ["v2"], "metadata": {"version": "2.3.1"}, "status": "healthy", "maintenance": {"enabled": false},
-		"lease": {"ttl": "15s", "deregister_after": "10m"}, "checks": [{"name": "http", "type": "http", "path": "/health",
+		"lease": {"ttl": "15s", "deregister_after": "10m"},
+		"checks": [{"name": "http", "type": "http", "path": "/health",
 		"interval": "10s", "timeout": "2s", "rise": 1, "fall": 3, "headers": {"A": "b"}, "expect_status": 204}],
 		"create_index": 12, "modify_index": 40, "incarnation": 40, "reported": {"status": "healthy"}}`)
 	f.Add(`{"address": "::ffff:10.0.0.7", "port": -1, "tags": ["\ud800", "\u0000"]}`)
@@ -122,7 +124,8 @@ var jsonWrites = []struct{ method, target, body string }{
 	{"PUT", instance1 + "/maintenance", `{"enabled": true, "reason": "upgrade"}`},
 	{"POST", instance1 + "/heartbeat", `{"registration_id": "p", "digest": "d"}`},
 	{"POST", api.PathHeartbeats, `{"instances": [{"service": "payments", "id": "payments-1"}],
-		"calls": [{"from": "web", "to": "payments", "period": "8s", "count": 1, "latencies": [{"up_to": "5ms", "count": 1}]}]}`},
+		"calls": [{"from": "web", "to": "payments", "period": "8s", "count": 1,
+		"latencies": [{"up_to": "5ms", "count": 1}]}]}`},
 	{"POST", api.PathBatch, batchBody(register2, `{"deregister": {"service": "payments", "id": "payments-1"}}`)},
 	{"POST", api.PathBatch, batchBody(`{"health": {"service": "payments", "id": "payments-1", "status": "healthy"}}`)},
 	{"POST", api.PathWatchAck("w"), `{"index": 1}`},

@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	nethttp "net/http"
 
 	"github.com/musterhq/muster/api"
@@ -10,8 +9,11 @@ import (
 
 // heartbeat renews the lease of the instance in the path. The body may be empty.
 func (h *handler) heartbeat(w *response, r *nethttp.Request) error {
+	if err := refuseHeaders(r, ifMatch, ifNoneMatch, api.HeaderIdempotencyKey); err != nil {
+		return err
+	}
 	service, id, err := pathInstance(r)
-	if err := cmp.Or(refuseHeaders(r, ifMatch, ifNoneMatch, api.HeaderIdempotencyKey), err); err != nil {
+	if err != nil {
 		return err
 	}
 	var body struct {
@@ -20,6 +22,7 @@ func (h *handler) heartbeat(w *response, r *nethttp.Request) error {
 	if err := h.decodeOptionalBody(w, r, &body); err != nil {
 		return err
 	}
+
 	heartbeat := api.Heartbeat{Service: service, ID: id, RegistrationID: body.RegistrationID}
 	return w.noContent(h.node.HeartbeatOne(r.Context(), w.caller, heartbeat))
 }
@@ -32,8 +35,10 @@ func (h *handler) heartbeats(w *response, r *nethttp.Request) error {
 	if err := h.decodeBody(w, r, &body); err != nil {
 		return err
 	}
+
 	for n, report := range body.Calls {
-		body.Calls[n].From, body.Calls[n].To = registry.FoldName(report.From), registry.FoldName(report.To)
+		body.Calls[n].From = registry.FoldName(report.From)
+		body.Calls[n].To = registry.FoldName(report.To)
 	}
 	return w.respond(h.node.Heartbeat(r.Context(), w.caller, body))
 }

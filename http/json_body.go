@@ -17,15 +17,13 @@ import (
 	"github.com/musterhq/muster/api/strictjson"
 )
 
-// typeForm is the content type that curl sends by default. [handler.checkRequest] refuses forms of other sites.
+// typeForm is the content type that curl sends by default. It is safe to accept, because [handler.checkRequest] refuses
+// the forms that a browser sends from another site.
 const typeForm = "application/x-www-form-urlencoded"
 
 // decodeBody decodes the body, which must be a single JSON object without unknown or duplicate fields. The type of v
 // limits how deep the body is nested.
 func (h *handler) decodeBody(w *response, r *nethttp.Request, v any) error {
-	isJSON := func(mediaType string) bool {
-		return mediaType == api.TypeJSON || (strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json"))
-	}
 	if err := checkContentType(r, api.TypeJSON, isJSON); err != nil {
 		return err
 	}
@@ -36,8 +34,17 @@ func (h *handler) decodeBody(w *response, r *nethttp.Request, v any) error {
 	case len(body) <= smallBody:
 		return strictjson.Decode(body, v)
 	default:
-		return h.node.Compute(r.Context(), w.caller, func(context.Context) error { return strictjson.Decode(body, v) })
+		return h.node.Compute(r.Context(), w.caller, func(context.Context) error {
+			return strictjson.Decode(body, v)
+		})
 	}
+}
+
+func isJSON(mediaType string) bool {
+	if mediaType == api.TypeJSON {
+		return true
+	}
+	return strings.HasPrefix(mediaType, "application/") && strings.HasSuffix(mediaType, "+json")
 }
 
 // decodeOptionalBody is like decodeBody, but leaves v as it is if the request has no body.
@@ -51,16 +58,19 @@ func (h *handler) decodeOptionalBody(w *response, r *nethttp.Request, v any) err
 // checkContentType returns an error if the body is compressed or has another content type than expected. It accepts
 // requests without a type, and [typeForm].
 func checkContentType(r *nethttp.Request, expected string, accept func(mediaType string) bool) error {
-	if encoding := r.Header.Get("Content-Encoding"); encoding != "" && !strings.EqualFold(encoding, "identity") {
+	encoding := r.Header.Get("Content-Encoding")
+	if encoding != "" && !strings.EqualFold(encoding, "identity") {
 		return api.NewProblem(api.CodeUnsupportedMediaType,
 			fmt.Sprintf("Content-Encoding %q is not supported; send the body uncompressed", encoding))
 	}
+
 	contentType := r.Header.Get("Content-Type")
 	if contentType == "" {
 		return nil
 	}
 	mediaType, _, err := mime.ParseMediaType(contentType)
-	if err == nil && (mediaType == typeForm || accept(mediaType)) {
+	supported := mediaType == typeForm || accept(mediaType)
+	if err == nil && supported {
 		return nil
 	}
 	return api.NewProblem(api.CodeUnsupportedMediaType,
@@ -75,7 +85,8 @@ func (w *response) readBody(r *nethttp.Request) ([]byte, error) {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		w.slowClient = true
-		return nil, fmt.Errorf("%w: limit slow_client: the body did not arrive within %s", fault.ErrTimeout, requestTimeout)
+		return nil, fmt.Errorf("%w: limit slow_client: the body did not arrive within %s",
+			fault.ErrTimeout, requestTimeout)
 	case err != nil:
 		return nil, invalid("body", "ended after %d bytes: %v", len(body), err)
 	case len(bytes.TrimSpace(body)) == 0:

@@ -130,7 +130,8 @@ func TestNullIsAMissingField(t *testing.T) {
 	f := newFixture(t)
 	i := f.put("payments", "0",
 		`{"service": null, "id": null, "address": "10.0.0.7", "port": 80, "zone": null, "weight": null,
-		"tags": null, "metadata": null, "lease": null, "checks": [{"type": "http", "name": "0", "port": null, "rise": null}]}`)
+		"tags": null, "metadata": null, "lease": null,
+		"checks": [{"type": "http", "name": "0", "port": null, "rise": null}]}`)
 	if i.ID != "0" || i.Weight != registry.DefaultWeight || i.Checks[0].Rise != 1 {
 		t.Errorf("got %+v; want the ID 0 and the defaults", i)
 	}

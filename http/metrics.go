@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	"fmt"
 	nethttp "net/http"
 	"strconv"
@@ -47,7 +46,9 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 			Help: "Events sent to watches, by type.",
 		}, []string{"event"}),
 	}
-	m.events.WithLabelValues(string(api.EventReset)) // Prometheus sees the first of these rare events only if it has seen the 0.
+	// Export this counter as 0, because Prometheus sees the first of these rare events only as an increase from 0.
+	m.events.WithLabelValues(string(api.EventReset))
+
 	for _, c := range []prometheus.Collector{m.requests, m.duration, m.inFlight, m.streams, m.events} {
 		if err := registerer.Register(c); err != nil {
 			return nil, fmt.Errorf("http: register metrics: %w", err)
@@ -68,7 +69,9 @@ func (m *metrics) observe(w *response, r *nethttp.Request, duration time.Duratio
 // take long even on a fast node, and would hide the latency of other requests.
 func waitsForOthers(w *response, r *nethttp.Request) bool {
 	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") {
-		if name, _, _ := strings.Cut(parameter, "="); name == api.ParamIndex || name == api.ParamDrain || name == "hash" {
+		name, _, _ := strings.Cut(parameter, "=")
+		switch name {
+		case api.ParamIndex, api.ParamDrain, "hash":
 			return true
 		}
 	}
@@ -86,9 +89,13 @@ func methodLabel(method string) string {
 }
 
 func (h *handler) showMetrics(w *response, r *nethttp.Request) error {
-	const memory = 1 << 20 // to collect and compress them
-	if err := cmp.Or(h.node.AuthorizeMetrics(w.caller), w.caller.Reserve(nil, memory)); err != nil {
+	const memory = 1 << 20 // to collect and compress the metrics
+	reserveErr := w.caller.Reserve(nil, memory)
+	if err := h.node.AuthorizeMetrics(w.caller); err != nil {
 		return err
+	}
+	if reserveErr != nil {
+		return reserveErr
 	}
 	h.metricsHandler.ServeHTTP(w, r)
 	return nil

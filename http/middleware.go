@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -33,10 +32,17 @@ type handler struct {
 // ServeHTTP responds to a request.
 func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 	conn, _ := r.Context().Value(connectionKey{}).(connection)
-	w := &response{ResponseWriter: rw, start: time.Now(), route: routeUnmatched, conn: conn, closeConnection: h.node.ShuttingDown}
+	w := &response{
+		ResponseWriter:  rw,
+		start:           time.Now(),
+		route:           routeUnmatched,
+		conn:            conn,
+		closeConnection: h.node.ShuttingDown,
+	}
 	h.metrics.inFlight.Inc()
 	defer h.observe(w, r)
 	defer h.handlePanic(w, r)
+
 	h.setCommonHeaders(w)
 	if err := h.checkSender(r); err != nil {
 		h.writeError(w, r, err)
@@ -47,6 +53,7 @@ func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 		nethttp.Error(w, "431 Request Header Fields Too Large", nethttp.StatusRequestHeaderFieldsTooLarge)
 		return
 	}
+
 	if rt, ok := h.consul.Find(r); ok {
 		h.serveConsul(w, r, rt)
 	} else {
@@ -55,7 +62,7 @@ func (h *handler) ServeHTTP(rw nethttp.ResponseWriter, r *nethttp.Request) {
 }
 
 // setCommonHeaders sets the headers of every response.
-// Handlers that return a certain state, or write, set the index again.
+// A handler that reads or writes the state replaces the index with the index of its result.
 func (h *handler) setCommonHeaders(w *response) {
 	header := w.Header()
 	header.Set("Cache-Control", "no-store")
@@ -145,7 +152,10 @@ func (h *handler) serve(w *response, r *nethttp.Request, rt route, token auth.Se
 // checkRequest refuses writes that a page of another site sends through a browser, requests for another cluster, and
 // bodies that are too large.
 func (h *handler) checkRequest(w *response, r *nethttp.Request, maxBody int64) error {
-	if err := cmp.Or(h.checkOrigin(r), h.node.CheckCluster(r.Header.Get(api.HeaderCluster))); err != nil {
+	if err := h.checkOrigin(r); err != nil {
+		return err
+	}
+	if err := h.node.CheckCluster(r.Header.Get(api.HeaderCluster)); err != nil {
 		return err
 	}
 	if r.ContentLength > maxBody {

@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -22,8 +21,9 @@ func invalid(field, format string, args ...any) error {
 	return &registry.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
 }
 
-// params are the query parameters of a request. A handler takes those that it knows, and then calls err. It returns the
-// first error, which may be an unknown parameter: a misspelt parameter must not be ignored.
+// params are the query parameters of a request. A handler takes the parameters that it knows, and then calls
+// [params.err]. That method returns the first error. A parameter that was not taken is an error too, because a misspelt
+// parameter must not be ignored.
 type params struct {
 	rest     url.Values // not taken yet
 	firstErr error
@@ -47,10 +47,14 @@ func (p *params) err() error {
 	return p.firstErr
 }
 
-func (p *params) fail(name, format string, args ...any) { p.addError(invalid(name, format, args...)) }
+func (p *params) fail(name, format string, args ...any) {
+	p.addError(invalid(name, format, args...))
+}
 
 func (p *params) addError(err error) {
-	p.firstErr = cmp.Or(p.firstErr, err)
+	if p.firstErr == nil {
+		p.firstErr = err
+	}
 }
 
 func noParams(handle handlerFunc) handlerFunc {
@@ -122,7 +126,8 @@ func (p *params) index(name string) (uint64, bool) {
 // flag takes a parameter that is true or false. The default is false.
 func (p *params) flag(name string) bool {
 	text, ok := p.text(name)
-	if ok && text != "true" && text != "false" {
+	valid := text == "true" || text == "false"
+	if ok && !valid {
 		p.fail(name, "must be true or false, not %q", text)
 	}
 	return text == "true"
@@ -179,15 +184,19 @@ func (p *params) time(name string) time.Time {
 	if ago, err := time.ParseDuration(text); err == nil && ago >= 0 {
 		return time.Now().Add(-ago)
 	}
-	at, err := time.Parse(time.RFC3339, strings.Replace(text, " ", "+", 1)) // An unescaped + is a space in a query.
+
+	// An unescaped + in a query is decoded as a space.
+	at, err := time.Parse(time.RFC3339, strings.Replace(text, " ", "+", 1))
 	if err != nil {
-		p.fail(name, `must be a time such as "2026-09-21T02:50:00Z" or a duration before now such as "2h", not %q`, text)
+		p.fail(name,
+			`must be a time such as "2026-09-21T02:50:00Z" or a duration before now such as "2h", not %q`, text)
 	}
 	return at
 }
 
 func (p *params) period() (since, until time.Time) {
-	since, until = p.time(api.ParamSince), p.time(api.ParamUntil)
+	since = p.time(api.ParamSince)
+	until = p.time(api.ParamUntil)
 	if !until.IsZero() && until.Before(since) {
 		p.fail(api.ParamUntil, "is before %s", api.ParamSince)
 	}
@@ -216,7 +225,7 @@ func (h *handler) query(w *response, r *nethttp.Request, p *params) registry.Que
 	return q
 }
 
-// status takes the status of the selected instances. The default is "", which selects those that can be called.
+// status takes the status of the selected instances. The default is "", which selects the instances that can be called.
 func (p *params) status() registry.Status {
 	text, _ := p.text(api.ParamStatus)
 	status := registry.Status(text)
@@ -244,7 +253,8 @@ func pathName(r *nethttp.Request, variable string) (string, error) {
 	name, err := url.PathUnescape(raw)
 	if err != nil || !registry.ValidName(name) {
 		return "", invalid(variable,
-			`must be 1 to %d characters of "A-Z a-z 0-9 . _ : - /", not starting with a dot, with "/" encoded as %%2F; not %q`,
+			`must be 1 to %d characters of "A-Z a-z 0-9 . _ : - /", not starting with a dot, `+
+				`with "/" encoded as %%2F; not %q`,
 			registry.MaxNameBytes, raw)
 	}
 	return name, nil

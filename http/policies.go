@@ -1,9 +1,9 @@
 package http
 
 import (
-	"cmp"
 	"context"
 	nethttp "net/http"
+	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
@@ -44,39 +44,69 @@ func (h *handler) deletePolicy(w *response, r *nethttp.Request) error {
 }
 
 // changePolicy completes a change from the request, and commits it.
-func (h *handler) changePolicy(w *response, r *nethttp.Request, change fsm.PolicyChange) (api.PolicyResponse, uint64, error) {
-	var bodyErr error
-	if !change.Delete {
-		bodyErr = h.decodeBody(w, r, &change.Policy)
-		change.Policy = change.Policy.Normalize()
-	}
-	p := newParams(r)
-	drain := p.drain()
-	service, pathErr := pathService(r)
-	condition, conditionErr := precondition(r)
-	key, keyErr := idempotencyKey(r)
-	if err := cmp.Or(pathErr, p.err(), conditionErr, keyErr, bodyErr, setFromPath("service", &change.Policy.Service, service)); err != nil {
+func (h *handler) changePolicy(
+	w *response, r *nethttp.Request, change fsm.PolicyChange,
+) (api.PolicyResponse, uint64, error) {
+	drain, err := h.parsePolicyChange(w, r, &change)
+	if err != nil {
 		return api.PolicyResponse{}, 0, err
 	}
-	change.If, change.Key = condition, key
+
 	changed, index, err := h.node.ChangePolicy(r.Context(), w.caller, change, drain)
-	if index = cmp.Or(index, fault.IndexOf(err)); index > 0 {
+	if index == 0 {
+		index = fault.IndexOf(err)
+	}
+	if index > 0 {
 		w.setIndex(index)
 	}
 	return changed, index, err
 }
 
-// policyTries returns the tries under one policy, for a rollout.
+// parsePolicyChange sets the fields of a change that come from the request. It returns the time for the drain.
+func (h *handler) parsePolicyChange(w *response, r *nethttp.Request, change *fsm.PolicyChange) (time.Duration, error) {
+	var bodyErr error
+	if !change.Delete {
+		bodyErr = h.decodeBody(w, r, &change.Policy)
+		change.Policy = change.Policy.Normalize()
+	}
+
+	service, err := pathService(r)
+	if err != nil {
+		return 0, err
+	}
+	p := newParams(r)
+	drain := p.drain()
+	if err := p.err(); err != nil {
+		return 0, err
+	}
+	if change.If, err = precondition(r); err != nil {
+		return 0, err
+	}
+	if change.Key, err = idempotencyKey(r); err != nil {
+		return 0, err
+	}
+	if bodyErr != nil {
+		return 0, bodyErr
+	}
+	return drain, setFromPath("service", &change.Policy.Service, service)
+}
+
+// policyTries returns the tries that callers have made under one version of a policy. A rollout reads them.
 func (h *handler) policyTries(w *response, r *nethttp.Request) error {
+	service, err := pathService(r)
+	if err != nil {
+		return err
+	}
 	p := newParams(r)
 	policy, _ := p.index(api.ParamPolicy)
-	service, err := pathService(r)
-	if err := cmp.Or(err, p.err()); err != nil {
+	if err := p.err(); err != nil {
 		return err
 	}
 	if policy == 0 {
 		return invalid(api.ParamPolicy, "must be the modify_index of a policy")
 	}
-	counters, err := h.node.TryCounters(r.Context(), w.caller, service, policy) // waits for other nodes, so it runs outside the limit cpu
+
+	// TryCounters waits for other nodes, so it runs outside the CPU limit of computeResponse.
+	counters, err := h.node.TryCounters(r.Context(), w.caller, service, policy)
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return counters, err })
 }

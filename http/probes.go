@@ -14,22 +14,24 @@ type probeResponse struct {
 
 // healthz reports that the process works. It does not depend on a leader: restarting the node would not help.
 func (h *handler) healthz(w *response, _ *nethttp.Request) error {
-	return w.writeJSON(nethttp.StatusOK, probeResponse{"ok"})
+	return w.writeJSON(nethttp.StatusOK, probeResponse{Status: "ok"})
 }
 
 func (h *handler) readyz(w *response, r *nethttp.Request) error {
-	p, ready := newParams(r), h.node.Ready
+	p := newParams(r)
+	ready := h.node.Ready
 	if p.flag(api.ParamWithoutLeader) {
 		ready = h.node.ReadyWithoutLeader
 	}
 	if err := p.err(); err != nil {
 		return err
 	}
+
 	if err := ready(); err != nil {
 		if api.ErrorCode(err).Status() != nethttp.StatusServiceUnavailable {
 			err = fmt.Errorf("%w: %w", fault.ErrNotReady, err)
 		}
 		return err
 	}
-	return w.writeJSON(nethttp.StatusOK, probeResponse{"ready"})
+	return w.writeJSON(nethttp.StatusOK, probeResponse{Status: "ready"})
 }

@@ -20,13 +20,14 @@ type targetGroup struct {
 	Labels  map[string]string `json:"labels"`
 }
 
-// prometheusTargets returns the instances that match the query as targets of Prometheus. By default it returns those in
-// any status: the metrics of an unhealthy instance tell what is wrong with it.
+// prometheusTargets returns the instances that match the query as targets of Prometheus. By default it returns
+// instances in any status: the metrics of an unhealthy instance tell what is wrong with it.
 func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	services := p.services()
 	query := h.query(w, r, p)
-	if query.Status = p.status(); query.Status == "" {
+	query.Status = p.status()
+	if query.Status == "" {
 		query.Status = registry.StatusAny
 	}
 	view, err := h.read(w, r, p)
@@ -38,6 +39,7 @@ func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 			return err
 		}
 	}
+
 	var body []byte
 	err = h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
 		body, err = encodeTargets(ctx, w.caller, view, services, query)
@@ -49,9 +51,13 @@ func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 	return err
 }
 
-// encodeTargets counts the response for the caller while it grows, because it can be larger than the whole state.
-func encodeTargets(ctx context.Context, caller node.Caller, view node.View, services []string, query registry.Query) ([]byte, error) {
-	body, separator := []byte("["), ""
+// encodeTargets reserves memory for the response while the response grows, because it can be larger than the whole
+// state.
+func encodeTargets(
+	ctx context.Context, caller node.Caller, view node.View, services []string, query registry.Query,
+) ([]byte, error) {
+	body := []byte("[")
+	separator := ""
 	for s := range view.Services() {
 		if len(services) > 0 && !slices.Contains(services, s.Name()) {
 			continue
@@ -62,10 +68,13 @@ func encodeTargets(ctx context.Context, caller node.Caller, view node.View, serv
 		}
 		before := len(body)
 		for _, i := range instances {
-			if i.Port != 0 { // Consul's API allows instances without one.
-				encoded, _ := api.Encode(targetOf(i)) // Strings can't fail.
-				body, separator = append(append(body, separator...), encoded...), ","
+			if i.Port == 0 {
+				continue // Consul's API allows instances without a port.
 			}
+			encoded, _ := api.Encode(targetOf(i)) // Encoding strings can't fail.
+			body = append(body, separator...)
+			body = append(body, encoded...)
+			separator = ","
 		}
 		if err := caller.Reserve(nil, len(body)-before); err != nil {
 			return nil, err
@@ -77,17 +86,20 @@ func encodeTargets(ctx context.Context, caller node.Caller, view node.View, serv
 func targetOf(i *registry.Instance) targetGroup {
 	const prefix = "__meta_muster_"
 	port := strconv.Itoa(i.Port)
+	// The commas at both ends let one pattern find a tag at any position.
+	tags := "," + strings.Join(i.Tags, ",") + ","
 	labels := map[string]string{
 		prefix + "service": i.Service,
 		prefix + "id":      i.ID,
 		prefix + "address": i.Address,
 		prefix + "port":    port,
 		prefix + "zone":    i.Zone,
-		prefix + "tags":    "," + strings.Join(i.Tags, ",") + ",", // So one pattern finds a tag at any position.
+		prefix + "tags":    tags,
 		prefix + "health":  history.ConditionOf(i).String(),
 	}
 	for key, value := range i.Metadata {
-		// Several keys can have the same label. The choice must not change from one response to the next.
+		// Several keys can map to the same label. The largest value wins, so that the choice does not change from one
+		// response to the next.
 		label := prefix + "metadata_" + strings.Map(labelRune, key)
 		labels[label] = max(labels[label], value)
 	}
@@ -96,7 +108,11 @@ func targetOf(i *registry.Instance) targetGroup {
 
 // labelRune replaces the characters that the name of a label can't have.
 func labelRune(r rune) rune {
-	if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') {
+	isLower := r >= 'a' && r <= 'z'
+	isUpper := r >= 'A' && r <= 'Z'
+	isLetter := isLower || isUpper
+	isDigit := r >= '0' && r <= '9'
+	if isLetter || isDigit {
 		return r
 	}
 	return '_'

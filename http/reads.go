@@ -46,7 +46,9 @@ func (h *handler) discover(w *response, r *nethttp.Request) error {
 
 // getInstance returns one instance with any status.
 func (h *handler) getInstance(w *response, r *nethttp.Request) error {
-	return h.serveInstanceRead(w, r, func(view node.View, service, id string) (any, error) { return view.Instance(service, id) })
+	return h.serveInstanceRead(w, r, func(view node.View, service, id string) (any, error) {
+		return view.Instance(service, id)
+	})
 }
 
 // history returns the transitions of an instance. They are kept for some time after the instance was removed.
@@ -57,8 +59,10 @@ func (h *handler) history(w *response, r *nethttp.Request) error {
 	})
 }
 
-// serveInstanceRead handles a read of the instance in the path, whose only parameters are those for the consistency.
-func (h *handler) serveInstanceRead(w *response, r *nethttp.Request, result func(_ node.View, service, id string) (any, error)) error {
+// serveInstanceRead handles a read of the instance in the path. Such a read has only the parameters for consistency.
+func (h *handler) serveInstanceRead(
+	w *response, r *nethttp.Request, result func(_ node.View, service, id string) (any, error),
+) error {
 	service, id, err := pathInstance(r)
 	if err != nil {
 		return err
@@ -90,7 +94,9 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 	if err := p.err(); err != nil {
 		return err
 	}
-	list, err := h.node.Calls(r.Context(), w.caller, service, window) // waits for other nodes, so it runs outside the limit cpu
+
+	// Calls waits for other nodes, so it runs outside the CPU limit of computeResponse.
+	list, err := h.node.Calls(r.Context(), w.caller, service, window)
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return list, err })
 }
 
@@ -101,7 +107,9 @@ func (h *handler) callSeries(w *response, r *nethttp.Request) error {
 	if err := p.err(); err != nil {
 		return err
 	}
-	series, err := h.node.CallSeries(r.Context(), w.caller, services) // waits for other nodes, so it runs outside the limit cpu
+
+	// CallSeries waits for other nodes, so it runs outside the CPU limit of computeResponse.
+	series, err := h.node.CallSeries(r.Context(), w.caller, services)
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return series, err })
 }
 
@@ -111,11 +119,14 @@ func (h *handler) watchers(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	list, err := h.node.Watchers(r.Context(), w.caller, service) // waits for other nodes, so it runs outside the limit cpu
+
+	// Watchers waits for other nodes, so it runs outside the CPU limit of computeResponse.
+	list, err := h.node.Watchers(r.Context(), w.caller, service)
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return list, err })
 }
 
-// transitions returns the transitions of all services, or of one, also of those without instances.
+// transitions returns the transitions of all services, or of one service.
+// It includes services that have no instances any more.
 func (h *handler) transitions(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	query := history.Query{Service: p.service(api.ParamService), ID: p.name(api.ParamID), Limit: p.limit()}

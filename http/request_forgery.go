@@ -28,18 +28,22 @@ func (h *handler) checkOrigin(r *nethttp.Request) error {
 		return nil
 	default:
 		return api.NewProblem(api.CodeForbidden, fmt.Sprintf(
-			"Origin %q does not match Host %q: %s; a proxy in front of the node must pass on the header Host, with its port",
+			"Origin %q does not match Host %q: %s; "+
+				"a proxy in front of the node must pass on the header Host, with its port",
 			r.Header.Get("Origin"), r.Host, rule))
 	}
 }
 
-// checkSender refuses requests of health checks, and of web pages that use DNS rebinding. Clients choose the address,
-// method and path of a check, and a node can't know all addresses that lead to the API.
+// checkSender refuses requests of health checks, and of web pages that use DNS rebinding. A health check is recognized
+// by its header. Blocking the addresses of the API would not be enough: clients choose the address, method and path of
+// a check, and a node can't know all addresses that lead to the API.
 func (h *handler) checkSender(r *nethttp.Request) error {
 	if r.Header[api.HeaderCheck] != nil {
-		return api.NewProblem(api.CodeForbidden, "health checks must not call the API of Muster; use a check of type tcp")
+		return api.NewProblem(api.CodeForbidden,
+			"health checks must not call the API of Muster; use a check of type tcp")
 	}
-	if err := allowedhost.Check(r, h.config.AllowedHosts); err != nil && !strings.EqualFold(r.Host, h.config.Advertised) {
+	err := allowedhost.Check(r, h.config.AllowedHosts)
+	if err != nil && !strings.EqualFold(r.Host, h.config.Advertised) {
 		return api.NewProblem(api.CodeForbidden, err.Error())
 	}
 	return nil

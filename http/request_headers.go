@@ -21,7 +21,8 @@ const (
 // HTTP allows, such as lists, are refused, because a client that sends them expects them to be checked.
 func precondition(r *nethttp.Request) (operation.Precondition, error) {
 	var p operation.Precondition
-	match, none := r.Header.Values(ifMatch), r.Header.Values(ifNoneMatch)
+	match := r.Header.Values(ifMatch)
+	none := r.Header.Values(ifNoneMatch)
 	switch {
 	case len(match) > 0 && len(none) > 0:
 		return p, invalid(ifMatch, "can't be combined with %s", ifNoneMatch)
@@ -33,7 +34,8 @@ func precondition(r *nethttp.Request) (operation.Precondition, error) {
 	case len(match) > 0:
 		index, ok := parseETag(match[0])
 		if !ok || len(match) > 1 {
-			return p, invalid(ifMatch, `must be one modify_index in quotes, such as "42", not %q`, strings.Join(match, ", "))
+			return p, invalid(ifMatch, `must be one modify_index in quotes, such as "42", not %q`,
+				strings.Join(match, ", "))
 		}
 		p.Match = index
 	}
@@ -43,8 +45,10 @@ func precondition(r *nethttp.Request) (operation.Precondition, error) {
 func parseETag(etag string) (uint64, bool) {
 	text, opened := strings.CutPrefix(etag, `"`)
 	text, closed := strings.CutSuffix(text, `"`)
+	quoted := opened && closed
 	index, err := strconv.ParseUint(text, 10, 64)
-	return index, opened && closed && err == nil && index > 0
+	isIndex := err == nil && index > 0
+	return index, quoted && isIndex
 }
 
 // refuseHeaders returns an error if a request has one of the headers, which would have no effect.
@@ -69,22 +73,32 @@ func idempotencyKey(r *nethttp.Request) (string, error) {
 }
 
 // sourceAddress returns the IP address of the client. Each proxy appends the address of its own client to
-// X-Forwarded-For, so the last address that is no trusted proxy is the first one that a client can't choose.
+// X-Forwarded-For, and a client can put any addresses before these. So sourceAddress reads the list from its end, and
+// stops at the first address that is not a trusted proxy.
 func (h *handler) sourceAddress(r *nethttp.Request) string {
 	address, _, _ := net.SplitHostPort(r.RemoteAddr)
 	if len(h.config.TrustedProxies) == 0 {
 		return address
 	}
+
 	source, _ := netip.ParseAddr(address)
-	for _, text := range slices.Backward(strings.Split(strings.Join(r.Header.Values("X-Forwarded-For"), ","), ",")) {
-		trusted := slices.ContainsFunc(h.config.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(source) })
+	forwarded := strings.Join(r.Header.Values("X-Forwarded-For"), ",")
+	for _, text := range slices.Backward(strings.Split(forwarded, ",")) {
 		client, ok := parseForwarded(strings.TrimSpace(text))
-		if !trusted || !ok || (client.IsLoopback() && !source.IsLoopback()) { // That client runs on the machine of the proxy.
+		if !ok || !h.isTrustedProxy(source) {
 			break
 		}
-		source, address = client, client.String()
+		if client.IsLoopback() && !source.IsLoopback() {
+			break // The client runs on the machine of the proxy, so it has the address of the proxy.
+		}
+		source = client
+		address = client.String()
 	}
 	return address
+}
+
+func (h *handler) isTrustedProxy(ip netip.Addr) bool {
+	return slices.ContainsFunc(h.config.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(ip) })
 }
 
 // parseForwarded parses an address in X-Forwarded-For. Some proxies add the port.

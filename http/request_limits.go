@@ -26,18 +26,20 @@ const (
 	// because a read may wait for minutes before that.
 	responseTimeout = 15 * time.Second
 
-	// Snapshots and watches have no time limit as a whole, but each piece has one. So a snapshot needs about 17 KiB/s.
+	// pieceSize is the unit in which snapshots and watches are sent. They have no time limit as a whole, but each piece
+	// has one. So the client of a snapshot must transfer about 17 KiB/s.
 	pieceSize = 256 << 10
 
-	// eventTimeout is how long the client of a watch may take to receive a piece. It may be paused for a moment.
+	// eventTimeout is how long the client of a watch may take to receive a piece. It is longer than responseTimeout, so
+	// that a watch survives a short pause of its client.
 	eventTimeout = 30 * time.Second
 
-	// smallBody is the size of a body that is decoded without waiting in a queue.
+	// smallBody is the size of the largest body that is decoded without waiting in the queue for the CPUs.
 	smallBody = 4 << 10
 )
 
 // headerTooLarge reports whether a request exceeds maxHeader.
-// The limit of net/http is the same for all paths, so it is that of a watch.
+// Package net/http can't check this: it has one limit for all paths, which must allow the long URL of a watch.
 func headerTooLarge(r *nethttp.Request) bool {
 	size := headerSize(r, 0)
 	if r.URL.Path == api.PathWatch {
@@ -46,7 +48,7 @@ func headerTooLarge(r *nethttp.Request) bool {
 	return size > maxHeader
 }
 
-// headerSize returns the bytes of the URL and the headers, with some more for each header.
+// headerSize returns the bytes of the URL and the headers, plus perHeader bytes for each value of a header.
 func headerSize(r *nethttp.Request, perHeader int) int {
 	size := len(r.Host) + len(r.RequestURI)
 	for name, values := range r.Header {
@@ -57,21 +59,33 @@ func headerSize(r *nethttp.Request, perHeader int) int {
 	return size
 }
 
-// admit has the node count a request in the limits of its client.
+// admit counts a request in the limits of its client. It returns an error if the node refuses the request.
 func (h *handler) admit(w *response, r *nethttp.Request, rt route) (err error) {
-	const mapEntry = 16
-	body := r.ContentLength
+	const mapEntrySize = 16 // the memory that a header needs in addition to its text
+	bodySize := r.ContentLength
 	if rt.name == "restore_snapshot" {
-		body = 0 // It goes to the disk.
-	} else if body < 0 {
-		body = rt.maxBody
+		bodySize = 0 // The snapshot is written to the disk, and not kept in memory.
+	} else if bodySize < 0 {
+		bodySize = rt.maxBody
 	}
-	heartbeats := rt.name == "heartbeat" || rt.name == "heartbeats" || rt.name == consul.RouteReport
-	w.caller, err = h.node.Admit(w.caller, headerSize(r, mapEntry)+int(body), heartbeats)
+	size := headerSize(r, mapEntrySize) + int(bodySize)
+
+	w.caller, err = h.node.Admit(w.caller, size, isHeartbeat(rt.name))
 	if err != nil {
-		_, _ = io.Copy(io.Discard, r.Body) // Otherwise a client that is still sending gets a reset instead of the refusal.
+		// Read the body. Otherwise a client that is still sending gets a TCP reset instead of the refusal.
+		_, _ = io.Copy(io.Discard, r.Body)
 	} else if w.conn.counted != nil {
 		w.conn.counted.Admitted()
 	}
 	return err
+}
+
+// isHeartbeat reports whether the requests of a route count in the separate limits for heartbeats.
+func isHeartbeat(route string) bool {
+	switch route {
+	case "heartbeat", "heartbeats", consul.RouteReport:
+		return true
+	default:
+		return false
+	}
 }

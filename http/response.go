@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,8 +26,11 @@ type response struct {
 
 	slowClient bool // the client has missed a deadline
 
-	conn            connection
-	closeConnection func() bool // reports whether the connection must be closed after this response; nil means no
+	conn connection
+
+	// closeConnection reports whether the connection must be closed after this response. If it is nil, the connection
+	// stays open.
+	closeConnection func() bool
 }
 
 // Unwrap returns the original writer, for [nethttp.ResponseController].
@@ -96,16 +98,19 @@ func (w *response) respond(result any, err error) error {
 	return w.writeJSON(nethttp.StatusOK, result)
 }
 
-// computeResponse responds with a result that may be large or take long. It calls result within the limit cpu. The
-// response counts for the caller until it is sent.
+// computeResponse responds with a result that may be large or take long. It calls result and encodes the value within
+// the node's CPU limit. The memory of the response counts in the caller's quota until the response is sent.
 func (h *handler) computeResponse(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
 	var body []byte
 	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
 		v, err := result(ctx)
-		if err == nil {
-			body, err = encode(v)
+		if err != nil {
+			return err
 		}
-		return cmp.Or(err, w.caller.Reserve(nil, len(body)))
+		if body, err = encode(v); err != nil {
+			return err
+		}
+		return w.caller.Reserve(nil, len(body))
 	})
 	if err == nil {
 		w.writeBody(nethttp.StatusOK, api.TypeJSON, body)
@@ -142,29 +147,35 @@ func (w *response) writeInBatch(b []byte) (err error) {
 		return err
 	}
 	err = w.conn.batching.batch(func() error {
-		_, err := w.Write(b)
-		return cmp.Or(err, nethttp.NewResponseController(w).Flush())
+		_, writeErr := w.Write(b)
+		flushErr := nethttp.NewResponseController(w).Flush()
+		if writeErr != nil {
+			return writeErr
+		}
+		return flushErr
 	})
 	w.slowClient = errors.Is(err, os.ErrDeadlineExceeded)
 	return err
 }
 
-// pieceWriter writes a snapshot or events in pieces of at most [pieceSize]. Its user renews the deadline for each
-// piece, so that a client with a slow connection can receive all.
+// pieceWriter writes a snapshot or events in pieces of at most [pieceSize]. The function nextPiece renews the deadline
+// for each piece, so that a client with a slow connection can receive everything.
 type pieceWriter struct {
 	w         *response
 	nextPiece func() // called between two pieces
-	written   int    // of the current piece
+	written   int    // bytes of the current piece
 }
 
 func (p *pieceWriter) Write(b []byte) (total int, err error) {
 	for part := range slices.Chunk(b, pieceSize) {
-		if p.written += len(part); p.written > pieceSize {
+		p.written += len(part)
+		if p.written > pieceSize {
 			p.written = len(part)
 			p.nextPiece()
 		}
 		n, err := p.w.Write(part)
-		if total += n; err != nil {
+		total += n
+		if err != nil {
 			return total, err
 		}
 	}
@@ -177,7 +188,8 @@ func encode(v any) ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// problemOf converts an error for the client, and logs it if the client must not see it.
+// problemOf converts an error into a problem document. It logs internal errors, because the document hides their cause
+// from the client.
 func (h *handler) problemOf(w *response, r *nethttp.Request, err error) *api.Problem {
 	problem := api.ProblemFromError(err)
 	if isWrite(r) {
@@ -200,7 +212,7 @@ func (h *handler) writeError(w *response, r *nethttp.Request, err error) {
 	}
 	body, err := encode(problem)
 	if err != nil {
-		panic(fmt.Sprintf("encode a problem document: %v", err)) // Strings and numbers can't fail.
+		panic(fmt.Sprintf("encode a problem document: %v", err)) // Encoding strings and numbers can't fail.
 	}
 	w.writeBody(problem.Status, api.TypeProblem, body)
 }

@@ -35,9 +35,14 @@ type handlerFunc func(w *response, r *nethttp.Request) error
 const routeUnmatched = "unmatched"
 
 // needsNoToken reports whether a route ignores who the caller is.
-// The handlers of all others pass the caller to the node, which decides.
+// The handlers of all other routes pass the caller to the node, which checks the permissions.
 func needsNoToken(route string) bool {
-	return route == "healthz" || route == "readyz" || route == "openapi" || route == "dashboard" || route == "to_dashboard"
+	switch route {
+	case "healthz", "readyz", "openapi", "dashboard", "to_dashboard":
+		return true
+	default:
+		return false
+	}
 }
 
 func (h *handler) routes() []route {
@@ -116,11 +121,16 @@ func (h *handler) newRouter() *mux.Router {
 		if rt.method == get {
 			methods = append(methods, nethttp.MethodHead)
 		}
-		// Set the path before the methods: mux forgets a wrong method if the first condition of a later route matches.
+		// Set the path before the methods: mux forgets that the method was wrong as soon as the first condition of a
+		// later route matches. With the methods first, it would respond with 404 instead of 405.
 		router.Path(rt.path).Methods(methods...).Name(rt.name).Handler(h.serveRoute(rt))
 	}
-	router.NotFoundHandler = h.serveRoute(route{name: routeUnmatched, maxBody: maxBody, handle: h.notFound})
-	router.MethodNotAllowedHandler = h.serveRoute(route{name: routeUnmatched, maxBody: maxBody, handle: h.methodNotAllowed})
+
+	unmatched := func(handle handlerFunc) nethttp.Handler {
+		return h.serveRoute(route{name: routeUnmatched, maxBody: maxBody, handle: handle})
+	}
+	router.NotFoundHandler = unmatched(h.notFound)
+	router.MethodNotAllowedHandler = unmatched(h.methodNotAllowed)
 	return router
 }
 
@@ -154,8 +164,8 @@ func (h *handler) notFound(_ *response, r *nethttp.Request) error {
 	return api.NewProblem(api.CodeNotFound, detail)
 }
 
-// relativeTo returns a path of the API as a reference from the URL of a request, so that it keeps the path prefix of a
-// proxy.
+// relativeTo returns a path of the API as a URL that is relative to the URL of a request. A relative URL keeps the path
+// prefix that a proxy may have.
 func relativeTo(r *nethttp.Request, path string) string {
 	return strings.Repeat("../", strings.Count(r.URL.EscapedPath(), "/")-1) + strings.TrimPrefix(path, "/")
 }
@@ -163,7 +173,8 @@ func relativeTo(r *nethttp.Request, path string) string {
 func (h *handler) methodNotAllowed(w *response, r *nethttp.Request) error {
 	allowed := strings.Join(h.allowedMethods(r), ", ")
 	w.Header().Set("Allow", allowed)
-	return api.NewProblem(api.CodeMethodNotAllowed, fmt.Sprintf("%s allows %s, not %s", r.URL.EscapedPath(), allowed, r.Method))
+	detail := fmt.Sprintf("%s allows %s, not %s", r.URL.EscapedPath(), allowed, r.Method)
+	return api.NewProblem(api.CodeMethodNotAllowed, detail)
 }
 
 func (h *handler) allowedMethods(r *nethttp.Request) (methods []string) {

@@ -22,8 +22,9 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// shutdownDelay is how long a stopping server still accepts requests. It closes each connection after the response. If
-// it closed them immediately, clients could not know whether requests in transit were handled.
+// shutdownDelay is how long a stopping server still accepts requests. During that time, it closes each connection after
+// its next response. If it closed the connections immediately, clients could not know whether their requests in transit
+// were handled.
 const shutdownDelay = 250 * time.Millisecond
 
 // Config is the configuration of a [Server].
@@ -67,6 +68,7 @@ func New(c Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	handler := &handler{
 		node:    c.Node,
 		log:     c.Logger,
@@ -78,6 +80,9 @@ func New(c Config) (*Server, error) {
 		metricsHandler: promhttp.HandlerFor(c.Metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}),
 	}
 	handler.router = handler.newRouter()
+
+	// Package net/http logs each failed TLS handshake, so the rate of its log is limited.
+	errorLog := slog.NewLogLogger(ratelog.New(c.Logger).Handler(), slog.LevelWarn)
 	return &Server{
 		handler: handler,
 		http: &nethttp.Server{
@@ -88,7 +93,7 @@ func New(c Config) (*Server, error) {
 			ReadTimeout:       requestTimeout,
 			IdleTimeout:       idleTimeout,
 			MaxHeaderBytes:    maxHeader + maxWatchQuery,
-			ErrorLog:          slog.NewLogLogger(ratelog.New(c.Logger).Handler(), slog.LevelWarn), // gets each failed TLS handshake
+			ErrorLog:          errorLog,
 
 			// This limits what net/http writes itself, such as 100 Continue. Our responses renew the deadline.
 			WriteTimeout: responseTimeout,
@@ -108,7 +113,10 @@ func (s *Server) Serve(l net.Listener) error { return s.serve(s.handler.node.Lim
 
 // ServeTLS is like [Server.Serve] for HTTPS.
 func (s *Server) ServeTLS(l net.Listener, config *tls.Config) error {
-	l = batchingListener{s.handler.node.LimitConnections(l), semaphore.NewWeighted(maxBatches)}
+	l = batchingListener{
+		Listener: s.handler.node.LimitConnections(l),
+		batches:  semaphore.NewWeighted(maxBatches),
+	}
 	return s.serve(tls.NewListener(l, queueHandshakes(config)))
 }
 

@@ -24,6 +24,8 @@ func (h *handler) serviceAccess(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	access, err := h.node.ServiceAccess(r.Context(), w.caller, view, service) // waits for other nodes, so it runs outside the limit cpu
+
+	// ServiceAccess waits for other nodes, so it runs outside the CPU limit of computeResponse.
+	access, err := h.node.ServiceAccess(r.Context(), w.caller, view, service)
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return access, err })
 }

@@ -31,7 +31,8 @@ const (
 // showServiceMetrics returns the instances and the recent calls of each service that the caller may read, for the whole
 // cluster.
 func (h *handler) showServiceMetrics(w *response, r *nethttp.Request) error {
-	calls, err := h.node.Calls(r.Context(), w.caller, "", callreport.RecentWindow) // waits for other nodes, so it runs outside the limit cpu
+	// Calls waits for other nodes, so it runs outside the CPU limit of Compute.
+	calls, err := h.node.Calls(r.Context(), w.caller, "", callreport.RecentWindow)
 	if err != nil {
 		return err
 	}
@@ -39,6 +40,7 @@ func (h *handler) showServiceMetrics(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
+
 	var body []byte
 	err = h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
 		body, err = encodeServiceMetrics(ctx, w.caller, view, calls)
@@ -66,29 +68,38 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 		}
 	}
 
-	instances := newGauge("muster_service_instances", "Instances of the service by status.")
-	rate := newGauge("muster_service_calls_per_second", "Recent calls to the service, as callers have reported them.")
-	failed := newGauge("muster_service_failed_calls_per_second", "Recent calls to the service that failed after all retries.")
-	retries := newGauge("muster_service_retry_ratio", "Share of retries and hedged tries in the recent tries at the service.")
-	p99 := newGauge("muster_service_call_p99_seconds", "99th percentile of the duration of recent calls to the service.")
-	missing := newGauge("muster_service_calls_missing_nodes", "Nodes that did not respond. The calls reported to them are missing.")
+	instances := newGauge("muster_service_instances",
+		"Instances of the service by status.")
+	rate := newGauge("muster_service_calls_per_second",
+		"Recent calls to the service, as callers have reported them.")
+	failed := newGauge("muster_service_failed_calls_per_second",
+		"Recent calls to the service that failed after all retries.")
+	retries := newGauge("muster_service_retry_ratio",
+		"Share of retries and hedged tries in the recent tries at the service.")
+	p99 := newGauge("muster_service_call_p99_seconds",
+		"99th percentile of the duration of recent calls to the service.")
+	missing := newGauge("muster_service_calls_missing_nodes",
+		"Nodes that did not respond. The calls reported to them are missing.")
+
 	missing.add(float64(len(calls.MissingNodes)))
 	for _, s := range services {
 		name := registry.FoldName(s.Name)
-		c, samples := callsTo[name], 4
 		service := label("service", name)
 		instances.add(float64(s.Healthy), service, label("status", "healthy"))
 		instances.add(float64(s.Unhealthy), service, label("status", "unhealthy"))
 		instances.add(float64(s.Unknown), service, label("status", "unknown"))
 		instances.add(float64(s.Maintenance), service, label("status", "maintenance"))
-		if c.Rate > 0 {
-			rate.add(c.Rate, service)
-			failed.add(c.Rate*c.Failed, service)
-			retries.add(c.Retries, service)
+		samples := 4
+
+		stats := callsTo[name]
+		if stats.Rate > 0 {
+			rate.add(stats.Rate, service)
+			failed.add(stats.Rate*stats.Failed, service)
+			retries.add(stats.Retries, service)
 			samples += 3
 		}
-		if c.P99 > 0 {
-			p99.add(time.Duration(c.P99).Seconds(), service)
+		if stats.P99 > 0 {
+			p99.add(time.Duration(stats.P99).Seconds(), service)
 			samples++
 		}
 		if err := caller.Reserve(nil, samples*(sampleMemory+len(name))); err != nil {
@@ -98,7 +109,8 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 	return encodeGauges(instances, rate, failed, retries, p99, missing)
 }
 
-// gauge has the samples of one metric for one response. A prometheus.Registry would also copy, check and sort them all.
+// gauge has the samples of one metric for one response. It is cheaper than a prometheus.Registry, which would copy,
+// check and sort all samples.
 type gauge struct{ *dto.MetricFamily }
 
 func newGauge(name, help string) gauge {

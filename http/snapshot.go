@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -20,14 +19,20 @@ import (
 // saveSnapshot streams the state. Unlike other reads, it is linearizable unless the request accepts a stale state.
 func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	if slices.Equal(p.rest[api.ParamStale], []string{""}) { // Backup scripts for Consul send it without a value.
+	// Backup scripts for Consul send the parameter stale without a value.
+	if slices.Equal(p.rest[api.ParamStale], []string{""}) {
 		p.rest.Set(api.ParamStale, "true")
 	}
-	stale, c := p.flag(api.ParamStale), p.consistency()
+	stale := p.flag(api.ParamStale)
+	c := p.consistency()
 	if err := p.err(); err != nil {
 		return err
 	}
-	c.Linearizable = c.Linearizable || (!stale && c.MaxStale == nil)
+	acceptsStale := stale || c.MaxStale != nil
+	if !acceptsStale {
+		c.Linearizable = true
+	}
+
 	backup, age, err := h.node.Backup(r.Context(), w.caller, c)
 	if err == nil || errors.Is(err, fault.ErrTooStale) {
 		w.setAge(age)
@@ -35,6 +40,7 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
+
 	w.setIndex(backup.Index())
 	w.Header().Set("Content-Type", api.TypeSnapshot)
 	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="muster-%d.snapshot"`, backup.Index()))
@@ -42,6 +48,7 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	if r.Method == nethttp.MethodHead {
 		return nil
 	}
+
 	beginPiece := func() {
 		w.waitInQueue(pieceSize)
 		w.renewDeadline()
@@ -54,13 +61,19 @@ func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 }
 
 func (h *handler) restoreSnapshot(w *response, r *nethttp.Request) error {
-	isSnapshot := func(mediaType string) bool { return mediaType == api.TypeSnapshot }
 	p := newParams(r)
 	tokens := p.tokenChoice()
-	err := cmp.Or(p.err(), refuseHeaders(r, api.HeaderIdempotencyKey), checkContentType(r, api.TypeSnapshot, isSnapshot))
-	if err != nil {
+	if err := p.err(); err != nil {
 		return err
 	}
+	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
+		return err
+	}
+	isSnapshot := func(mediaType string) bool { return mediaType == api.TypeSnapshot }
+	if err := checkContentType(r, api.TypeSnapshot, isSnapshot); err != nil {
+		return err
+	}
+
 	body := &upload{control: nethttp.NewResponseController(w), body: r.Body, isStopping: h.node.ShuttingDown}
 	defer h.node.OnShutdown(body.interrupt)()
 	restored, err := h.node.Restore(r.Context(), w.caller, tokens, body)
@@ -74,7 +87,11 @@ func (h *handler) restoreSnapshot(w *response, r *nethttp.Request) error {
 
 func (p *params) tokenChoice() fsm.TokenChoice {
 	text, given := p.text(api.ParamTokens)
-	choice, known := map[string]fsm.TokenChoice{api.KeepTokens: fsm.KeepTokens, api.RestoreTokens: fsm.RestoreTokens}[text]
+	choices := map[string]fsm.TokenChoice{
+		api.KeepTokens:    fsm.KeepTokens,
+		api.RestoreTokens: fsm.RestoreTokens,
+	}
+	choice, known := choices[text]
 	if given && !known {
 		p.fail(api.ParamTokens, "must be %s or %s, not %q", api.KeepTokens, api.RestoreTokens, text)
 	}
@@ -88,7 +105,7 @@ type upload struct {
 	body       io.Reader
 	isStopping func() bool
 	bytes      int64
-	nextPiece  int64 // where it begins
+	nextPiece  int64 // the offset in the body at which the next piece begins
 
 	mu  sync.Mutex
 	err error // of the last Read
@@ -106,8 +123,8 @@ func (u *upload) Read(b []byte) (int, error) {
 	return n, u.err
 }
 
-// extendDeadline does not change the deadline after the end of the body. From then on, net/http reads the connection to
-// notice that the client has closed it.
+// extendDeadline gives the client [requestTimeout] when a new piece begins. It does not change the deadline after the
+// end of the body, because net/http then reads the connection itself, to notice when the client closes it.
 func (u *upload) extendDeadline() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -140,7 +157,8 @@ func (u *upload) explain(err error) error {
 	case u.isStopping():
 		return node.ErrShuttingDown
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("%w: limit slow_client: less than %d KiB arrived within %s, after %d bytes of the body; nothing was changed",
+		return fmt.Errorf("%w: limit slow_client: less than %d KiB arrived within %s, "+
+			"after %d bytes of the body; nothing was changed",
 			fault.ErrTimeout, pieceSize>>10, requestTimeout, u.bytes)
 	default:
 		return invalid("body", "ended after %d bytes: %v; nothing was changed", u.bytes, err)

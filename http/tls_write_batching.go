@@ -27,12 +27,12 @@ type batchingConn struct {
 	net.Conn
 	batches *semaphore.Weighted // of all connections
 
-	mu      sync.Mutex    // TLS may also write while it reads
+	mu      sync.Mutex    // needed because a Read of package tls may also write
 	pending *bytes.Buffer // nil outside a batch
 }
 
 const (
-	// minBatch is the size of a body that needs a batch.
+	// minBatch is the size of the smallest body that is sent in a batch.
 	// A smaller response fits into the buffer of net/http, and so into one record.
 	minBatch = 3 << 10
 
@@ -45,17 +45,20 @@ const (
 
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// batch collects what write writes, and sends it afterwards. After an error it closes the connection, because TLS does
-// not know that records are lost. If there are too many batches, it only calls write.
+// batch calls write, collects the records that it writes, and then sends them together. After an error it closes the
+// connection, because TLS does not know that records are lost. If there are too many batches, it only calls write.
 func (c *batchingConn) batch(write func() error) error {
 	if !c.batches.TryAcquire(1) {
 		return write()
 	}
 	defer c.batches.Release(1)
+
 	c.mu.Lock()
 	c.pending = buffers.Get().(*bytes.Buffer)
 	c.mu.Unlock()
+
 	err := write()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil {

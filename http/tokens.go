@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	nethttp "net/http"
 	"strings"
 
@@ -14,7 +13,8 @@ import (
 
 // bearerToken returns the token in the header Authorization, or "".
 func bearerToken(r *nethttp.Request) auth.Secret {
-	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if strings.EqualFold(scheme, "Bearer") {
 		return auth.Secret(strings.TrimSpace(token))
 	}
 	return ""
@@ -30,7 +30,7 @@ func (h *handler) authenticate(r *nethttp.Request, route string, token auth.Secr
 }
 
 // loggedPath returns the path of a request for the log.
-// It omits the ID of a token, which users can confuse with the secret.
+// It omits the ID of a token, because a user may send the secret in its place by mistake.
 func loggedPath(r *nethttp.Request) string {
 	if strings.HasPrefix(r.URL.Path, api.PathTokens+"/") {
 		return api.PathTokens + "/{id}"
@@ -40,9 +40,14 @@ func loggedPath(r *nethttp.Request) string {
 
 func (h *handler) createToken(w *response, r *nethttp.Request) error {
 	var body api.CreateTokenRequest
-	if err := cmp.Or(refuseHeaders(r, api.HeaderIdempotencyKey), h.decodeBody(w, r, &body)); err != nil {
+	bodyErr := h.decodeBody(w, r, &body)
+	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
+	if bodyErr != nil {
+		return bodyErr
+	}
+
 	created, err := h.node.CreateToken(r.Context(), w.caller, body)
 	if err != nil {
 		return err

@@ -74,7 +74,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"service_metrics": "any token",                           // see TestServiceMetricsShowOnlyReadableServices
 		"acknowledge":     "any token", "end_watch": "any token", // see node.TestOnlyItsOwnerAcknowledgesAWatch
 	}
-	// The fewest permissions that are enough, and all that are not.
+	// For each permission that a route can need: the fewest permissions that are enough, and all that are not enough.
 	others := writes("pay", "payments-*", "orders")
 	permissions := map[string][2]auth.Permissions{
 		readPayments: {reads("pay*"), {Write: others.Write, Checks: true, Metrics: true}},

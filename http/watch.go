@@ -32,13 +32,16 @@ func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.Watch
 	if r.Method == nethttp.MethodHead {
 		req.Ack = "" // Drains must not wait for a client that gets no events.
 	}
-	// An EventSource in a browser reconnects with its original URL, and with the latest event in this header.
+
+	// An EventSource in a browser reconnects with its original URL, and sends the id of its latest event in this
+	// header.
 	if id := r.Header.Get(api.HeaderLastEventID); id != "" {
 		index, err := strconv.ParseUint(id, 10, 64)
 		if err != nil {
 			p.fail(api.HeaderLastEventID, "must be the id of an event, not %q", id)
 		}
-		req.Index, req.Resume = index, true
+		req.Index = index
+		req.Resume = true
 	}
 	return req, p.err()
 }
@@ -49,6 +52,7 @@ func negotiateFormat(r *nethttp.Request) (string, error) {
 	if strings.TrimSpace(accept) == "" {
 		return api.TypeEventStream, nil
 	}
+
 	var best string
 	var bestQuality float64
 	for accepted := range strings.SplitSeq(accept, ",") {
@@ -68,7 +72,8 @@ func negotiateFormat(r *nethttp.Request) (string, error) {
 			format = api.TypeEventStream
 		}
 		if format != "" && quality > bestQuality {
-			best, bestQuality = format, quality
+			best = format
+			bestQuality = quality
 		}
 	}
 	if best == "" {
@@ -93,6 +98,7 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 		return err
 	}
 	defer opened.Close()
+
 	w.setIndex(opened.Index)
 	w.setAge(opened.Age)
 	w.Header().Set("Content-Type", format)
@@ -111,12 +117,14 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	if err := opened.Run(r.Context(), s.send); w.status == 0 {
 		return err // Nothing was sent, for example because a limit has refused the first events.
 	}
+
+	// Once the stream has begun, its error is not sent: the client resumes the watch, whatever has ended it.
 	s.renewDeadline() // for the end of the stream
-	return nil        // The client resumes after it, whatever the reason was.
+	return nil
 }
 
 // stream writes the events of one watch. A write deadline ends it if the client does not read.
-// Writers in tests have no deadline.
+// The errors of setting a deadline are ignored, because writers in tests have no deadline.
 type stream struct {
 	w       *response
 	body    pieceWriter
@@ -156,12 +164,14 @@ func (s *stream) send(events ...watch.Event) error {
 	if s.w.status == 0 {
 		s.w.WriteHeader(nethttp.StatusOK)
 	}
+
 	size := 0
 	for _, e := range events {
 		size += len(e.Data)
 	}
 	s.beginPiece(size)
 	s.body.written = 0
+
 	for _, e := range events {
 		var end string
 		s.buffer, end = appendEventHeader(s.buffer[:0], s.format, e)
@@ -172,6 +182,7 @@ func (s *stream) send(events ...watch.Event) error {
 		}
 		s.count(e.Kind)
 	}
+
 	err := s.control.Flush()
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		s.w.slowClient = true
@@ -184,10 +195,12 @@ func (s *stream) beginPiece(bytes int) {
 	s.renewDeadline()
 }
 
-// count counts an event. Most are of the same kind as the last one, which saves the search for the counter.
+// count counts an event. It keeps the counter of the last event, because most events are of the same kind as the one
+// before, and looking up a counter takes time.
 func (s *stream) count(kind api.EventType) {
 	if kind != s.kind {
-		s.kind, s.counter = kind, s.metrics.events.WithLabelValues(string(kind))
+		s.kind = kind
+		s.counter = s.metrics.events.WithLabelValues(string(kind))
 	}
 	s.counter.Inc()
 }
@@ -196,15 +209,23 @@ func (s *stream) count(kind api.EventType) {
 // by many streams, so it is not copied.
 func appendEventHeader(b []byte, format string, e watch.Event) (_ []byte, end string) {
 	if format == api.TypeNDJSON { // see [api.Event]
-		b = append(append(append(b, `{"event":"`...), e.Kind...), '"')
+		b = append(b, `{"event":"`...)
+		b = append(b, e.Kind...)
+		b = append(b, '"')
 		if e.Last {
-			b = strconv.AppendUint(append(b, `,"id":`...), e.ID, 10)
+			b = append(b, `,"id":`...)
+			b = strconv.AppendUint(b, e.ID, 10)
 		}
 		return append(b, `,"data":`...), "}\n"
 	}
-	b = append(append(append(b, "event: "...), e.Kind...), '\n')
+
+	b = append(b, "event: "...)
+	b = append(b, e.Kind...)
+	b = append(b, '\n')
 	if e.Last {
-		b = append(strconv.AppendUint(append(b, "id: "...), e.ID, 10), '\n')
+		b = append(b, "id: "...)
+		b = strconv.AppendUint(b, e.ID, 10)
+		b = append(b, '\n')
 	}
 	return append(b, "data: "...), "\n\n"
 }

@@ -1,7 +1,6 @@
 package http
 
 import (
-	"cmp"
 	nethttp "net/http"
 	"time"
 
@@ -14,13 +13,19 @@ import (
 )
 
 // write commits operations, waits up to drain for the watchers, and sets the index of the response.
-func (h *handler) write(w *response, r *nethttp.Request, drain time.Duration, ops ...operation.Operation) (node.WriteResult, error) {
+func (h *handler) write(
+	w *response, r *nethttp.Request, drain time.Duration, ops ...operation.Operation,
+) (node.WriteResult, error) {
 	key, err := idempotencyKey(r)
 	if err != nil {
 		return node.WriteResult{}, err
 	}
 	written, err := h.node.Write(r.Context(), w.caller, node.WriteRequest{Operations: ops, Key: key, Drain: drain})
-	if index := cmp.Or(written.Index, fault.IndexOf(err)); index > 0 {
+	index := written.Index
+	if index == 0 {
+		index = fault.IndexOf(err)
+	}
+	if index > 0 {
 		w.setIndex(index)
 	}
 	return written, err
@@ -44,10 +49,14 @@ func (h *handler) register(w *response, r *nethttp.Request, id string) error {
 	}
 	p := newParams(r)
 	again := p.flag(api.ParamAgain)
-	condition, err := precondition(r)
-	if err := cmp.Or(p.err(), err); err != nil {
+	if err := p.err(); err != nil {
 		return err
 	}
+	condition, err := precondition(r)
+	if err != nil {
+		return err
+	}
+
 	var instance registry.Instance
 	if err := h.decodeBody(w, r, &instance); err != nil {
 		return err
@@ -55,9 +64,13 @@ func (h *handler) register(w *response, r *nethttp.Request, id string) error {
 	if registry.FoldName(instance.Service) == registry.FoldName(service) {
 		service = instance.Service
 	}
-	if err := cmp.Or(setFromPath("service", &instance.Service, service), setFromPath("id", &instance.ID, id)); err != nil {
+	if err := setFromPath("service", &instance.Service, service); err != nil {
 		return err
 	}
+	if err := setFromPath("id", &instance.ID, id); err != nil {
+		return err
+	}
+
 	written, err := h.write(w, r, 0, operation.Register{Instance: instance, If: condition, Again: again})
 	if err != nil {
 		return err
@@ -74,10 +87,13 @@ func (h *handler) register(w *response, r *nethttp.Request, id string) error {
 // setFromPath sets a field of the body from the path, if the path has it.
 // It returns an error if the body has another value.
 func setFromPath(field string, value *string, path string) error {
-	if path != "" && *value != "" && *value != path {
+	if path == "" {
+		return nil
+	}
+	if *value != "" && *value != path {
 		return invalid(field, "is %q in the body, but %q in the path", *value, path)
 	}
-	*value = cmp.Or(path, *value)
+	*value = path
 	return nil
 }
 
@@ -91,10 +107,17 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	registrationID, _ := p.text(api.ParamRegistrationID)
 	timeout := p.drain()
-	condition, err := precondition(r)
-	if err := cmp.Or(p.err(), refuseHeaders(r, ifNoneMatch), err); err != nil {
+	if err := p.err(); err != nil {
 		return err
 	}
+	if err := refuseHeaders(r, ifNoneMatch); err != nil {
+		return err
+	}
+	condition, err := precondition(r)
+	if err != nil {
+		return err
+	}
+
 	op := operation.Deregister{Service: service, ID: id, If: condition, RegistrationID: registrationID}
 	written, err := h.write(w, r, timeout, op)
 	return w.respond(api.DeregisterResponse{Index: written.Index, DrainResult: written.Drain}, err)
@@ -102,35 +125,60 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 
 func (h *handler) reportHealth(w *response, r *nethttp.Request) error {
 	var body api.HealthReport
+	bodyErr := h.decodeBody(w, r, &body)
 	service, id, err := pathInstance(r)
-	if err := cmp.Or(err, refuseHeaders(r, ifMatch, ifNoneMatch), h.decodeBody(w, r, &body)); err != nil {
+	if err != nil {
 		return err
+	}
+	if err := refuseHeaders(r, ifMatch, ifNoneMatch); err != nil {
+		return err
+	}
+	if bodyErr != nil {
+		return bodyErr
 	}
 	return h.update(w, r, reportOperation(service, id, body))
 }
 
 func reportOperation(service, id string, body api.HealthReport) operation.ReportHealth {
-	report := registry.Report{Status: body.Status, Output: body.Output}
-	return operation.ReportHealth{Service: service, ID: id, Check: body.Check, Report: report, RegistrationID: body.RegistrationID}
+	return operation.ReportHealth{
+		Service:        service,
+		ID:             id,
+		Check:          body.Check,
+		Report:         registry.Report{Status: body.Status, Output: body.Output},
+		RegistrationID: body.RegistrationID,
+	}
 }
 
 func (h *handler) setMaintenance(w *response, r *nethttp.Request) error {
-	service, id, err := pathInstance(r)
 	m, bodyErr := h.decodeMaintenance(w, r)
-	if err := cmp.Or(err, bodyErr); err != nil {
+	service, id, err := pathInstance(r)
+	if err != nil {
 		return err
+	}
+	if bodyErr != nil {
+		return bodyErr
 	}
 	return h.update(w, r, operation.SetMaintenance{Service: service, ID: id, Maintenance: m})
 }
 
 func (h *handler) setHostMaintenance(w *response, r *nethttp.Request) error {
-	p := newParams(r)
-	timeout := p.drain()
-	host, err := pathName(r, "host")
 	m, bodyErr := h.decodeMaintenance(w, r)
-	if err := cmp.Or(err, p.err(), refuseHeaders(r, api.HeaderIdempotencyKey), bodyErr); err != nil {
+	host, err := pathName(r, "host")
+	if err != nil {
 		return err
 	}
+	p := newParams(r)
+	timeout := p.drain()
+	if err := p.err(); err != nil {
+		return err
+	}
+	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
+		return err
+	}
+	if bodyErr != nil {
+		return bodyErr
+	}
+
 	result, err := h.node.SetHostMaintenance(r.Context(), w.caller, host, m, timeout)
 	if err == nil {
 		w.setIndex(result.Index)
@@ -140,11 +188,16 @@ func (h *handler) setHostMaintenance(w *response, r *nethttp.Request) error {
 
 func (h *handler) decodeMaintenance(w *response, r *nethttp.Request) (registry.Maintenance, error) {
 	var body api.MaintenanceRequest
-	if err := cmp.Or(refuseHeaders(r, ifMatch, ifNoneMatch), h.decodeBody(w, r, &body)); err != nil {
+	bodyErr := h.decodeBody(w, r, &body)
+	if err := refuseHeaders(r, ifMatch, ifNoneMatch); err != nil {
 		return registry.Maintenance{}, err
 	}
+	if bodyErr != nil {
+		return registry.Maintenance{}, bodyErr
+	}
 	if body.Enabled == nil {
-		return registry.Maintenance{}, invalid("enabled", "is missing: true removes the instance from discovery, false returns it")
+		return registry.Maintenance{}, invalid("enabled",
+			"is missing: true removes the instance from discovery, false returns it")
 	}
 	return registry.Maintenance{Enabled: *body.Enabled, Reason: body.Reason}, nil
 }

@@ -385,7 +385,8 @@ func TestFailedDeregistrationDoesNotDrain(t *testing.T) {
 
 func TestCallReports(t *testing.T) {
 	const calls = `"calls": [{"from": "web", "to": "payments", "period": "8s", "count": 100, "failed": 2,
-		"latencies": [{"up_to": "5ms", "count": 98}, {"up_to": "380ms", "count": 1}, {"up_to": "1h", "count": 1}], "retries": 25,
+		"latencies": [{"up_to": "5ms", "count": 98}, {"up_to": "380ms", "count": 1}, {"up_to": "1h", "count": 1}],
+		"retries": 25,
 		"tries": [{"version": "2.4", "result": "5xx", "count": 27, "policy": 9, "pinned": true}],
 		"instances": [{"id": "p1", "failed_tries": 27, "cause": "status 503", "failing": true}]}]`
 	f := newFixture(t)
@@ -433,7 +434,8 @@ func TestCallReports(t *testing.T) {
 func TestTotalsOfCallsNeedOnlyTheCalledService(t *testing.T) {
 	f := newFixture(t, secure("public"))
 	f.call("POST", api.PathHeartbeats, `{"calls": [{"from": "secret", "to": "payments", "period": "10s", "count": 50},
-		{"from": "payments", "to": "secret", "period": "10s", "count": 50}, {"from": "secret", "to": "public", "period": "10s", "count": 50}]}`,
+		{"from": "payments", "to": "secret", "period": "10s", "count": 50},
+		{"from": "secret", "to": "public", "period": "10s", "count": 50}]}`,
 		f.token("admin", operator).header).wantStatus(200)
 	got := decode[api.CallList](f.get(api.PathCalls,
 		f.token("team", auth.Permissions{Read: auth.Patterns{"payments"}}).header))

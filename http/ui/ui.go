@@ -12,8 +12,9 @@ import (
 
 // ContentSecurityPolicy must be sent with each file. It allows nothing from other hosts, no inline scripts or styles,
 // no HTML from strings and no frame around the page, because the page shows text that any client can register.
-const ContentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
-	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+const ContentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; " +
+	"connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; " +
+	"frame-ancestors 'none'; require-trusted-types-for 'script'"
 
 //go:embed static
 var static embed.FS
