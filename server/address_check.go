@@ -12,10 +12,22 @@ import (
 // flag to correct. The configuration must be valid.
 func (c Config) CheckAddresses() (warnings []string, err error) {
 	nodes := []nodeAddress{
-		{flag: "--peer-addr", advertiseFlag: "--advertise-peer", bound: c.PeerAddr, advertised: c.AdvertisePeer},
-		{flag: "--gossip-addr", advertiseFlag: "--advertise-gossip", bound: c.GossipAddr, advertised: c.AdvertiseGossip, resolved: true},
+		{
+			flag:          "--peer-addr",
+			advertiseFlag: "--advertise-peer",
+			bound:         c.PeerAddr,
+			advertised:    c.AdvertisePeer,
+		},
+		{
+			flag:          "--gossip-addr",
+			advertiseFlag: "--advertise-gossip",
+			bound:         c.GossipAddr,
+			advertised:    c.AdvertiseGossip,
+			resolved:      true,
+		},
 	}
-	// remote is a flag with its value that shows that the cluster has other machines.
+
+	// Look for an address which shows that the cluster has other machines. remote gets its flag and its value.
 	remote := ""
 	for _, a := range nodes {
 		if ip, ok := a.ip(); ok && !ip.IsLoopback() {
@@ -28,7 +40,7 @@ func (c Config) CheckAddresses() (warnings []string, err error) {
 		}
 		ip, ok := ipOf(address)
 		if !ok {
-			break // Each unknown name could take seconds.
+			break // Try no further names, because each lookup that fails could take seconds.
 		}
 		if !ip.IsLoopback() {
 			remote = "--join " + address
@@ -37,22 +49,31 @@ func (c Config) CheckAddresses() (warnings []string, err error) {
 	if remote == "" {
 		return nil, nil
 	}
+
 	for _, a := range nodes {
 		if ip, ok := a.ip(); ok && ip.IsLoopback() {
-			return nil, fmt.Errorf("%s is the loopback address %s, which other machines can't reach, but %s is for several machines: "+
-				"set %s to an address of this machine in their network", a, ip, remote, a.changeFlag())
+			return nil, fmt.Errorf("%s is the loopback address %s, which other machines can't reach, "+
+				"but %s is for several machines: set %s to an address of this machine in their network",
+				a, ip, remote, a.changeFlag())
 		}
 	}
-	api := nodeAddress{flag: "--http-addr", advertiseFlag: "--advertise-http", bound: c.HTTPAddr, advertised: c.AdvertiseHTTP}
+
+	api := nodeAddress{
+		flag:          "--http-addr",
+		advertiseFlag: "--advertise-http",
+		bound:         c.HTTPAddr,
+		advertised:    c.AdvertiseHTTP,
+	}
 	if ip, ok := api.ip(); ok && ip.IsLoopback() {
-		warnings = append(warnings, fmt.Sprintf("%s is the loopback address %s: clients on other machines can't use this node, "+
-			"even when it is the leader; set --http-addr or --advertise-http", api, ip))
+		warning := fmt.Sprintf("%s is the loopback address %s: clients on other machines can't use this node, "+
+			"even when it is the leader; set --http-addr or --advertise-http", api, ip)
+		warnings = append(warnings, warning)
 	}
 	return append(warnings, c.checkJoinPorts()...), nil
 }
 
-// checkJoinPorts warns about join addresses with the port of the API or of the peers.
-// All nodes usually have the same ports.
+// checkJoinPorts warns about join addresses that have this node's HTTP port or peer port. All nodes usually have the
+// same ports, so such an address is probably not a gossip address.
 func (c Config) checkJoinPorts() (warnings []string) {
 	gossip := portOf(cmp.Or(c.AdvertiseGossip, c.GossipAddr))
 	for _, address := range c.Join {
@@ -62,8 +83,9 @@ func (c Config) checkJoinPorts() (warnings []string) {
 		}
 		for flag, other := range map[string]string{"--http-addr": c.HTTPAddr, "--peer-addr": c.PeerAddr} {
 			if port == portOf(other) {
-				warnings = append(warnings, fmt.Sprintf("--join %s has the port of %s, but nodes find each other at their gossip "+
-					"addresses: is it port %s?", address, flag, gossip))
+				warning := fmt.Sprintf("--join %s has the port of %s, "+
+					"but nodes find each other at their gossip addresses: is it port %s?", address, flag, gossip)
+				warnings = append(warnings, warning)
 			}
 		}
 	}
@@ -75,11 +97,11 @@ func portOf(address string) string {
 	return port
 }
 
-// nodeAddress is an address on which a node listens, and the one that the others get instead, if any.
+// nodeAddress is an address on which a node listens, and the address that it advertises instead, if any.
 type nodeAddress struct {
 	flag, advertiseFlag string
 	bound, advertised   string
-	resolved            bool // the others get the IP address of an advertised name, not the name
+	resolved            bool // other nodes get the IP address of an advertised name, not the name
 }
 
 func (a nodeAddress) String() string {
@@ -94,8 +116,8 @@ func (a nodeAddress) changeFlag() string {
 	return a.flag
 }
 
-// ip returns the IP address that the other nodes use. It is unknown for names that they resolve themselves: on many
-// machines, the own name stands for a loopback address.
+// ip returns the IP address that the other nodes use. It returns false for a name that they resolve themselves.
+// Resolving that name here could mislead, because many machines resolve their own name to a loopback address.
 func (a nodeAddress) ip() (netip.Addr, bool) {
 	if a.advertised == "" {
 		return ipOf(a.bound)
@@ -108,7 +130,8 @@ func (a nodeAddress) ip() (netip.Addr, bool) {
 	return ip, err == nil
 }
 
-// ipOf returns the first IP address of a host:port. If there is none, the node reports that when it uses the address.
+// ipOf returns the first IP address of a host:port. It returns false if the host can't be resolved. The node reports
+// that error later, when it uses the address.
 func ipOf(address string) (netip.Addr, bool) {
 	endpoints := resolve(address)
 	if len(endpoints) == 0 {

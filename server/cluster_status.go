@@ -1,14 +1,14 @@
 package server
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cluster"
 )
 
-// admin implements [node.Admin]. The member changes the cluster; the server adds what it knows to the descriptions.
+// admin implements [node.Admin]. The embedded member makes all changes to the cluster. Only the description of the
+// cluster needs facts from the server: whether writes can succeed, and the result of the last state check.
 type admin struct {
 	*cluster.Member
 	server *Server
@@ -17,14 +17,21 @@ type admin struct {
 // Cluster implements [node.Admin]. It asks each node for its status.
 func (a admin) Cluster(ctx context.Context) api.Cluster {
 	c := a.Describe(ctx)
-	c.Writes, c.StateCheck = a.server.writes(), a.server.lastStateCheck()
+	c.Writes = a.server.writes()
+	c.StateCheck = a.server.lastStateCheck()
 	return c
 }
 
 // writeError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do.
 // Writes that fail return the same reason.
 func (s *Server) writeError() error {
-	return cmp.Or(s.member.Removed(), s.machine.Healthy(), s.member.WriteError())
+	if err := s.member.Removed(); err != nil {
+		return err
+	}
+	if err := s.machine.Healthy(); err != nil {
+		return err
+	}
+	return s.member.WriteError()
 }
 
 func (s *Server) writes() api.Writes {

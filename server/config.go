@@ -27,7 +27,7 @@ type Config struct {
 	GossipAddr string // memberlist, TCP and UDP
 	DNSAddr    string // DNS, TCP and UDP; "" turns it off
 
-	// The addresses that other nodes and clients get, if they differ from those above.
+	// The addresses that other nodes and clients get, if they differ from the addresses to listen on.
 	// They are required if the node listens on all interfaces.
 	AdvertiseHTTP   string
 	AdvertisePeer   string
@@ -40,7 +40,7 @@ type Config struct {
 	Insecure bool
 	Public   auth.Patterns // the services that callers without a token may read on a secure node
 
-	// ServiceCertTTL is how long the certificates last that this node issues to services. 0 means 24 hours.
+	// ServiceCertTTL is the lifetime of the certificates that this node issues to services. 0 means 24 hours.
 	ServiceCertTTL time.Duration
 
 	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the client.
@@ -52,9 +52,15 @@ type Config struct {
 	// DNSTTL is how long resolvers may keep a DNS answer, in whole seconds.
 	DNSTTL time.Duration
 
-	Join            []string // gossip addresses of other nodes; a new node joins only a cluster that responds there
-	BootstrapExpect int      // form a new cluster when this many voters have met; 0 means 1 if Join is empty, otherwise never
-	NonVoter        bool     // join as a read replica
+	// Join has the gossip addresses of other nodes. A new node joins only a cluster that responds at one of them.
+	Join []string
+
+	// BootstrapExpect is the number of voters that must have met before they form a new cluster. If it is 0, a node
+	// without Join forms a cluster alone, and a node with Join never forms one.
+	BootstrapExpect int
+
+	// NonVoter makes the node join as a read replica.
+	NonVoter bool
 
 	// BootstrapDelay is how long the node listens for members of an existing cluster before it takes part in forming a
 	// new one; see [membership.Config].
@@ -84,8 +90,9 @@ type Config struct {
 
 	// CheckAllow and CheckDeny are networks that health checks may or may not reach, in addition to the rules of
 	// [probe.Guard]. CheckDeny wins. If loopback or link-local addresses are allowed, clients that register instances
-	// can reach services there, for example the metadata service of a cloud. Checks with expect_body work only in
-	// CheckAllow, and let these clients read the responses of all HTTP servers there.
+	// can reach services at these addresses, for example the metadata service of a cloud. Checks with expect_body work
+	// only in the networks of CheckAllow, and let such clients read the responses of all HTTP servers in these
+	// networks.
 	CheckAllow, CheckDeny []netip.Prefix
 
 	Zone       string
@@ -113,14 +120,18 @@ func (c Config) tracer() trace.Tracer {
 }
 
 func (c Config) withDefaults() Config {
-	if c.BootstrapExpect == 0 && len(c.Join) == 0 && !c.NonVoter {
+	startsAlone := len(c.Join) == 0 && !c.NonVoter
+	if c.BootstrapExpect == 0 && startsAlone {
 		c.BootstrapExpect = 1
 	}
+
+	// These addresses become URLs, where only an IPv6 address may have brackets. So remove the brackets of other hosts.
 	for _, address := range []*string{&c.AdvertiseHTTP, &c.AdvertisePeer} {
 		if host, port, err := net.SplitHostPort(*address); err == nil {
-			*address = net.JoinHostPort(host, port) // These become URLs, where only an IPv6 address may have brackets.
+			*address = net.JoinHostPort(host, port)
 		}
 	}
+
 	c.RaftMultiplier = cmp.Or(c.RaftMultiplier, 1)
 	c.Network = cmp.Or[peer.Network](c.Network, peer.TCP{})
 	c.Metrics = cmp.Or(c.Metrics, prometheus.NewRegistry())

@@ -12,6 +12,12 @@ import (
 	"github.com/musterhq/muster/cluster/membership"
 )
 
+// The largest values of --dns-ttl and --raft-multiplier. The messages of [Config.Validate] repeat them.
+const (
+	maxDNSTTL         = 24 * time.Hour
+	maxRaftMultiplier = 20
+)
+
 // Validate returns an error if the configuration is invalid. The error names the flag of the command line.
 func (c Config) Validate() error {
 	if c.ID == "" {
@@ -23,18 +29,19 @@ func (c Config) Validate() error {
 	if c.DataDir == "" {
 		return errors.New("--data-dir is missing: set the directory for the log and the state")
 	}
+
 	bound := []struct{ flag, address, advertised string }{
-		{"http", c.HTTPAddr, c.AdvertiseHTTP},
-		{"peer", c.PeerAddr, c.AdvertisePeer},
-		{"gossip", c.GossipAddr, c.AdvertiseGossip},
+		{flag: "http", address: c.HTTPAddr, advertised: c.AdvertiseHTTP},
+		{flag: "peer", address: c.PeerAddr, advertised: c.AdvertisePeer},
+		{flag: "gossip", address: c.GossipAddr, advertised: c.AdvertiseGossip},
 	}
 	for _, b := range bound {
 		if err := validateAddress("--"+b.flag+"-addr", b.address); err != nil {
 			return err
 		}
 		if b.advertised == "" && allInterfaces(b.address) {
-			return fmt.Errorf("--%s-addr %s listens on all interfaces: set the address for other nodes with --advertise-%s",
-				b.flag, b.address, b.flag)
+			return fmt.Errorf("--%s-addr %s listens on all interfaces: "+
+				"set the address for other nodes with --advertise-%s", b.flag, b.address, b.flag)
 		}
 		if b.advertised == "" {
 			continue
@@ -43,22 +50,29 @@ func (c Config) Validate() error {
 			return err
 		}
 		if allInterfaces(b.advertised) {
-			return fmt.Errorf("--advertise-%s %s is not an address that other nodes can connect to", b.flag, b.advertised)
+			return fmt.Errorf("--advertise-%s %s is not an address that other nodes can connect to",
+				b.flag, b.advertised)
 		}
 	}
-	if err := validateAddress("--dns-addr", c.DNSAddr); err != nil && c.DNSAddr != "" {
-		return err
+
+	if c.DNSAddr != "" {
+		if err := validateAddress("--dns-addr", c.DNSAddr); err != nil {
+			return err
+		}
 	}
-	if c.DNSTTL < 0 || c.DNSTTL > 24*time.Hour || c.DNSTTL%time.Second != 0 {
+	ttlInRange := c.DNSTTL >= 0 && c.DNSTTL <= maxDNSTTL
+	if !ttlInRange || c.DNSTTL%time.Second != 0 {
 		return fmt.Errorf("--dns-ttl must be whole seconds from 0s to 24h, not %s", c.DNSTTL)
 	}
+
 	for _, address := range c.Join {
 		if err := validateAddress("--join", address); err != nil {
 			return err
 		}
 	}
 	if c.BootstrapExpect < 0 || c.BootstrapExpect > membership.MaxInitialVoters {
-		return fmt.Errorf("--bootstrap-expect must be 1 to %d voters, not %d", membership.MaxInitialVoters, c.BootstrapExpect)
+		return fmt.Errorf("--bootstrap-expect must be 1 to %d voters, not %d",
+			membership.MaxInitialVoters, c.BootstrapExpect)
 	}
 	if c.NonVoter && c.BootstrapExpect > 0 {
 		return errors.New("--nonvoter and --bootstrap-expect exclude each other: a read replica can't form a cluster")
@@ -66,10 +80,11 @@ func (c Config) Validate() error {
 	if c.NonVoter && len(c.Join) == 0 {
 		return errors.New("--nonvoter needs --join: a read replica must join a cluster")
 	}
-	if c.DeadAfter < 0 || (c.DeadAfter > 0 && c.DeadAfter < time.Second) {
+
+	if c.DeadAfter != 0 && c.DeadAfter < time.Second {
 		return fmt.Errorf("--dead-after must be at least 1s, not %s", c.DeadAfter)
 	}
-	if c.RaftMultiplier < 0 || c.RaftMultiplier > 20 {
+	if c.RaftMultiplier < 0 || c.RaftMultiplier > maxRaftMultiplier {
 		return fmt.Errorf("--raft-multiplier must be 1 to 20, not %d", c.RaftMultiplier)
 	}
 	return c.validateAccess()
@@ -91,11 +106,14 @@ func validateAddress(flag, address string) error {
 // allInterfaces reports whether an address stands for all network interfaces.
 func allInterfaces(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
+	if host == "" {
+		return true
+	}
 	ip, err := netip.ParseAddr(host)
-	return host == "" || (err == nil && ip.IsUnspecified())
+	return err == nil && ip.IsUnspecified()
 }
 
-// minServiceCertTTL leaves time for a renewal, although certificates have only whole seconds.
+// minServiceCertTTL leaves time for a renewal, although the times in a certificate are whole seconds.
 const minServiceCertTTL = 2 * time.Second
 
 // validateAccess returns an error unless the node is secure, listens only on the loopback interface, or is insecure on
@@ -110,24 +128,38 @@ func (c Config) validateAccess() error {
 		return c.Public.Validate("--public")
 	case len(c.Public) > 0:
 		return errors.New("--public needs --tls-dir: without it, everybody may read and change all services")
+	case c.Insecure:
+		return nil
 	}
-	for _, b := range [][2]string{{"--http-addr", c.HTTPAddr}, {"--peer-addr", c.PeerAddr}, {"--gossip-addr", c.GossipAddr}} {
-		if !c.Insecure && !IsLoopback(b[1]) {
-			return fmt.Errorf("%s %s is not a loopback address, so everybody who reaches it could change the registry: "+
-				"enable TLS and tokens with --tls-dir (see 'muster tls init --help'), or allow that with --insecure", b[0], b[1])
+
+	bound := []struct{ flag, address string }{
+		{flag: "--http-addr", address: c.HTTPAddr},
+		{flag: "--peer-addr", address: c.PeerAddr},
+		{flag: "--gossip-addr", address: c.GossipAddr},
+	}
+	for _, b := range bound {
+		if !IsLoopback(b.address) {
+			return fmt.Errorf("%s %s is not a loopback address, "+
+				"so everybody who reaches it could change the registry: "+
+				"enable TLS and tokens with --tls-dir (see 'muster tls init --help'), or allow that with --insecure",
+				b.flag, b.address)
 		}
 	}
-	if c.DNSAddr != "" && !c.Insecure && !IsLoopback(c.DNSAddr) {
-		return fmt.Errorf("--dns-addr %s is not a loopback address, so everybody who reaches it could read the registry: "+
+	if c.DNSAddr != "" && !IsLoopback(c.DNSAddr) {
+		return fmt.Errorf("--dns-addr %s is not a loopback address, "+
+			"so everybody who reaches it could read the registry: "+
 			"enable TLS and tokens with --tls-dir and --public, or allow that with --insecure", c.DNSAddr)
 	}
 	return nil
 }
 
 // IsLoopback reports whether a valid host:port is on the loopback interface.
-// Of names, only localhost is: others can change.
+// The only host name that counts is localhost, because the address of any other name can change.
 func IsLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
+	if host == "localhost" {
+		return true
+	}
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || (err == nil && ip.IsLoopback())
+	return err == nil && ip.IsLoopback()
 }

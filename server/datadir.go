@@ -25,7 +25,8 @@ func openDataDir(c Config) (*datadir.Dir, error) {
 		return nil, errors.Join(err, dir.Close())
 	}
 	if exposed {
-		c.Logger.Warn("other users have access to the data directory and could change the state; remove it with chmod 700",
+		c.Logger.Warn(
+			"other users have access to the data directory and could change the state; remove it with chmod 700",
 			"path", c.DataDir, "mode", mode)
 	}
 	return dir, nil
@@ -39,6 +40,7 @@ func openCheckpoint(c Config, stalls *diskstall.Monitor) (*checkpoint.File, stor
 	if !errors.Is(err, checkpoint.ErrCorrupt) {
 		return file, state, err
 	}
+
 	moved, moveErr := datadir.Quarantine(c.DataDir, path)
 	if moveErr != nil {
 		return nil, store.State{}, errors.Join(err, moveErr)
@@ -66,7 +68,7 @@ func loadCheckpoint(path string, stalls *diskstall.Monitor) (*checkpoint.File, s
 func (s *Server) checkClusterID(checkpoint string) error {
 	own := s.member.ClusterID()
 	switch {
-	case own == "":
+	case own == "": // The node has not joined a cluster yet.
 	case checkpoint != "" && checkpoint != own:
 		return fmt.Errorf("the state in %s belongs to cluster %s, and this node to cluster %s: "+
 			"give each node its own data directory with --data-dir", s.config.DataDir, checkpoint, own)

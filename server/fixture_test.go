@@ -24,7 +24,7 @@ import (
 const testTimeout = 40 * time.Second
 
 // trailingLogs is small enough that the Raft log does not start with the first entry after two snapshots, and large
-// enough that it includes the entries since the first of them.
+// enough that it includes the entries since the first of these snapshots.
 const trailingLogs = 300
 
 // testNode is a node that can be stopped and started again.

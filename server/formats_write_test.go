@@ -169,7 +169,8 @@ func (n *testNode) changePolicies(service string) {
 	n.request(200, "PUT "+path, `{"split": {"1": 2}, "sticky": {"cookie": "c"}}`, "If-None-Match", "*")
 	n.request(200, "PUT "+path,
 		`{"split": {"": 0, "2.4": 3.07}, "sticky": {"header": "h"}, "pin_header": "p", "timeout": "5s",
-		"try_timeout": "4s", "retries": 0, "routes": [{"prefix": "/a", "idempotent": true, "timeout": "7s", "try_timeout": "6s", "retries": 8}]}`,
+		"try_timeout": "4s", "retries": 0,
+		"routes": [{"prefix": "/a", "idempotent": true, "timeout": "7s", "try_timeout": "6s", "retries": 8}]}`,
 		"If-Match", fmt.Sprintf(`"%d"`, n.machine.State().Registry.Policy(service).ModifyIndex), "Idempotency-Key",
 		"policy-"+service)
 	n.request(200, "PUT "+path+"-without-instances", `{"access": {"allow": ["e", "f*"], "enforce": true}}`)
@@ -184,7 +185,8 @@ func (n *testNode) changeInstances(service string) {
 	version := func(id string) string { return fmt.Sprintf(`"%d"`, n.instance(service, id).ModifyIndex) }
 	n.request(201, "PUT "+path+"full", `{"address": "127.0.0.2", "port": 2, "registration_id": "first"}`,
 		"If-None-Match", "*")
-	const full = `{"address": "127.0.0.3", "port": 3, "zone": "z", "weight": 4, "identity": true, "tags": ["a", "b"], "metadata": {"k": "v", "l": "ü"},
+	const full = `{"address": "127.0.0.3", "port": 3, "zone": "z", "weight": 4, "identity": true,
+		"tags": ["a", "b"], "metadata": {"k": "v", "l": "ü"},
 		"lease": {"ttl": "23h", "deregister_after": "22h"}, "registration_id": "second"}`
 	n.request(200, "PUT "+path+"full", full, "If-Match", version("full"))
 	n.request(200, "PUT "+path+"full?again=true", full)
@@ -223,7 +225,8 @@ func (n *testNode) changeLeases(service string) {
 // A node that replayed the registration would run the checks immediately.
 func (n *testNode) registerChecks() {
 	n.request(201, "PUT /v1/services/old/instances/checked", `{"address": "127.0.0.10", "port": 10, "checks": [
-		{"name": "web", "type": "http", "port": 11, "interval": "24h", "timeout": "3s", "rise": 2, "fall": 4, "path": "/p", "method": "POST",
+		{"name": "web", "type": "http", "port": 11, "interval": "24h", "timeout": "3s", "rise": 2, "fall": 4,
+			"path": "/p", "method": "POST",
 			"headers": {"X-A": "b"}, "expect_status": 202, "expect_body": "fine", "tls": true, "tls_skip_verify": true},
 		{"type": "grpc", "interval": "23h", "grpc_service": "g", "tls": true, "deregister_after": "21h"},
 		{"type": "tcp", "interval": "22h"},

@@ -15,13 +15,23 @@ import (
 
 // createChecker creates the part that runs health checks.
 func (s *Server) createChecker() {
-	own := newOwnEndpoints(s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr, s.member.Self().PeerAddr, s.DNSAddr())
+	own := newOwnEndpoints(
+		s.listener.Addr().String(), s.config.PeerAddr, s.config.GossipAddr, s.member.Self().PeerAddr, s.DNSAddr())
 	s.prober = probe.New(probe.Config{
-		Guard:     probe.Guard{Loopback: s.onlyLocal(), Own: own.get, Allow: s.config.CheckAllow, Deny: s.config.CheckDeny},
-		UserAgent: "muster/" + s.config.Version, Certificate: s.tls.HealthCheckCertificate,
+		Guard: probe.Guard{
+			Loopback: s.onlyLocal(),
+			Own:      own.get,
+			Allow:    s.config.CheckAllow,
+			Deny:     s.config.CheckDeny,
+		},
+		UserAgent:   "muster/" + s.config.Version,
+		Certificate: s.tls.HealthCheckCertificate,
 	})
+
 	s.checker = check.NewChecker(check.Config{
-		Name: s.config.ID, Cluster: s.member, Prober: s.prober,
+		Name:    s.config.ID,
+		Cluster: s.member,
+		Prober:  s.prober,
 		Peers: func() []string {
 			own.update(s.member.Addresses())
 			return s.member.ActiveNodes()
@@ -40,7 +50,9 @@ func (s *Server) createEvaluator() {
 			}
 			return 0, fault.ErrNotLeader
 		},
-		State: s.machine.Catalog().State, History: s.machine.History, Propose: s.node.Decide,
+		State:   s.machine.Catalog().State,
+		History: s.machine.History,
+		Propose: s.node.Decide,
 	})
 	check.CallReport.Handle(s.member, s.evaluator.HandleReport)
 }
@@ -48,14 +60,17 @@ func (s *Server) createEvaluator() {
 // onlyLocal reports whether this node listens on loopback addresses only. Its clients run on the same machine then, so
 // checks of loopback addresses give them no access that they do not have already.
 func (s *Server) onlyLocal() bool {
-	return IsLoopback(s.listener.Addr().String()) && IsLoopback(s.config.PeerAddr) && IsLoopback(s.config.GossipAddr)
+	apiIsLocal := IsLoopback(s.listener.Addr().String())
+	clusterIsLocal := IsLoopback(s.config.PeerAddr) && IsLoopback(s.config.GossipAddr)
+	return apiIsLocal && clusterIsLocal
 }
 
 const (
 	// resolveInterval is how often the host names of the nodes are resolved again.
-	// resolveTimeout is the limit for each.
 	resolveInterval = time.Minute
-	resolveTimeout  = 2 * time.Second
+
+	// resolveTimeout limits the lookup of one name.
+	resolveTimeout = 2 * time.Second
 )
 
 // ownEndpoints are the addresses on which the nodes of this cluster listen. Health checks must not connect to them.
@@ -85,7 +100,9 @@ func (e *ownEndpoints) update(members []string) {
 	if slices.Equal(addresses, e.addresses) && time.Since(e.resolvedAt) < resolveInterval {
 		return
 	}
-	e.addresses, e.resolvedAt = addresses, time.Now()
+
+	e.addresses = addresses
+	e.resolvedAt = time.Now()
 	var resolved []netip.AddrPort
 	for _, address := range addresses {
 		resolved = append(resolved, resolve(address)...)

@@ -18,15 +18,19 @@ import (
 // registerMetrics registers the metrics of all parts except Raft, the HTTP API and DNS.
 func (s *Server) registerMetrics() error {
 	metrics := []prometheus.Collector{
-		metric.Gauge("muster_build_info", "1; the label has the version of this node.", prometheus.Labels{"version": s.config.Version},
+		metric.Gauge("muster_build_info", "1; the label has the version of this node.",
+			prometheus.Labels{"version": s.config.Version},
 			func() float64 { return 1 }),
 		metric.Gauge("muster_start_time_seconds", "When this node started, in seconds since 1970.", nil,
 			func() float64 { return float64(s.member.StartedAt().UnixMilli()) / 1000 }),
-		metric.Gauge("muster_leader", "1 if this node is the leader.", nil, func() float64 { return metric.Bool(s.member.IsLeader()) }),
-		metric.Counter("muster_elections_total", "New leaders that this node has seen since its start.", nil, s.member.Elections),
+		metric.Gauge("muster_leader", "1 if this node is the leader.", nil,
+			func() float64 { return metric.Bool(s.member.IsLeader()) }),
+		metric.Counter("muster_elections_total", "New leaders that this node has seen since its start.", nil,
+			s.member.Elections),
 		metric.Gauge("muster_voters", "Voters of the cluster, also those that are down.", nil,
 			func() float64 { return float64(len(s.member.Voters())) }),
-		metric.Gauge("muster_failure_tolerance", "Voters that may still fail until writes fail, as this node sees it.", nil,
+		metric.Gauge("muster_failure_tolerance",
+			"Voters that may still fail until writes fail, as this node sees it.", nil,
 			func() float64 { return float64(s.member.View().FailureTolerance()) }),
 
 		metric.Gauge("muster_disk_free_bytes", "Free space in the file system of the data directory.", nil,
@@ -38,14 +42,15 @@ func (s *Server) registerMetrics() error {
 		metric.Gauge("muster_log_bytes", "Bytes of the entries in the Raft log.", nil,
 			func() float64 { return float64(s.member.LogBytes()) }),
 
-		metric.Gauge("muster_state_disagreeing_voters", "Voters that had another state at the same index at the last check.", nil,
+		metric.Gauge("muster_state_disagreeing_voters",
+			"Voters that had another state at the same index at the last check.", nil,
 			func() float64 { return float64(s.stateChecker.disagreeing.Load()) }),
 		metric.Gauge("muster_state_corrupted", "1 for an hour after this node's state was found to be corrupted.", nil,
 			func() float64 {
 				return metric.Bool(s.machine.Healthy() != nil || time.Since(s.lastCorruption) < corruptionLimit)
 			}),
 
-		writesCollector{s},
+		writesCollector{server: s},
 
 		metric.Gauge("muster_checks_assigned", "Checks that are assigned to this node.", nil,
 			func() float64 { return float64(s.checker.Stats().Assigned) }),
@@ -53,19 +58,24 @@ func (s *Server) registerMetrics() error {
 			func() float64 { return float64(s.checker.Stats().Running) }),
 		metric.Gauge("muster_checks_waiting", "Checks that wait on this node until fewer others run.", nil,
 			func() float64 { return float64(s.checker.Stats().Waiting) }),
-		metric.Counter("muster_check_results_total", "Results for which this node reported a new status to the leader.", nil,
+		metric.Counter("muster_check_results_total",
+			"Results for which this node reported a new status to the leader.", nil,
 			s.checker.Reports),
 		metric.Counter("muster_check_confirmations_total", "Checks that this node asked other nodes to confirm.", nil,
 			s.checker.Confirmations),
 		metric.Gauge("muster_check_isolated", "1 if other nodes can reach several instances that this node can't.", nil,
 			func() float64 { return metric.Bool(s.checker.Isolated()) }),
-		metric.Counter("muster_check_decisions_total", "Checks that changed while this node was the leader.", nil, s.evaluator.Changes),
-		metric.Counter("muster_check_preserved_total", "Checks that stayed in discovery because of the limit for timeouts.", nil,
+		metric.Counter("muster_check_decisions_total", "Checks that changed while this node was the leader.", nil,
+			s.evaluator.Changes),
+		metric.Counter("muster_check_preserved_total",
+			"Checks that stayed in discovery because of the limit for timeouts.", nil,
 			s.evaluator.Preserved),
-		metric.Counter("muster_check_damped_total", "Results that were rejected because the instance was flapping.", nil,
+		metric.Counter("muster_check_damped_total",
+			"Results that were rejected because the instance was flapping.", nil,
 			s.evaluator.Damped),
 		metric.Refusals("check_rate", s.checker.Delayed),
 	}
+
 	for _, outcome := range probe.Outcomes {
 		labels := prometheus.Labels{"result": outcome.String()}
 		metrics = append(metrics, metric.Counter("muster_checks_total", "Checks that this node ran.", labels,
@@ -74,13 +84,15 @@ func (s *Server) registerMetrics() error {
 	for to := range history.NumConditions {
 		for rule := history.Rule(1); rule < history.NumRules; rule++ {
 			labels := prometheus.Labels{"to": to.String(), "rule": rule.String()}
-			metrics = append(metrics, metric.Counter("muster_transitions_total", "Transitions of instances, the same on all nodes.", labels,
+			metrics = append(metrics, metric.Counter("muster_transitions_total",
+				"Transitions of instances, the same on all nodes.", labels,
 				func() uint64 { return s.machine.TransitionCount(to, rule) }))
 		}
 	}
 	for limit, count := range s.member.Refusals() {
 		metrics = append(metrics, metric.Refusals(limit, count))
 	}
+
 	var errs []error
 	for _, m := range slices.Concat(metrics, s.certificateMetrics(), s.node.Metrics()) {
 		errs = append(errs, s.config.Metrics.Register(m))
@@ -92,7 +104,8 @@ func (s *Server) registerMetrics() error {
 type writesCollector struct{ server *Server }
 
 var writesDesc = prometheus.NewDesc("muster_writes_available",
-	"1 if writes through this node can succeed now. Otherwise 0, and the label is the code of the reason.", []string{"reason"}, nil)
+	"1 if writes through this node can succeed now. Otherwise 0, and the label is the code of the reason.",
+	[]string{"reason"}, nil)
 
 // Describe implements [prometheus.Collector].
 func (writesCollector) Describe(descs chan<- *prometheus.Desc) { descs <- writesDesc }
@@ -111,13 +124,14 @@ func (s *Server) certificateMetrics() []prometheus.Collector {
 	if s.tls == nil {
 		return nil
 	}
-	const name, help = "muster_certificate_expiry_time_seconds", "When a certificate in use expires, in seconds since 1970."
+	const name = "muster_certificate_expiry_time_seconds"
+	const help = "When a certificate in use expires, in seconds since 1970."
 	return []prometheus.Collector{
 		metric.Gauge(name, help, prometheus.Labels{"certificate": "node"},
 			func() float64 { return float64(s.tls.Status().ExpiresAt.Unix()) }),
 		metric.Gauge(name, help, prometheus.Labels{"certificate": "ca"},
 			func() float64 { return float64(s.tls.Status().CAExpiresAt.Unix()) }),
-		servicesCAMetric{s.tls},
+		servicesCAMetric{dir: s.tls},
 	}
 }
 
@@ -125,13 +139,18 @@ func (s *Server) certificateMetrics() []prometheus.Collector {
 type servicesCAMetric struct{ dir *auth.NodeDir }
 
 var servicesCAExpiry = prometheus.NewDesc("muster_services_ca_expiry_time_seconds",
-	"When the CA that signs the certificates of services expires, in seconds since 1970. The labels have fingerprints of CAs.",
+	"When the CA that signs the certificates of services expires, in seconds since 1970. "+
+		"The labels have fingerprints of CAs.",
 	[]string{"issuer", "trusted"}, nil)
 
 func (servicesCAMetric) Describe(out chan<- *prometheus.Desc) { out <- servicesCAExpiry }
 
 func (m servicesCAMetric) Collect(out chan<- prometheus.Metric) {
-	if s := m.dir.Status().Services; s != nil {
-		out <- prometheus.MustNewConstMetric(servicesCAExpiry, prometheus.GaugeValue, float64(s.ExpiresAt.Unix()), s.Issuer, strings.Join(s.Trusted, ","))
+	ca := m.dir.Status().Services
+	if ca == nil {
+		return
 	}
+	expiry := float64(ca.ExpiresAt.Unix())
+	trusted := strings.Join(ca.Trusted, ",")
+	out <- prometheus.MustNewConstMetric(servicesCAExpiry, prometheus.GaugeValue, expiry, ca.Issuer, trusted)
 }

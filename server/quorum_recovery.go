@@ -36,7 +36,7 @@ func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
-	return &Recovery{recovery, dir, lock}, nil
+	return &Recovery{Recovery: recovery, dir: dir, lock: lock}, nil
 }
 
 // Recover makes the node the only voter of a new cluster, and returns the ID of that cluster.
@@ -53,6 +53,7 @@ func (r *Recovery) Recover() (clusterID string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	// The checkpoint belongs to the old cluster, and so does a mark of a corrupted state. The next start loads
 	// the state from the new snapshot.
 	for _, path := range []string{path, filepath.Join(r.dir, corruptedName)} {

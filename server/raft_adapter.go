@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/fsm"
 )
 
-// RaftLog is a member of a Raft cluster as the [node.Log] and the [node.Peers] of a node.
+// RaftLog adapts a member of a Raft cluster to the interfaces [node.Log] and [node.Peers].
 type RaftLog struct{ *cluster.Member }
 
 // Propose implements [node.Log]. If there is no leader, it waits for one.
@@ -22,7 +22,12 @@ func (l RaftLog) ProposeAsLeader(ctx context.Context, command fsm.Command) (fsm.
 }
 
 func encodeCommand(c fsm.Command) consensus.EncodedCommand {
-	return consensus.EncodedCommand{Data: c.Encode(), Keys: c.Keys(), Version: c.MinVersion(), Idempotent: c.Idempotent()}
+	return consensus.EncodedCommand{
+		Data:       c.Encode(),
+		Keys:       c.Keys(),
+		Version:    c.MinVersion(),
+		Idempotent: c.Idempotent(),
+	}
 }
 
 func resultOf(response any, err error) (fsm.Result, error) {

@@ -54,8 +54,11 @@ type Server struct {
 	evaluator    *check.Evaluator
 	http         *http.Server
 
-	stopStorage func() // of the goroutines that run until all others have stopped, to write the last state
-	stopWorkers func() // of all others
+	// stopStorage stops the goroutines that write checkpoints and watch the disk and failures. They run until all other
+	// goroutines have stopped, so that the last checkpoint has the latest state.
+	// stopWorkers stops those other goroutines.
+	stopStorage func()
+	stopWorkers func()
 
 	lastCorruption time.Time // when the state that this node has replaced was found to be corrupted
 
@@ -70,7 +73,8 @@ func Start(ctx context.Context, c Config) (*Server, error) {
 	return start(ctx, c, sockets{listenHTTP: listenHTTP})
 }
 
-// sockets opens the ports that [Config.Network] does not. Tests in virtual time use a network in memory.
+// sockets opens the ports of the API and of gossip, which [Config.Network] does not cover.
+// Tests in virtual time use a network in memory.
 type sockets struct {
 	listenHTTP func(ctx context.Context, network, address string) (net.Listener, error)
 	gossip     memberlist.Transport // nil means UDP and TCP
@@ -80,7 +84,12 @@ func start(ctx context.Context, c Config, sockets sockets) (*Server, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Server{config: c.withDefaults(), stopStorage: func() {}, stopWorkers: func() {}, failed: make(chan error, 1)}
+	s := &Server{
+		config:      c.withDefaults(),
+		stopStorage: func() {},
+		stopWorkers: func() {},
+		failed:      make(chan error, 1),
+	}
 	if err := s.start(ctx, sockets); err != nil {
 		return nil, errors.Join(err, s.close(ctx))
 	}
@@ -92,6 +101,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	if err := s.openTLS(); err != nil {
 		return err
 	}
+
 	// The data directory and the port are locked before anything is changed.
 	if s.dataDir, err = openDataDir(s.config); err != nil {
 		return err
@@ -113,7 +123,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		}
 	}
 
-	// The state.
+	// Load the state, and create the member of the cluster.
 	checkpoint, state, err := openCheckpoint(s.config, s.stalls)
 	if err != nil {
 		return err
@@ -127,34 +137,37 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		return err
 	}
 
-	// The parts that respond to other nodes and follow the state. They must be ready before Raft starts.
+	// Create the parts that respond to other nodes and follow the state. They must be ready before Raft starts.
 	s.stateChecker = &stateChecker{cluster: s.member, machine: s.machine, log: s.config.Logger}
 	callStateHash.Handle(s.member, s.stateChecker.handleHashRequest)
 	s.createChecker()
-	log := RaftLog{s.member}
-	s.node = node.New(node.Config{
-		Name: s.config.ID, Version: s.config.Version, Datacenter: s.config.Datacenter,
-		Machine: s.machine, Log: log, Peers: log, Admin: admin{s.member, s},
-		Access: s.access(), Observer: s.checker, SaveUpload: s.saveUpload, AllowStaleStart: s.config.AllowStaleStart,
-		Memory: s.config.MemoryLimit, MaxConnections: maxConnections(), Tracer: s.config.tracer(), Logger: s.config.Logger,
-	})
+	s.node = node.New(s.nodeConfig())
 	s.createEvaluator()
 	if err := s.registerMetrics(); err != nil {
 		return err
 	}
 
-	// Raft and the API.
+	// Start Raft, and then the API and the background work.
 	if err := s.member.Start(); err != nil {
 		return err
 	}
 	s.http, err = http.New(http.Config{
-		Node: s.node, TrustedProxies: s.config.TrustedProxies, DNSAddr: s.DNSAddr(), Logger: s.config.Logger, Metrics: s.config.Metrics,
-		AllowedHosts: s.config.AllowedHosts, Advertised: s.HTTPAddr(),
+		Node:           s.node,
+		TrustedProxies: s.config.TrustedProxies,
+		AllowedHosts:   s.config.AllowedHosts,
+		Advertised:     s.HTTPAddr(),
+		DNSAddr:        s.DNSAddr(),
+		Logger:         s.config.Logger,
+		Metrics:        s.config.Metrics,
 	})
-	dnsServer := dns.New(s.node, s.config.DNSDomains, s.config.DNSTTL, s.config.Logger)
-	if err := cmp.Or(err, s.config.Metrics.Register(dnsServer.Metrics())); err != nil {
+	if err != nil {
 		return err
 	}
+	dnsServer := dns.New(s.node, s.config.DNSDomains, s.config.DNSTTL, s.config.Logger)
+	if err := s.config.Metrics.Register(dnsServer.Metrics()); err != nil {
+		return err
+	}
+
 	background := context.Background()
 	s.stopStorage = concurrent.Start(background, s.disk.Run, s.watchFailures,
 		func(ctx context.Context) { s.fail("write the checkpoint", s.machine.RunCheckpoints(ctx, s.checkpoint)) },
@@ -171,13 +184,17 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	return nil
 }
 
-// listenHTTP opens the port of the API. The kernel would keep megabytes for each client that does not read, and they
-// count in the node's cgroup. So it may keep only 64 KiB that are not sent yet. That does not limit bytes in transit,
-// or slow down a distant client.
+// maxUnsentBytes limits what the kernel keeps for one connection to the API before it has sent it. By default, the
+// kernel keeps megabytes for each client that does not read, and that memory counts in the node's cgroup. The limit
+// does not apply to bytes in transit, so it does not slow down a distant client.
+const maxUnsentBytes = 64 << 10
+
+// listenHTTP opens the port of the API, with the limit [maxUnsentBytes] for its connections.
 func listenHTTP(ctx context.Context, network, address string) (net.Listener, error) {
 	config := net.ListenConfig{Control: func(_, _ string, socket syscall.RawConn) error {
 		return socket.Control(func(fd uintptr) {
-			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 64<<10) // The API also works without it.
+			// Ignore the error, because the API also works without the limit.
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsentBytes)
 		})
 	}}
 	config.SetMultipathTCP(false) // With Multipath TCP, some kernels do not pass the option on to the connections.
@@ -193,8 +210,8 @@ func maxConnections() int {
 }
 
 // Close transfers leadership, finishes the requests that are running, writes the state and closes the files. The node
-// stays a member of its cluster. The context limits the waiting for others. Only the first call has an effect. If the
-// disk hangs, Close gives up with a [diskstall.ErrStalled], and the process must exit.
+// stays a member of its cluster. The context limits how long Close waits for other nodes and for clients. Only the
+// first call has an effect. If the disk hangs, Close gives up with a [diskstall.ErrStalled], and the process must exit.
 func (s *Server) Close(ctx context.Context) error {
 	s.closeOnce.Do(func() {
 		s.member.AnnounceStop(ctx)
@@ -317,23 +334,79 @@ func (s *Server) closeClientPorts() {
 	}
 }
 
+func (s *Server) nodeConfig() node.Config {
+	c := s.config
+	log := RaftLog{Member: s.member}
+	return node.Config{
+		Name:            c.ID,
+		Version:         c.Version,
+		Datacenter:      c.Datacenter,
+		Machine:         s.machine,
+		Log:             log,
+		Peers:           log,
+		Admin:           admin{Member: s.member, server: s},
+		Access:          s.access(),
+		Observer:        s.checker,
+		SaveUpload:      s.saveUpload,
+		AllowStaleStart: c.AllowStaleStart,
+		Memory:          c.MemoryLimit,
+		MaxConnections:  maxConnections(),
+		Tracer:          c.tracer(),
+		Logger:          c.Logger,
+	}
+}
+
 func (s *Server) clusterConfig(rejoin membership.Rejoin, transport memberlist.Transport) cluster.Config {
 	c := s.config
 	return cluster.Config{
-		DataDir: c.DataDir, PeerAddr: c.PeerAddr, Network: c.Network, TLS: s.tls, Log: c.Logger, StateHash: s.stateHash,
+		DataDir:   c.DataDir,
+		PeerAddr:  c.PeerAddr,
+		Network:   c.Network,
+		TLS:       s.tls,
+		Log:       c.Logger,
+		StateHash: s.stateHash,
 		Self: peer.Info{
-			Name: c.ID, HTTPAddr: s.HTTPAddr(), PeerAddr: c.AdvertisePeer, BootstrapExpect: c.BootstrapExpect, NonVoter: c.NonVoter,
-			Zone: c.Zone, Datacenter: c.Datacenter, Version: c.Version, Meta: c.Meta, CommandVersion: fsm.CommandVersion,
-			DNSAddr: s.DNSAddr(),
+			Name:            c.ID,
+			HTTPAddr:        s.HTTPAddr(),
+			PeerAddr:        c.AdvertisePeer,
+			BootstrapExpect: c.BootstrapExpect,
+			NonVoter:        c.NonVoter,
+			Zone:            c.Zone,
+			Datacenter:      c.Datacenter,
+			Version:         c.Version,
+			Meta:            c.Meta,
+			CommandVersion:  fsm.CommandVersion,
+			DNSAddr:         s.DNSAddr(),
 		},
-		Gossip:     gossip.Config{Listen: c.GossipAddr, Advertise: c.AdvertiseGossip, Join: c.Join, Transport: transport},
-		Membership: membership.Config{BootstrapDelay: c.BootstrapDelay, Rejoin: rejoin, DeadAfter: c.DeadAfter},
+		Gossip: gossip.Config{
+			Listen:    c.GossipAddr,
+			Advertise: c.AdvertiseGossip,
+			Join:      c.Join,
+			Transport: transport,
+		},
+		Membership: membership.Config{
+			BootstrapDelay: c.BootstrapDelay,
+			Rejoin:         rejoin,
+			DeadAfter:      c.DeadAfter,
+		},
 		Raft: consensus.Config{
-			Machine: s.machine, Multiplier: c.RaftMultiplier, SnapshotThreshold: c.SnapshotThreshold, TrailingLogs: c.TrailingLogs,
-			CheckCanLead: s.checkCanLead, Disk: s.disk.Latest, Stalls: s.stalls, MemoryLimit: c.MemoryLimit, Tracer: c.tracer(),
+			Machine:           s.machine,
+			Multiplier:        c.RaftMultiplier,
+			SnapshotThreshold: c.SnapshotThreshold,
+			TrailingLogs:      c.TrailingLogs,
+			CheckCanLead:      s.checkCanLead,
+			Disk:              s.disk.Latest,
+			Stalls:            s.stalls,
+			MemoryLimit:       c.MemoryLimit,
+			Tracer:            c.tracer(),
 		},
 	}
 }
 
 // checkCanLead returns the reason why this node should not be the leader, or nil.
-func (s *Server) checkCanLead() error { return cmp.Or(s.machine.Healthy(), s.disk.Err()) }
+func (s *Server) checkCanLead() error {
+	if err := s.machine.Healthy(); err != nil {
+		return err
+	}
+	return s.disk.Err()
+}

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// saveUpload copies an upload to a file, because it may be slow or invalid. The file has no name, so that it disappears
-// when it is closed or the process exits.
+// saveUpload copies an uploaded snapshot to a file before it is restored, because the upload may be slow or invalid.
+// The file has no name, so that it disappears when it is closed or the process exits.
 func (s *Server) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
 	file, err := os.CreateTemp(s.config.DataDir, "restore-*.tmp")
 	if err != nil {
@@ -19,7 +19,7 @@ func (s *Server) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
 	}
 	err = os.Remove(file.Name())
 	if err == nil {
-		_, err = io.Copy(&reservingWriter{file, s.disk.Err}, upload)
+		_, err = io.Copy(&reservingWriter{to: file, diskFull: s.disk.Err}, upload)
 	}
 	if err == nil {
 		_, err = file.Seek(0, io.SeekStart)
@@ -31,7 +31,7 @@ func (s *Server) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
 	return file, nil
 }
 
-// reservingWriter fails before it uses the disk reserve.
+// reservingWriter refuses to write while the free disk space is below the reserve.
 type reservingWriter struct {
 	to       io.Writer
 	diskFull func() error

@@ -22,7 +22,8 @@ const (
 	// A corrupted state can be served for about this long.
 	stateCheckInterval = 10 * time.Second
 
-	// firstStateCheck is the time from the start to the first state check, because the loaded state may be corrupted.
+	// firstStateCheck is the time from the start to the first state check.
+	// It is short, because the loaded state may be corrupted.
 	firstStateCheck = time.Second
 
 	stateHashTimeout = 2 * time.Second // for the responses of the other voters
@@ -60,7 +61,9 @@ func (c *stateChecker) run(ctx context.Context) *stateCheck {
 			c.report(check)
 			c.last.Store(check)
 		}
-		delay = stateCheckInterval*4/5 + rand.N(stateCheckInterval*2/5) // The jitter keeps the nodes from asking at the same time.
+
+		// A jitter of up to a fifth in each direction keeps the nodes from asking at the same time.
+		delay = stateCheckInterval*4/5 + rand.N(stateCheckInterval*2/5)
 	}
 	return nil
 }
@@ -72,10 +75,17 @@ func (c *stateChecker) check(ctx context.Context) *stateCheck {
 	if !ok || index == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, stateHashTimeout)
 	defer cancel()
 	voters := c.cluster.Voters()
-	check := &stateCheck{index: index, time: time.Now(), own: own, voters: len(voters), nodes: map[codec.Hash][]string{}}
+	check := &stateCheck{
+		index:  index,
+		time:   time.Now(),
+		own:    own,
+		voters: len(voters),
+		nodes:  map[codec.Hash][]string{},
+	}
 	hashes := concurrent.AskAll(voters, func(id string) (codec.Hash, error) {
 		if id == c.cluster.RaftID() {
 			return own, nil
@@ -107,7 +117,8 @@ func (c *stateChecker) report(check *stateCheck) {
 	log := c.log.With("index", check.index, "state_hash", check.own, "other_hashes", check.others())
 	switch {
 	case disagreeing > 0 && before == 0:
-		log.Error("nodes have different states at the same index, and no majority of the voters agrees against this node")
+		log.Error("nodes have different states at the same index, " +
+			"and no majority of the voters agrees against this node")
 	case disagreeing == 0 && before > 0:
 		log.Info("all nodes that respond have the same state again")
 	}

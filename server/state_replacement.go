@@ -21,8 +21,8 @@ const (
 	corruptedName = "state-corrupted.json"
 	replacedName  = "state-replaced.json"
 
-	// corruptionLimit is how soon after the first corruption a second one prevents the start, because then the memory
-	// or the disk of the machine is probably broken.
+	// corruptionLimit is the time after a corruption in which a second one prevents the start. Two corruptions so close
+	// together mean that the memory or the disk of the machine is probably broken.
 	corruptionLimit = time.Hour
 
 	// transferTimeout limits how long a leader with a corrupted state waits for its successor before it stops.
@@ -40,7 +40,8 @@ type corruption struct {
 	StateHash   string    `json:"state_hash"`
 	OtherHashes string    `json:"other_hashes"`
 
-	// The node must join this cluster again. It may not have the address of another node in its configuration.
+	// The node must join this cluster again. The mark has the addresses, because the node's configuration might name no
+	// other node.
 	ClusterID string   `json:"cluster_id"`
 	Gossip    []string `json:"gossip"` // addresses of the other nodes
 }
@@ -52,11 +53,13 @@ func (s *Server) checkState(ctx context.Context) error {
 	if check == nil {
 		return nil
 	}
+
 	s.machine.Stop(fmt.Errorf("%w: the state of this node is corrupted, and the node is stopping; ask another node",
 		fault.ErrNotReady))
-	s.config.Logger.Error("the state of this node is corrupted: a majority of the voters has another state; the node stops, "+
-		"and gets a new copy of the state at the next start",
+	s.config.Logger.Error("the state of this node is corrupted: a majority of the voters has another state; "+
+		"the node stops, and gets a new copy of the state at the next start",
 		"index", check.index, "state_hash", check.own, "other_hashes", check.others())
+
 	err := s.markCorrupted(check)
 	s.awaitTransfer(ctx)
 	return errors.Join(fmt.Errorf("%w at index %d: its hash is %s, and the other nodes have %s",
@@ -76,20 +79,25 @@ func (s *Server) awaitTransfer(ctx context.Context) {
 // markCorrupted writes the mark. When it returns nil, the mark survives a power failure.
 func (s *Server) markCorrupted(check *stateCheck) error {
 	mark := corruption{
-		Time: time.Now().UTC(), Index: check.index, StateHash: check.own.String(), OtherHashes: check.others(),
-		ClusterID: s.member.ClusterID(),
+		Time:        time.Now().UTC(),
+		Index:       check.index,
+		StateHash:   check.own.String(),
+		OtherHashes: check.others(),
+		ClusterID:   s.member.ClusterID(),
 	}
 	for _, n := range s.member.Nodes() {
 		if n.RaftID != s.member.RaftID() && n.Gossip != "" {
 			mark.Gossip = append(mark.Gossip, n.Gossip)
 		}
 	}
+
 	b, err := json.MarshalIndent(mark, "", "  ")
 	if err != nil {
 		return err
 	}
 	path := filepath.Join(s.config.DataDir, corruptedName)
-	if err := s.stalls.Watch(path, func() error { return datadir.WriteFile(path, append(b, '\n')) }); err != nil {
+	write := func() error { return datadir.WriteFile(path, append(b, '\n')) }
+	if err := s.stalls.Watch(path, write); err != nil {
 		return fmt.Errorf("mark the state as corrupted: %w", err)
 	}
 	return nil
@@ -107,6 +115,7 @@ func (s *Server) replaceCorrupted() (rejoin membership.Rejoin, err error) {
 	if err != nil {
 		return rejoin, err
 	}
+
 	if mark != nil {
 		if last != nil && mark.Time.Sub(last.Time) < corruptionLimit {
 			return rejoin, fmt.Errorf("the state of this node was corrupted twice within an hour, at %s and at %s: "+
@@ -122,6 +131,7 @@ func (s *Server) replaceCorrupted() (rejoin membership.Rejoin, err error) {
 		}
 		last = mark
 	}
+
 	if last != nil {
 		s.lastCorruption = last.Time
 		rejoin = membership.Rejoin{ClusterID: last.ClusterID, Gossip: last.Gossip}
@@ -137,7 +147,8 @@ func (s *Server) quarantineState() error {
 		case err != nil:
 			return err
 		default:
-			s.config.Logger.Warn("the state of this node was corrupted; a file was set aside", "file", name, "now_at", to)
+			s.config.Logger.Warn("the state of this node was corrupted; a file was set aside",
+				"file", name, "now_at", to)
 		}
 	}
 	return nil
@@ -153,13 +164,15 @@ func readCorruption(dir, name string) (*corruption, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	mark := new(corruption)
 	err = json.Unmarshal(b, mark)
 	if err == nil && mark.ClusterID == "" {
 		err = errors.New("the cluster ID is missing")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s is corrupted (%w): empty the data directory and let the node join its cluster again", path, err)
+		return nil, fmt.Errorf("%s is corrupted (%w): "+
+			"empty the data directory and let the node join its cluster again", path, err)
 	}
 	return mark, nil
 }

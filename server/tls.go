@@ -22,14 +22,17 @@ func (s *Server) openTLS() (err error) {
 // node. It changes no files, so it also works while the node runs. The configuration needs a logger.
 func (c Config) OpenTLS() (*auth.NodeDir, error) {
 	if c.Insecure {
-		c.Logger.Warn("this node runs with --insecure: everybody who reaches its ports can read and change the registry")
+		c.Logger.Warn("this node runs with --insecure: " +
+			"everybody who reaches its ports can read and change the registry")
 	}
 	if c.TLSDir == "" {
 		return nil, nil
 	}
 	if c.DNSAddr != "" && len(c.Public) == 0 {
-		c.Logger.Warn("DNS will answer for no service, because its queries have no token: name the services that everybody may read with --public")
+		c.Logger.Warn("DNS will answer for no service, because its queries have no token: " +
+			"name the services that everybody may read with --public")
 	}
+
 	dir, err := auth.OpenNodeDir(c.TLSDir, c.Logger)
 	if errors.Is(err, os.ErrPermission) {
 		err = fmt.Errorf("%w; the node runs as user %d, so run 'chown -R %[2]d %s'", err, os.Geteuid(), c.TLSDir)
@@ -46,9 +49,12 @@ func (s *Server) access() *node.Access {
 		return nil
 	}
 	return &node.Access{
-		Public: s.config.Public, Identify: s.tls.Identify, CertificateError: s.tls.Err,
+		Public:           s.config.Public,
+		Identify:         s.tls.Identify,
+		CertificateError: s.tls.Err,
 		SignService: func(service, request string) (auth.IssuedCertificate, error) {
-			return s.tls.SignService(service, request, cmp.Or(s.config.ServiceCertTTL, auth.DefaultServiceValidity))
+			ttl := cmp.Or(s.config.ServiceCertTTL, auth.DefaultServiceValidity)
+			return s.tls.SignService(service, request, ttl)
 		},
 	}
 }
@@ -69,7 +75,7 @@ func (s *Server) URL() string {
 	return "https://" + s.HTTPAddr()
 }
 
-// reloadTLS follows the files of a secure node until ctx ends.
+// reloadTLS reloads the TLS directory of a secure node at intervals, until ctx ends.
 func (s *Server) reloadTLS(ctx context.Context) {
 	for s.tls != nil && concurrent.Sleep(ctx, auth.ReloadInterval) {
 		if s.tls.Reload(s.config.Logger) {
