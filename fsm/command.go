@@ -2,12 +2,9 @@ package fsm
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"time"
 
-	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/musterhq/muster/registry"
@@ -62,83 +59,6 @@ func commandDecoders() decoders {
 		kindPolicyChange:          decodePolicyChange,
 		kindHostMaintenanceChange: decodeHostMaintenanceChange,
 	}
-}
-
-// entryCommand is the field of a log entry for each command. It has the kind in one byte, and the encoded command.
-const entryCommand = 3
-
-// encodeCommand returns an encoded command as a field of a log entry.
-func encodeCommand(kind byte, encoded []byte) []byte {
-	b := protowire.AppendTag(make([]byte, 0, len(encoded)+binary.MaxVarintLen64), entryCommand, protowire.BytesType)
-	b = protowire.AppendVarint(b, uint64(1+len(encoded)))
-	return append(append(b, kind), encoded...)
-}
-
-// errUnreadable means that this node can't apply a committed entry. It must stop: if it skipped the entry, its state
-// would differ from the other nodes'.
-var errUnreadable = errors.New("can't read a log entry")
-
-// logEntry is an entry of the log. It is encoded as a CRC32C, the version in one byte, and fields. Fields with an
-// unknown number are skipped, but a command of an unknown kind is an error.
-type logEntry struct {
-	index, term uint64
-	version     int
-	proposedAt  int64  // in nanoseconds since 1970
-	leader      string // the Raft ID of the node that proposed the entry
-	commands    []Command
-}
-
-func (e *logEntry) time() time.Time { return time.Unix(0, e.proposedAt) }
-
-// header describes the fields before the commands.
-func (e *logEntry) header(c *codec.Coder) {
-	codec.Number(c, 1, "proposed_at", &e.proposedAt)
-	codec.String(c, 2, "leader", &e.leader)
-}
-
-// EncodeEntry returns a log entry with commands. The version is the highest that one of them needs.
-func (*Machine) EncodeEntry(version int, leader string, commands [][]byte) []byte {
-	e := logEntry{version: version, proposedAt: time.Now().UnixNano(), leader: leader}
-	return e.encode(commands)
-}
-
-func (e *logEntry) encode(commands [][]byte) []byte {
-	b := codec.Append([]byte{byte(e.version)}, e.header)
-	for _, c := range commands {
-		b = append(b, c...)
-	}
-	return codec.AppendChecksummed(nil, b)
-}
-
-func (d decoders) entry(log *raft.Log) (*logEntry, error) {
-	b, err := codec.VerifyChecksum(log.Data)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errUnreadable, err)
-	}
-	if len(b) == 0 || b[0] < 1 || b[0] > CommandVersion {
-		return nil, fmt.Errorf("%w: this binary supports command versions up to %d only; start a newer muster on this node",
-			errUnreadable, CommandVersion)
-	}
-	e := &logEntry{index: log.Index, term: log.Term, version: int(b[0])}
-	if err := d.fields(b[1:], e); err != nil {
-		return nil, fmt.Errorf("%w: %w", errUnreadable, err)
-	}
-	return e, nil
-}
-
-// fields adds the fields in b to an entry.
-func (d decoders) fields(b []byte, e *logEntry) error {
-	return codec.Decode(b, func(c *codec.Coder) {
-		e.header(c)
-		codec.DecodeEach(c, entryCommand, "commands", func(b []byte) error {
-			if len(b) == 0 || d[b[0]] == nil {
-				return fmt.Errorf("a command has the unknown kind %.1q", b)
-			}
-			command, err := d[b[0]](b[1:])
-			e.commands = append(e.commands, command)
-			return err
-		})
-	})
 }
 
 // CheckCommand decodes and validates a command that another node sent, and calls [Machine.CheckCapacity]. It returns

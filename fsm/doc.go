@@ -1,13 +1,18 @@
 // Package fsm is the replicated state machine: it applies the Raft log to the registry's state, on every node with the
 // same result.
 //
-//   - command.go: what a log entry contains, the list of commands, and their result
-//   - write.go, policies.go, restore.go, tokens.go: the commands
+//   - command.go: the list of commands, their versions and their result
+//   - log_entry.go: how commands are encoded in an entry of the log
+//   - write.go, policies.go, host_maintenance.go, tokens.go: the commands
 //   - capacity.go: what the leader refuses if the registry is full
 //   - machine.go: how entries are applied and published
 //   - idempotency.go, history.go: what the state remembers of past writes
 //   - state_hash.go: the hashes with which nodes compare their states
-//   - snapshot.go, checkpoint.go: how the state gets to disk, to other nodes and into a backup
+//   - snapshot.go, backup.go: how the state gets to other nodes and into a backup
+//   - checkpoint_schedule.go: when the state is saved to disk
+//   - restore.go, restore_steps.go: how a backup is sent through the log, and how each node stages it
+//   - restore_commit.go: what a restore replaces, and what it keeps
+//   - restore_grace_period.go: how long leases do not expire after a restore
 //
 // To apply an entry, the machine uses no clock, no random numbers and no map order. Whatever is not determined by the
 // state stands in the entry. The package does not use the network; package cluster commits the entries.

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,9 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store"
-	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/codec"
 )
 
@@ -198,77 +195,4 @@ func (r *snapshotReader) readHeader(body []byte) error {
 			"use the muster that wrote the snapshot, or a newer one", r.header.Format, snapshotFormat)
 	}
 	return nil
-}
-
-// Backup is a snapshot for an operator.
-type Backup struct{ state store.State }
-
-// Backup returns the newest state with only the tables that backups contain. It returns the error of [Machine.Healthy].
-func (m *Machine) Backup() (Backup, error) {
-	if err := m.Healthy(); err != nil {
-		return Backup{}, err
-	}
-	return Backup{m.State().Backup()}, nil
-}
-
-// Index returns the index of the state.
-func (b Backup) Index() uint64 { return b.state.Index }
-
-// WriteTo writes the snapshot, for [Inspect] and [Restore]. It always writes the same bytes.
-func (b Backup) WriteTo(to io.Writer) (int64, error) {
-	counter := &countingWriter{to: to}
-	err := writeSnapshot(counter, b.state)
-	return counter.bytes, err
-}
-
-type countingWriter struct {
-	to    io.Writer
-	bytes int64
-}
-
-func (w *countingWriter) Write(b []byte) (int, error) {
-	n, err := w.to.Write(b)
-	w.bytes += int64(n)
-	return n, err
-}
-
-// Summary describes a snapshot.
-type Summary struct {
-	Format    int                      `json:"format"`
-	ClusterID string                   `json:"cluster_id"`
-	Index     uint64                   `json:"index"`
-	Term      uint64                   `json:"term"`
-	StateHash string                   `json:"state_hash"`
-	Instances int                      `json:"instances"`
-	Services  []catalog.ServiceSummary `json:"services"` // sorted by name
-	Tokens    int                      `json:"tokens"`
-	Bytes     int64                    `json:"bytes"`
-	SHA256    Checksum                 `json:"sha256"` // of all bytes
-}
-
-// Checksum is a SHA-256.
-type Checksum [sha256.Size]byte
-
-// String returns the checksum in hexadecimal digits.
-func (c Checksum) String() string { return hex.EncodeToString(c[:]) }
-
-// MarshalText returns the checksum in hexadecimal digits.
-func (c Checksum) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
-
-// Inspect reads a whole snapshot and verifies it. The error says what is wrong with it. Inspect does not keep the
-// instances in memory.
-func Inspect(from io.Reader) (Summary, error) {
-	sum := sha256.New()
-	counter := &countingWriter{to: sum}
-	loader := store.NewState().Loader()
-	loader.Registry.Visit = func(*registry.Instance) {}
-	state, h, err := readSnapshot(io.TeeReader(from, counter), loader)
-	if err != nil {
-		return Summary{}, err
-	}
-	return Summary{
-		Format: h.Format, ClusterID: h.ClusterID, Index: h.Index, Term: h.Term,
-		StateHash: h.StateHash, Instances: h.Instances, Services: loader.Registry.Services(), Tokens: state.Tokens().Len(),
-		Bytes: counter.bytes, SHA256: Checksum(sum.Sum(nil)),
-	}, nil
 }

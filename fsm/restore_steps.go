@@ -1,0 +1,141 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store"
+	"github.com/musterhq/muster/store/codec"
+)
+
+const kindRestoreStep = 'R'
+
+// restoreStep is a command of a restore.
+type restoreStep struct {
+	id     string // of the restore
+	kind   stepKind
+	number uint64 // of a chunk, from 0
+	data   []byte // of a chunk; for a commit, the SHA-256 of the whole snapshot
+	by     codec.Client
+	tokens TokenChoice
+}
+
+type stepKind uint64
+
+const (
+	stepChunk  stepKind = 1 // stages a chunk; chunk 0 begins a restore and aborts an unfinished one
+	stepCommit stepKind = 2 // replaces the state
+	stepAbort  stepKind = 3 // discards the chunks
+	stepSettle stepKind = 4 // lets leases expire again; see [Machine.SettleRestores]
+)
+
+func (s *restoreStep) fields(c *codec.Coder) {
+	codec.String(c, 1, "id", &s.id)
+	codec.Number(c, 2, "kind", &s.kind)
+	codec.Number(c, 3, "number", &s.number)
+	codec.Bytes(c, 4, "data", &s.data)
+	codec.Sender(c, 5, "by", &s.by)
+	codec.Enum(c, 6, "tokens", &s.tokens, numTokenChoices)
+}
+
+func (restoreStep) Keys() []string { return nil }
+
+// MinVersion returns the newest version, because a snapshot may contain all that this binary can store. But a restore
+// from before an upgrade must be able to end during the upgrade.
+func (s restoreStep) MinVersion() int {
+	if s.kind == stepAbort || s.kind == stepSettle {
+		return 1
+	}
+	return CommandVersion
+}
+
+// Idempotent returns false: a retried step has no effect, but it fails if another restore has begun. [Restore] retries
+// steps itself, so that it knows when the outcome is unknown.
+func (restoreStep) Idempotent() bool { return false }
+
+func (s restoreStep) Validate() error {
+	if !registry.ValidName(s.id) { // It is a part of the keys in the table.
+		return fmt.Errorf("%w: the ID %q of a restore", registry.ErrInvalid, s.id)
+	}
+	if s.kind == stepChunk && (len(s.data) == 0 || len(s.data) > maxChunkSize) {
+		return fmt.Errorf("%w: a chunk of a restore must have 1 to %d bytes", registry.ErrInvalid, maxChunkSize)
+	}
+	return s.by.Validate()
+}
+
+func (s restoreStep) Encode() []byte {
+	return encodeCommand(kindRestoreStep, codec.Append(nil, s.fields))
+}
+
+// decodeRestoreStep returns a step whose data is a part of b.
+func decodeRestoreStep(b []byte) (Command, error) {
+	var s restoreStep
+	err := codec.Decode(b, s.fields)
+	if err == nil && (s.id == "" || s.kind < stepChunk || s.kind > stepSettle) {
+		err = fmt.Errorf("%w: a step of restore %q has the kind %d", codec.ErrCorrupt, s.id, s.kind)
+	}
+	return s, err
+}
+
+// commitsRestore reports whether a command may replace the state.
+func commitsRestore(command Command) bool {
+	s, ok := command.(restoreStep)
+	return ok && s.kind == stepCommit
+}
+
+func (s restoreStep) apply(t *txn) (_ Result, err error) {
+	staging := t.state.Restore()
+	switch last := staging.LastResult(); {
+	case s.kind == stepChunk:
+		staging, err = addChunk(staging, s)
+	case s.kind == stepSettle:
+		if s.id == last.ID { // A later restore gets its own time.
+			staging = staging.Settle()
+		}
+	case s.id == last.ID: // The step was retried, because its result was lost.
+		return Result{Index: last.Index, Restored: true}, nil
+	case s.id != staging.ID():
+		err = errRestoreEnded(s.id)
+	case s.kind == stepAbort:
+		staging = staging.Discard()
+	default:
+		if err = s.commit(t); err == nil {
+			return Result{Restored: true}, nil
+		}
+		staging = staging.Discard()
+	}
+	store.Set(&t.state, staging)
+	return Result{}, err
+}
+
+// addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again. It
+// validates the step, because a snapshot could not hold an invalid chunk. So stricter rules for a chunk need a new
+// command version.
+func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging, error) {
+	if err := s.Validate(); err != nil {
+		return staging, err
+	}
+	next := uint64(len(staging.Chunks()))
+	switch {
+	case s.id == staging.LastResult().ID:
+		return staging, fmt.Errorf("%w: restore %s is finished", fault.ErrConflict, s.id)
+	case s.id != staging.ID() && s.number > 0:
+		return staging, errRestoreEnded(s.id)
+	case s.id != staging.ID():
+	case s.number < next && bytes.Equal(s.data, staging.Chunks()[s.number]):
+		return staging, nil
+	case s.number != next:
+		return staging, fmt.Errorf("%w: got chunk %d instead of chunk %d", fault.ErrConflict, s.number, next)
+	case !staging.HasRoom(s.data):
+		return staging, fmt.Errorf("%w: a snapshot must not have more than %d bytes and %d chunks",
+			registry.ErrInvalid, MaxSnapshotSize, store.MaxStagedChunks)
+	}
+	return staging.Add(s.id, bytes.Clone(s.data)), nil // Raft may reuse the memory of the entry.
+}
+
+func errRestoreEnded(id string) error {
+	return fmt.Errorf("%w: restore %s is not in progress any more: it was aborted, or another restore has begun",
+		fault.ErrConflict, id)
+}

@@ -1,0 +1,179 @@
+package catalog
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/consulhost"
+	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/codec"
+	"github.com/musterhq/muster/store/memlimit"
+)
+
+// Loader checks the records of the tables and builds a [State]. The records of each table must be sorted by key,
+// and the instances must come before the services.
+type Loader struct {
+	// If Visit is set, it gets the instances and may keep and change them.
+	// The state then has no instances and services.
+	//
+	// Visit is for backups, which come from outside, so the loader then validates all fields. It does not for the files
+	// of the node: a stricter rule in a later version must not keep the node from starting.
+	Visit func(*registry.Instance)
+
+	txn       *Txn
+	outline   registry.Instance // of the last record
+	visited   codec.Hash
+	instances int
+	services  []ServiceSummary // of the instances
+	complete  int              // number of services whose own record was added
+
+	retained      []*RetainedMaintenance
+	retainedBytes int
+}
+
+// ServiceSummary describes a service in a snapshot.
+type ServiceSummary struct {
+	Name      string `json:"name"`
+	Index     uint64 `json:"index"` // of the last change
+	Instances int    `json:"instances"`
+}
+
+// NewLoader returns a loader without records.
+func NewLoader() *Loader { return &Loader{txn: NewState().Txn(), services: []ServiceSummary{}} }
+
+func checkKey(key []byte, service, id string) error {
+	if !registry.ValidName(service) || !registry.ValidName(id) {
+		return fmt.Errorf("instance %q of service %q has an invalid name", id, service)
+	}
+	if !bytes.Equal(key, appendKey(make([]byte, 0, 128), service, id)) {
+		return fmt.Errorf("instance %q of service %q is misplaced", id, service)
+	}
+	return nil
+}
+
+// AddInstance adds a record of [InstanceTable].
+func (l *Loader) AddInstance(key, value []byte) error {
+	i, r := &l.outline, record(value)
+	err := codec.DecodeOutline(string(r), i)
+	if err == nil {
+		err = checkKey(key, i.Service, i.ID)
+	}
+	if err != nil {
+		return err
+	}
+	if n := len(l.services); n == 0 || l.services[n-1].Name != i.Service {
+		l.services = append(l.services, ServiceSummary{Name: strings.Clone(i.Service)}) // The name is a part of the record.
+	}
+	l.services[len(l.services)-1].Instances++
+	l.instances++
+	if l.Visit == nil {
+		l.txn.store(operation.Change{New: i}, r)
+		return nil
+	}
+	i = r.decode()
+	if err := validateStored(i); err != nil {
+		return fmt.Errorf("instance %q of service %q: %w", i.ID, i.Service, err)
+	}
+	l.visited.Add(i)
+	l.Visit(i)
+	return nil
+}
+
+// AddService adds a record of [ServiceTable].
+func (l *Loader) AddService(key, value []byte) error {
+	switch {
+	case len(value) != 16:
+		return fmt.Errorf("a service has %d bytes instead of 16", len(value))
+	case l.complete == len(l.services) || string(key) < l.services[l.complete].Name:
+		return fmt.Errorf("service %q has no instance", key)
+	case string(key) != l.services[l.complete].Name:
+		return l.errMissingService()
+	}
+	s, changedAt := &l.services[l.complete], registry.Time(binary.BigEndian.Uint64(value[8:]))
+	s.Index = binary.BigEndian.Uint64(value)
+	l.complete++
+	if l.Visit == nil {
+		l.txn.now = changedAt
+		l.txn.RestoreServiceIndex(s.Name, s.Index)
+	} else {
+		l.visited.AddAll(serviceHash(s.Name, s.Index, changedAt))
+	}
+	return nil
+}
+
+func (l *Loader) errMissingService() error {
+	return fmt.Errorf("service %q has instances, but no record", l.services[l.complete].Name)
+}
+
+// AddMaintenance adds a record of [MaintenanceTable].
+func (l *Loader) AddMaintenance(key, value []byte) error {
+	if len(value) > 4*registry.MaxReasonBytes {
+		return errors.New("a retained maintenance is too large")
+	}
+	m := new(RetainedMaintenance)
+	if err := codec.Decode(value, m.fields); err != nil {
+		return err
+	}
+	if l.Visit != nil {
+		if err := cmp.Or(registry.Maintenance{Reason: m.Reason}.Validate(), validateTime("until", m.Until)); err != nil {
+			return fmt.Errorf("instance %q of service %q: %w", m.ID, m.Service, err)
+		}
+	}
+	if l.retainedBytes += m.size(); l.retainedBytes > memlimit.Maintenances.Bytes(memlimit.MaxInstances) {
+		return errors.New("there are too many retained maintenances")
+	}
+	l.retained = append(l.retained, m)
+	return checkKey(key, m.Service, m.ID)
+}
+
+// Services returns the services that were added, sorted by name.
+func (l *Loader) Services() []ServiceSummary { return l.services }
+
+// VisitedHash returns the hash of the records that the state lacks because of Visit.
+func (l *Loader) VisitedHash() codec.Hash { return l.visited }
+
+// Finish returns the state at an index. It returns an error if a service is missing, or if the number of instances
+// differs.
+func (l *Loader) Finish(index uint64, instances int) (*State, error) {
+	if l.complete < len(l.services) {
+		return nil, l.errMissingService()
+	}
+	if l.instances != instances {
+		return nil, fmt.Errorf("there are %d instances instead of %d", l.instances, instances)
+	}
+	l.txn.RestoreRetained(l.retained)
+	l.txn.FinishRestore(index)
+	return l.txn.Commit(), nil
+}
+
+// validateStored checks an instance of a backup: the fields of its registration, and those that operations have set
+// since. It accepts every instance that valid operations can produce.
+func validateStored(i *registry.Instance) error {
+	reported := registry.Report{Status: cmp.Or(i.Reported.Status, registry.Healthy), Output: i.Reported.Output}
+	err := cmp.Or(consulhost.ValidateID(i), i.Validate(),
+		registry.Report{Status: i.Status}.Validate(""), reported.Validate(""), i.Maintenance.Validate(),
+		registry.Report{Status: registry.Unhealthy, Output: i.HostFailure}.Validate(""), validateTime("status_since", i.StatusSince))
+	for _, c := range i.Checks {
+		err = cmp.Or(err, registry.Report{Status: c.Status, Output: c.Output}.Validate(c.Name), validateTime("changed_at", c.ChangedAt))
+	}
+	switch {
+	case i.Lease != nil:
+		err = cmp.Or(err, validateTime("lease.expired_at", i.Lease.ExpiredAt))
+	case err == nil && i.Expired:
+		err = &registry.InvalidError{Field: "expired", Reason: "needs a lease"}
+	}
+	return err
+}
+
+// validateTime refuses a time that clients could not read, because RFC 3339 has four digits for the year.
+func validateTime(field string, t registry.Time) error {
+	if year := t.Time().Year(); year < 0 || year > 9999 {
+		return &registry.InvalidError{Field: field, Reason: "must be in the years 0 to 9999"}
+	}
+	return nil
+}
