@@ -71,14 +71,21 @@ func Inspect(from io.Reader) (Summary, error) {
 	sum := sha256.New()
 	counter := &countingWriter{to: sum}
 	loader := store.NewState().Loader()
-	loader.Registry.Visit = func(*registry.Instance) {}
+	loader.Registry.Visit = func(*registry.Instance) {} // The loader then validates the instances, and drops them.
 	state, h, err := readSnapshot(io.TeeReader(from, counter), loader)
 	if err != nil {
 		return Summary{}, err
 	}
 	return Summary{
-		Format: h.Format, ClusterID: h.ClusterID, Index: h.Index, Term: h.Term,
-		StateHash: h.StateHash, Instances: h.Instances, Services: loader.Registry.Services(), Tokens: state.Tokens().Len(),
-		Bytes: counter.bytes, SHA256: Checksum(sum.Sum(nil)),
+		Format:    h.Format,
+		ClusterID: h.ClusterID,
+		Index:     h.Index,
+		Term:      h.Term,
+		StateHash: h.StateHash,
+		Instances: h.Instances,
+		Services:  loader.Registry.Services(),
+		Tokens:    state.Tokens().Len(),
+		Bytes:     counter.bytes,
+		SHA256:    Checksum(sum.Sum(nil)),
 	}, nil
 }

@@ -11,8 +11,15 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// shortText is the length of an output or a reason that even a full registry takes.
-const shortText = 128
+const (
+	// shortText is the length in bytes up to which even a full registry accepts the output of a check or the reason of
+	// a maintenance.
+	shortText = 128
+
+	// Longer texts are accepted until the registry exceeds its capacity by 1/textReserveDivisor. So they still fit
+	// after registrations have filled the registry.
+	textReserveDivisor = 4
+)
 
 // SetCapacity sets the size in bytes at which the registry is full while this node leads; see [catalog.State.Size]. 0
 // means no limit. Call it before Raft starts.
@@ -37,7 +44,10 @@ func (m *Machine) CheckCapacity(command Command) error {
 			}
 		}
 	case PolicyChange:
-		if !command.Delete && state.Size() >= m.capacity && state.Policy(command.Policy.Service) == nil {
+		if command.Delete || state.Size() < m.capacity {
+			return nil
+		}
+		if state.Policy(command.Policy.Service) == nil { // Only a new policy increases the size.
 			return m.refuseAsFull(state, "delete other policies or instances, or give all nodes more memory")
 		}
 	case HostMaintenanceChange:
@@ -45,8 +55,8 @@ func (m *Machine) CheckCapacity(command Command) error {
 			return m.refuseAsFull(state, advice)
 		}
 	case restoreStep:
-		// Each node has the chunks in memory beside the old and the new state.
-		// A backup of a full registry is smaller than its size.
+		// The chunks need a limit, because each node has them in memory beside the old and the new state. The backup
+		// of a full registry still fits, because a backup has fewer bytes than [catalog.State.Size] estimates.
 		if command.kind == stepChunk && command.number >= uint64(m.capacity/maxChunkSize) {
 			m.refusals.Add(1)
 			return fmt.Errorf("%w: limit state: the snapshot is larger than %s; give all nodes more memory",
@@ -79,8 +89,8 @@ func (m *Machine) exceeds(state *catalog.State, op operation.Operation) (advice 
 
 // textExceeds is like [Machine.exceeds] for an output or a reason.
 func (m *Machine) textExceeds(state *catalog.State, text string) (advice string) {
-	// Long strings have a quarter more, so that they still fit after registrations have filled the registry.
-	if len(text) > shortText && state.Size() >= m.capacity+m.capacity/4 {
+	limit := m.capacity + m.capacity/textReserveDivisor
+	if len(text) > shortText && state.Size() >= limit {
 		return fmt.Sprintf("send an output or a reason of at most %d bytes", shortText)
 	}
 	return ""

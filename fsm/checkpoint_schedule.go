@@ -7,13 +7,13 @@ import (
 	"github.com/musterhq/muster/store"
 )
 
-// Checkpoints compete with the log for the disk. A late checkpoint only makes the next start replay more of the log. So
-// the interval grows with the time that a checkpoint takes. But bbolt holds all changes of a checkpoint in memory until
-// it is written, so a long interval needs much memory while many instances change.
+// Checkpoints compete with the log for the disk, and a late checkpoint only makes the next start replay more of the
+// log. So the interval grows with the time that a checkpoint takes. The interval has a maximum, because bbolt holds all
+// changes of a checkpoint in memory until it is written, and a longer interval collects more changes.
 const (
 	checkpointInterval    = 2 * time.Second
 	maxCheckpointInterval = 30 * time.Second
-	checkpointPause       = 5 // times the duration of the last checkpoint
+	checkpointPause       = 5 // the interval as a multiple of the duration of the last checkpoint
 )
 
 // Checkpoint keeps the state on disk. Package store/checkpoint implements it.
@@ -34,6 +34,7 @@ func (m *Machine) RunCheckpoints(ctx context.Context, c Checkpoint) error {
 		case <-ctx.Done():
 			ended = true
 		}
+
 		start := time.Now()
 		if state := m.State(); state.Index != saved && m.Healthy() == nil {
 			if err := c.Save(state); err != nil {
@@ -41,7 +42,8 @@ func (m *Machine) RunCheckpoints(ctx context.Context, c Checkpoint) error {
 			}
 			saved = state.Index
 		}
-		timer.Reset(min(max(checkpointInterval, checkpointPause*time.Since(start)), maxCheckpointInterval))
+		interval := max(checkpointInterval, checkpointPause*time.Since(start))
+		timer.Reset(min(interval, maxCheckpointInterval))
 	}
 	return nil
 }

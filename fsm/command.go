@@ -13,8 +13,8 @@ import (
 )
 
 // CommandVersion is the newest version of commands that this binary can apply. A change that older binaries must not
-// ignore needs a new version, which [Command.MinVersion] returns for the commands that contain it. The leader refuses
-// these until all nodes support the version. So a cluster can be upgraded node by node.
+// ignore needs a new version, which [Command.MinVersion] returns for the commands that contain the change. The leader
+// refuses such commands until all nodes support the version. So a cluster can be upgraded node by node.
 const CommandVersion = 1
 
 // Command is a change of the state that the log carries: a [Write], a [PolicyChange], a [HostMaintenanceChange], a
@@ -32,14 +32,14 @@ type Command interface {
 	Idempotent() bool
 
 	// Validate checks the command without a state. Call it before the command is proposed. The machine does not call it
-	// for an entry of the log, so that an old entry has the same result under newer rules. [addChunk], [readStaged] and
-	// [createToken] are the exceptions.
+	// for an entry of the log, so that an old entry has the same result under newer rules. Only [addChunk],
+	// [readStaged] and [createToken] validate while they are applied.
 	Validate() error
 
 	// Encode encodes the command for [Machine.EncodeEntry].
 	Encode() []byte
 
-	// apply changes the state. A result without an index gets that of the entry.
+	// apply changes the state. If the result has no index, the machine sets the index of the log entry.
 	apply(t *txn) (Result, error)
 }
 
@@ -64,10 +64,12 @@ func commandDecoders() decoders {
 // CheckCommand decodes and validates a command that another node sent, and calls [Machine.CheckCapacity]. It returns
 // the [Command.Keys] and the [Command.MinVersion].
 func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err error) {
-	// The data becomes a part of the entry, where other fields would replace the header that the leader has written.
-	if number, _, size := protowire.ConsumeField(data); number != entryCommand || size != len(data) {
+	// The leader appends the data to a log entry. Any other field in the data would overwrite the header of that entry.
+	number, _, size := protowire.ConsumeField(data)
+	if number != entryCommand || size != len(data) {
 		return nil, 0, errors.New("the data must consist of exactly one command")
 	}
+
 	var e logEntry
 	if err := m.decoders.fields(data, &e); err != nil {
 		return nil, 0, err
@@ -85,7 +87,8 @@ type Result struct {
 	Results []operation.Result // of a write: one for each of its operations, in order
 	Policy  *registry.Policy   // after a [PolicyChange]; nil after a deletion
 
-	Restored bool // a restore has replaced the state; all instances have the index
+	// Restored means that a restore has replaced the state. All instances then have Index as their index.
+	Restored bool
 }
 
 func (r *Result) fields(c *codec.Coder) {

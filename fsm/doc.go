@@ -14,8 +14,9 @@
 //   - restore_commit.go: what a restore replaces, and what it keeps
 //   - restore_grace_period.go: how long leases do not expire after a restore
 //
-// To apply an entry, the machine uses no clock, no random numbers and no map order. Whatever is not determined by the
-// state stands in the entry. The package does not use the network; package cluster commits the entries.
+// To apply an entry, the machine uses no clock, no random numbers and no map order. The entry contains every input that
+// the state does not determine, such as the time.
+// The package does not use the network; package cluster commits the entries.
 //
 // This package is part of the Muster server. It is not a stable API.
 package fsm

@@ -8,18 +8,25 @@ import (
 
 // origin describes the current entry for the history.
 func (t *txn) origin(by codec.Client) history.Origin {
-	return history.Origin{Index: t.entry.index, Term: t.entry.term, ProposedAt: t.entry.time(), By: by, Instances: t.registry.Len()}
+	return history.Origin{
+		Index:      t.entry.index,
+		Term:       t.entry.term,
+		ProposedAt: t.entry.time(),
+		By:         by,
+		Instances:  t.registry.Len(),
+	}
 }
 
 // recordChanges adds the newest changes of instances to the history.
 func (t *txn) recordChanges(by codec.Client) {
-	h, origin := t.state.History(), t.origin(by)
-	next := h.Next()
+	origin := t.origin(by)
+	h := t.state.History()
+	nextBefore := h.Next()
 	for change := range t.registry.ChangesFrom(t.recorded) {
 		h = t.machine.history.Record(h, origin, change)
 		t.recorded++
 	}
-	if h.Next() != next { // Set allocates memory.
+	if h.Next() != nextBefore { // Set allocates memory, so it is called only after a change.
 		store.Set(&t.state, h)
 	}
 }

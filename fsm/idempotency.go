@@ -40,7 +40,7 @@ func (t *txn) remember(key string, request store.RequestHash, results []operatio
 // trimRecords keeps the idempotency records within their size limit, which shrinks with the registry.
 func (t *txn) trimRecords() {
 	records, removed := t.state.Idempotency().Trim(t.registry.Len())
-	if len(removed) > 0 { // Set allocates memory.
+	if len(removed) > 0 { // Set allocates memory, so it is called only after a change.
 		store.Set(&t.state, records)
 	}
 	for _, record := range removed {
@@ -48,19 +48,22 @@ func (t *txn) trimRecords() {
 	}
 }
 
-// repeat returns the result of the first write with an idempotency key to another write with the same key. The status
-// and the indexes of an instance in the result may be newer than they were.
+// repeat answers a write whose idempotency key was used before, with the result of the first write. The instances in
+// that result may have a newer status and newer indexes than the first response had.
 func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
-	switch {
-	case record.Request != requestHash(w):
+	if record.Request != requestHash(w) {
 		return Result{}, errKeyReused(record)
-	case record.Error != 0:
-		return Result{Index: record.Index}, operation.ErrorAt(record.FailedOperation, w.Operations, refusalOf(record))
 	}
+
 	result := Result{Index: record.Index}
+	if record.Error != 0 {
+		return result, operation.ErrorAt(record.FailedOperation, w.Operations, refusalOf(record))
+	}
 	for i, op := range w.Operations {
 		result.Results = append(result.Results, operation.Result{
-			Instance: t.resultInstance(op, record.Index), Created: record.Effects[i].Created, Changed: record.Effects[i].Changed,
+			Instance: t.resultInstance(op, record.Index),
+			Created:  record.Effects[i].Created,
+			Changed:  record.Effects[i].Changed,
 		})
 	}
 	return result, nil
@@ -76,7 +79,8 @@ func refusalOf(record *store.IdempotencyRecord) error {
 	if record.Error == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w; this write with the idempotency key %q was refused at index %d", record.Error.Err(), record.Key, record.Index)
+	return fmt.Errorf("%w; this write with the idempotency key %q was refused at index %d",
+		record.Error.Err(), record.Key, record.Index)
 }
 
 // resultInstance returns the current version of the instance that an operation at an earlier index has changed. If the
@@ -86,23 +90,30 @@ func (t *txn) resultInstance(op operation.Operation, index uint64) *registry.Ins
 	service, id := op.Target()
 	current := t.registry.Instance(service, id)
 	register, registers := op.(operation.Register)
-	switch {
-	case registers && (current == nil || codec.Digest(current) != codec.Digest(&register.Instance)):
-		register.If = operation.Precondition{}
-		results, err := catalog.NewState().Txn().Apply(index, register)
-		if err == nil {
-			return results[0].Instance
+	if !registers {
+		if current == nil {
+			return &registry.Instance{Service: service, ID: id}
 		}
-		return &register.Instance
-	case current == nil:
-		return &registry.Instance{Service: service, ID: id}
+		return current
 	}
-	return current
+	if current != nil && codec.Digest(current) == codec.Digest(&register.Instance) {
+		return current
+	}
+
+	// The registration is gone or was replaced. Apply it to an empty state to get the instance that it describes.
+	register.If = operation.Precondition{}
+	results, err := catalog.NewState().Txn().Apply(index, register)
+	if err != nil {
+		return &register.Instance
+	}
+	return results[0].Instance
 }
 
-// requestHash identifies the content of a write. A client that sends it again may have another address.
+// requestHash identifies the content of a write. It leaves out the client, because a client that sends the write again
+// may have another address.
 func requestHash(w Write) store.RequestHash {
-	w.Key, w.By = "", codec.Client{}
+	w.Key = ""
+	w.By = codec.Client{}
 	return hashRequest(w.payload())
 }
 

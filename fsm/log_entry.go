@@ -12,18 +12,21 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// entryCommand is the field of a log entry for each command. It has the kind in one byte, and the encoded command.
+// entryCommand is the number of the field that a log entry has for each of its commands. The field contains the kind
+// of the command in one byte, and then the encoded command.
 const entryCommand = 3
 
 // encodeCommand returns an encoded command as a field of a log entry.
 func encodeCommand(kind byte, encoded []byte) []byte {
-	b := protowire.AppendTag(make([]byte, 0, len(encoded)+binary.MaxVarintLen64), entryCommand, protowire.BytesType)
+	b := make([]byte, 0, len(encoded)+binary.MaxVarintLen64)
+	b = protowire.AppendTag(b, entryCommand, protowire.BytesType)
 	b = protowire.AppendVarint(b, uint64(1+len(encoded)))
-	return append(append(b, kind), encoded...)
+	b = append(b, kind)
+	return append(b, encoded...)
 }
 
-// errUnreadable means that this node can't apply a committed entry. It must stop: if it skipped the entry, its state
-// would differ from the other nodes'.
+// errUnreadable means that this node can't apply a committed entry. The node must stop: if it skipped the entry, its
+// state would differ from the other nodes'.
 var errUnreadable = errors.New("can't read a log entry")
 
 // logEntry is an entry of the log. It is encoded as a CRC32C, the version in one byte, and fields. Fields with an
@@ -58,23 +61,30 @@ func (e *logEntry) encode(commands [][]byte) []byte {
 	return codec.AppendChecksummed(nil, b)
 }
 
+// entry verifies and decodes an entry of the log. The error wraps [errUnreadable].
 func (d decoders) entry(log *raft.Log) (*logEntry, error) {
 	b, err := codec.VerifyChecksum(log.Data)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errUnreadable, err)
 	}
-	if len(b) == 0 || b[0] < 1 || b[0] > CommandVersion {
-		return nil, fmt.Errorf("%w: this binary supports command versions up to %d only; start a newer muster on this node",
-			errUnreadable, CommandVersion)
+
+	version := 0
+	if len(b) > 0 {
+		version = int(b[0])
 	}
-	e := &logEntry{index: log.Index, term: log.Term, version: int(b[0])}
+	if version < 1 || version > CommandVersion {
+		const format = "%w: this binary supports command versions up to %d only; start a newer muster on this node"
+		return nil, fmt.Errorf(format, errUnreadable, CommandVersion)
+	}
+
+	e := &logEntry{index: log.Index, term: log.Term, version: version}
 	if err := d.fields(b[1:], e); err != nil {
 		return nil, fmt.Errorf("%w: %w", errUnreadable, err)
 	}
 	return e, nil
 }
 
-// fields adds the fields in b to an entry.
+// fields decodes the fields in b into an entry.
 func (d decoders) fields(b []byte, e *logEntry) error {
 	return codec.Decode(b, func(c *codec.Coder) {
 		e.header(c)

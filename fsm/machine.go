@@ -26,8 +26,8 @@ type Machine struct {
 	catalog   *catalog.Catalog
 	observers []Observer
 	capacity  int           // see [Machine.SetCapacity]
-	refusals  atomic.Uint64 // because of the capacity
-	loaded    uint64        // index of the checkpoint
+	refusals  atomic.Uint64 // see [Machine.CapacityRefusals]
+	loaded    uint64        // the index of the checkpoint with which the machine has started
 	failed    chan error
 	hashes    recentHashes
 
@@ -36,17 +36,21 @@ type Machine struct {
 
 	mu        sync.Mutex                          // held while the state changes
 	lastEntry uint64                              // the newest entry that Raft has passed since the start
-	records   map[string]*store.IdempotencyRecord // those of the state, by key
+	records   map[string]*store.IdempotencyRecord // the idempotency records of the state, by key
 	history   history.Index
 }
 
 // NewMachine returns a machine with the state of a checkpoint. Raft replays the log from its own snapshot on, and the
 // machine skips the entries that the state contains.
-// The cluster ID may not be known yet; snapshots and checkpoints contain it.
+//
+// Snapshots and checkpoints contain the cluster ID. It is passed as a function, because it may not be known yet.
 func NewMachine(state store.State, clusterID func() string) *Machine {
 	m := &Machine{
-		clusterID: clusterID, catalog: catalog.New(state.Registry), loaded: state.Index,
-		decoders: commandDecoders(), failed: make(chan error, 1),
+		clusterID: clusterID,
+		decoders:  commandDecoders(),
+		catalog:   catalog.New(state.Registry),
+		loaded:    state.Index,
+		failed:    make(chan error, 1),
 	}
 	m.setState(&state)
 	m.hashes.reset(state.Index, state.Hash())
@@ -124,24 +128,33 @@ func (m *Machine) fail(err error) {
 // Apply applies one entry; see [Machine.ApplyBatch].
 func (m *Machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
-// ApplyBatch applies committed entries and then publishes the state. The commit of a restore is published by itself.
+// ApplyBatch applies committed entries and then publishes the state. The commit of a restore is published
+// separately from the entries before and after it.
+//
 // The response to an entry is an []any with a result for each command: a [Result] or an error. [fault.IndexOf] returns
 // the index at which the error was decided. The response is nil if the entry was not applied.
 func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	responses := make([]any, len(entries))
 	t := m.newTxn()
 	for i, entry := range entries {
 		m.lastEntry = max(m.lastEntry, entry.Index)
-		if m.Healthy() != nil || entry.Type != raft.LogCommand || entry.Index <= t.state.Index {
+		if m.Healthy() != nil {
 			continue
 		}
+		alreadyApplied := entry.Index <= t.state.Index
+		if entry.Type != raft.LogCommand || alreadyApplied {
+			continue
+		}
+
 		e, err := m.decoders.entry(entry)
 		if err != nil {
 			m.fail(fmt.Errorf("entry %d: %w", entry.Index, err))
 			continue
 		}
+
 		if t.replaced || slices.ContainsFunc(e.commands, commitsRestore) {
 			t.publish()
 			t = m.newTxn()
@@ -149,7 +162,9 @@ func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 		responses[i] = t.apply(e)
 		m.hashes.add(entry.Index, t.hash())
 	}
-	t.publish() // Even after an unreadable entry: the writers of the entries before it get their results.
+
+	// Publish even after an unreadable entry, because the writers of the entries before it get their results.
+	t.publish()
 	return responses
 }
 
@@ -162,6 +177,7 @@ func (m *Machine) replace(next *store.State) {
 		}
 	}
 	slices.Sort(services)
+
 	m.setState(next)
 	m.catalog.Publish(next.Registry, slices.Compact(services))
 	for _, o := range m.observers {
@@ -169,15 +185,15 @@ func (m *Machine) replace(next *store.State) {
 	}
 }
 
-// txn applies entries to a copy of the state, until it is published. It must be published, because the indexes in the
-// machine change with each entry.
+// txn applies entries to a copy of the state, until it is published. A txn can't be abandoned, because each entry also
+// updates [Machine.records] and [Machine.history], which must match the state.
 type txn struct {
 	machine  *Machine
-	state    store.State // without the changes in registry
+	state    store.State // its Registry lacks the changes in the field registry
 	registry *catalog.Txn
-	entry    *logEntry // that is being applied
+	entry    *logEntry // the entry that is being applied
 	replaced bool      // a restore has replaced the state
-	recorded int       // the changes that are in the history
+	recorded int       // how many of the changes in registry were passed to the history
 }
 
 func (m *Machine) newTxn() *txn {
@@ -190,7 +206,10 @@ func (t *txn) apply(e *logEntry) []any {
 	t.entry = e
 	t.registry.SetIndex(e.index)
 	t.registry.SetTime(e.time())
-	t.state.Index, t.state.Term, t.state.Commands = e.index, e.term, max(t.state.Commands, e.version)
+	t.state.Index = e.index
+	t.state.Term = e.term
+	t.state.Commands = max(t.state.Commands, e.version)
+
 	responses := make([]any, len(e.commands))
 	for n, command := range e.commands {
 		result, err := command.apply(t)
@@ -210,6 +229,7 @@ func (t *txn) publish() {
 	if t.state.Index == m.current.Load().Index {
 		return
 	}
+
 	next := t.state
 	next.Registry = t.registry.Commit()
 	if t.replaced {

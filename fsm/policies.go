@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/musterhq/muster/registry"
@@ -12,7 +11,7 @@ import (
 
 const kindPolicyChange = 'P'
 
-// PolicyChange sets or deletes the policy of a service. Key and By are those of a [Write].
+// PolicyChange sets or deletes the policy of a service. Key and By have the same meaning as in a [Write].
 type PolicyChange struct {
 	Key    string
 	By     codec.Client
@@ -35,7 +34,13 @@ func (p PolicyChange) Idempotent() bool { return p.Key != "" }
 
 // Validate implements [Command].
 func (p PolicyChange) Validate() error {
-	return cmp.Or(p.Policy.Validate(), validateKey(p.Key), p.By.Validate())
+	if err := p.Policy.Validate(); err != nil {
+		return err
+	}
+	if err := validateKey(p.Key); err != nil {
+		return err
+	}
+	return p.By.Validate()
 }
 
 // Encode implements [Command].
@@ -66,8 +71,10 @@ func (p PolicyChange) apply(t *txn) (Result, error) {
 		if record.Request != request {
 			return Result{}, errKeyReused(record)
 		}
-		return Result{Index: record.Index, Policy: p.next(old, registry.Revision{Index: record.Index})}, refusalOf(record)
+		policy := p.next(old, registry.Revision{Index: record.Index})
+		return Result{Index: record.Index, Policy: policy}, refusalOf(record)
 	}
+
 	next := p.next(old, registry.Revision{Index: t.entry.index, Time: registry.TimeOf(t.entry.time())})
 	err := p.replace(t, old, next)
 	if p.Key != "" {
@@ -79,23 +86,43 @@ func (p PolicyChange) apply(t *txn) (Result, error) {
 
 // next returns the policy after the change, or nil.
 func (p PolicyChange) next(old *registry.Policy, at registry.Revision) *registry.Policy {
-	if p.Delete && (p.DeleteAccess || old.AccessRules() == nil) {
+	keepsAccessRules := !p.DeleteAccess && old.AccessRules() != nil
+	if p.Delete && !keepsAccessRules {
 		return nil
 	}
 	return at.SetPolicy(old, p.Policy.Normalize())
 }
 
-func (p PolicyChange) replace(t *txn, old, next *registry.Policy) error {
-	switch service := p.Policy.Service; {
-	case old == nil && p.If.Match != 0:
-		return fmt.Errorf("%w: service %q has no policy", registry.ErrPreconditionFailed, service)
-	case old != nil && (p.If.Absent || (p.If.Match != 0 && p.If.Match != old.ModifyIndex)):
-		return fmt.Errorf("%w: service %q has a policy with the modify_index %d", registry.ErrPreconditionFailed, service, old.ModifyIndex)
-	case old == nil && next == nil:
-		return fmt.Errorf("%w: service %q has none", registry.ErrPolicyNotFound, service)
-	case old == next:
+// checkPrecondition compares p.If with the current policy, which may be nil.
+func (p PolicyChange) checkPrecondition(old *registry.Policy) error {
+	service := p.Policy.Service
+	if old == nil {
+		if p.If.Match != 0 {
+			return fmt.Errorf("%w: service %q has no policy", registry.ErrPreconditionFailed, service)
+		}
 		return nil
 	}
+
+	hasOtherIndex := p.If.Match != 0 && p.If.Match != old.ModifyIndex
+	if p.If.Absent || hasOtherIndex {
+		return fmt.Errorf("%w: service %q has a policy with the modify_index %d",
+			registry.ErrPreconditionFailed, service, old.ModifyIndex)
+	}
+	return nil
+}
+
+// replace stores the next policy if the precondition holds, and records the change in the history.
+func (p PolicyChange) replace(t *txn, old, next *registry.Policy) error {
+	if err := p.checkPrecondition(old); err != nil {
+		return err
+	}
+	if old == nil && next == nil {
+		return fmt.Errorf("%w: service %q has none", registry.ErrPolicyNotFound, p.Policy.Service)
+	}
+	if old == next {
+		return nil
+	}
+
 	if err := t.registry.SetPolicy(t.entry.index, p.Policy.Service, next); err != nil {
 		return err
 	}

@@ -18,8 +18,8 @@ import (
 // An operator's restore goes through the log, so that indexes never go back. First, the chunks of the snapshot are
 // staged beside the state of every node. Then one entry replaces the state, on all nodes at the same index.
 const (
-	// MaxSnapshotSize limits the snapshot of a restore to more than a million instances. Each node has it in memory,
-	// together with the old and the new state.
+	// MaxSnapshotSize limits the snapshot of a restore, because each node has it in memory together with the old and
+	// the new state. The limit is enough for more than a million instances.
 	MaxSnapshotSize = store.MaxStagedBytes
 
 	maxChunkSize = 256 << 10
@@ -31,7 +31,7 @@ const (
 
 	abortTimeout = 10 * time.Second
 
-	// A restore that has staged no chunk for stalledAfter has given up, or its node has ended.
+	// If a restore has staged no chunk for stalledAfter, it has given up, or the node that ran it has stopped.
 	stalledAfter       = stepRetryTimeout + stepTimeout
 	stallCheckInterval = 5 * time.Second
 )
@@ -49,15 +49,17 @@ type RestoreOptions struct {
 // restore has begun, or that the choice of tokens is not possible.
 func Restore(ctx context.Context, propose Propose, o RestoreOptions, snapshot io.Reader, sum Checksum) (Result, error) {
 	id := rand.Text()
-	err := propose.chunks(ctx, id, snapshot)
+	if err := propose.chunks(ctx, id, snapshot); err != nil {
+		return propose.abort(ctx, id, err)
+	}
+
+	commit := restoreStep{id: id, kind: stepCommit, data: sum[:], by: o.By, tokens: o.Tokens}
+	result, unknown, err := propose.step(ctx, commit)
 	if err == nil {
-		result, unknown, commitErr := propose.step(ctx, restoreStep{id: id, kind: stepCommit, data: sum[:], by: o.By, tokens: o.Tokens})
-		if commitErr == nil {
-			return result, nil
-		}
-		if err = commitErr; unknown {
-			err = fault.Unknown(err)
-		}
+		return result, nil
+	}
+	if unknown {
+		err = fault.Unknown(err)
 	}
 	return propose.abort(ctx, id, err)
 }
@@ -112,7 +114,9 @@ func (propose Propose) step(ctx context.Context, s restoreStep) (_ Result, unkno
 }
 
 func isTemporary(err error) bool {
-	return fault.IsUnknown(err) || errors.Is(err, fault.ErrNoLeader) || errors.Is(err, fault.ErrTimeout) ||
+	return fault.IsUnknown(err) ||
+		errors.Is(err, fault.ErrNoLeader) ||
+		errors.Is(err, fault.ErrTimeout) ||
 		errors.Is(err, fault.ErrOverloaded)
 }
 
@@ -151,26 +155,30 @@ func (propose Propose) abort(ctx context.Context, id string, failure error) (Res
 	return Result{}, failure
 }
 
-// AbortStalledRestores discards the chunks of restores that have stalled, until ctx ends. They would stay in the memory
-// and the snapshots of all nodes until the next restore. Every node runs it, with a function that proposes only while
-// that node is the leader.
+// AbortStalledRestores discards the chunks of restores that have stalled, until ctx ends. The chunks would otherwise
+// stay in the memory and the snapshots of all nodes until the next restore.
+//
+// Every node runs AbortStalledRestores. proposeAsLeader must propose only while its node is the leader.
 func (m *Machine) AbortStalledRestores(ctx context.Context, proposeAsLeader Propose, log *slog.Logger) {
 	var last store.RestoreStaging
 	var since time.Time // when last was seen first
 	for concurrent.Sleep(ctx, stallCheckInterval) {
 		staging := m.current.Load().Restore()
 		if staging.ID() == "" || staging.Hash() != last.Hash() {
-			last, since = staging, time.Now()
+			last = staging
+			since = time.Now()
 			continue
 		}
 		if time.Since(since) < stalledAfter {
 			continue
 		}
+
 		limited, cancel := context.WithTimeout(ctx, abortTimeout)
 		result, err := proposeAsLeader(limited, restoreStep{id: staging.ID(), kind: stepAbort})
 		cancel()
 		if err == nil && !result.Restored {
-			log.Warn("the restore of a snapshot has stalled and was aborted; nothing was changed", "chunks", len(staging.Chunks()))
+			log.Warn("the restore of a snapshot has stalled and was aborted; nothing was changed",
+				"chunks", len(staging.Chunks()))
 		}
 	}
 }

@@ -24,18 +24,23 @@ func (s restoreStep) commit(t *txn) error {
 	if err != nil {
 		return err
 	}
+
 	before := t.state.Registry
-	t.state, t.registry, t.replaced = t.state.Restored(backup), backup.Registry.Txn(), true
+	t.state = t.state.Restored(backup)
+	t.registry = backup.Registry.Txn()
+	t.replaced = true
+
+	result := store.RestoreResult{ID: s.id, Index: t.entry.index, Recent: true}
 	store.Set(&t.state, tokens)
-	store.Set(&t.state, t.state.Restore().Finish(store.RestoreResult{ID: s.id, Index: t.entry.index, Recent: true}))
+	store.Set(&t.state, t.state.Restore().Finish(result))
 	store.Set(&t.state, t.machine.history.RecordRestore(t.state.History(), t.origin(s.by), before, backup.Registry))
 	return nil
 }
 
-// readStaged returns the state in the staged snapshot. All indexes in its registry are those of the entry.
+// readStaged returns the state in the staged snapshot. All indexes in its registry are set to the index of the entry.
 //
-// It validates the records like [Inspect], because another node can stage any bytes. So other rules for a stored record
-// need a new command version.
+// It validates the records like [Inspect], because another node can stage any bytes. So a change of the rules for a
+// stored record needs a new command version.
 func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, error) {
 	sum := sha256.New()
 	var readers []io.Reader
@@ -44,35 +49,29 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 		readers = append(readers, bytes.NewReader(chunk))
 	}
 	if !bytes.Equal(sum.Sum(nil), checksum) {
-		return store.State{}, fmt.Errorf(
-			"%w: the staged snapshot has another checksum than the one that was sent; nothing was changed, try again", fault.ErrConflict)
+		const format = "%w: the staged snapshot has another checksum than the one that was sent; " +
+			"nothing was changed, try again"
+		return store.State{}, fmt.Errorf(format, fault.ErrConflict)
 	}
+
 	txn := catalog.NewState().Txn()
 	txn.FinishRestore(e.index)
 	txn.SetTime(e.time())
 	loader := state.Loader()
 	loader.Registry.Visit = func(i *registry.Instance) {
-		i.CreateIndex, i.ModifyIndex, i.Incarnation = e.index, e.index, e.index
-		i.RegistrationID, i.Superseded = "", nil // The process in the snapshot must not supersede the one that runs now.
-		if i.Lease != nil {
-			i.LeaseIndex = e.index
-		}
-		for n := range i.Checks {
-			c := &i.Checks[n]
-			c.Preserved = false // The health checks decide it again.
-			if c.LeaseIndex != 0 {
-				c.LeaseIndex = e.index
-			}
-		}
+		resetRestoredInstance(i, e.index)
 		txn.Restore(i)
 	}
 	backup, _, err := readSnapshot(io.MultiReader(readers...), loader)
 	if err != nil {
 		return backup, fmt.Errorf("%w: can't read the staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
 	}
-	// A maintenance that is retained for a registered instance would be stored twice after the deregistration.
+
+	// Drop a maintenance that is retained for a registered instance. The deregistration of that instance would retain
+	// a second one with the same key.
 	registered := func(m *catalog.RetainedMaintenance) bool { return txn.Instance(m.Service, m.ID) != nil }
 	txn.RestoreRetained(slices.DeleteFunc(slices.Clone(backup.Registry.Retained()), registered))
+
 	for p := range backup.Registry.Policies() {
 		p.ModifyIndex = e.index
 		if err := txn.SetPolicy(e.index, p.Service, p); err != nil {
@@ -87,19 +86,44 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 			return backup, err
 		}
 	}
+
 	err = keepEnforcedRules(state.Registry, txn, e.index)
 	backup.Registry = txn.Commit()
 	return backup, err
 }
 
-// keepEnforcedRules copies the access rules that are enforced into a restored state. Like a revoked token, a refused
-// caller must not return with an old snapshot.
+// resetRestoredInstance gives an instance of a backup the index of the restore, and clears what was true only at the
+// time of the backup.
+func resetRestoredInstance(i *registry.Instance, index uint64) {
+	i.CreateIndex = index
+	i.ModifyIndex = index
+	i.Incarnation = index
+	if i.Lease != nil {
+		i.LeaseIndex = index
+	}
+
+	// The process in the snapshot must not supersede the one that runs now.
+	i.RegistrationID = ""
+	i.Superseded = nil
+
+	for n := range i.Checks {
+		c := &i.Checks[n]
+		c.Preserved = false // The health checks decide it again.
+		if c.LeaseIndex != 0 {
+			c.LeaseIndex = index
+		}
+	}
+}
+
+// keepEnforcedRules copies the access rules that are enforced now into a restored state. An old snapshot must not give
+// access back to a caller that is refused, just as it does not bring back a revoked token.
 func keepEnforcedRules(present *catalog.State, restored *catalog.Txn, index uint64) error {
 	for p := range present.Policies() {
 		if !p.Access.Enforced() {
 			continue
 		}
-		next := cmp.Or(restored.Policy(p.Service), &registry.Policy{Service: p.Service, ModifyIndex: index}).Clone()
+		empty := &registry.Policy{Service: p.Service, ModifyIndex: index}
+		next := cmp.Or(restored.Policy(p.Service), empty).Clone()
 		next.Access = p.Access
 		if err := restored.SetPolicy(index, p.Service, next); err != nil {
 			return err

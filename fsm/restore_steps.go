@@ -42,8 +42,8 @@ func (s *restoreStep) fields(c *codec.Coder) {
 
 func (restoreStep) Keys() []string { return nil }
 
-// MinVersion returns the newest version, because a snapshot may contain all that this binary can store. But a restore
-// from before an upgrade must be able to end during the upgrade.
+// MinVersion returns the newest version, because a snapshot may contain all that this binary can store. The steps that
+// only end a restore need version 1, so that a restore from before an upgrade can end during the upgrade.
 func (s restoreStep) MinVersion() int {
 	if s.kind == stepAbort || s.kind == stepSettle {
 		return 1
@@ -56,10 +56,11 @@ func (s restoreStep) MinVersion() int {
 func (restoreStep) Idempotent() bool { return false }
 
 func (s restoreStep) Validate() error {
-	if !registry.ValidName(s.id) { // It is a part of the keys in the table.
+	if !registry.ValidName(s.id) { // The ID becomes a part of the keys of the staged chunks.
 		return fmt.Errorf("%w: the ID %q of a restore", registry.ErrInvalid, s.id)
 	}
-	if s.kind == stepChunk && (len(s.data) == 0 || len(s.data) > maxChunkSize) {
+	validSize := len(s.data) > 0 && len(s.data) <= maxChunkSize
+	if s.kind == stepChunk && !validSize {
 		return fmt.Errorf("%w: a chunk of a restore must have 1 to %d bytes", registry.ErrInvalid, maxChunkSize)
 	}
 	return s.by.Validate()
@@ -72,11 +73,14 @@ func (s restoreStep) Encode() []byte {
 // decodeRestoreStep returns a step whose data is a part of b.
 func decodeRestoreStep(b []byte) (Command, error) {
 	var s restoreStep
-	err := codec.Decode(b, s.fields)
-	if err == nil && (s.id == "" || s.kind < stepChunk || s.kind > stepSettle) {
-		err = fmt.Errorf("%w: a step of restore %q has the kind %d", codec.ErrCorrupt, s.id, s.kind)
+	if err := codec.Decode(b, s.fields); err != nil {
+		return s, err
 	}
-	return s, err
+	knownKind := s.kind >= stepChunk && s.kind <= stepSettle
+	if s.id == "" || !knownKind {
+		return s, fmt.Errorf("%w: a step of restore %q has the kind %d", codec.ErrCorrupt, s.id, s.kind)
+	}
+	return s, nil
 }
 
 // commitsRestore reports whether a command may replace the state.
@@ -87,21 +91,23 @@ func commitsRestore(command Command) bool {
 
 func (s restoreStep) apply(t *txn) (_ Result, err error) {
 	staging := t.state.Restore()
-	switch last := staging.LastResult(); {
+	last := staging.LastResult()
+	switch {
 	case s.kind == stepChunk:
 		staging, err = addChunk(staging, s)
 	case s.kind == stepSettle:
-		if s.id == last.ID { // A later restore gets its own time.
+		if s.id == last.ID { // The step must not shorten the grace period of a later restore.
 			staging = staging.Settle()
 		}
-	case s.id == last.ID: // The step was retried, because its result was lost.
+	case s.id == last.ID: // The restore is committed already, but the result of its commit was lost.
 		return Result{Index: last.Index, Restored: true}, nil
 	case s.id != staging.ID():
 		err = errRestoreEnded(s.id)
 	case s.kind == stepAbort:
 		staging = staging.Discard()
 	default:
-		if err = s.commit(t); err == nil {
+		err = s.commit(t)
+		if err == nil {
 			return Result{Restored: true}, nil
 		}
 		staging = staging.Discard()
@@ -111,8 +117,8 @@ func (s restoreStep) apply(t *txn) (_ Result, err error) {
 }
 
 // addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again. It
-// validates the step, because a snapshot could not hold an invalid chunk. So stricter rules for a chunk need a new
-// command version.
+// validates the step, because a snapshot with an invalid chunk could not be loaded.
+// So stricter rules for a chunk need a new command version.
 func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging, error) {
 	if err := s.Validate(); err != nil {
 		return staging, err
@@ -124,6 +130,7 @@ func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging
 	case s.id != staging.ID() && s.number > 0:
 		return staging, errRestoreEnded(s.id)
 	case s.id != staging.ID():
+		// The first chunk of another restore replaces the staged chunks.
 	case s.number < next && bytes.Equal(s.data, staging.Chunks()[s.number]):
 		return staging, nil
 	case s.number != next:

@@ -38,7 +38,8 @@ type snapshotHeader struct {
 	store.Header
 }
 
-// errReplaying means that the state is newer than the last entry from Raft, which gives the snapshot its index.
+// errReplaying means that the state, which was loaded from a checkpoint, is newer than the last entry from Raft. Raft
+// gives a snapshot the index of that entry, which would not match the content.
 var errReplaying = errors.New("no snapshot while the log is replayed up to the checkpoint")
 
 // Snapshot implements [raft.FSM]. It returns immediately; Persist writes the snapshot while further entries are
@@ -53,7 +54,7 @@ func (m *Machine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.lastEntry < state.Index {
 		return nil, errReplaying
 	}
-	return &snapshot{state, m.Healthy}, nil
+	return &snapshot{state: state, healthy: m.Healthy}, nil
 }
 
 type snapshot struct {
@@ -81,9 +82,12 @@ func (s *snapshot) Release() {}
 func (m *Machine) Restore(from io.ReadCloser) error {
 	defer func() { _ = from.Close() }()
 	next, _, err := readSnapshot(from, m.current.Load().Loader())
-	if err == nil && next.Commands > CommandVersion { // Its instances may have fields that this binary would ignore.
-		err = fmt.Errorf("it needs command version %d, and this binary has %d: use a newer muster", next.Commands, CommandVersion)
+	if err == nil && next.Commands > CommandVersion {
+		// The instances in the snapshot may have fields that this binary would ignore.
+		err = fmt.Errorf("it needs command version %d, and this binary has %d: use a newer muster",
+			next.Commands, CommandVersion)
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err != nil {
@@ -100,18 +104,21 @@ func (m *Machine) Restore(from io.ReadCloser) error {
 // writeSnapshot writes the stream of a state.
 func writeSnapshot(to io.Writer, s store.State) error {
 	buffer := bufio.NewWriterSize(to, StreamBuffer)
-	w, sum := codec.NewWriter(buffer, maxRecordSize), sha256.New()
+	w := codec.NewWriter(buffer, maxRecordSize)
+	sum := sha256.New()
 	write := func(record []byte) error {
 		sum.Write(record) // never returns an error
 		return w.Append(record)
 	}
-	header, err := json.Marshal(snapshotHeader{snapshotFormat, s.Header()})
-	if err == nil {
-		err = write(append([]byte{kindHeader}, header...))
-	}
+
+	header, err := json.Marshal(snapshotHeader{Format: snapshotFormat, Header: s.Header()})
 	if err != nil {
 		return err
 	}
+	if err := write(append([]byte{kindHeader}, header...)); err != nil {
+		return err
+	}
+
 	var record []byte
 	for t, content := range s.Tables() {
 		for segment := range content.Segments() {
@@ -123,11 +130,15 @@ func writeSnapshot(to io.Writer, s store.State) error {
 			}
 		}
 	}
-	return errors.Join(w.Append(sum.Sum([]byte{kindTrailer})), buffer.Flush())
+
+	trailer := sum.Sum([]byte{kindTrailer})
+	return errors.Join(w.Append(trailer), buffer.Flush())
 }
 
 func appendRecord(b []byte, kind byte, key, value []byte) []byte {
-	return append(protowire.AppendBytes(append(b, kind), key), value...)
+	b = append(b, kind)
+	b = protowire.AppendBytes(b, key)
+	return append(b, value...)
 }
 
 // readSnapshot reads a stream to its end, and returns the state that the loader builds.
@@ -165,16 +176,23 @@ func (r *snapshotReader) read(record []byte) error {
 		return errors.New("there are records after the trailer")
 	case len(record) == 0:
 		return errors.New("a record is empty")
-	case (record[0] == kindHeader) != (r.header.Format == 0):
+	}
+
+	kind := record[0]
+	body := record[1:]
+	expectsHeader := r.header.Format == 0
+	if (kind == kindHeader) != expectsHeader {
 		return errors.New("there must be exactly one header at the start")
 	}
-	kind, body := record[0], record[1:]
+
 	if kind == kindTrailer {
-		if r.complete = bytes.Equal(body, r.sum.Sum(nil)); !r.complete {
+		r.complete = bytes.Equal(body, r.sum.Sum(nil))
+		if !r.complete {
 			return errors.New("the SHA-256 does not match the content")
 		}
 		return nil
 	}
+
 	r.sum.Write(record) // never returns an error
 	if kind == kindHeader {
 		return r.readHeader(body)

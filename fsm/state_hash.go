@@ -22,7 +22,7 @@ func (t *txn) hash() codec.Hash {
 }
 
 // keptHashes is the number of entries for which a machine knows the hash of the state. Nodes compare their states at an
-// index that one of them has just applied. At a few thousand entries per second, the others have about a second to
+// index that one of them has just applied. At a few thousand entries per second, the other nodes have about a second to
 // respond.
 const keptHashes = 4096
 
@@ -42,20 +42,23 @@ type hashAt struct {
 func (r *recentHashes) add(index uint64, hash codec.Hash) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.hashes = append(r.hashes[max(0, len(r.hashes)+1-keptHashes):], hashAt{index, hash})
+	excess := max(0, len(r.hashes)+1-keptHashes)
+	r.hashes = append(r.hashes[excess:], hashAt{index: index, hash: hash})
 }
 
 // reset forgets all hashes and adds one.
 func (r *recentHashes) reset(index uint64, hash codec.Hash) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.hashes = []hashAt{{index, hash}}
+	r.hashes = []hashAt{{index: index, hash: hash}}
 }
 
 func (r *recentHashes) get(index uint64) (codec.Hash, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	n, found := slices.BinarySearchFunc(r.hashes, index, func(h hashAt, index uint64) int { return cmp.Compare(h.index, index) })
+	n, found := slices.BinarySearchFunc(r.hashes, index, func(h hashAt, index uint64) int {
+		return cmp.Compare(h.index, index)
+	})
 	if !found {
 		return codec.Hash{}, false
 	}

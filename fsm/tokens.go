@@ -36,16 +36,19 @@ func decodeCreateToken(b []byte) (Command, error) {
 }
 
 func (c createToken) apply(t *txn) (Result, error) {
-	if err := c.Validate(); err != nil { // A snapshot could not hold the token.
+	if err := c.Validate(); err != nil { // A snapshot with an invalid token could not be loaded.
 		return Result{}, err
 	}
+
 	tokens := t.state.Tokens().Add(c.token)
 	if tokens.Len() > store.MaxTokens {
-		// Expired tokens stay until now, because a leader whose clock is ahead would remove valid ones.
-		tokens = tokens.Remove(func(token *auth.Token) bool { return token != c.token && token.Expired(t.entry.time()) })
+		// Expired tokens are removed only at the limit, because a leader whose clock is ahead would remove valid ones.
+		now := t.entry.time()
+		tokens = tokens.Remove(func(token *auth.Token) bool { return token != c.token && token.Expired(now) })
 	}
 	if tokens.Len() > store.MaxTokens {
-		return Result{}, fmt.Errorf("%w: the cluster has %d tokens, which is the limit; revoke some", fault.ErrConflict, store.MaxTokens)
+		return Result{}, fmt.Errorf("%w: the cluster has %d tokens, which is the limit; revoke some",
+			fault.ErrConflict, store.MaxTokens)
 	}
 	store.Set(&t.state, tokens)
 	return Result{}, nil
@@ -67,7 +70,8 @@ func decodeRevokeToken(b []byte) (Command, error) { return revokeToken(b), nil }
 // Validate does not repeat the ID in its error: the user may have given the secret instead.
 func (r revokeToken) Validate() error {
 	if !auth.ValidID(string(r)) {
-		return &registry.InvalidError{Field: "id", Reason: "must be the 16 hexadecimal digits that 'muster token list' shows"}
+		const reason = "must be the 16 hexadecimal digits that 'muster token list' shows"
+		return &registry.InvalidError{Field: "id", Reason: reason}
 	}
 	return nil
 }
@@ -83,24 +87,32 @@ type TokenChoice uint64
 
 // The choices.
 const (
-	NoTokenChoice TokenChoice = iota // like KeepTokens, but an error if the cluster has no tokens and the snapshot has some
-	KeepTokens                       // those of the cluster
-	RestoreTokens                    // those of the snapshot; an error if the cluster has some
+	// NoTokenChoice is like KeepTokens, but the restore fails if the cluster has no tokens and the snapshot has some.
+	NoTokenChoice TokenChoice = iota
+
+	// KeepTokens keeps the tokens of the cluster.
+	KeepTokens
+
+	// RestoreTokens takes the tokens of the snapshot. The restore fails if the cluster has tokens.
+	RestoreTokens
 
 	numTokenChoices
 )
 
-// choose returns the tokens after a restore. A snapshot may have tokens that were revoked since, so they never return
-// unasked.
+// choose returns the tokens after a restore. A snapshot may have tokens that were revoked since, so its tokens are
+// restored only if the operator asks for it.
 func (c TokenChoice) choose(present, saved store.Tokens) (store.Tokens, error) {
+	onlySnapshotHasTokens := present.Len() == 0 && saved.Len() > 0
 	switch {
-	case c == NoTokenChoice && present.Len() == 0 && saved.Len() > 0:
-		return present, fmt.Errorf("%w: this cluster has no tokens, and the snapshot has %d, which may have been revoked since; "+
-			"choose with --tokens or the parameter tokens: 'restore' takes them, 'keep' stays without; nothing was changed",
-			fault.ErrConflict, saved.Len())
+	case c == NoTokenChoice && onlySnapshotHasTokens:
+		const format = "%w: this cluster has no tokens, and the snapshot has %d, which may have been revoked since; " +
+			"choose with --tokens or the parameter tokens: 'restore' takes them, 'keep' stays without; " +
+			"nothing was changed"
+		return present, fmt.Errorf(format, fault.ErrConflict, saved.Len())
 	case c == RestoreTokens && present.Len() > 0:
-		return present, fmt.Errorf("%w: a restore never replaces the %d tokens that this cluster has; revoke them first, or keep them; "+
-			"nothing was changed", fault.ErrConflict, present.Len())
+		const format = "%w: a restore never replaces the %d tokens that this cluster has; " +
+			"revoke them first, or keep them; nothing was changed"
+		return present, fmt.Errorf(format, fault.ErrConflict, present.Len())
 	case c == RestoreTokens:
 		return saved, nil
 	default:

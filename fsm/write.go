@@ -17,7 +17,7 @@ const kindWrite = 'W'
 // Write is a request to change the state. Either all of its operations are applied or none.
 type Write struct {
 	// Key is an idempotency key. A write with a key that was used before is not applied again, and gets the same
-	// result. An empty key is never the same as another one.
+	// result. A write without a key is always applied.
 	Key string
 
 	// Term makes the write valid in one term only, for decisions of a leader that may be outdated in the next term.
@@ -65,7 +65,7 @@ func validateKey(key string) error {
 }
 
 // Validate validates all fields that the state stores.
-// The error of one among several operations is an [operation.Error].
+// If the write has several operations and one is invalid, the error is an [operation.Error].
 func (w Write) Validate() error {
 	if count := len(w.Operations); count == 0 || count > api.MaxOperations {
 		reason := fmt.Sprintf("must have 1 to %d elements, not %d", api.MaxOperations, count)
@@ -76,7 +76,13 @@ func (w Write) Validate() error {
 			return operation.ErrorAt(n, w.Operations, err)
 		}
 	}
-	return cmp.Or(validateKey(w.Key), catalog.ValidateTargets(w.Operations), w.By.Validate())
+	if err := validateKey(w.Key); err != nil {
+		return err
+	}
+	if err := catalog.ValidateTargets(w.Operations); err != nil {
+		return err
+	}
+	return w.By.Validate()
 }
 
 var errTermOver = fmt.Errorf("%w any more: the term of this decision is over", fault.ErrNoLeader)
@@ -88,6 +94,7 @@ func (w Write) apply(t *txn) (Result, error) {
 	if record := t.machine.records[w.Key]; record != nil {
 		return t.repeat(record, w)
 	}
+
 	t.registry.SetClient(cmp.Or(w.By.Identity, w.By.Address))
 	results, err := t.registry.Apply(t.entry.index, w.Operations...)
 	if w.Key != "" {

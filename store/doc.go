@@ -5,7 +5,7 @@
 // This package and the following ones use no files:
 //
 //   - store/table: what all tables have in common
-//   - store/catalog: the tables of instances, services and maintenances
+//   - store/catalog: the tables of instances, services, policies and maintenances
 //   - store/history: the table of transitions
 //
 // The files of a node have packages of their own:

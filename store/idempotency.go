@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// idempotencyBytes is the memory of a record without its key and its effects, with its entry in the index of the state
-// machine.
+// idempotencyBytes estimates the memory of a record. It includes the record's entry in the index of the state machine,
+// but not its key and its effects.
 const idempotencyBytes = 160
 
 // IdempotencyRecords holds the results of writes with an idempotency key. Records do not expire by time, because a
@@ -30,7 +30,7 @@ type IdempotencyRecords struct {
 // Idempotency returns the results of recent writes with an idempotency key.
 func (s State) Idempotency() IdempotencyRecords { return Get[IdempotencyRecords](&s) }
 
-// Hash returns the part of the state's hash. It is zero if there are no records.
+// Hash returns this table's part of the state's hash. It is zero if there are no records.
 func (r IdempotencyRecords) Hash() codec.Hash { return r.hash }
 
 // Add adds a record.
@@ -62,14 +62,17 @@ func (r IdempotencyRecords) Segments() iter.Seq[table.Segment] {
 
 // Load implements [Loadable].
 func (r IdempotencyRecords) Load(key, value []byte) (_ IdempotencyRecords, err error) {
-	if r.Ring, err = r.SkipTo(key, memlimit.Idempotency.Bytes(memlimit.MaxInstances)/idempotencyBytes); err != nil {
+	maxRecords := memlimit.Idempotency.Bytes(memlimit.MaxInstances) / idempotencyBytes
+	r.Ring, err = r.SkipTo(key, maxRecords)
+	if err != nil {
 		return r, err
 	}
+
 	record, err := decodeIdempotencyRecord(value)
-	if err == nil {
-		r = r.Add(record)
+	if err != nil {
+		return r, err
 	}
-	return r, err
+	return r.Add(record), nil
 }
 
 func idempotencyHash(number uint64, r *IdempotencyRecord) codec.Hash {
@@ -114,7 +117,7 @@ var codedErrors = [...]error{
 	7:           registry.ErrPolicyNotFound,
 }
 
-// ErrorCodeOf returns the code of an error, or that of [registry.ErrInvalid] for an unknown error.
+// ErrorCodeOf returns the code of an error, or the code of [registry.ErrInvalid] for an unknown error.
 func ErrorCodeOf(err error) ErrorCode {
 	for code, coded := range codedErrors {
 		if coded != nil && errors.Is(err, coded) {

@@ -39,7 +39,7 @@ type RestoreResult struct {
 	ID    string `json:"id"`
 	Index uint64 `json:"index"` // of the log entry that replaced the state
 
-	// Recent is true until the clients have had the time to return. No lease expires meanwhile.
+	// Recent is true until the clients have had the time to reconnect. No lease expires meanwhile.
 	Recent bool `json:"recent,omitempty"`
 }
 
@@ -85,7 +85,7 @@ func (RestoreStaging) Finish(r RestoreResult) RestoreStaging {
 	return s
 }
 
-// Settle marks the last restore as no longer recent. It keeps the chunks of the next one.
+// Settle marks the last restore as no longer recent. It keeps the chunks that a later restore has staged.
 func (s RestoreStaging) Settle() RestoreStaging {
 	s.last.Recent = false
 	s.lastHash = s.Finish(s.last).lastHash
@@ -97,13 +97,13 @@ func (s RestoreStaging) HasRoom(chunk []byte) bool {
 	return len(s.chunks) < MaxStagedChunks && s.size+len(chunk) <= MaxStagedBytes
 }
 
-// Hash returns the part of the state's hash. It is zero if there was no restore.
+// Hash returns this table's part of the state's hash. It is zero if there was no restore.
 func (s RestoreStaging) Hash() codec.Hash {
 	s.chunksHash.AddAll(s.lastHash)
 	return s.chunksHash
 }
 
-// lastResultKey comes before the keys of the chunks.
+// lastResultKey is the key of the last result. It sorts before the keys of the chunks.
 const lastResultKey = "last"
 
 func chunkKey(number int, id string) string { return fmt.Sprintf("staged/%04d/%s", number, id) }
@@ -117,7 +117,11 @@ func (s RestoreStaging) Segments() iter.Seq[table.Segment] {
 	}
 	for n, chunk := range s.chunks {
 		key := chunkKey(n, s.id)
-		segments = append(segments, table.Segment{Start: key, Records: table.OneRecord(key, chunk), Version: weak.Make(&chunk[0])})
+		segments = append(segments, table.Segment{
+			Start:   key,
+			Records: table.OneRecord(key, chunk),
+			Version: weak.Make(&chunk[0]),
+		})
 	}
 	return slices.Values(segments)
 }
@@ -129,8 +133,12 @@ func (s RestoreStaging) Load(key, value []byte) (RestoreStaging, error) {
 		err := json.Unmarshal(value, &last)
 		return s.Finish(last), err
 	}
+
 	id, isNext := strings.CutPrefix(string(key), chunkKey(len(s.chunks), ""))
-	if !isNext || id == "" || (s.id != "" && id != s.id) || len(value) == 0 || !s.HasRoom(value) {
+	sameRestore := s.id == "" || id == s.id
+	validKey := isNext && id != "" && sameRestore
+	validSize := len(value) > 0 && s.HasRoom(value)
+	if !validKey || !validSize {
 		return s, fmt.Errorf("the chunk %q belongs to no restore", key)
 	}
 	return s.Add(id, bytes.Clone(value)), nil

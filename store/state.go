@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// maxTables is the room for tables in a [State]. With an array, a copy of a state is independent of the original.
+// maxTables limits the number of tables. A [State] holds their contents in an array instead of a slice, so that a copy
+// of a state is independent of the original.
 const maxTables = 12
 
 // State is the replicated state after an entry of the Raft log. It is the same on all nodes. All that it points to is
@@ -29,7 +30,7 @@ type State struct {
 	Registry *catalog.State
 
 	tables   []Table
-	contents [maxTables]table.Content // of the other tables, by their position
+	contents [maxTables]table.Content // of the tables outside Registry, by their position in tables
 }
 
 // NewState returns an empty state. Tests can add tables to the fixed list.
@@ -66,7 +67,8 @@ func (s State) History() history.History { return Get[history.History](&s) }
 func (s *State) Tables() iter.Seq2[*Table, table.Content] {
 	return func(yield func(*Table, table.Content) bool) {
 		for n := range s.tables {
-			t, content := &s.tables[n], s.contents[n]
+			t := &s.tables[n]
+			content := s.contents[n]
 			if t.inRegistry != nil {
 				content = t.inRegistry(s.Registry)
 			}
@@ -122,7 +124,14 @@ type Header struct {
 
 // Header returns the header of the state.
 func (s State) Header() Header {
-	return Header{s.ClusterID, s.Index, s.Term, s.Hash().String(), s.Registry.Len(), s.Commands}
+	return Header{
+		ClusterID: s.ClusterID,
+		Index:     s.Index,
+		Term:      s.Term,
+		StateHash: s.Hash().String(),
+		Instances: s.Registry.Len(),
+		Commands:  s.Commands,
+	}
 }
 
 // Loader checks records and builds a state from them. It must not be used concurrently, or after an error.
@@ -142,26 +151,36 @@ func (s State) Loader() *Loader { return &Loader{Registry: catalog.NewLoader(), 
 func (l *Loader) Add(kind byte, key, value []byte) error {
 	tables := l.state.tables
 	n := slices.IndexFunc(tables, func(t Table) bool { return t.Kind == kind })
-	switch {
-	case n < 0:
+	if n < 0 {
 		return fmt.Errorf("a record has the unknown kind %q", kind)
-	case n < l.table, n == l.table && bytes.Compare(key, l.key) <= 0:
-		return fmt.Errorf("record %q of table %s comes after %q of table %s", key, tables[n].Name, l.key, tables[l.table].Name)
 	}
-	l.table, l.key = n, append(l.key[:0], key...)
+
+	inOrder := n > l.table || (n == l.table && bytes.Compare(key, l.key) > 0)
+	if !inOrder {
+		return fmt.Errorf("record %q of table %s comes after %q of table %s",
+			key, tables[n].Name, l.key, tables[l.table].Name)
+	}
+	l.table = n
+	l.key = append(l.key[:0], key...)
+
 	if err := tables[n].load(l, key, value); err != nil {
 		return fmt.Errorf("table %s: %w", tables[n].Name, err)
 	}
 	return nil
 }
 
-// Finish returns the state. It returns an error if the records are not those that the header describes.
+// Finish returns the state. It returns an error if the records do not match the header.
 func (l *Loader) Finish(h Header) (s State, err error) {
 	s = l.state
-	s.ClusterID, s.Index, s.Term, s.Commands = h.ClusterID, h.Index, h.Term, h.Commands
-	if s.Registry, err = l.Registry.Finish(h.Index, h.Instances); err != nil {
+	s.ClusterID = h.ClusterID
+	s.Index = h.Index
+	s.Term = h.Term
+	s.Commands = h.Commands
+	s.Registry, err = l.Registry.Finish(h.Index, h.Instances)
+	if err != nil {
 		return State{}, err
 	}
+
 	hash := s.Hash()
 	hash.AddAll(l.Registry.VisitedHash())
 	if hash.String() != h.StateHash {

@@ -13,10 +13,12 @@ func tables() []Table {
 		registryTable('I', "instances", catalog.InstanceTable, (*catalog.Loader).AddInstance),
 		registryTable('S', "services", catalog.ServiceTable, (*catalog.Loader).AddService),
 		registryTable('M', "maintenances", catalog.MaintenanceTable, (*catalog.Loader).AddMaintenance),
-		NewTable[IdempotencyRecords](Schema{Kind: 'K', Name: "idempotency", OnRestore: Clear}), // A restore undoes the writes.
+		// A restore undoes the writes, so their results are cleared.
+		NewTable[IdempotencyRecords](Schema{Kind: 'K', Name: "idempotency", OnRestore: Clear}),
 		NewTable[history.History](Schema{Kind: 'X', Name: "history", OnRestore: Keep}),
 		NewTable[RestoreStaging](Schema{Kind: 'C', Name: "restore", OnRestore: Clear}),
-		NewTable[Tokens](Schema{Kind: 'A', Name: "tokens", InBackup: true, OnRestore: Keep}), // An operator may choose otherwise.
+		// An operator may choose to restore the tokens of the backup instead; see fsm.TokenChoice.
+		NewTable[Tokens](Schema{Kind: 'A', Name: "tokens", InBackup: true, OnRestore: Keep}),
 		registryTable('P', "policies", catalog.PolicyTable, (*catalog.Loader).AddPolicy),
 		registryTable('O', "host_maintenances", catalog.HostMaintenanceTable, (*catalog.Loader).AddHostMaintenance),
 	}
@@ -45,7 +47,7 @@ type Table struct {
 	Schema
 	load func(l *Loader, key, value []byte) error
 
-	// One of these two is set.
+	// A table in [State.Registry] has inRegistry, which returns its content. Any other table has its empty content.
 	empty      table.Content
 	inRegistry func(*catalog.State) table.Content
 }
@@ -61,19 +63,24 @@ type Loadable[T any] interface {
 
 // NewTable returns a table whose content has the type T. No other table may have this type; see [Get] and [Set].
 func NewTable[T Loadable[T]](schema Schema) Table {
-	return Table{Schema: schema, empty: *new(T), load: func(l *Loader, key, value []byte) error {
+	load := func(l *Loader, key, value []byte) error {
 		content, err := Get[T](&l.state).Load(key, value)
 		Set(&l.state, content)
 		return err
-	}}
+	}
+	return Table{Schema: schema, empty: *new(T), load: load}
 }
 
 // registryTable returns a table whose content is a part of [State.Registry].
 func registryTable(
-	kind byte, name string, content func(*catalog.State) table.Content, add func(l *catalog.Loader, key, value []byte) error,
+	kind byte,
+	name string,
+	content func(*catalog.State) table.Content,
+	add func(l *catalog.Loader, key, value []byte) error,
 ) Table {
 	return Table{
-		Schema: Schema{Kind: kind, Name: name, InBackup: true, OnRestore: Replace}, inRegistry: content,
-		load: func(l *Loader, key, value []byte) error { return add(l.Registry, key, value) },
+		Schema:     Schema{Kind: kind, Name: name, InBackup: true, OnRestore: Replace},
+		inRegistry: content,
+		load:       func(l *Loader, key, value []byte) error { return add(l.Registry, key, value) },
 	}
 }

@@ -51,13 +51,15 @@ func (t Tokens) Get(id string) *auth.Token {
 }
 
 func (t Tokens) search(id string) (position int, found bool) {
-	return slices.BinarySearchFunc(t.sorted, id, func(stored storedToken, id string) int { return strings.Compare(stored.id, id) })
+	return slices.BinarySearchFunc(t.sorted, id, func(stored storedToken, id string) int {
+		return strings.Compare(stored.id, id)
+	})
 }
 
 // Add adds a token, unless there is one with its ID.
 func (t Tokens) Add(token *auth.Token) Tokens {
 	if n, found := t.search(token.ID()); !found {
-		t.sorted = slices.Insert(slices.Clip(t.sorted), n, storedToken{token.ID(), token})
+		t.sorted = slices.Insert(slices.Clip(t.sorted), n, storedToken{id: token.ID(), token: token})
 		t.hash.AddAll(tokenHash(token))
 	}
 	return t
@@ -77,33 +79,36 @@ func (t Tokens) Remove(selected func(*auth.Token) bool) Tokens {
 	return t
 }
 
-// Hash returns the part of the state's hash. It is zero if there are no tokens.
+// Hash returns this table's part of the state's hash. It is zero if there are no tokens.
 func (t Tokens) Hash() codec.Hash { return t.hash }
 
 // Segments implements [table.Content].
 func (t Tokens) Segments() iter.Seq[table.Segment] {
-	return slices.Values([]table.Segment{{Version: t.hash, Records: func(yield func(key, value []byte) bool) {
+	records := func(yield func(key, value []byte) bool) {
 		for _, stored := range t.sorted {
 			if !yield([]byte(stored.id), EncodeToken(stored.token)) {
 				return
 			}
 		}
-	}}})
+	}
+	return slices.Values([]table.Segment{{Version: t.hash, Records: records}})
 }
 
 // Load implements [Loadable].
 func (t Tokens) Load(key, value []byte) (Tokens, error) {
 	token, err := DecodeToken(value)
-	if err == nil {
-		err = token.Validate()
-	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return t, err
-	case token.ID() != string(key) || t.Len() == MaxTokens:
+	}
+	if err := token.Validate(); err != nil {
+		return t, err
+	}
+	if token.ID() != string(key) || t.Len() == MaxTokens {
 		return t, fmt.Errorf("%w: the token %q has another ID, or is one too many", codec.ErrCorrupt, key)
 	}
-	t.sorted = append(t.sorted, storedToken{token.ID(), token}) // Add would copy the list for each record.
+
+	// Add would copy the list for each record. Appending keeps the order, because the records are sorted.
+	t.sorted = append(t.sorted, storedToken{id: token.ID(), token: token})
 	t.hash.AddAll(tokenHash(token))
 	return t, nil
 }

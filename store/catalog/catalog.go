@@ -45,7 +45,8 @@ func (c *Catalog) WaitForIndex(ctx context.Context, index uint64) error {
 		return nil
 	}
 	w := c.waiters.add(index)
-	if c.State().Index() >= index { // Published before add, so the publisher may never close the channel.
+	if c.State().Index() >= index {
+		// The index may have been published before the waiter was added. Then the publisher does not close the channel.
 		c.waiters.remove(w)
 		return nil
 	}
@@ -75,10 +76,12 @@ type waiter struct {
 }
 
 func (w *waiters) add(index uint64) waiter {
-	added := waiter{index, make(chan struct{})}
+	added := waiter{index: index, reached: make(chan struct{})}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	at, _ := slices.BinarySearchFunc(w.queue, index, func(w waiter, index uint64) int { return cmp.Compare(index, w.index) })
+	at, _ := slices.BinarySearchFunc(w.queue, index, func(w waiter, index uint64) int {
+		return cmp.Compare(index, w.index)
+	})
 	w.queue = slices.Insert(w.queue, at, added)
 	w.updateLowest()
 	return added

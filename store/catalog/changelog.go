@@ -21,7 +21,8 @@ const (
 	// minChangedServices is how many changed services a [State] remembers at least.
 	minChangedServices = 1_024
 
-	// A tombstone without its change log takes less than 1 KiB.
+	// maxTombstones limits the services without instances that a [State] remembers. A tombstone without its change log
+	// takes less than 1 KiB.
 	maxTombstones = 4_096
 )
 
@@ -41,13 +42,18 @@ type instanceChange struct {
 
 // InstanceDiff describes what happened to an instance since an index.
 type InstanceDiff struct {
-	ID       string
-	Previous []*registry.Instance // all earlier versions, from the one at the index to the last but one; the newest first
-	New      *registry.Instance   // nil if the instance does not exist
+	ID string
+
+	// Previous has all versions of the instance since the index except the current one, the newest first. It includes
+	// the version that the instance had at the index.
+	Previous []*registry.Instance
+
+	// New is the current version, or nil if the instance does not exist.
+	New *registry.Instance
 }
 
 // ChangeLogFloor returns the index at which the change log begins.
-// The state does not know which services disappeared before.
+// The state does not know which services disappeared before this index.
 func (s *State) ChangeLogFloor() uint64 { return s.log.floor }
 
 // Tombstone returns a service that lost its last instance after the [State.ChangeLogFloor], or nil. It has no
@@ -57,7 +63,7 @@ func (s *State) Tombstone(name string) *Service {
 	return service
 }
 
-// Tombstones yields all that [State.Tombstone] finds, sorted by name.
+// Tombstones yields all tombstones, sorted by name; see [State.Tombstone].
 func (s *State) Tombstones() iter.Seq[*Service] { return values(s.log.tombstones) }
 
 func (s *State) serviceOrTombstone(name string) *Service {
@@ -89,8 +95,8 @@ func (s *State) ChangedSince(index uint64) []*Service {
 	return changed
 }
 
-// ChangedAmong returns those of the sorted names whose services may have changed after an index. Its cost depends on
-// the number of changes or of names, whichever is smaller.
+// ChangedAmong filters sorted names of services: it returns the ones that may have changed after an index. Its cost
+// depends on the number of changes or of names, whichever is smaller.
 func (s *State) ChangedAmong(names []string, index uint64) []string {
 	if index < s.log.floor || !s.log.changed.reaches(index) {
 		return names
@@ -98,7 +104,8 @@ func (s *State) ChangedAmong(names []string, index uint64) []string {
 	var changed []string
 	steps := len(names)
 	for _, name := range s.log.changed.since(index) {
-		if steps--; steps < 0 {
+		steps--
+		if steps < 0 {
 			return names
 		}
 		if _, found := slices.BinarySearch(names, name); found {
@@ -132,8 +139,8 @@ func (s *Service) DiffSince(index uint64) ([]InstanceDiff, bool) {
 	return diffs, true
 }
 
-// IndexAt returns what [Service.Index] was when the state had an index. DiffSince returns the same for both. IndexAt
-// returns false if the change log does not reach back to the index.
+// IndexAt returns what [Service.Index] was when the state had an index. DiffSince returns the same for both indexes.
+// IndexAt returns false if the change log does not reach back to the index.
 func (s *Service) IndexAt(index uint64) (uint64, bool) {
 	if !s.changes.reaches(index) {
 		return 0, false
@@ -159,32 +166,44 @@ func (t *Txn) resetChangeLog(s *Service, index uint64) {
 
 // logChange adds a visible change to the change log of its service.
 func (t *Txn) logChange(s *Service, id string, old record) {
-	const entryBytes = 64                                     // without the content of the strings
-	change := instanceChange{id: strings.Clone(id), old: old} // The ID is a part of a whole registration.
+	const entryBytes = 64 // without the content of the strings
 	size := max(entryBytes+len(id)+len(old), minChangeBytes)
-	t.setChangeLog(s, s.changes.add(s.index, change, size, limit{count: max(s.len/2, 1), bytes: generationBytes}))
+
+	// The ID is copied, because a substring would keep the whole registration in memory.
+	change := instanceChange{id: strings.Clone(id), old: old}
+	full := generationLimit{count: max(s.len/2, 1), bytes: generationBytes}
+	t.setChangeLog(s, s.changes.add(s.index, change, size, full))
 }
 
-// limitChangeLogs shortens the change logs if they exceed their size limit, first those of the services that have not
-// changed for the longest time. It frees a quarter of the size limit, because it has to visit all services.
+// byIndex orders services by the index of their last change.
+func byIndex(a, b *Service) int { return cmp.Compare(a.index, b.index) }
+
+// limitChangeLogs shortens the change logs if they exceed their size limit. It begins with the services that have not
+// changed for the longest time. Each run has to visit all services, so it frees a quarter of the limit to make runs
+// rare.
 func (s *State) limitChangeLogs() {
 	limit := memlimit.ChangeLogs.Bytes(s.instances)
 	if s.log.bytes <= limit {
 		return
 	}
+	target := limit - limit/4
+
 	oldest := slices.AppendSeq(slices.Collect(s.Services()), s.Tombstones())
 	oldest = slices.DeleteFunc(oldest, func(service *Service) bool { return service.changes.bytes() == 0 })
-	slices.SortFunc(oldest, func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
-	s.services, s.log.tombstones = clone(s.services), clone(s.log.tombstones)
+	slices.SortFunc(oldest, byIndex)
+
+	s.services = clone(s.services)
+	s.log.tombstones = clone(s.log.tombstones)
 	for _, old := range oldest {
 		short := &Service{serviceInfo: old.serviceInfo, instances: old.instances}
-		for s.log.bytes > limit-limit/4 && short.changes.bytes() > 0 {
+		for s.log.bytes > target && short.changes.bytes() > 0 {
 			s.log.bytes -= short.changes.bytes()
 			short.changes = short.changes.withoutOldest()
 			s.log.bytes += short.changes.bytes()
 		}
 		switch {
 		case short.changes == old.changes:
+			// The service keeps its whole change log.
 		case short.len > 0:
 			s.services.Set(short.name, short)
 		default:
@@ -193,25 +212,29 @@ func (s *State) limitChangeLogs() {
 	}
 }
 
-func (h *stateLog) serviceChanged(s *Service, services int) {
-	if s.index > h.changed.floor { // Otherwise it was restored.
-		h.changed = h.changed.add(s.index, s.name, 0, limit{count: max(services/2, minChangedServices)})
+// serviceChanged remembers that a service has changed, in a state with a number of services.
+func (l *stateLog) serviceChanged(s *Service, services int) {
+	if s.index <= l.changed.floor {
+		return // The service was restored, and the log begins after the restore.
 	}
+	full := generationLimit{count: max(services/2, minChangedServices)}
+	l.changed = l.changed.add(s.index, s.name, 0, full)
 }
 
 // limitTombstones removes the older half of the tombstones if there are too many.
 func (s *State) limitTombstones() {
-	h := &s.log
-	if h.tombstones.Len() <= maxTombstones {
+	log := &s.log
+	if log.tombstones.Len() <= maxTombstones {
 		return
 	}
-	oldest := slices.SortedFunc(values(h.tombstones), func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
-	h.floor = max(h.floor, oldest[len(oldest)/2].index)
-	h.tombstones = clone(h.tombstones)
+
+	oldest := slices.SortedFunc(values(log.tombstones), byIndex)
+	log.floor = max(log.floor, oldest[len(oldest)/2].index)
+	log.tombstones = clone(log.tombstones)
 	for _, service := range oldest {
-		if service.index <= h.floor {
-			h.tombstones.Delete(service.name)
-			h.bytes -= service.changes.bytes()
+		if service.index <= log.floor {
+			log.tombstones.Delete(service.name)
+			log.bytes -= service.changes.bytes()
 		}
 	}
 }
@@ -235,18 +258,19 @@ type logEntry[T any] struct {
 	previous *logEntry[T] // in the same generation
 }
 
-// limit says when a generation is full: when it has reached both values.
-type limit struct{ count, bytes int }
+// generationLimit says when a generation is full: when it has reached both values.
+type generationLimit struct{ count, bytes int }
 
 // add returns the log with another change. Indexes must not decrease.
-func (l changeLog[T]) add(index uint64, change T, size int, full limit) changeLog[T] {
+func (l changeLog[T]) add(index uint64, change T, size int, full generationLimit) changeLog[T] {
 	if l.newer.count >= full.count && l.newer.bytes >= full.bytes {
 		if l.older.last != nil {
 			l.floor = l.older.last.index
 		}
-		l.older, l.newer = l.newer, generation[T]{}
+		l.older = l.newer
+		l.newer = generation[T]{}
 	}
-	l.newer.last = &logEntry[T]{index, change, l.newer.last}
+	l.newer.last = &logEntry[T]{index: index, change: change, previous: l.newer.last}
 	l.newer.count++
 	l.newer.bytes += size
 	return l

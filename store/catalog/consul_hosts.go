@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// The instances of Consul's API depend on the record of their host; see package consulhost. A change of the record that
-// watchers would see changes them at the same index. So all APIs show the same status, and the index of a service
-// covers its hosts.
+// The instances of Consul's API depend on the record of their host; see package consulhost. If watchers see a
+// change of the record, the instances on the host change at the same index. So all APIs show the same status, and the
+// index of a service covers its hosts.
 
 // HostRecord returns the record of a host, or nil.
 func (s *State) HostRecord(host string) *registry.Instance {
@@ -22,46 +22,71 @@ func (s *State) HostRecord(host string) *registry.Instance {
 }
 
 // HostOutputs counts the changes of hosts that have only changed the output of a check.
-// Only states of one process are comparable.
+// The count is not stored, so only the counts of states in one process can be compared.
 func (s *State) HostOutputs() uint64 { return s.hostOutputs }
 
 // checkHosts returns a [registry.ErrPreconditionFailed] if the changes would leave two instances with one of Consul's
 // IDs on a host, or an instance on a named host without a record. Only a concurrent write causes that.
 func (t *Txn) checkHosts(changes []operation.Change) error {
-	existsAfter := func(service, id string) bool {
-		for _, c := range changes {
-			if i := c.Instance(); i != nil && i.Service == service && i.ID == id {
-				return c.New != nil
-			}
-		}
-		return t.Instance(service, id) != nil
-	}
-	othersRemain := func(i *registry.Instance, parts ...string) bool {
-		for key := range find(t.next.lookups, parts...) {
-			if service, id := key[len(key)-2], key[len(key)-1]; (service != i.Service || id != i.ID) && existsAfter(service, id) {
-				return true
-			}
-		}
-		return false
-	}
 	for _, c := range changes {
-		i, conflict := c.Instance(), false
-		register, registers := c.Op.(operation.Register)
-		switch {
-		case i == nil || i.Consul == nil:
-		case register.HostIndex != 0 && t.hostChangedSince(register.HostIndex, c):
-			conflict = true
-		case i.Service == registry.HostService:
-			conflict = c.New == nil && consulhost.IsNamed(consulhost.Of(i)) && othersRemain(i, byHost, consulhost.Of(i))
-		case registers:
-			conflict = othersRemain(i, byConsulID, i.Consul.ID, consulhost.Of(i)) ||
-				(consulhost.IsNamed(consulhost.Of(i)) && !existsAfter(registry.HostService, consulhost.RecordID(consulhost.Of(i))))
-		}
-		if conflict {
-			return fmt.Errorf("%w: another write has changed the host %q", registry.ErrPreconditionFailed, consulhost.Of(i))
+		if t.conflictsOnHost(c, changes) {
+			host := consulhost.Of(c.Instance())
+			return fmt.Errorf("%w: another write has changed the host %q", registry.ErrPreconditionFailed, host)
 		}
 	}
 	return nil
+}
+
+// conflictsOnHost does the checks of [Txn.checkHosts] for c, which is one of the changes of a write.
+func (t *Txn) conflictsOnHost(c operation.Change, changes []operation.Change) bool {
+	i := c.Instance()
+	if i == nil || i.Consul == nil {
+		return false
+	}
+	register, registers := c.Op.(operation.Register)
+	if register.HostIndex != 0 && t.hostChangedSince(register.HostIndex, c) {
+		return true
+	}
+
+	host := consulhost.Of(i)
+	if i.Service == registry.HostService {
+		removesNamedHost := c.New == nil && consulhost.IsNamed(host)
+		return removesNamedHost && t.othersRemain(changes, i, byHost, host)
+	}
+	if !registers {
+		return false
+	}
+	if t.othersRemain(changes, i, byConsulID, i.Consul.ID, host) {
+		return true
+	}
+	return consulhost.IsNamed(host) && !t.existsAfter(changes, registry.HostService, consulhost.RecordID(host))
+}
+
+// existsAfter reports whether an instance would exist after changes that are not stored yet.
+func (t *Txn) existsAfter(changes []operation.Change, service, id string) bool {
+	for _, c := range changes {
+		if hasNames(c.Instance(), service, id) {
+			return c.New != nil
+		}
+	}
+	return t.Instance(service, id) != nil
+}
+
+// othersRemain reports whether a stored instance other than i has a lookup key that begins with the parts, and would
+// still exist after the changes.
+func (t *Txn) othersRemain(changes []operation.Change, i *registry.Instance, parts ...string) bool {
+	for key := range find(t.next.lookups, parts...) {
+		service, id := instanceOfKey(key)
+		if !hasNames(i, service, id) && t.existsAfter(changes, service, id) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasNames reports whether i, which may be nil, is the instance with a service and an ID.
+func hasNames(i *registry.Instance, service, id string) bool {
+	return i != nil && i.Service == service && i.ID == id
 }
 
 // hostChangedSince implements [operation.Register.HostIndex].
@@ -69,7 +94,8 @@ func (t *Txn) hostChangedSince(index uint64, c operation.Change) bool {
 	host := consulhost.Of(c.New)
 	if c.New.Service != registry.HostService {
 		record := t.hostRecord(host)
-		return c.Old == nil && record != nil && record.ModifyIndex > index
+		recordChanged := record != nil && record.ModifyIndex > index
+		return c.Old == nil && recordChanged
 	}
 	return slices.ContainsFunc(t.onHost(host), func(i *registry.Instance) bool { return i.CreateIndex > index })
 }
@@ -79,8 +105,8 @@ func (t *Txn) hostRecord(host string) *registry.Instance {
 	return t.Instance(registry.HostService, consulhost.RecordID(host))
 }
 
-// onItsHost returns the new version of a visible change, with what it gets from the record and the maintenance of its
-// host.
+// onItsHost returns the new version of the instance in a visible change, with the status and the maintenance that it
+// inherits from its host.
 func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Instance {
 	if c.New == nil || c.New.Service == registry.HostService {
 		return c.New
@@ -94,8 +120,13 @@ func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Inst
 		follow.Record = t.hostRecord(c.New.Consul.Host)
 	}
 	next, _ := follow.Next(c.New, at) // can't fail
-	if old := c.Old; old != nil && old.Status == next.Status && old.Maintenance.Enabled == next.Maintenance.Enabled {
-		next.StatusSince = old.StatusSince // The operation alone may have given it another status.
+	if c.Old == nil {
+		return next
+	}
+
+	// The operation may have changed the status, and the host may have changed it back. Then the old time still holds.
+	if c.Old.Status == next.Status && c.Old.Maintenance.Enabled == next.Maintenance.Enabled {
+		next.StatusSince = c.Old.StatusSince
 	}
 	return next
 }
@@ -107,7 +138,8 @@ func (t *Txn) followHost(c operation.Change, at registry.Revision) {
 		return
 	}
 	if !c.Visible() {
-		if !slices.EqualFunc(c.Old.Checks, c.New.Checks, func(a, b registry.Check) bool { return a.Output == b.Output }) {
+		sameOutput := func(a, b registry.Check) bool { return a.Output == b.Output }
+		if !slices.EqualFunc(c.Old.Checks, c.New.Checks, sameOutput) {
 			t.next.hostOutputs++
 		}
 		return
@@ -127,7 +159,7 @@ func (t *Txn) followHost(c operation.Change, at registry.Revision) {
 // onHost is like [State.OnHost] for the current versions in the transaction.
 func (t *Txn) onHost(host string) (instances []*registry.Instance) {
 	for key := range find(t.next.lookups, byHost, host) {
-		instances = append(instances, t.Instance(key[2], key[3]))
+		instances = append(instances, t.Instance(instanceOfKey(key)))
 	}
 	return instances
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// lookups finds instances by the names that Consul's API uses. It follows from the services, so it is not stored.
+// lookups finds instances by the names that Consul's API uses. It is derived from the instances, so it is not stored.
 // A key consists of its kind and of strings. Each part ends with a zero byte, which no valid string contains.
 type lookups = *tree[struct{}]
 
@@ -22,6 +22,11 @@ const (
 
 func lookupKey(parts ...string) string { return strings.Join(parts, "\x00") + "\x00" }
 
+// instanceOfKey returns the names of the instance to which the parts of a key belong. All kinds of keys end with them.
+func instanceOfKey(parts []string) (service, id string) {
+	return parts[len(parts)-2], parts[len(parts)-1]
+}
+
 // lookupKeys returns the keys of an instance, which may be nil.
 func lookupKeys(i *registry.Instance) (keys []string) {
 	if i == nil || i.Consul == nil {
@@ -29,7 +34,10 @@ func lookupKeys(i *registry.Instance) (keys []string) {
 	}
 	host := i.Consul.Host
 	if i.Service != registry.HostService {
-		keys = append(keys, lookupKey(byHost, host, i.Service, i.ID), lookupKey(byConsulID, i.Consul.ID, host, i.Service, i.ID))
+		keys = append(keys,
+			lookupKey(byHost, host, i.Service, i.ID),
+			lookupKey(byConsulID, i.Consul.ID, host, i.Service, i.ID),
+		)
 	}
 	for n := range i.Checks {
 		keys = append(keys, lookupKey(byCheckID, i.Checks[n].Name, host, i.Service, i.ID))
@@ -40,13 +48,15 @@ func lookupKeys(i *registry.Instance) (keys []string) {
 // lookups returns the lookups of the next state, which the transaction may change.
 func (t *Txn) lookups() lookups {
 	if !t.ownsLookups {
-		t.next.lookups, t.ownsLookups = clone(t.next.lookups), true
+		t.next.lookups = clone(t.next.lookups)
+		t.ownsLookups = true
 	}
 	return t.next.lookups
 }
 
 func (t *Txn) updateLookups(c operation.Change) {
-	old, next := lookupKeys(c.Old), lookupKeys(c.New)
+	old := lookupKeys(c.Old)
+	next := lookupKeys(c.New)
 	if slices.Equal(old, next) {
 		return
 	}
@@ -58,12 +68,12 @@ func (t *Txn) updateLookups(c operation.Change) {
 	}
 }
 
-// find yields the parts of the keys that begin with the given ones.
+// find yields each key that begins with the given parts, split into all of its parts.
 func find(l lookups, parts ...string) iter.Seq[[]string] {
 	return func(yield func([]string) bool) {
 		prefix := lookupKey(parts...)
 		if strings.Count(prefix, "\x00") != len(parts) {
-			return // A client has sent a zero byte.
+			return // A part contains a zero byte, so it is no valid name. Clients can send such names.
 		}
 		l.Ascend(prefix, func(key string, _ struct{}) bool {
 			return strings.HasPrefix(key, prefix) && yield(strings.Split(key[:len(key)-1], "\x00"))
@@ -75,7 +85,8 @@ func find(l lookups, parts ...string) iter.Seq[[]string] {
 func (s *State) instancesAt(parts ...string) iter.Seq[*registry.Instance] {
 	return func(yield func(*registry.Instance) bool) {
 		for key := range find(s.lookups, parts...) {
-			if !yield(s.Service(key[len(key)-2]).Get(key[len(key)-1])) {
+			service, id := instanceOfKey(key)
+			if !yield(s.Service(service).Get(id)) {
 				return
 			}
 		}

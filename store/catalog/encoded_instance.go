@@ -24,7 +24,8 @@ func encode(i *registry.Instance) record {
 	return record(codec.AppendInstance(make([]byte, 0, 512), i))
 }
 
-// part returns a string of the instance as a part of its record, so that it needs no memory of its own.
+// part returns the substring of the record that equals text, which must be a string of the instance. The result needs
+// no memory of its own.
 func (r record) part(text string) string {
 	start := strings.Index(string(r), text) // The encoding contains every string as it is.
 	return string(r[start : start+len(text)])
@@ -62,7 +63,7 @@ func (s *Service) Outlines() iter.Seq[*registry.Instance] {
 }
 
 // decodedInstances holds the instances of one version of a service, sorted by ID.
-// Readers decode each when they first need it.
+// Readers decode an instance when they first need it.
 type decodedInstances struct {
 	of    *tree[record]
 	slots []instanceSlot
@@ -76,11 +77,13 @@ type instanceSlot struct {
 
 // decodeAll yields the instances of the service, sorted by ID.
 //
-// The service keeps them until the next garbage collection, and its next versions decode only those that have changed.
-// So a service that is read often is rarely decoded, and the others need no memory for it.
+// The service keeps the decoded instances until the next garbage collection, and its next versions decode only the
+// instances that have changed. So a service that is read often is rarely decoded, and a service that nobody reads needs
+// no memory for decoded instances.
 func (s *Service) decodeAll(yield func(*registry.Instance) bool) {
 	decoded := s.decodedInstances()
-	defer runtime.KeepAlive(decoded) // Concurrent readers must find it.
+	// The service has only a weak pointer, through which concurrent readers must find the same slots.
+	defer runtime.KeepAlive(decoded)
 	for n := range decoded.slots {
 		slot := &decoded.slots[n]
 		if slot.instance.Load() == nil {
@@ -96,18 +99,25 @@ func (s *Service) decodeAll(yield func(*registry.Instance) bool) {
 func (s *Service) decodedInstances() *decodedInstances {
 	s.decoding.Lock()
 	defer s.decoding.Unlock()
+
 	var earlier []instanceSlot
 	if pointer := s.decoded.Load(); pointer != nil {
-		if kept := pointer.Value(); kept != nil && kept.of == s.instances {
-			return kept
-		} else if kept != nil {
+		if kept := pointer.Value(); kept != nil {
+			if kept.of == s.instances {
+				return kept
+			}
 			earlier = kept.slots
 		}
 	}
-	decoded, n := &decodedInstances{s.instances, make([]instanceSlot, s.len)}, 0
+
+	decoded := &decodedInstances{of: s.instances, slots: make([]instanceSlot, s.len)}
+	n := 0
 	for id, r := range s.instances.Scan {
 		slot := &decoded.slots[n]
-		slot.id, slot.record, n = id, r, n+1
+		slot.id = id
+		slot.record = r
+		n++
+
 		for len(earlier) > 0 && earlier[0].id < id {
 			earlier = earlier[1:]
 		}

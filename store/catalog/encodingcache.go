@@ -29,7 +29,7 @@ func (s *Service) Encoded(encode func() (*Encoding, error)) (*Encoding, error) {
 }
 
 // Summary is like [Service.Encoded] for a small value, such as counts. All callers must pass the same function. The
-// value should keep no strings of instances: each is a part of a whole registration.
+// value should contain no strings of instances, because each would keep a whole registration in memory.
 func Summary[T any](s *Service, summarize func(*Service) T) T {
 	summary, ok := s.summary.Load().(T)
 	if !ok {
@@ -39,7 +39,7 @@ func Summary[T any](s *Service, summarize func(*Service) T) T {
 	return summary
 }
 
-// maxEncodings limits the encodings of a version of a service that readers can find.
+// maxEncodings limits how many encodings [Service.EncodedAs] remembers for one version of a service.
 const maxEncodings = 64
 
 // EncodingKey identifies an encoding of a service. Equal keys must stand for equal bytes.
@@ -60,7 +60,7 @@ type encodings struct {
 type encodingEntry struct {
 	key      EncodingKey
 	encoding weak.Pointer[Encoding]
-	kept     *Encoding // nil unless the key says so
+	kept     *Encoding // nil unless key.Keep is set
 }
 
 // EncodedAs is like [Service.Encoded] for any number of encodings. Concurrent calls with the same key wait for one
@@ -71,7 +71,8 @@ func (s *Service) EncodedAs(key EncodingKey, encode func() ([]byte, error)) (_ *
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.done {
-		if e.Data, err = encode(); err != nil {
+		e.Data, err = encode()
+		if err != nil {
 			return nil, err
 		}
 		e.done = true
@@ -90,13 +91,17 @@ func (es *encodings) find(key EncodingKey) *Encoding {
 			}
 		}
 	}
-	e := new(Encoding)
-	// The oldest entry makes room, so that a client with many queries can't keep others from sharing.
+
+	// The oldest entry makes room, so that a client with many queries can't keep other clients from sharing encodings.
 	if len(es.entries) == maxEncodings {
 		oldest := slices.IndexFunc(es.entries, func(entry encodingEntry) bool { return !entry.key.Keep })
 		es.entries = slices.Delete(es.entries, oldest, oldest+1)
 	}
-	es.entries = slices.DeleteFunc(es.entries, func(entry encodingEntry) bool { return entry.encoding.Value() == nil })
+	es.entries = slices.DeleteFunc(es.entries, func(entry encodingEntry) bool {
+		return entry.encoding.Value() == nil
+	})
+
+	e := new(Encoding)
 	entry := encodingEntry{key: key, encoding: weak.Make(e)}
 	if key.Keep {
 		entry.kept = e

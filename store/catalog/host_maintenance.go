@@ -103,7 +103,7 @@ func (t *Txn) SetHostMaintenance(index uint64, host string, requested registry.M
 		return nil
 	}
 
-	host = strings.Clone(host) // The strings may be parts of a whole log entry.
+	host = strings.Clone(host) // A substring would keep the whole log entry in memory.
 	var next *HostMaintenance
 	if requested.Enabled {
 		next = &HostMaintenance{
@@ -133,7 +133,7 @@ func (t *Txn) SetHostMaintenance(index uint64, host string, requested registry.M
 }
 
 // RestoreHostMaintenance stores a maintenance as it is, for the restore of a backup. It changes no instance, because
-// the instances of the backup have their maintenance already. It has the error of [Txn.SetHostMaintenance].
+// the instances of the backup have their maintenance already. It fails in the same case as [Txn.SetHostMaintenance].
 func (t *Txn) RestoreHostMaintenance(m HostMaintenance) error {
 	return t.storeHostMaintenance(m.Host, &m)
 }

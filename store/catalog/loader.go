@@ -15,21 +15,29 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
+const (
+	// maxRetainedRecordBytes is enough for a retained maintenance with the longest reason, names and client.
+	maxRetainedRecordBytes = 4 * registry.MaxReasonBytes
+
+	// maxYear is the last year that RFC 3339 can represent, with its four digits.
+	maxYear = 9999
+)
+
 // Loader checks the records of the tables and builds a [State]. The records of each table must be sorted by key,
 // and the instances must come before the services.
 type Loader struct {
-	// If Visit is set, it gets the instances and may keep and change them.
-	// The state then has no instances and services.
+	// If Visit is set, the loader passes each instance to it, and builds a state without instances and services. Visit
+	// may keep and change the instances.
 	//
-	// Visit is for backups, which come from outside, so the loader then validates all fields. It does not for the files
-	// of the node: a stricter rule in a later version must not keep the node from starting.
+	// Visit is for backups, which come from outside, so the loader then validates all fields. The node's own files are
+	// not validated like that: a stricter rule in a later version must not keep the node from starting.
 	Visit func(*registry.Instance)
 
 	txn       *Txn
-	outline   registry.Instance // of the last record
-	visited   codec.Hash
+	outline   registry.Instance // reused for each record; see [codec.DecodeOutline]
+	visited   codec.Hash        // see [Loader.VisitedHash]
 	instances int
-	services  []ServiceSummary // of the instances
+	services  []ServiceSummary // the services of the instances that were added
 	complete  int              // number of services whose own record was added
 
 	retained      []*RetainedMaintenance
@@ -58,19 +66,22 @@ func checkKey(key []byte, service, id string) error {
 
 // AddInstance adds a record of [InstanceTable].
 func (l *Loader) AddInstance(key, value []byte) error {
-	i, r := &l.outline, record(value)
-	err := codec.DecodeOutline(string(r), i)
-	if err == nil {
-		err = checkKey(key, i.Service, i.ID)
-	}
-	if err != nil {
+	i := &l.outline
+	r := record(value)
+	if err := codec.DecodeOutline(string(r), i); err != nil {
 		return err
 	}
+	if err := checkKey(key, i.Service, i.ID); err != nil {
+		return err
+	}
+
 	if n := len(l.services); n == 0 || l.services[n-1].Name != i.Service {
-		l.services = append(l.services, ServiceSummary{Name: strings.Clone(i.Service)}) // The name is a part of the record.
+		// The name is a substring of the record. A copy does not keep the record in memory.
+		l.services = append(l.services, ServiceSummary{Name: strings.Clone(i.Service)})
 	}
 	l.services[len(l.services)-1].Instances++
 	l.instances++
+
 	if l.Visit == nil {
 		l.txn.store(operation.Change{New: i}, r)
 		return nil
@@ -87,15 +98,17 @@ func (l *Loader) AddInstance(key, value []byte) error {
 // AddService adds a record of [ServiceTable].
 func (l *Loader) AddService(key, value []byte) error {
 	switch {
-	case len(value) != 16:
-		return fmt.Errorf("a service has %d bytes instead of 16", len(value))
+	case len(value) != serviceRecordBytes:
+		return fmt.Errorf("a service has %d bytes instead of %d", len(value), serviceRecordBytes)
 	case l.complete == len(l.services) || string(key) < l.services[l.complete].Name:
 		return fmt.Errorf("service %q has no instance", key)
 	case string(key) != l.services[l.complete].Name:
 		return l.errMissingService()
 	}
-	s, changedAt := &l.services[l.complete], registry.Time(binary.BigEndian.Uint64(value[8:]))
+
+	s := &l.services[l.complete]
 	s.Index = binary.BigEndian.Uint64(value)
+	changedAt := registry.Time(binary.BigEndian.Uint64(value[8:]))
 	l.complete++
 	if l.Visit == nil {
 		l.txn.now = changedAt
@@ -112,7 +125,7 @@ func (l *Loader) errMissingService() error {
 
 // AddMaintenance adds a record of [MaintenanceTable].
 func (l *Loader) AddMaintenance(key, value []byte) error {
-	if len(value) > 4*registry.MaxReasonBytes {
+	if len(value) > maxRetainedRecordBytes {
 		return errors.New("a retained maintenance is too large")
 	}
 	m := new(RetainedMaintenance)
@@ -120,11 +133,13 @@ func (l *Loader) AddMaintenance(key, value []byte) error {
 		return err
 	}
 	if l.Visit != nil {
-		if err := cmp.Or(registry.Maintenance{Reason: m.Reason}.Validate(), validateTime("until", m.Until)); err != nil {
+		if err := validateRetained(m); err != nil {
 			return fmt.Errorf("instance %q of service %q: %w", m.ID, m.Service, err)
 		}
 	}
-	if l.retainedBytes += m.size(); l.retainedBytes > memlimit.Maintenances.Bytes(memlimit.MaxInstances) {
+
+	l.retainedBytes += m.size()
+	if l.retainedBytes > memlimit.Maintenances.Bytes(memlimit.MaxInstances) {
 		return errors.New("there are too many retained maintenances")
 	}
 	l.retained = append(l.retained, m)
@@ -151,28 +166,69 @@ func (l *Loader) Finish(index uint64, instances int) (*State, error) {
 	return l.txn.Commit(), nil
 }
 
-// validateStored checks an instance of a backup: the fields of its registration, and those that operations have set
-// since. It accepts every instance that valid operations can produce.
+// validateStored checks an instance of a backup: the fields of its registration, and the fields that operations have
+// set since. It accepts every instance that valid operations can produce.
 func validateStored(i *registry.Instance) error {
-	reported := registry.Report{Status: cmp.Or(i.Reported.Status, registry.Healthy), Output: i.Reported.Output}
-	err := cmp.Or(consulhost.ValidateID(i), i.Validate(),
-		registry.Report{Status: i.Status}.Validate(""), reported.Validate(""), i.Maintenance.Validate(),
-		registry.Report{Status: registry.Unhealthy, Output: i.HostFailure}.Validate(""), validateTime("status_since", i.StatusSince))
+	if err := consulhost.ValidateID(i); err != nil {
+		return err
+	}
+	if err := i.Validate(); err != nil {
+		return err
+	}
+
+	if err := validateReport("", i.Status, ""); err != nil {
+		return err
+	}
+	reportedStatus := cmp.Or(i.Reported.Status, registry.Healthy)
+	if err := validateReport("", reportedStatus, i.Reported.Output); err != nil {
+		return err
+	}
+	if err := i.Maintenance.Validate(); err != nil {
+		return err
+	}
+	if err := validateReport("", registry.Unhealthy, i.HostFailure); err != nil {
+		return err
+	}
+	if err := validateTime("status_since", i.StatusSince); err != nil {
+		return err
+	}
+
 	for _, c := range i.Checks {
-		err = cmp.Or(err, registry.Report{Status: c.Status, Output: c.Output}.Validate(c.Name), validateTime("changed_at", c.ChangedAt))
+		if err := validateReport(c.Name, c.Status, c.Output); err != nil {
+			return err
+		}
+		if err := validateTime("changed_at", c.ChangedAt); err != nil {
+			return err
+		}
 	}
-	switch {
-	case i.Lease != nil:
-		err = cmp.Or(err, validateTime("lease.expired_at", i.Lease.ExpiredAt))
-	case err == nil && i.Expired:
-		err = &registry.InvalidError{Field: "expired", Reason: "needs a lease"}
+
+	if i.Lease != nil {
+		return validateTime("lease.expired_at", i.Lease.ExpiredAt)
 	}
-	return err
+	if i.Expired {
+		return &registry.InvalidError{Field: "expired", Reason: "needs a lease"}
+	}
+	return nil
+}
+
+// validateReport checks a stored status and output with the rules for a health report. The name of the check is empty
+// for the whole instance.
+func validateReport(check string, status registry.Status, output string) error {
+	return registry.Report{Status: status, Output: output}.Validate(check)
+}
+
+// validateRetained checks a retained maintenance of a backup.
+func validateRetained(m *RetainedMaintenance) error {
+	maintenance := registry.Maintenance{Reason: m.Reason}
+	if err := maintenance.Validate(); err != nil {
+		return err
+	}
+	return validateTime("until", m.Until)
 }
 
 // validateTime refuses a time that clients could not read, because RFC 3339 has four digits for the year.
 func validateTime(field string, t registry.Time) error {
-	if year := t.Time().Year(); year < 0 || year > 9999 {
+	if year := t.Time().Year(); year < 0 || year > maxYear {
 		return &registry.InvalidError{Field: field, Reason: "must be in the years 0 to 9999"}
 	}
 	return nil

@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"iter"
@@ -13,8 +12,8 @@ import (
 )
 
 // A policy reaches watchers in the snapshots of its service, while the service has instances. So the change log of a
-// service begins again when its policy changes, and when a service with a policy gets its first instance. Watches then
-// can't send a delta.
+// service begins again when its policy changes, and when a service with a policy gets its first instance. A watch then
+// can't send a delta, and sends a snapshot.
 
 // Policy returns the policy of a service, or nil. The service need not exist. Do not change the result.
 func (s *State) Policy(service string) *registry.Policy {
@@ -37,7 +36,7 @@ func (s *Service) Policy() *registry.Policy {
 func (t *Txn) Policy(service string) *registry.Policy { return t.next.Policy(service) }
 
 // SetPolicy replaces the policy of a service at an index. Nil deletes it.
-// The error is a [registry.InvalidError] if there are too many.
+// The error is a [registry.InvalidError] if there are too many policies.
 func (t *Txn) SetPolicy(index uint64, service string, p *registry.Policy) error {
 	if err := t.storePolicy(service, p); err != nil {
 		return err
@@ -52,15 +51,19 @@ func (t *Txn) SetPolicy(index uint64, service string, p *registry.Policy) error 
 func (t *Txn) storePolicy(service string, p *registry.Policy) error {
 	old := t.Policy(service)
 	if old == nil && t.next.policies.Len() >= api.MaxPolicies {
-		return &registry.InvalidError{Field: "policy", Reason: fmt.Sprintf("a cluster can have only %d; delete others first", api.MaxPolicies)}
+		reason := fmt.Sprintf("a cluster can have only %d; delete others first", api.MaxPolicies)
+		return &registry.InvalidError{Field: "policy", Reason: reason}
 	}
-	if t.next.policies = clone(t.next.policies); p != nil {
+
+	t.next.policies = clone(t.next.policies)
+	if p != nil {
 		t.next.policies.Set(service, p)
 	} else {
 		t.next.policies.Delete(service)
 	}
 	t.next.hashes.policies.RemoveAll(policyHash(old))
 	t.next.hashes.policies.AddAll(policyHash(p))
+
 	if t.current(service) != nil || t.base.Tombstone(service) != nil {
 		t.service(service).policy = p
 	}
@@ -87,25 +90,37 @@ func (t policyTable) Hash() codec.Hash { return t.hashes.policies }
 
 func (t policyTable) Segments() iter.Seq[table.Segment] {
 	return table.OneSegment(func(yield func(key, value []byte) bool) {
-		t.policies.Scan(func(service string, p *registry.Policy) bool { return yield([]byte(service), appendPolicy(nil, p)) })
+		t.policies.Scan(func(service string, p *registry.Policy) bool {
+			return yield([]byte(service), appendPolicy(nil, p))
+		})
 	})
 }
 
 // AddPolicy adds a record of [PolicyTable].
 func (l *Loader) AddPolicy(key, value []byte) error {
-	if len(value) > 2*registry.MaxPolicyBytes {
+	const maxRecordBytes = 2 * registry.MaxPolicyBytes
+	if len(value) > maxRecordBytes {
 		return fmt.Errorf("the policy of %q is too large", key)
 	}
+
 	p := new(registry.Policy)
 	err := codec.Decode(value, func(c *codec.Coder) { codec.PolicyFields(c, p) })
 	if err == nil && l.Visit != nil {
-		err = cmp.Or(p.Validate(), validateTime("split_since", p.SplitSince))
+		err = validateStoredPolicy(p)
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("the policy of %q: %w", key, err)
-	case p.Service != string(key):
+	}
+	if p.Service != string(key) {
 		return fmt.Errorf("the policy of %q is misplaced", p.Service)
 	}
 	return l.txn.storePolicy(p.Service, p)
+}
+
+// validateStoredPolicy checks a policy of a backup.
+func validateStoredPolicy(p *registry.Policy) error {
+	if err := p.Validate(); err != nil {
+		return err
+	}
+	return validateTime("split_since", p.SplitSince)
 }

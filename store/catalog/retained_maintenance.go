@@ -23,9 +23,12 @@ type RetainedMaintenance struct {
 	By          string // see [registry.Instance.MaintenanceBy]
 }
 
+// retainedMaintenanceBytes estimates the memory of a [RetainedMaintenance] without its strings.
+const retainedMaintenanceBytes = 96
+
 // size estimates the memory of the maintenance; see package memlimit.
 func (m *RetainedMaintenance) size() int {
-	return 96 + len(m.Service) + len(m.ID) + len(m.Reason) + len(m.By)
+	return retainedMaintenanceBytes + len(m.Service) + len(m.ID) + len(m.Reason) + len(m.By)
 }
 
 // compare orders retained maintenances by service and ID.
@@ -42,7 +45,8 @@ func (t *Txn) SetClient(client string) { t.client = client }
 
 // RestoreRetained sets the retained maintenances of a snapshot or checkpoint. They must be sorted.
 func (t *Txn) RestoreRetained(all []*RetainedMaintenance) {
-	t.next.retained, t.next.hashes.maintenances = all, codec.Hash{}
+	t.next.retained = all
+	t.next.hashes.maintenances = codec.Hash{}
 	for _, m := range all {
 		t.next.hashes.maintenances.AddAll(m.hash())
 	}
@@ -64,7 +68,8 @@ func (t *Txn) retainedFor(op operation.Operation) *RetainedMaintenance {
 	return nil
 }
 
-// completeMaintenance notes who begins a maintenance, and gives a new instance the one that was retained for it.
+// completeMaintenance records which client starts a maintenance. If the instance is new, it gets the maintenance that
+// was retained for it.
 func (t *Txn) completeMaintenance(op operation.Operation, old, next *registry.Instance) {
 	if set, _ := op.(operation.SetMaintenance); set.Maintenance.Enabled && next != old {
 		next.MaintenanceBy = t.client
@@ -73,26 +78,41 @@ func (t *Txn) completeMaintenance(op operation.Operation, old, next *registry.In
 		return
 	}
 	if m := t.retainedFor(op); m != nil {
-		next.Maintenance, next.MaintenanceBy = registry.Maintenance{Enabled: true, Reason: m.Reason}, m.By
+		next.Maintenance = registry.Maintenance{Enabled: true, Reason: m.Reason}
+		next.MaintenanceBy = m.By
 	}
 }
 
 // endsRetained reports whether an operation ends the maintenance of an instance that is not registered.
 func (t *Txn) endsRetained(op operation.Operation) bool {
 	set, ok := op.(operation.SetMaintenance)
-	return ok && !set.Maintenance.Enabled && t.retainedFor(op) != nil
+	if !ok || set.Maintenance.Enabled {
+		return false
+	}
+	return t.retainedFor(op) != nil
 }
 
-// updateRetained retains the maintenance of a removed instance, and releases that of a created one.
+// retainsMaintenance reports whether the maintenance of an instance outlasts its deregistration. That is true only for
+// the instance's own maintenance, and never for an instance of Consul's API.
+func retainsMaintenance(i *registry.Instance) bool {
+	hasOwnMaintenance := i.Maintenance.Enabled && i.Maintenance.Host == ""
+	return hasOwnMaintenance && i.Consul == nil
+}
+
+// updateRetained retains the maintenance of a removed instance. For a created instance, it removes the retained
+// maintenance, which the instance has taken over unless it had ended.
 func (t *Txn) updateRetained(c operation.Change) {
 	switch {
 	case c.Old == nil:
 		t.release(c.Op)
-	case c.New == nil && c.Old.Maintenance.Enabled && c.Old.Maintenance.Host == "" && c.Old.Consul == nil:
-		m := &RetainedMaintenance{ // The strings may be parts of a whole registration.
-			Service: strings.Clone(c.Old.Service), ID: strings.Clone(c.Old.ID), Reason: strings.Clone(c.Old.Maintenance.Reason),
-			Until: t.now + registry.Time(registry.MaintenanceRetention.Milliseconds()),
-			By:    strings.Clone(c.Old.MaintenanceBy),
+	case c.New == nil && retainsMaintenance(c.Old):
+		// The strings are copied, because a substring would keep the whole registration in memory.
+		m := &RetainedMaintenance{
+			Service: strings.Clone(c.Old.Service),
+			ID:      strings.Clone(c.Old.ID),
+			Reason:  strings.Clone(c.Old.Maintenance.Reason),
+			Until:   t.now + registry.Time(registry.MaintenanceRetention.Milliseconds()),
+			By:      strings.Clone(c.Old.MaintenanceBy),
 		}
 		n, _ := t.findRetained(c.Op)
 		t.ownRetained()
@@ -102,16 +122,20 @@ func (t *Txn) updateRetained(c operation.Change) {
 	}
 }
 
-// limitRetained removes retained maintenances until they fit into the size limit: first those that have ended, and then
-// the oldest of the client that holds most. Below the limit, those that have ended stay. If the time alone decided, a
-// leader whose clock is ahead would remove them all permanently.
+// limitRetained removes retained maintenances until they fit into the size limit. It first removes the maintenances
+// that have ended, and then the oldest maintenance of the client that holds the most bytes.
+//
+// Below the limit, even a maintenance that has ended stays. If the time alone decided, a leader whose clock is ahead
+// would remove all maintenances permanently.
 func (t *Txn) limitRetained() {
 	size := 0
 	for _, m := range t.next.retained {
 		size += m.size()
 	}
+
+	byEnd := func(a, b *RetainedMaintenance) int { return cmp.Compare(a.Until, b.Until) }
 	for size > memlimit.Maintenances.Bytes(t.Len()) {
-		first := slices.MinFunc(t.next.retained, func(a, b *RetainedMaintenance) int { return cmp.Compare(a.Until, b.Until) })
+		first := slices.MinFunc(t.next.retained, byEnd)
 		if t.now < first.Until {
 			first = oldestOfLargestClient(t.next.retained)
 		}
@@ -120,16 +144,20 @@ func (t *Txn) limitRetained() {
 	}
 }
 
-// oldestOfLargestClient returns the maintenance that ends first among those of the client with the most bytes.
+// oldestOfLargestClient finds the client whose maintenances have the most bytes, and returns its maintenance that ends
+// first.
 func oldestOfLargestClient(all []*RetainedMaintenance) (oldest *RetainedMaintenance) {
 	held := map[string]int{}
 	for _, m := range all {
 		held[m.By] += m.size()
 	}
-	clients := slices.Sorted(maps.Keys(held)) // All nodes must choose the same one.
+	clients := slices.Sorted(maps.Keys(held)) // If two hold the same bytes, all nodes must choose the same client.
 	largest := slices.MaxFunc(clients, func(a, b string) int { return cmp.Compare(held[a], held[b]) })
 	for _, m := range all {
-		if m.By == largest && (oldest == nil || m.Until < oldest.Until) {
+		if m.By != largest {
+			continue
+		}
+		if oldest == nil || m.Until < oldest.Until {
 			oldest = m
 		}
 	}
@@ -143,10 +171,12 @@ func (t *Txn) release(op operation.Operation) {
 	}
 }
 
-// ownRetained lets the transaction change the list, which it shares with earlier states at first.
+// ownRetained copies the list of retained maintenances before the transaction first changes it, because earlier states
+// share the list.
 func (t *Txn) ownRetained() {
 	if !t.ownsRetained {
-		t.next.retained, t.ownsRetained = slices.Clone(t.next.retained), true
+		t.next.retained = slices.Clone(t.next.retained)
+		t.ownsRetained = true
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The estimates of memory besides the records, in bytes.
+// Estimates of the memory that is needed besides the encoded instances, in bytes.
 const (
 	instanceBytes = 256 // its place in the tree, the names of its fields in JSON, and its lease
 	checkBytes    = 512 // the state of its scheduler, and its output
@@ -14,14 +14,19 @@ const (
 	lookupBytes   = 32
 )
 
-// instanceSize returns the estimated memory of an instance. The record counts twice, because the response to a
-// discovery is kept too. The snapshot that a watched service keeps does not count.
+// instanceSize returns the estimated memory of an instance. The record counts twice, because the encoded response to a
+// discovery is cached too. The snapshot that a watched service keeps does not count.
 func instanceSize(i *registry.Instance, r record) int {
 	if i == nil {
 		return 0
 	}
-	// These take two bytes in JSON. The count is rounded down, because the numbers in a record can look like them.
-	escapes := (strings.Count(string(r), `"`) + strings.Count(string(r), `\`)) / 16 * 16
+
+	// Quotes and backslashes take two bytes in JSON. Their count is rounded down, because the encoded numbers in a
+	// record can contain the same bytes.
+	const roundTo = 16
+	escapes := strings.Count(string(r), `"`) + strings.Count(string(r), `\`)
+	escapes = escapes / roundTo * roundTo
+
 	size := instanceBytes + checkBytes*len(i.Checks) + 2*len(r) + escapes
 	for _, key := range lookupKeys(i) {
 		size += lookupBytes + len(key)

@@ -49,7 +49,7 @@ func NewState() *State {
 func (s *State) Index() uint64 { return s.index }
 
 // ChangeIndex returns an index after which no service and no maintenance of a host has changed.
-// It is that of the last change, unless the state was loaded since.
+// It is the index of the last change, or the [State.ChangeLogFloor] if that is higher, as after the state was loaded.
 func (s *State) ChangeIndex() uint64 { return max(s.changed, s.log.floor) }
 
 // Len returns the number of instances of all services.
@@ -83,7 +83,7 @@ type Service struct {
 	serviceInfo
 	instances *tree[record] // by ID
 
-	decoded   atomic.Pointer[weak.Pointer[decodedInstances]] // of this version or an earlier one
+	decoded   atomic.Pointer[weak.Pointer[decodedInstances]] // of this or an earlier version; see [Service.decodeAll]
 	decoding  sync.Mutex                                     // held by readers while they replace decoded
 	summary   atomic.Value
 	encoded   atomic.Pointer[Encoding]

@@ -20,8 +20,8 @@ func (c *Catalog) Subscribe(services ...string) *Subscription { return c.subscri
 // SubscribeAll returns a subscription to all services, including future ones, and to the maintenances of hosts.
 func (c *Catalog) SubscribeAll() *Subscription { return c.subscriptions.add([]string{allServices}) }
 
-// C returns the channel of the notifications. It holds one at most, for any number of changes: read [Catalog.State] to
-// get the newest. The channel is never closed.
+// C returns the channel of the notifications. The channel holds at most one notification for any number of changes:
+// read [Catalog.State] to get the newest state. The channel is never closed.
 func (s *Subscription) C() <-chan struct{} { return s.c }
 
 // Close ends the subscription. It may be called more than once.
@@ -56,7 +56,8 @@ func (s *subscriptions) remove(sub *Subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range sub.services {
-		if delete(s.byService[name], sub); len(s.byService[name]) == 0 {
+		delete(s.byService[name], sub)
+		if len(s.byService[name]) == 0 {
 			delete(s.byService, name)
 		}
 	}

@@ -12,7 +12,13 @@ import (
 )
 
 // tableHashes has the hashes of the tables in a [State].
-type tableHashes struct{ instances, services, maintenances, policies, hostMaintenances codec.Hash }
+type tableHashes struct {
+	instances        codec.Hash
+	services         codec.Hash
+	maintenances     codec.Hash
+	policies         codec.Hash
+	hostMaintenances codec.Hash
+}
 
 func (h *tableHashes) sum() codec.Hash {
 	sum := h.instances
@@ -32,7 +38,9 @@ func (t *Txn) HashChange() codec.Hash {
 
 // appendKey appends the key of an instance or its maintenance. The zero byte keeps the keys of a service together.
 func appendKey(b []byte, service, id string) []byte {
-	return append(append(append(b, service...), 0), id...)
+	b = append(b, service...)
+	b = append(b, 0)
+	return append(b, id...)
 }
 
 type instanceTable struct{ *State }
@@ -48,14 +56,15 @@ func (t instanceTable) Segments() iter.Seq[table.Segment] {
 		for service := range t.Services() {
 			records := func(yield func(key, value []byte) bool) {
 				for id, r := range service.instances.Scan {
-					key, value = appendKey(key[:0], service.name, id), append(value[:0], r...)
+					key = appendKey(key[:0], service.name, id)
+					value = append(value[:0], r...)
 					if !yield(key, value) {
 						return
 					}
 				}
 			}
-			// The pointer is weak: after a deployment, the previous versions of all instances would need as much memory
-			// as the current ones.
+			// The pointer is weak, because a Version stays in memory until the next checkpoint. After a deployment, the
+			// previous versions of all instances would otherwise need as much memory as the current ones.
 			if !yield(table.Segment{Start: service.name, Records: records, Version: weak.Make(service)}) {
 				return
 			}
@@ -74,7 +83,8 @@ func (t serviceTable) Segments() iter.Seq[table.Segment] {
 	return table.OneSegment(func(yield func(key, value []byte) bool) {
 		var key, value []byte
 		for s := range t.Services() {
-			key, value = append(key[:0], s.name...), appendService(value[:0], s.index, s.changedAt)
+			key = append(key[:0], s.name...)
+			value = appendService(value[:0], s.index, s.changedAt)
 			if !yield(key, value) {
 				return
 			}
@@ -82,8 +92,12 @@ func (t serviceTable) Segments() iter.Seq[table.Segment] {
 	})
 }
 
+// serviceRecordBytes is the length of what [appendService] appends: the index and the time, with 8 bytes each.
+const serviceRecordBytes = 16
+
 func appendService(b []byte, index uint64, changedAt registry.Time) []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, index), uint64(changedAt))
+	b = binary.BigEndian.AppendUint64(b, index)
+	return binary.BigEndian.AppendUint64(b, uint64(changedAt))
 }
 
 func serviceHash(name string, index uint64, changedAt registry.Time) codec.Hash {

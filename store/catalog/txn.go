@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"cmp"
 	"fmt"
 	"iter"
 	"maps"
@@ -23,7 +22,7 @@ type Txn struct {
 	changes  []operation.Change
 	now      registry.Time
 
-	changedPolicies []string // their services
+	changedPolicies []string // the names of the services whose policies have changed
 
 	client       string
 	ownsRetained bool // next.retained is a copy
@@ -42,7 +41,10 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 	if err := ValidateTargets(ops); err != nil {
 		return nil, err
 	}
-	changes, at := make([]operation.Change, len(ops)), registry.Revision{Index: index, Time: t.now}
+
+	// Compute all changes before the first one is stored, so that an error leaves the transaction as it was.
+	changes := make([]operation.Change, len(ops))
+	at := registry.Revision{Index: index, Time: t.now}
 	for n, op := range ops {
 		if t.endsRetained(op) {
 			continue
@@ -79,6 +81,7 @@ func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Resul
 		results[n] = operation.Result{Instance: c.Instance(), Created: c.Old == nil, Changed: c.Visible()}
 		t.applyChange(c, index)
 	}
+
 	for _, c := range changes {
 		if c.Old != c.New {
 			t.followHost(c, at)
@@ -92,34 +95,40 @@ func (t *Txn) applyChange(c operation.Change, index uint64) {
 	t.changes = append(t.changes, c)
 	s, old := t.store(c, encode(c.New))
 	if c.Visible() {
-		s.index, s.changedAt = max(s.index, index), t.now
+		s.index = max(s.index, index)
+		s.changedAt = t.now
 		t.hashService(s)
 		t.logChange(s, c.Instance().ID, old)
 	}
-	if s.policy != nil && c.Old == nil && s.len == 1 { // Watchers need a snapshot; see policies.go.
+
+	isFirstInstance := c.Old == nil && s.len == 1
+	if isFirstInstance && s.policy != nil {
+		// Watchers get the policy only with a snapshot; see policies.go.
 		t.resetChangeLog(s, index)
 	}
 }
 
 // ValidateTargets returns an [operation.Error] if two operations change the same instance.
 func ValidateTargets(ops []operation.Operation) error {
-	if len(ops) < 2 {
+	if len(ops) <= 1 {
 		return nil
 	}
 	type target struct{ service, id string }
 	first := make(map[target]int, len(ops))
 	for n, op := range ops {
 		service, id := op.Target()
-		if f, ok := first[target{service, id}]; ok {
-			reason := fmt.Sprintf("must have different targets, but operation %d changes instance %q of service %q too", f, id, service)
+		key := target{service: service, id: id}
+		if earlier, ok := first[key]; ok {
+			const format = "must have different targets, but operation %d changes instance %q of service %q too"
+			reason := fmt.Sprintf(format, earlier, id, service)
 			return operation.ErrorAt(n, ops, &registry.InvalidError{Field: "operations", Reason: reason})
 		}
-		first[target{service, id}] = n
+		first[key] = n
 	}
 	return nil
 }
 
-// SetIndex sets the index of the state, unless the index is lower. Call it for log entries that change no instance.
+// SetIndex raises the index of the state, and never lowers it. Call it for log entries that change no instance.
 func (t *Txn) SetIndex(index uint64) { t.next.index = max(t.next.index, index) }
 
 // SetTime sets the time of the following operations, for [registry.Instance.StatusSince] and the other times of an
@@ -175,8 +184,8 @@ func (t *Txn) restoreService(s *Service, index uint64) {
 	t.hashService(s)
 }
 
-// RestoreServiceIndex sets the index of a service that has instances, unless the index is lower. It can be higher than
-// that of all instances, because the last change may have removed one.
+// RestoreServiceIndex raises the index of a service that has instances, and never lowers it. The index of a service can
+// be higher than the indexes of all its instances, because the last change may have removed an instance.
 func (t *Txn) RestoreServiceIndex(service string, index uint64) {
 	if t.current(service) != nil {
 		t.restoreService(t.service(service), index)
@@ -186,9 +195,9 @@ func (t *Txn) RestoreServiceIndex(service string, index uint64) {
 // FinishRestore sets the index of the restored state. Its change log begins there, because earlier changes are unknown.
 func (t *Txn) FinishRestore(index uint64) {
 	t.SetIndex(index)
-	h := &t.next.log
-	h.floor = max(h.floor, index)
-	h.changed = changeLog[string]{floor: h.floor}
+	log := &t.next.log
+	log.floor = max(log.floor, index)
+	log.changed = changeLog[string]{floor: log.floor}
 }
 
 // Commit returns the next state.
@@ -197,9 +206,10 @@ func (t *Txn) Commit() *State {
 	if len(t.services) == 0 {
 		return &next
 	}
-	changed := slices.SortedFunc(maps.Values(t.services), func(a, b *Service) int { return cmp.Compare(a.index, b.index) })
+	changed := slices.SortedFunc(maps.Values(t.services), byIndex)
 
-	next.services, next.log.tombstones = clone(next.services), clone(next.log.tombstones)
+	next.services = clone(next.services)
+	next.log.tombstones = clone(next.log.tombstones)
 	for _, s := range changed {
 		if s.len == 0 {
 			next.services.Delete(s.name)
@@ -211,6 +221,7 @@ func (t *Txn) Commit() *State {
 			next.log.serviceChanged(s, t.base.services.Len())
 		}
 	}
+
 	next.changed = max(next.changed, changed[len(changed)-1].index)
 	next.limitTombstones()
 	next.limitChangeLogs()
@@ -228,21 +239,23 @@ func (t *Txn) service(name string) *Service {
 		s.decoded.Store(old.decoded.Load())
 	} else {
 		s = &Service{instances: newTree[record]()}
-		s.name, s.changes.floor = strings.Clone(name), t.base.log.floor // The name is a part of a whole registration.
+		s.name = strings.Clone(name) // A substring would keep the whole registration in memory.
+		s.changes.floor = t.base.log.floor
 		s.policy = t.Policy(name)
 	}
 	t.services[name] = s
 	return s
 }
 
-// store changes an instance to the record r. It returns its service and its previous record. It keeps no pointer to the
-// instances, and needs only their outlines.
+// store makes r the record of the changed instance, or removes the instance if c.New is nil. It returns the service and
+// the previous record. It keeps no pointer to c.Old and c.New, which may be outlines; see [Service.Outlines].
 func (t *Txn) store(c operation.Change, r record) (s *Service, old record) {
 	s = t.service(c.Instance().Service)
 	t.next.instances -= s.len
 	s.count(c.Old, -1)
 	s.count(c.New, 1)
 	t.next.instances += s.len
+
 	if c.New != nil {
 		t.next.hashes.instances.AddAll(r.hash())
 		old, _ = s.instances.Set(r.part(c.New.ID), r)
@@ -250,11 +263,13 @@ func (t *Txn) store(c operation.Change, r record) (s *Service, old record) {
 		old, _ = s.instances.Delete(c.Old.ID)
 	}
 	t.next.hashes.instances.RemoveAll(old.hash())
+
 	t.updateLookups(c)
 	t.resize(s, instanceSize(c.New, r)-instanceSize(c.Old, old))
 	return s, old
 }
 
+// count adds an instance to the counters of the service if by is 1, and removes it if by is -1. It ignores nil.
 func (s *serviceInfo) count(i *registry.Instance, by int) {
 	if i == nil {
 		return

@@ -27,14 +27,27 @@ const (
 	RuleCheckTimeout // the instance did not respond
 	RuleRestored     // an operator replaced the whole state with a snapshot
 	RuleHost         // a check of the instance's host has changed
-	RulePolicy       // the policy of the service has changed, and no instance
+	RulePolicy       // the policy of the service has changed; the transition has no instance
 
 	NumRules // one more than the highest rule
 )
 
 func (r Rule) String() string {
-	return [NumRules]string{"", "registered", "deregistered", "reported", "maintenance", "lease_expired", "lease_revived",
-		"lease_reaped", "check_passed", "check_failed", "check_silent", "restored", "host", "policy"}[r]
+	return [NumRules]string{
+		RuleRegistered:   "registered",
+		RuleDeregistered: "deregistered",
+		RuleReported:     "reported",
+		RuleMaintenance:  "maintenance",
+		RuleLeaseExpired: "lease_expired",
+		RuleLeaseRevived: "lease_revived",
+		RuleLeaseReaped:  "lease_reaped",
+		RuleCheckPassed:  "check_passed",
+		RuleCheckFailed:  "check_failed",
+		RuleCheckTimeout: "check_silent",
+		RuleRestored:     "restored",
+		RuleHost:         "host",
+		RulePolicy:       "policy",
+	}[r]
 }
 
 // MaxEvidenceBytes is how much of the evidence [Explain] returns.
@@ -45,29 +58,33 @@ const MaxEvidenceBytes = 256
 func Explain(change operation.Change) (cause Cause) {
 	switch op := change.Op.(type) {
 	case nil:
-		cause.Rule, cause.Changes = RuleRestored, changedFields(change.Old, change.New)
+		cause = Cause{Rule: RuleRestored, Changes: changedFields(change.Old, change.New)}
 	case operation.Register:
-		cause.Rule, cause.Changes = RuleRegistered, changedFields(change.Old, change.New)
+		cause = Cause{Rule: RuleRegistered, Changes: changedFields(change.Old, change.New)}
 	case operation.Deregister:
-		cause.Rule = RuleDeregistered
+		cause = Cause{Rule: RuleDeregistered}
 	case operation.ReportHealth:
-		cause.Rule, cause.Check, cause.Evidence = RuleReported, op.Check, op.Report.Output
+		cause = Cause{Rule: RuleReported, Check: op.Check}
+		cause.Evidence = op.Report.Output
 	case operation.SetMaintenance:
-		cause.Rule, cause.Evidence = RuleMaintenance, op.Maintenance.Reason
+		cause = Cause{Rule: RuleMaintenance}
+		cause.Evidence = op.Maintenance.Reason
 	case operation.ExpireLease:
-		cause.Rule, cause.Check, cause.Cause = RuleLeaseExpired, op.Check, op.Cause
+		cause = Cause{Rule: RuleLeaseExpired, Check: op.Check, Cause: op.Cause}
 	case operation.ReviveLease:
-		cause.Rule, cause.Cause = RuleLeaseRevived, op.Cause
+		cause = Cause{Rule: RuleLeaseRevived, Cause: op.Cause}
 	case operation.DeregisterExpired:
-		cause.Rule, cause.Check, cause.Cause = RuleLeaseReaped, op.Check, op.Cause
+		cause = Cause{Rule: RuleLeaseReaped, Check: op.Check, Cause: op.Cause}
 	case operation.FollowHost, operation.FollowHostMaintenance:
-		cause.Rule, cause.Evidence = RuleHost, change.New.HostFailure
+		cause = Cause{Rule: RuleHost}
+		cause.Evidence = change.New.HostFailure
 		if m := change.New.Maintenance; m != change.Old.Maintenance {
 			host := cmp.Or(m.Host, change.Old.Maintenance.Host)
-			cause.Rule, cause.Evidence = RuleMaintenance, strings.TrimSuffix("host "+host+": "+m.Reason, ": ")
+			cause.Rule = RuleMaintenance
+			cause.Evidence = strings.TrimSuffix("host "+host+": "+m.Reason, ": ")
 		}
 	case operation.UpdateCheck:
-		cause.Rule, cause.Check, cause.Cause = RuleCheckPassed, op.Check, op.Cause
+		cause = Cause{Rule: RuleCheckPassed, Check: op.Check, Cause: op.Cause}
 		if op.Report.Status == registry.Unhealthy {
 			cause.Rule = RuleCheckFailed
 			if op.TimedOut {
@@ -75,8 +92,10 @@ func Explain(change operation.Change) (cause Cause) {
 			}
 		}
 	}
-	// The strings are parts of the whole operation, which must not stay in memory.
-	cause.Check, cause.Evidence = strings.Clone(cause.Check), truncate(cause.Evidence, MaxEvidenceBytes)
+
+	// The strings are copied, because a substring would keep the whole operation in memory.
+	cause.Check = strings.Clone(cause.Check)
+	cause.Evidence = truncate(cause.Evidence, MaxEvidenceBytes)
 	cause.SeenBy = slices.Clone(cause.SeenBy)
 	for n, node := range cause.SeenBy {
 		cause.SeenBy[n] = strings.Clone(node)
@@ -102,8 +121,13 @@ func changedFields(old, next *registry.Instance) (changes []FieldChange) {
 		return nil
 	}
 	add := func(field, from, to string) {
-		changes = append(changes, FieldChange{field, truncate(from, maxFieldChangeBytes), truncate(to, maxFieldChangeBytes)})
+		changes = append(changes, FieldChange{
+			Field: field,
+			Old:   truncate(from, maxFieldChangeBytes),
+			New:   truncate(to, maxFieldChangeBytes),
+		})
 	}
+
 	if old.Address != next.Address {
 		add("address", old.Address, next.Address)
 	}
@@ -122,12 +146,13 @@ func changedFields(old, next *registry.Instance) (changes []FieldChange) {
 	if !sameSet(old.Tags, next.Tags, func(a, b string) bool { return a == b }) {
 		add("tags", strings.Join(old.Tags, ","), strings.Join(next.Tags, ","))
 	}
-	from, to := cmp.Or(old.Lease, &registry.Lease{}), cmp.Or(next.Lease, &registry.Lease{})
-	if from.TTL != to.TTL {
-		add("lease.ttl", from.TTL.String(), to.TTL.String())
+	oldLease := cmp.Or(old.Lease, &registry.Lease{})
+	nextLease := cmp.Or(next.Lease, &registry.Lease{})
+	if oldLease.TTL != nextLease.TTL {
+		add("lease.ttl", oldLease.TTL.String(), nextLease.TTL.String())
 	}
-	if from.DeregisterAfter != to.DeregisterAfter {
-		add("lease.deregister_after", from.DeregisterAfter.String(), to.DeregisterAfter.String())
+	if oldLease.DeregisterAfter != nextLease.DeregisterAfter {
+		add("lease.deregister_after", oldLease.DeregisterAfter.String(), nextLease.DeregisterAfter.String())
 	}
 	if !sameSet(old.Checks, next.Checks, registry.Check.SameDefinition) {
 		add("checks", "", "")
@@ -135,7 +160,8 @@ func changedFields(old, next *registry.Instance) (changes []FieldChange) {
 	if next.Supersedes(old.RegistrationID) {
 		add("registration_id", "", "")
 	}
-	metadata := len(changes)
+
+	firstMetadata := len(changes)
 	for key, from := range old.Metadata {
 		if to, ok := next.Metadata[key]; !ok || from != to {
 			add("metadata."+key, from, to)
@@ -146,7 +172,9 @@ func changedFields(old, next *registry.Instance) (changes []FieldChange) {
 			add("metadata."+key, "", to)
 		}
 	}
-	slices.SortFunc(changes[metadata:], func(a, b FieldChange) int { return strings.Compare(a.Field, b.Field) })
+	// The order of a map is random, but all nodes must record the same list.
+	slices.SortFunc(changes[firstMetadata:], func(a, b FieldChange) int { return strings.Compare(a.Field, b.Field) })
+
 	if len(changes) > maxFieldChanges {
 		changes = slices.Concat(changes[:maxFieldChanges], []FieldChange{{Field: "…"}})
 	}
@@ -160,8 +188,8 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// truncate shortens a string without cutting a character into pieces. It returns a copy, because the string may be a
-// part of a whole registration.
+// truncate shortens a string without cutting a character into pieces. It returns a copy, because a substring could
+// keep a whole registration in memory.
 func truncate(text string, maxBytes int) string {
 	if len(text) > maxBytes {
 		text = strings.ToValidUTF8(text[:maxBytes], "")

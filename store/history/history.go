@@ -26,7 +26,7 @@ type History struct {
 	hash codec.Hash
 }
 
-// Hash returns the part of the state's hash. It is zero if there are no transitions.
+// Hash returns this table's part of the state's hash. It is zero if there are no transitions.
 func (h History) Hash() codec.Hash { return h.hash }
 
 // Add adds a transition and sets its cause. Consecutive transitions with the same cause share its memory, because many
@@ -59,7 +59,8 @@ func (h History) Segments() iter.Seq[table.Segment] { return h.Pages(appendTrans
 
 // Load checks a record of [History.Segments], and returns the history with it.
 func (h History) Load(key, value []byte) (_ History, err error) {
-	if h.Ring, err = h.SkipTo(key, maxRecords()); err != nil {
+	h.Ring, err = h.SkipTo(key, maxRecords())
+	if err != nil {
 		return h, err
 	}
 	t, err := decodeTransition(value)
@@ -81,14 +82,14 @@ type Transition struct {
 	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
 	From, To    Condition
 
-	// Truncated means that the size limit has removed older changes of conditions. Each transition copies it from the
-	// one before, so it survives a snapshot.
+	// Truncated means that the size limit has removed older changes of conditions. Each transition copies the flag from
+	// the transition before it, so the flag survives a snapshot.
 	Truncated bool
 
 	Cause *Cause // transitions may share it
 }
 
-// isUpdate reports whether an instance has changed in something else than its condition, such as its port.
+// isUpdate reports whether an instance has changed in something other than its condition, such as its port.
 func (t *Transition) isUpdate() bool { return t.From == t.To && t.ID != policyID }
 
 // Condition summarizes an instance in its history. The numbers are part of the replicated state.
@@ -138,8 +139,13 @@ type Cause struct {
 
 // Equal reports whether two causes are equal.
 func (c *Cause) Equal(other *Cause) bool {
-	return c.Rule == other.Rule && c.By == other.By && c.Term == other.Term && c.Check == other.Check &&
-		c.Evidence == other.Evidence && slices.Equal(c.SeenBy, other.SeenBy) && slices.Equal(c.Changes, other.Changes)
+	return c.Rule == other.Rule &&
+		c.By == other.By &&
+		c.Term == other.Term &&
+		c.Check == other.Check &&
+		c.Evidence == other.Evidence &&
+		slices.Equal(c.SeenBy, other.SeenBy) &&
+		slices.Equal(c.Changes, other.Changes)
 }
 
 func (t *Transition) fields(c *codec.Coder) {
@@ -167,9 +173,12 @@ func appendTransition(b []byte, t *Transition) []byte { return codec.Append(b, t
 
 func decodeTransition(b []byte) (*Transition, error) {
 	t := &Transition{Cause: new(Cause)}
-	err := codec.Decode(b, t.fields)
-	if err == nil && (t.Service == "" || t.ID == "" || t.Cause.Rule == 0) {
-		err = fmt.Errorf("%w: the instance or the rule is missing", codec.ErrCorrupt)
+	if err := codec.Decode(b, t.fields); err != nil {
+		return t, err
 	}
-	return t, err
+	hasInstance := t.Service != "" && t.ID != ""
+	if !hasInstance || t.Cause.Rule == 0 {
+		return t, fmt.Errorf("%w: the instance or the rule is missing", codec.ErrCorrupt)
+	}
+	return t, nil
 }

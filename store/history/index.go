@@ -7,14 +7,14 @@ import (
 	"sync/atomic"
 )
 
-// Index finds the transitions of an instance in the newest [History], and those that must be removed. Readers
+// Index finds the transitions of an instance in the newest [History], and the transitions that exceed a limit. Readers
 // may not see that history yet. Call Reset first. One goroutine may record while any number of others query.
 type Index struct {
 	counts [NumConditions][NumRules]atomic.Uint64
 
 	mu     sync.Mutex
 	lists  lists
-	full   map[instanceKey]struct{} // with MaxTransitionsPerInstance, so that older ones may have been removed
+	full   map[instanceKey]struct{} // instances at MaxTransitionsPerInstance, which may have lost transitions
 	totals [numKinds]struct {
 		bytes  int
 		oldest uint64 // no transition of the kind has a lower number
@@ -27,7 +27,8 @@ type instanceKey struct{ service, id string }
 func (x *Index) Reset(history History) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.lists, x.full = newLists(), map[instanceKey]struct{}{}
+	x.lists = newLists()
+	x.full = map[instanceKey]struct{}{}
 	clear(x.totals[:])
 	for number, t := range history.Since(0) {
 		x.add(t, number)
@@ -42,7 +43,7 @@ func (x *Index) add(t *Transition, number uint64) []uint64 {
 	numbers := append(x.lists.get(key), number)
 	x.lists.set(key, numbers)
 	if k == kindCondition && len(numbers) == MaxTransitionsPerInstance {
-		x.full[instanceKey{t.Service, t.ID}] = struct{}{}
+		x.full[instanceKey{service: t.Service, id: t.ID}] = struct{}{}
 	}
 	return numbers
 }
@@ -57,14 +58,16 @@ func (x *Index) remove(history History, number uint64) History {
 	x.lists.set(key, numbers)
 	x.totals[k].bytes -= sizeOf(t, t.Cause)
 	if k == kindCondition && len(numbers) < MaxTransitionsPerInstance {
-		delete(x.full, instanceKey{t.Service, t.ID})
+		delete(x.full, instanceKey{service: t.Service, id: t.ID})
 	}
 	return history.Remove(number)
 }
 
 // lists holds the numbers of the transitions of each instance and kind, the oldest first.
 type lists struct {
-	single  map[listKey]uint64 // Most lists have one number. This map is smaller, and the garbage collector does not read it.
+	// single has the lists with one number, which most lists are. Such a map is smaller, and has no pointers that the
+	// garbage collector must follow.
+	single  map[listKey]uint64
 	several map[listKey][]uint64
 }
 
@@ -72,12 +75,17 @@ type lists struct {
 type listKey [16]byte
 
 func listOf(service, id string, k kind) listKey {
-	b := append(append(make([]byte, 0, 256), byte(k)), service...)
-	sum := sha256.Sum256(append(append(b, 0), id...))
+	b := append(make([]byte, 0, 256), byte(k))
+	b = append(b, service...)
+	b = append(b, 0)
+	b = append(b, id...)
+	sum := sha256.Sum256(b)
 	return listKey(sum[:])
 }
 
-func newLists() lists { return lists{map[listKey]uint64{}, map[listKey][]uint64{}} }
+func newLists() lists {
+	return lists{single: map[listKey]uint64{}, several: map[listKey][]uint64{}}
+}
 
 func (l lists) get(key listKey) []uint64 {
 	if number, ok := l.single[key]; ok {

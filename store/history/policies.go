@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// policyID takes the place of the instance in the change of a policy. No instance has an ID with a space.
+// policyID is the [Transition.ID] of the change of a policy. No instance has an ID with a space.
 const policyID = "traffic policy"
 
 // RecordPolicy adds the change of a policy to the newest history. Nil stands for no policy.
@@ -44,8 +44,14 @@ func (x *Index) recordRestoredPolicies(history History, o Origin, before, next *
 // changedPolicyFields compares two policies. The texts are a part of the replicated state, so they must not change.
 func changedPolicyFields(old, next *registry.Policy) (changes []FieldChange) {
 	compare := func(field string, text func(*registry.Policy) string) {
-		if from, to := text(old), text(next); from != to {
-			changes = append(changes, FieldChange{field, truncate(from, MaxEvidenceBytes), truncate(to, MaxEvidenceBytes)})
+		from := text(old)
+		to := text(next)
+		if from != to {
+			changes = append(changes, FieldChange{
+				Field: field,
+				Old:   truncate(from, MaxEvidenceBytes),
+				New:   truncate(to, MaxEvidenceBytes),
+			})
 		}
 	}
 	compare("split", func(p *registry.Policy) string { return p.Split.String() })

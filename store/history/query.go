@@ -10,9 +10,13 @@ import (
 func (x *Index) OfInstance(history History, service, id string, upTo uint64) (transitions []*Transition) {
 	numbers := x.newestFirst(service, id)
 	for _, number := range numbers {
-		// The state may be older than the numbers, or another one altogether after a snapshot was installed.
+		// The history may be older than the numbers. After a snapshot was installed, the same number may even belong to
+		// another instance.
 		t := history.At(number)
-		if t != nil && t.Index <= upTo && t.Service == service && t.ID == id {
+		if t == nil || t.Index > upTo {
+			continue
+		}
+		if t.Service == service && t.ID == id {
 			transitions = append(transitions, t)
 		}
 	}
@@ -24,7 +28,7 @@ type Query struct {
 	Service, ID  string    // empty for all
 	Services     []string  // sorted; the service must be one of them, unless there are none
 	Since, Until time.Time // zero for no limit
-	After, UpTo  uint64    // the indexes of the log entries: after the first one, and up to the other
+	After, UpTo  uint64    // selects the log entries with After < index <= UpTo
 	Limit        int
 
 	Visible func(service string) bool // false hides a service; nil hides none
@@ -34,7 +38,21 @@ func (q *Query) includes(service, id string) bool {
 	if _, found := slices.BinarySearch(q.Services, service); !found && len(q.Services) > 0 {
 		return false
 	}
-	return (q.Service == "" || q.Service == service) && (q.ID == "" || q.ID == id) && (q.Visible == nil || q.Visible(service))
+	if q.Service != "" && q.Service != service {
+		return false
+	}
+	if q.ID != "" && q.ID != id {
+		return false
+	}
+	return q.Visible == nil || q.Visible(service)
+}
+
+// includesTime reports whether a time is between Since and Until.
+func (q *Query) includesTime(at time.Time) bool {
+	if at.Before(q.Since) {
+		return false
+	}
+	return q.Until.IsZero() || !at.After(q.Until)
 }
 
 // List is the result of a [Query].
@@ -42,8 +60,8 @@ type List struct {
 	Transitions []*Transition // the newest first
 	More        bool          // older transitions match too, but the limit is reached
 
-	// CompleteSince is when the history begins, because older transitions were removed. This does not consider updates.
-	// It is zero if the history reaches back to Since.
+	// CompleteSince is the time since which the history is complete, because older transitions were removed. Removed
+	// updates do not count. It is zero if the history reaches back to [Query.Since].
 	CompleteSince time.Time
 }
 
@@ -53,11 +71,13 @@ func (x *Index) Select(history History, q Query) (list List) {
 		list.CompleteSince = begin
 	}
 	for _, t := range history.Backward() {
-		at := time.Unix(0, t.Time)
-		switch {
-		case t.Index <= q.After:
+		if t.Index <= q.After {
 			return list
-		case t.Index > q.UpTo, !q.includes(t.Service, t.ID), at.Before(q.Since), !q.Until.IsZero() && at.After(q.Until):
+		}
+		if t.Index > q.UpTo || !q.includes(t.Service, t.ID) {
+			continue
+		}
+		if !q.includesTime(time.Unix(0, t.Time)) {
 			continue // An older transition can have a later time, because the clocks of the leaders differ.
 		}
 		if len(list.Transitions) == q.Limit {
@@ -69,20 +89,24 @@ func (x *Index) Select(history History, q Query) (list List) {
 	return list
 }
 
-// historyBegin returns the time of the oldest transition before which others were removed that a query would include.
-// It returns the zero time if there is none.
+// historyBegin returns the time since which no transition was removed that the query could include. It returns the zero
+// time if no limit has removed such transitions.
 func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
+	// Collect the oldest transition that each limit has left: the size limit, and the limits of single instances.
 	var oldest []uint64
 	if history.truncated() {
 		oldest = append(oldest, x.oldest(history, kindCondition))
 	}
 	for key := range x.full {
 		if q.includes(key.service, key.id) {
-			oldest = append(oldest, x.lists.get(listOf(key.service, key.id, kindCondition))[0])
+			numbers := x.lists.get(listOf(key.service, key.id, kindCondition))
+			oldest = append(oldest, numbers[0])
 		}
 	}
+
 	for _, number := range oldest {
 		if t := history.At(number); t != nil && time.Unix(0, t.Time).After(begin) {
 			begin = time.Unix(0, t.Time)
@@ -95,7 +119,9 @@ func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 func (x *Index) newestFirst(service, id string) []uint64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	numbers := slices.Concat(x.lists.get(listOf(service, id, kindCondition)), x.lists.get(listOf(service, id, kindUpdate)))
+	conditions := x.lists.get(listOf(service, id, kindCondition))
+	updates := x.lists.get(listOf(service, id, kindUpdate))
+	numbers := slices.Concat(conditions, updates)
 	slices.Sort(numbers)
 	slices.Reverse(numbers)
 	return numbers

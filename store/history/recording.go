@@ -19,27 +19,39 @@ type Origin struct {
 // Record adds a change to the newest history if it changes the condition of the instance, its registration or the
 // reason of its maintenance.
 func (x *Index) Record(history History, o Origin, change operation.Change) History {
-	from, to := ConditionOf(change.Old), ConditionOf(change.New)
+	from := ConditionOf(change.Old)
+	to := ConditionOf(change.New)
 	if from == to && !change.Visible() {
 		return history
 	}
 	cause := Explain(change)
-	if from == to && cause.Changes == nil && cause.Rule != RuleMaintenance {
+	notable := cause.Changes != nil || cause.Rule == RuleMaintenance
+	if from == to && !notable {
 		return history
 	}
-	cause.By, cause.Term = o.By, o.Term
+
+	cause.By = o.By
+	cause.Term = o.Term
 	x.counts[to][cause.Rule].Add(1)
 	instance := change.Instance()
+	t := Transition{
+		Service: instance.Service,
+		ID:      instance.ID,
+		Index:   o.Index,
+		Time:    o.ProposedAt.UnixNano(),
+		From:    from,
+		To:      to,
+	}
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.addWithinLimits(history, Transition{
-		Service: instance.Service, ID: instance.ID, Index: o.Index, Time: o.ProposedAt.UnixNano(), From: from, To: to,
-	}, cause, o.Instances)
+	return x.addWithinLimits(history, t, cause, o.Instances)
 }
 
 // RecordRestore adds the differences between two states to the newest history.
 func (x *Index) RecordRestore(history History, o Origin, before, next *catalog.State) History {
-	old, restored := before.Txn(), next.Txn()
+	old := before.Txn()
+	restored := next.Txn()
 	o.Instances = next.Len()
 	for service := range before.Services() {
 		for i := range service.Instances() {

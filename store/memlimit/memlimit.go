@@ -1,9 +1,9 @@
 // Package memlimit limits the memory for what a node keeps about the past, such as the history of instances that are
 // gone. It also divides the memory limit of a node; see [Node].
 //
-// A size limit depends only on the number of registered instances, like the memory that docs/explanation/scaling.md
-// names. It never depends on the settings or the machine of a node, because all nodes must remove the same records from
-// the replicated state. For the same reason, the size of a record is an estimate: a constant plus the length of its
+// A size limit depends only on the number of registered instances, as the estimates in docs/explanation/scaling.md do.
+// It never depends on the settings or the machine of a node, because all nodes must remove the same records from the
+// replicated state. For the same reason, the size of a record is an estimate: a constant plus the length of its
 // strings. A change of such a limit or estimate changes the hash of the state; see fsm.CommandVersion.
 package memlimit
 
@@ -31,7 +31,7 @@ func (r Records) Bytes(instances int) int {
 	limit := [...]struct{ base, perInstance int }{
 		Transitions:     {5 << 20, 512},
 		Updates:         {1 << 20, 128},
-		Idempotency:     {12 << 20, 256}, // 10 s, the timeout of the SDK, at 5,000 writes per second
+		Idempotency:     {12 << 20, 256}, // enough for 5,000 writes per second during the SDK's timeout of 10 s
 		Maintenances:    {2 << 20, 0},
 		ChangeLogs:      {4 << 20, 1024},
 		CallReports:     {3 << 20, 384},
@@ -44,8 +44,16 @@ func (r Records) Bytes(instances int) int {
 // decides how a log entry is applied. It decides only what a node accepts.
 type Node uint64
 
+const (
+	defaultNodeBytes = 1 << 30
+
+	// maxNodeBytes replaces a higher limit, so that a fraction of the limit fits into an int.
+	maxNodeBytes = 1 << 46
+)
+
 func (n Node) fraction(divisor uint64) int {
-	return int(min(cmp.Or(uint64(n), 1<<30), 1<<46) / divisor)
+	bytes := min(cmp.Or(uint64(n), defaultNodeBytes), maxNodeBytes)
+	return int(bytes / divisor)
 }
 
 // PeerCalls returns the bytes for unfinished calls from other nodes.
@@ -70,8 +78,8 @@ func (n Node) Watches() int { return min(n.fraction(8), 1<<30) }
 // Encoding returns the bytes for the temporary buffers of the responses that are being built.
 func (n Node) Encoding() int { return n.fraction(2) }
 
-// Connections returns how many connections of clients may be open. An idle one takes about 20 KiB. While it sends large
-// events, it takes up to 50 KiB, and 70 KiB with TLS.
+// Connections returns how many connections of clients may be open. An idle connection takes about 20 KiB. While it
+// sends large events, it takes up to 50 KiB, and 70 KiB with TLS.
 func (n Node) Connections(tls bool) int {
 	if tls {
 		return n.fraction(80 << 10)
