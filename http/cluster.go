@@ -52,13 +52,12 @@ func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 }
 
 func (h *handler) initCluster(w *response, r *nethttp.Request) error {
-	var body api.InitClusterRequest
-	bodyErr := h.decodeOptionalBody(w, r, &body)
 	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
-	if bodyErr != nil {
-		return bodyErr
+	var body api.InitClusterRequest
+	if err := h.decodeOptionalBody(w, r, &body); err != nil {
+		return err
 	}
 
 	formed, err := h.node.InitCluster(r.Context(), w.caller, body.Force)
@@ -70,13 +69,12 @@ func (h *handler) initCluster(w *response, r *nethttp.Request) error {
 
 // transfer transfers leadership to the node in the body, or to any node if the body is empty.
 func (h *handler) transfer(w *response, r *nethttp.Request) error {
-	var body api.TransferRequest
-	bodyErr := h.decodeOptionalBody(w, r, &body)
 	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
-	if bodyErr != nil {
-		return bodyErr
+	var body api.TransferRequest
+	if err := h.decodeOptionalBody(w, r, &body); err != nil {
+		return err
 	}
 
 	leader, err := h.node.TransferLeadership(r.Context(), w.caller, body.To)

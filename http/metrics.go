@@ -90,12 +90,11 @@ func methodLabel(method string) string {
 
 func (h *handler) showMetrics(w *response, r *nethttp.Request) error {
 	const memory = 1 << 20 // to collect and compress the metrics
-	reserveErr := w.caller.Reserve(nil, memory)
 	if err := h.node.AuthorizeMetrics(w.caller); err != nil {
 		return err
 	}
-	if reserveErr != nil {
-		return reserveErr
+	if err := w.caller.Reserve(nil, memory); err != nil {
+		return err
 	}
 	h.metricsHandler.ServeHTTP(w, r)
 	return nil

@@ -39,13 +39,12 @@ func loggedPath(r *nethttp.Request) string {
 }
 
 func (h *handler) createToken(w *response, r *nethttp.Request) error {
-	var body api.CreateTokenRequest
-	bodyErr := h.decodeBody(w, r, &body)
 	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
-	if bodyErr != nil {
-		return bodyErr
+	var body api.CreateTokenRequest
+	if err := h.decodeBody(w, r, &body); err != nil {
+		return err
 	}
 
 	created, err := h.node.CreateToken(r.Context(), w.caller, body)

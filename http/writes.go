@@ -124,8 +124,6 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 }
 
 func (h *handler) reportHealth(w *response, r *nethttp.Request) error {
-	var body api.HealthReport
-	bodyErr := h.decodeBody(w, r, &body)
 	service, id, err := pathInstance(r)
 	if err != nil {
 		return err
@@ -133,8 +131,9 @@ func (h *handler) reportHealth(w *response, r *nethttp.Request) error {
 	if err := refuseHeaders(r, ifMatch, ifNoneMatch); err != nil {
 		return err
 	}
-	if bodyErr != nil {
-		return bodyErr
+	var body api.HealthReport
+	if err := h.decodeBody(w, r, &body); err != nil {
+		return err
 	}
 	return h.update(w, r, reportOperation(service, id, body))
 }
@@ -150,19 +149,18 @@ func reportOperation(service, id string, body api.HealthReport) operation.Report
 }
 
 func (h *handler) setMaintenance(w *response, r *nethttp.Request) error {
-	m, bodyErr := h.decodeMaintenance(w, r)
 	service, id, err := pathInstance(r)
 	if err != nil {
 		return err
 	}
-	if bodyErr != nil {
-		return bodyErr
+	m, err := h.decodeMaintenance(w, r)
+	if err != nil {
+		return err
 	}
 	return h.update(w, r, operation.SetMaintenance{Service: service, ID: id, Maintenance: m})
 }
 
 func (h *handler) setHostMaintenance(w *response, r *nethttp.Request) error {
-	m, bodyErr := h.decodeMaintenance(w, r)
 	host, err := pathName(r, "host")
 	if err != nil {
 		return err
@@ -175,8 +173,9 @@ func (h *handler) setHostMaintenance(w *response, r *nethttp.Request) error {
 	if err := refuseHeaders(r, api.HeaderIdempotencyKey); err != nil {
 		return err
 	}
-	if bodyErr != nil {
-		return bodyErr
+	m, err := h.decodeMaintenance(w, r)
+	if err != nil {
+		return err
 	}
 
 	result, err := h.node.SetHostMaintenance(r.Context(), w.caller, host, m, timeout)
@@ -187,13 +186,12 @@ func (h *handler) setHostMaintenance(w *response, r *nethttp.Request) error {
 }
 
 func (h *handler) decodeMaintenance(w *response, r *nethttp.Request) (registry.Maintenance, error) {
-	var body api.MaintenanceRequest
-	bodyErr := h.decodeBody(w, r, &body)
 	if err := refuseHeaders(r, ifMatch, ifNoneMatch); err != nil {
 		return registry.Maintenance{}, err
 	}
-	if bodyErr != nil {
-		return registry.Maintenance{}, bodyErr
+	var body api.MaintenanceRequest
+	if err := h.decodeBody(w, r, &body); err != nil {
+		return registry.Maintenance{}, err
 	}
 	if body.Enabled == nil {
 		return registry.Maintenance{}, invalid("enabled",
