@@ -78,7 +78,7 @@ var raftMutants = []mutant{
 		name: "m22",
 		bug:  "the leadership is transferred by hashicorp/raft, which blocks a later leadership after two failures",
 		changes: []patch.SourceChange{{
-			File: "cluster/consensus/transfer.go",
+			File: "cluster/consensus/leadership_transfer.go",
 			Old:  "n.transport.TransferLeadership(ctx, n.rpcHeader(), s)",
 			New:  "n.await(ctx, n.raft.LeadershipTransferToServer(s.ID, s.Address))",
 		}},
@@ -148,7 +148,7 @@ var raftMutants = []mutant{
 		name: "m34",
 		bug:  "at its start, a node replays uncommitted entries that a snapshot from the leader has replaced",
 		changes: []patch.SourceChange{{
-			File: "cluster/consensus/replay.go", Old: "DeleteReplacedLog(storage.Log(), ",
+			File: "cluster/consensus/startup_replay.go", Old: "DeleteReplacedLog(storage.Log(), ",
 			New: "DeleteReplacedLog(raft.NewInmemStore(), ",
 		}},
 		tests: []productTest{{dir: "cluster/consensus", name: "TestStartAppliesOnlyCommittedEntries"}},
@@ -156,7 +156,7 @@ var raftMutants = []mutant{
 	{
 		name: "m35", bug: "at its start, a node skips its snapshot although the log has a gap after the checkpoint",
 		changes: []patch.SourceChange{
-			{File: "cluster/consensus/replay.go", Old: "return false, nil", New: "return true, nil"},
+			{File: "cluster/consensus/startup_replay.go", Old: "return false, nil", New: "return true, nil"},
 		},
 		tests: []productTest{{dir: "cluster/consensus", name: "TestStartAppliesOnlyCommittedEntries"}},
 	},

@@ -195,7 +195,7 @@ func clusterSummary(c api.Cluster) string {
 		first = "The cluster works, but does not survive another failure."
 	default:
 		first = fmt.Sprintf("The cluster works, but does not survive the failure of a node: "+
-			"it has %s, and needs %d for that.", cli.CountOf(voters, "voter"), minVotersForFailure)
+			"it has %s, and needs %d for that.", cli.CountOf(voters, "voter"), minVotersToSurviveFailure)
 	}
 	if c.Writes.Available && c.Writes.Reason != "" {
 		problems = append(problems, strings.TrimSuffix(c.Writes.Reason, ".")+".")
