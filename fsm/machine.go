@@ -189,7 +189,7 @@ func (m *Machine) replace(next *store.State) {
 // updates [Machine.records] and [Machine.history], which must match the state.
 type txn struct {
 	machine  *Machine
-	state    store.State // its Registry lacks the changes in the field registry
+	state    store.State // state.Registry is outdated until publish; read instances from registry
 	registry *catalog.Txn
 	entry    *logEntry // the entry that is being applied
 	replaced bool      // a restore has replaced the state

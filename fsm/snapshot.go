@@ -180,8 +180,9 @@ func (r *snapshotReader) read(record []byte) error {
 
 	kind := record[0]
 	body := record[1:]
-	expectsHeader := r.header.Format == 0
-	if (kind == kindHeader) != expectsHeader {
+	isHeader := kind == kindHeader
+	isFirst := r.header.Format == 0
+	if isHeader != isFirst {
 		return errors.New("there must be exactly one header at the start")
 	}
 

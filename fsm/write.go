@@ -17,7 +17,7 @@ const kindWrite = 'W'
 // Write is a request to change the state. Either all of its operations are applied or none.
 type Write struct {
 	// Key is an idempotency key. A write with a key that was used before is not applied again, and gets the same
-	// result. A write without a key is always applied.
+	// result. A write without a key never counts as a repetition.
 	Key string
 
 	// Term makes the write valid in one term only, for decisions of a leader that may be outdated in the next term.

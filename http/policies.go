@@ -64,12 +64,6 @@ func (h *handler) changePolicy(
 
 // parsePolicyChange sets the fields of a change that come from the request. It returns the time for the drain.
 func (h *handler) parsePolicyChange(w *response, r *nethttp.Request, change *fsm.PolicyChange) (time.Duration, error) {
-	var bodyErr error
-	if !change.Delete {
-		bodyErr = h.decodeBody(w, r, &change.Policy)
-		change.Policy = change.Policy.Normalize()
-	}
-
 	service, err := pathService(r)
 	if err != nil {
 		return 0, err
@@ -85,8 +79,12 @@ func (h *handler) parsePolicyChange(w *response, r *nethttp.Request, change *fsm
 	if change.Key, err = idempotencyKey(r); err != nil {
 		return 0, err
 	}
-	if bodyErr != nil {
-		return 0, bodyErr
+
+	if !change.Delete {
+		if err := h.decodeBody(w, r, &change.Policy); err != nil {
+			return 0, err
+		}
+		change.Policy = change.Policy.Normalize()
 	}
 	return drain, setFromPath("service", &change.Policy.Service, service)
 }

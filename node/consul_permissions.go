@@ -37,14 +37,14 @@ func (e *Edit) authorize(d *draft, changes bool) error {
 		return e.authorizeRecord(d, host)
 	}
 
-	onOtherHost := host.Key != e.Hosts.OfCaller().Key
-	wasOnHost := d.old != nil && d.old.Consul != nil
-	joinsHost := d.next != nil && !wasOnHost
-
 	if err := e.Hosts.view.authorizeFound(auth.Write, i.Service); err != nil {
 		return err
 	}
-	if onOtherHost && joinsHost {
+
+	onOtherHost := host.Key != e.Hosts.OfCaller().Key
+	wasConsulInstance := d.old != nil && d.old.Consul != nil
+	becomesConsulInstance := d.next != nil && !wasConsulInstance
+	if onOtherHost && becomesConsulInstance {
 		return e.authorizeNewInstance(host)
 	}
 	return nil
@@ -85,8 +85,8 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 
 // authorizeNewInstance checks a new instance on a host other than the caller's. On a machine, the instance would take
 // an ID away from the applications there. The instance also makes its host visible to the caller, and that must reveal
-// nothing. So a stored host must be visible to the caller already, or else the call itself must set the host's address
-// and metadata, and the host must have no checks.
+// nothing. So a stored host that the caller can't see needs the permission to read all hosts, unless it has no checks
+// and the call itself sets its address and metadata.
 func (e *Edit) authorizeNewInstance(host Host) error {
 	if host.IsMachine() {
 		return e.Hosts.view.authorizeFound(auth.Write, registry.HostService)

@@ -68,7 +68,7 @@ func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error
 
 // readBeforeWrite is a linearizable read that waits about as long for an election as a write does.
 func (n *Node) readBeforeWrite(ctx context.Context, caller Caller) (view View, err error) {
-	const tries = 3 // Each try waits up to 2 s for a leader.
+	const tries = 3 // Each try waits for a leader, 2 s by default.
 	for range tries {
 		view, err = n.Read(ctx, caller, Consistency{Linearizable: true})
 		if !errors.Is(err, fault.ErrNoLeader) {
@@ -92,7 +92,8 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 		if op == nil {
 			continue
 		}
-		// Each draft is checked here and not by Write, whose errors name a position that means nothing to the caller.
+		// Write checks most of this again, but its errors name a position that means nothing to the caller. The
+		// permissions for the records of hosts are checked only here.
 		if err := e.authorize(d, changes); err != nil {
 			return err
 		}
@@ -237,11 +238,11 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 		e.Deregister(old)
 	}
 
+	// The loop has deregistered all exact matches, so an instance that remains has the Consul ID in another spelling.
 	old := e.draftOf(i.Service, i.ID).next
 	replacesOtherSpelling := old != nil && old.Consul != nil
 	if replacesOtherSpelling && keepChecks {
-		// The old instance has the same Consul ID in another spelling. The client will no longer report to the checks
-		// that are named after the old spelling.
+		// The client will no longer report to the checks that are named after the old spelling.
 		i.Checks = slices.DeleteFunc(old.Checks, func(c registry.Check) bool {
 			return strings.HasPrefix(c.Name, "service:"+old.Consul.ID)
 		})

@@ -107,7 +107,7 @@ func (n *Node) authorizeFilter(c Caller, service string) error {
 	return n.authorize(c, auth.Read, service)
 }
 
-// authorizeList is like [Node.authorizeFilter], but also refuses anonymous callers.
+// authorizeList is like [Node.authorizeFilter], but in a secure cluster it also requires valid credentials.
 func (n *Node) authorizeList(c Caller, service string) error {
 	if err := n.authorizeFilter(c, service); err != nil {
 		return err

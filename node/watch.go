@@ -302,18 +302,23 @@ func (w *Watch) start(ctx context.Context, send Send) error {
 	return err
 }
 
+// pendingEvents returns the events up to the latest state. It waits in the queue for the CPUs unless they are cheap to
+// create. Transitions never are.
+func (w *Watch) pendingEvents(ctx context.Context, bookmark bookmarkKind) ([]watch.Event, error) {
+	if !w.request.Transitions {
+		events, err := w.nextEvents(ctx, bookmark, w.cursor.AdvanceIfCheap)
+		if !errors.Is(err, watch.ErrNotCheap) {
+			return events, err
+		}
+	}
+	return w.computeEvents(ctx, bookmark)
+}
+
 // sendState sends what has changed up to the latest state, and a bookmark if requested.
 func (w *Watch) sendState(ctx context.Context, send Send, bookmark bookmarkKind) error {
 	defer w.caller.Release()
 
-	var events []watch.Event
-	err := watch.ErrNotCheap // A watch with transitions always waits in the queue for the CPUs.
-	if !w.request.Transitions {
-		events, err = w.nextEvents(ctx, bookmark, w.cursor.AdvanceIfCheap)
-	}
-	if errors.Is(err, watch.ErrNotCheap) {
-		events, err = w.computeEvents(ctx, bookmark)
-	}
+	events, err := w.pendingEvents(ctx, bookmark)
 	if err != nil || len(events) == 0 {
 		return err
 	}

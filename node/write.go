@@ -166,9 +166,8 @@ func (n *Node) authorizeWrite(caller Caller, r WriteRequest) error {
 		if r.fromEdit && service == registry.HostService {
 			continue
 		}
-		register, _ := op.(operation.Register)
 		err := n.authorize(caller, auth.Write, service)
-		if err == nil {
+		if register, ok := op.(operation.Register); ok && err == nil {
 			err = n.authorizeChecks(caller, &register.Instance)
 		}
 		if err != nil {

@@ -222,7 +222,8 @@ func (i *Instance) updateTimes(old *Instance, now Time) {
 	if sameStatus && old.Maintenance.Enabled == i.Maintenance.Enabled {
 		i.StatusSince = old.StatusSince
 	}
-	if i.Lease != nil && i.Expired != (i.Lease.ExpiredAt != 0) {
+	hasExpiryTime := i.Lease != nil && i.Lease.ExpiredAt != 0
+	if i.Lease != nil && i.Expired != hasExpiryTime {
 		lease := *i.Lease // The old version shares the lease, so change a copy.
 		lease.ExpiredAt = 0
 		if i.Expired {

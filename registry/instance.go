@@ -191,8 +191,9 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// SameDocument reports whether two normalized instances have the same values in the fields that a client sets. It
-// ignores the registration ID, the display name, and the order of tags and checks.
+// SameDocument reports whether two normalized or stored instances have the same values in the fields that a client
+// sets. It ignores the registration ID, the display name, and the order of tags and checks. For instances of Consul's
+// API, the order of tags counts, and so do the results of checks that only a registration sets.
 func (i *Instance) SameDocument(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&

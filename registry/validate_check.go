@@ -131,6 +131,7 @@ func (c *Check) validateTTLCheck(prefix string) error {
 
 // validateTTL allows more for a check of Consul's API: a longer TTL, or none at all.
 func (c *Check) validateTTL(field string) error {
+	// A TTL that is too short gets the error of the native range, which names the minimum.
 	tooShort := c.TTL != 0 && c.TTL < Duration(minLeaseTTL)
 	if c.Consul != nil && !tooShort {
 		return validateRange(field, c.TTL, 0, Duration(maxConsulTTL))

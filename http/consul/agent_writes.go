@@ -88,13 +88,14 @@ func registerService(c *call) (Response, error) {
 		Check  checkRequest
 		Checks []checkRequest
 	}
-	replace, flagErr := c.flag("replace-existing-checks")
-	decodeErr := c.decode(&r)
+	replace, err := c.flag("replace-existing-checks")
+	if err != nil {
+		return Response{}, err
+	}
+	if err := c.decode(&r); err != nil {
+		return Response{}, err
+	}
 	switch {
-	case flagErr != nil:
-		return Response{}, flagErr
-	case decodeErr != nil:
-		return Response{}, decodeErr
 	case r.Name == "":
 		return Response{}, badRequest("Missing service name")
 	case r.usesConnect():
@@ -131,7 +132,8 @@ func registerService(c *call) (Response, error) {
 			}
 			i.Checks = append(i.Checks, check)
 		}
-		return e.Register(i, !replace)
+		keepChecks := !replace
+		return e.Register(i, keepChecks)
 	})
 }
 

@@ -78,7 +78,8 @@ func (c *call) read(change node.Poll, indexOf func(node.View) (uint64, error)) (
 	if err != nil {
 		return view, err
 	}
-	if q.index <= view.Index() && !change.Nothing {
+	reachedClientIndex := q.index <= view.Index()
+	if reachedClientIndex && !change.Nothing {
 		// The client's index must not go back. A node that was restarted may have given it a higher one than indexOf.
 		index = max(index, q.index)
 	}

@@ -129,7 +129,8 @@ func (r *catalogRequest) registerInstance(e *node.Edit, host node.Host) error {
 	if err != nil {
 		return err
 	}
-	return e.Register(i, true)
+	const keepChecks = true
+	return e.Register(i, keepChecks)
 }
 
 // addTo adds a check, which may be nil, to a host or one of its instances.

@@ -51,7 +51,7 @@ func Normalize(op Operation) Operation {
 // Result is the outcome of an operation.
 type Result struct {
 	// Instance is the new version, or the last version if the operation removed the instance.
-	// It is nil if the instance did not exist.
+	// It is nil if the operation found no instance and did nothing.
 	Instance *registry.Instance
 
 	Created bool

@@ -19,7 +19,8 @@ type Register struct {
 
 	// HostIndex is the index at which a named host of Consul's API was read, or 0. It keeps one tenant from changing
 	// the address of the host while another tenant adds an instance to it. A new instance is refused if the record of
-	// the host has changed since this index. A change of the record is refused if the host has gained an instance.
+	// the host has changed since this index. A change of the record is refused if the host has gained an instance since
+	// then.
 	HostIndex uint64
 }
 

@@ -212,12 +212,12 @@ func (s *State) limitChangeLogs() {
 	}
 }
 
-// serviceChanged remembers that a service has changed, in a state with a number of services.
-func (l *stateLog) serviceChanged(s *Service, services int) {
+// serviceChanged remembers that a service has changed. The log keeps more changes if there are more services.
+func (l *stateLog) serviceChanged(s *Service, serviceCount int) {
 	if s.index <= l.changed.floor {
 		return // The service was restored, and the log begins after the restore.
 	}
-	full := generationLimit{count: max(services/2, minChangedServices)}
+	full := generationLimit{count: max(serviceCount/2, minChangedServices)}
 	l.changed = l.changed.add(s.index, s.name, 0, full)
 }
 

@@ -105,8 +105,8 @@ func (t *Txn) hostRecord(host string) *registry.Instance {
 	return t.Instance(registry.HostService, consulhost.RecordID(host))
 }
 
-// onItsHost returns the new version of the instance in a visible change, with the status and the maintenance that it
-// inherits from its host.
+// onItsHost returns the new version of the instance in a visible change, with the address, the status and the
+// maintenance that it inherits from its host.
 func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Instance {
 	if c.New == nil || c.New.Service == registry.HostService {
 		return c.New

@@ -60,8 +60,8 @@ type List struct {
 	Transitions []*Transition // the newest first
 	More        bool          // older transitions match too, but the limit is reached
 
-	// CompleteSince is the time since which the history is complete, because older transitions were removed. Removed
-	// updates do not count. It is zero if the history reaches back to [Query.Since].
+	// CompleteSince is set if older transitions may have been removed: the list is complete only from this time on.
+	// Removed updates do not count. It is zero if the history reaches back to [Query.Since].
 	CompleteSince time.Time
 }
 
@@ -90,7 +90,7 @@ func (x *Index) Select(history History, q Query) (list List) {
 }
 
 // historyBegin returns the time since which no transition was removed that the query could include. It returns the zero
-// time if no limit has removed such transitions.
+// time if no limit can have removed such transitions.
 func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -25,8 +25,9 @@ func (x *Index) Record(history History, o Origin, change operation.Change) Histo
 		return history
 	}
 	cause := Explain(change)
-	notable := cause.Changes != nil || cause.Rule == RuleMaintenance
-	if from == to && !notable {
+	// The details are the registration, and the reason of the maintenance.
+	detailsChanged := cause.Changes != nil || cause.Rule == RuleMaintenance
+	if from == to && !detailsChanged {
 		return history
 	}
 
