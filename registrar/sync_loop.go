@@ -109,8 +109,10 @@ type entryState struct {
 }
 
 func stateOf(e Entry) entryState {
-	// A source may list tags and checks in any order.
+	// Equal documents must give equal JSON, so remove the differences that [registry.Instance.SameDocument] ignores.
 	instance := e.Instance.Clone()
+	instance.RegistrationID = ""
+	instance.DisplayName = ""
 	slices.Sort(instance.Tags)
 	slices.SortFunc(instance.Checks, func(a, b registry.Check) int { return strings.Compare(a.Name, b.Name) })
 	document, _ := json.Marshal(instance) // An instance has no value that JSON refuses.

@@ -343,3 +343,24 @@ func TestRandomListsAndFaults(t *testing.T) {
 		}
 	})
 }
+
+// A plan gives an entry the registration ID that the registry has. The loop must still recognize the entry.
+func TestStateOfAnEntryDependsOnlyOnItsDocument(t *testing.T) {
+	first := registry.Instance{
+		Service: "web", Tags: []string{"a", "b"}, Checks: []registry.Check{{Name: "x"}, {Name: "y"}},
+	}
+	same := registry.Instance{
+		Service: "web", Tags: []string{"b", "a"}, Checks: []registry.Check{{Name: "y"}, {Name: "x"}},
+		RegistrationID: "other", DisplayName: "Web",
+	}
+	other := first
+	other.Port = 80
+
+	want := stateOf(Entry{Instance: first})
+	if got := stateOf(Entry{Instance: same}); got != want {
+		t.Errorf("the same document has the state %+v, want %+v", got, want)
+	}
+	if stateOf(Entry{Instance: other}) == want {
+		t.Error("an entry with another port has the same state, want another one")
+	}
+}
