@@ -28,7 +28,7 @@ var (
 	}}
 	newerVersion = append([]patch.SourceChange{
 		{File: "fsm/command.go", Old: "const CommandVersion = 1\n", New: "const CommandVersion = 2\n"},
-		{File: "store/checkpoint/checkpoint.go", Old: "const format = 1\n", New: "const format = 2\n"},
+		{File: "store/checkpoint/format.go", Old: "const format = 1\n", New: "const format = 2\n"},
 	}, olderVersion...)
 )
 

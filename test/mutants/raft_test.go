@@ -93,13 +93,14 @@ var raftMutants = []mutant{
 	},
 	{
 		name: "m24", bug: "the pause before the next entries for a node grows to 10 s",
-		changes: []patch.SourceChange{inWorkaround("retry.go", "return t.retry(id, address, request, response)",
+		changes: []patch.SourceChange{inWorkaround("replication_retry.go",
+			"return t.retry(id, address, request, response)",
 			"return t.NetworkTransport.AppendEntries(id, address, request, response)")},
 		tests: []productTest{workaroundTest("TestNodeThatReturnsCatchesUpAtOnce")},
 	},
 	{
 		name: "m25", bug: "the pause before the next snapshot for a node grows to 10 s",
-		changes: []patch.SourceChange{inWorkaround("retry.go", "if err != nil {", "if false {")},
+		changes: []patch.SourceChange{inWorkaround("replication_retry.go", "if err != nil {", "if false {")},
 		tests:   []productTest{workaroundTest("TestNodeThatReturnsCatchesUpAtOnce")},
 	},
 	{
@@ -114,7 +115,7 @@ var raftMutants = []mutant{
 	},
 	{
 		name: "m28", bug: "a voter with an old configuration refuses its vote to new voters",
-		changes: []patch.SourceChange{inWorkaround("votes.go", "if voter >= 0 &&", "if false &&")},
+		changes: []patch.SourceChange{inWorkaround("new_voters.go", "if voter >= 0 &&", "if false &&")},
 		tests: []productTest{
 			workaroundTest("TestVoterWithAnOldConfigurationVotesForANewVoter"),
 			{dir: "cluster/consensus", name: "TestMajorityElectsALeaderThatOneOfThemDoesNotKnow"},
@@ -134,7 +135,9 @@ var raftMutants = []mutant{
 		name: "m31",
 		bug: "a former leader sends heartbeats, and entries that it has read after the next leader has " +
 			"changed its log",
-		changes: []patch.SourceChange{inWorkaround("retry.go", "if !t.leads(request.Term) {", "if false {")},
+		changes: []patch.SourceChange{
+			inWorkaround("replication_retry.go", "if !t.leads(request.Term) {", "if false {"),
+		},
 		tests: []productTest{
 			workaroundTest("TestFormerLeaderSendsNoEntries"), workaroundTest("TestFormerLeaderSendsNoHeartbeats"),
 		},
