@@ -1,6 +1,10 @@
 package api
 
-import "github.com/oklog/ulid/v2"
+import (
+	"slices"
+
+	"github.com/oklog/ulid/v2"
+)
 
 // The id of a cluster is a ULID: a time and 10 random bytes. A recovery makes an id with a later time, and keeps the
 // first lineageBytes of the random bytes. So a client can tell from the id alone that a cluster descends from the one
@@ -15,7 +19,7 @@ func RecoveredClusterID(former string) string {
 	// The new id must have a later time than the old one, even if the clock is wrong.
 	_ = id.SetTime(max(id.Time(), old.Time()+1))
 
-	entropy := append(old.Entropy()[:lineageBytes], id.Entropy()[lineageBytes:]...)
+	entropy := slices.Concat(old.Entropy()[:lineageBytes], id.Entropy()[lineageBytes:])
 	_ = id.SetEntropy(entropy) // It fails only for a wrong length.
 	return id.String()
 }

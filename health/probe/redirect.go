@@ -48,7 +48,7 @@ func (p *Prober) followRedirects(ctx context.Context, t *Target, header http.Hea
 		next, err := to.Parse(location)
 		valid := err == nil && location != ""
 		if !valid || !p.staysAtTarget(ctx, t, to, next) {
-			return response, nil //nolint:nilerr // The status of the redirect fails the check.
+			return response, nil // The status of the redirect fails the check.
 		}
 		discardBody(response)
 		to = next
