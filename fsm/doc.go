@@ -3,15 +3,15 @@
 //
 //   - command.go: the list of commands, their versions and their result
 //   - log_entry.go: how commands are encoded in an entry of the log
-//   - write.go, policies.go, host_maintenance.go, tokens.go: the commands
-//   - capacity.go: what the leader refuses if the registry is full
+//   - write_command.go, policy_command.go, host_maintenance_command.go, token_commands.go: the commands
+//   - full_registry.go: what the leader refuses if the registry is full
 //   - machine.go: how entries are applied and published
-//   - idempotency.go, history.go: what the state remembers of past writes
-//   - state_hash.go: the hashes with which nodes compare their states
+//   - idempotent_retries.go, history_adapter.go: what the state remembers of past writes
+//   - recent_hashes.go: the hashes with which nodes compare their states
 //   - snapshot.go, backup.go: how the state gets to other nodes and into a backup
 //   - checkpoint_schedule.go: when the state is saved to disk
-//   - restore.go, restore_steps.go: how a backup is sent through the log, and how each node stages it
-//   - restore_commit.go: what a restore replaces, and what it keeps
+//   - restore_chunk_sender.go, restore_chunk_receiver.go: how a backup is sent through the log, and how each node stages it
+//   - what_restore_keeps.go: what a restore replaces, and what it keeps
 //   - restore_grace_period.go: how long leases do not expire after a restore
 //
 // To apply an entry, the machine uses no clock, no random numbers and no map order. The entry contains every input that

@@ -103,7 +103,7 @@ func (t *Txn) applyChange(c operation.Change, index uint64) {
 
 	isFirstInstance := c.Old == nil && s.len == 1
 	if isFirstInstance && s.policy != nil {
-		// Watchers get the policy only with a snapshot; see policies.go.
+		// Watchers get the policy only with a snapshot; see policy_table.go.
 		t.resetChangeLog(s, index)
 	}
 }

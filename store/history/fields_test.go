@@ -13,7 +13,7 @@ func TestEveryFieldIsInTheHistory(t *testing.T) {
 		// Another service or ID makes another instance, and the display name is only a spelling of the service.
 		isName := f.Within("Instance.Service", "Instance.ID", "Instance.DisplayName")
 		if f.SetByNativeAPI() && !isName && !namesField(changedFields(f.Base, f.Changed), f.JSONPath) {
-			t.Errorf("%s is missing in the history: add %q to changedFields in store/history/explain.go",
+			t.Errorf("%s is missing in the history: add %q to changedFields in store/history/transition_causes.go",
 				f.Path, f.JSONPath)
 		}
 	}
@@ -21,7 +21,7 @@ func TestEveryFieldIsInTheHistory(t *testing.T) {
 	for _, f := range sample.PolicyFields() {
 		isName := f.Within("Policy.Service")
 		if f.SetByNativeAPI() && !isName && !namesField(changedPolicyFields(f.Base, f.Changed), f.JSONPath) {
-			t.Errorf("%s is missing in the history: add %q to changedPolicyFields in store/history/policies.go",
+			t.Errorf("%s is missing in the history: add %q to changedPolicyFields in store/history/policy_changes.go",
 				f.Path, f.JSONPath)
 		}
 	}

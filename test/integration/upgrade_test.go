@@ -15,7 +15,7 @@ import (
 // checkpoints with their results.
 var (
 	olderVersion = []patch.SourceChange{{
-		File: "fsm/write.go",
+		File: "fsm/write_command.go",
 		Old:  "func (Write) MinVersion() int { return 1 }",
 		New: `func (w Write) MinVersion() int {
 	for _, op := range w.Operations {

@@ -27,7 +27,7 @@ func inWorkaround(file, old, replacement string) patch.SourceChange {
 }
 
 var raftHandlesHeartbeats = []patch.SourceChange{
-	inWorkaround("heartbeats.go", "func (*Transport) SetHeartbeatHandler(func(raft.RPC)) {}", ""),
+	inWorkaround("raft_heartbeats.go", "func (*Transport) SetHeartbeatHandler(func(raft.RPC)) {}", ""),
 	inWorkaround("transport.go", "t.NetworkTransport.SetHeartbeatHandler(t.handleHeartbeat)", ""),
 }
 
@@ -56,7 +56,7 @@ var raftMutants = []mutant{
 	{
 		name: "m19", bug: "uncommitted entries stay in the log below a snapshot from the leader",
 		changes: []patch.SourceChange{
-			inWorkaround("installed_snapshot.go", "return m.log.DeleteRange(first, end)", "_ = first; return nil"),
+			inWorkaround("log_after_snapshot.go", "return m.log.DeleteRange(first, end)", "_ = first; return nil"),
 		},
 		tests: []productTest{
 			workaroundTest("TestSnapshotReplacesUncommittedEntries"), simulationFinds("never committed"),
@@ -105,12 +105,12 @@ var raftMutants = []mutant{
 	},
 	{
 		name: "m26", bug: "a request has 10 s, whatever its size",
-		changes: []patch.SourceChange{inWorkaround("deadlines.go", "c.written += len(b)", "")},
+		changes: []patch.SourceChange{inWorkaround("slow_link_deadlines.go", "c.written += len(b)", "")},
 		tests:   []productTest{workaroundTest("TestLargeRequestPassesASlowLink")},
 	},
 	{
 		name: "m27", bug: "the leader steps down before a follower has given up on it",
-		changes: []patch.SourceChange{inWorkaround("timeouts.go", "= HeartbeatTimeout", "= HeartbeatTimeout / 2")},
+		changes: []patch.SourceChange{inWorkaround("election_timeouts.go", "= HeartbeatTimeout", "= HeartbeatTimeout / 2")},
 		tests:   []productTest{{dir: "cluster/consensus", name: "TestShortPauseCausesNoElection"}},
 	},
 	{
@@ -128,7 +128,7 @@ var raftMutants = []mutant{
 	},
 	{
 		name: "m30", bug: "a node's own snapshot makes it forget a newer one from the leader",
-		changes: []patch.SourceChange{inWorkaround("installed_snapshot.go", "m.restores.Add(1)", "")},
+		changes: []patch.SourceChange{inWorkaround("log_after_snapshot.go", "m.restores.Add(1)", "")},
 		tests:   []productTest{workaroundTest("TestOwnSnapshotDoesNotReplaceANewerOneFromTheLeader")},
 	},
 	{
