@@ -7,13 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cluster/peer"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -29,9 +27,6 @@ const (
 
 	// probeFile is created in the data directory and removed again, to test whether the node can create files.
 	probeFile = "probe.tmp"
-
-	// udpInterval is how often a node pings the gossip ports of the members.
-	udpInterval = 10 * time.Second
 )
 
 // Diagnose measures the disk of this node, and opens new connections to all other members.
@@ -100,38 +95,4 @@ func (m *Member) medianSyncTime(ctx context.Context) (time.Duration, error) {
 	}
 	slices.Sort(durations)
 	return durations[(len(durations)-1)/2], nil
-}
-
-// logBlockedUDP logs which members respond at their peer port but not over UDP, whenever that changes.
-// It returns when ctx ends.
-func (m *Member) logBlockedUDP(ctx context.Context) {
-	logged := ""
-	for concurrent.Sleep(ctx, udpInterval) {
-		var blocked []string
-		for _, e := range sortedByName(m.otherMembers()) {
-			if m.isUDPBlocked(ctx, e) {
-				blocked = append(blocked, fmt.Sprintf("%s (%s)", e.CurrentName(), e.Status.GossipAddr))
-			}
-		}
-
-		nodes := strings.Join(blocked, ", ")
-		switch {
-		case nodes == logged || ctx.Err() != nil:
-		case nodes == "":
-			m.config.Log.Info("gossip reaches all running nodes over UDP again")
-		default:
-			m.config.Log.Warn("some nodes respond over TCP, but not over UDP: "+
-				"a firewall may block UDP on the gossip port, or their gossip keys differ", "nodes", nodes)
-		}
-		logged = nodes
-	}
-}
-
-// isUDPBlocked reports whether a member responds at its peer port, but not to a ping of its gossip port over UDP.
-func (m *Member) isUDPBlocked(ctx context.Context, e peer.Entry) bool {
-	if !e.Responds() || m.Gossip.Probe("udp", e.RaftID, e.Status.GossipAddr) == nil {
-		return false
-	}
-	// The ping also fails if the member has stopped since its last status, so ask it again.
-	return m.Ask(ctx, e.RaftID).Responds()
 }

@@ -10,7 +10,8 @@
 //   - recent_hashes.go: the hashes with which nodes compare their states
 //   - snapshot.go, backup.go: how the state gets to other nodes and into a backup
 //   - checkpoint_schedule.go: when the state is saved to disk
-//   - restore_chunk_sender.go, restore_chunk_receiver.go: how a backup is sent through the log, and how each node stages it
+//   - restore_chunk_sender.go: how a backup is sent through the log
+//   - restore_chunk_receiver.go: how each node stages the backup
 //   - what_restore_keeps.go: what a restore replaces, and what it keeps
 //   - restore_grace_period.go: how long leases do not expire after a restore
 //

@@ -131,3 +131,41 @@ func keepEnforcedRules(present *catalog.State, restored *catalog.Txn, index uint
 	}
 	return nil
 }
+
+// TokenChoice is what an operator wants a restore to do with tokens. The numbers are stored in the log.
+type TokenChoice uint64
+
+// The choices.
+const (
+	// NoTokenChoice is like KeepTokens, but the restore fails if the cluster has no tokens and the snapshot has some.
+	NoTokenChoice TokenChoice = iota
+
+	// KeepTokens keeps the tokens of the cluster.
+	KeepTokens
+
+	// RestoreTokens takes the tokens of the snapshot. The restore fails if the cluster has tokens.
+	RestoreTokens
+
+	numTokenChoices
+)
+
+// choose returns the tokens after a restore. A snapshot may have tokens that were revoked since, so its tokens are
+// restored only if the operator asks for it.
+func (c TokenChoice) choose(present, saved store.Tokens) (store.Tokens, error) {
+	onlySnapshotHasTokens := present.Len() == 0 && saved.Len() > 0
+	switch {
+	case c == NoTokenChoice && onlySnapshotHasTokens:
+		const format = "%w: this cluster has no tokens, and the snapshot has %d, which may have been revoked since; " +
+			"choose with --tokens or the parameter tokens: 'restore' takes them, 'keep' stays without; " +
+			"nothing was changed"
+		return present, fmt.Errorf(format, fault.ErrConflict, saved.Len())
+	case c == RestoreTokens && present.Len() > 0:
+		const format = "%w: a restore never replaces the %d tokens that this cluster has; " +
+			"revoke them first, or keep them; nothing was changed"
+		return present, fmt.Errorf(format, fault.ErrConflict, present.Len())
+	case c == RestoreTokens:
+		return saved, nil
+	default:
+		return present, nil
+	}
+}

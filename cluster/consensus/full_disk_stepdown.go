@@ -27,18 +27,6 @@ const (
 
 var errNoEligibleVoter = errors.New("no other voter responds that it can lead")
 
-// StepDown transfers the leadership to another voter, if this node is the leader. Call it before [Node.Stop], so that
-// the cluster needs no election timeout.
-func (n *Node) StepDown(ctx context.Context) {
-	candidates := n.transferCandidates(n.peers.View())
-	if !n.IsLeader() || len(candidates) == 0 {
-		return
-	}
-	if _, err := n.transferLeadership(ctx, candidates, "the node is stopping"); err != nil {
-		n.log.Warn("the leadership could not be transferred", "error", err)
-	}
-}
-
 // stepDownCluster is the set of cluster methods that a [stepDownMonitor] uses.
 type stepDownCluster interface {
 	IsLeader() bool

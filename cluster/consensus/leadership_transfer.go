@@ -201,3 +201,15 @@ func (l *transferLock) lock(ctx context.Context) {
 }
 
 func (l *transferLock) unlock() { l.locked.Store(false) }
+
+// StepDown transfers the leadership to another voter, if this node is the leader. Call it before [Node.Stop], so that
+// the cluster needs no election timeout.
+func (n *Node) StepDown(ctx context.Context) {
+	candidates := n.transferCandidates(n.peers.View())
+	if !n.IsLeader() || len(candidates) == 0 {
+		return
+	}
+	if _, err := n.transferLeadership(ctx, candidates, "the node is stopping"); err != nil {
+		n.log.Warn("the leadership could not be transferred", "error", err)
+	}
+}

@@ -33,7 +33,7 @@ type Directory struct {
 	started chan struct{} // closed by Start
 	wake    chan struct{} // see [Table.Wake]
 
-	// These fields are used in admission.go.
+	// These fields are used in admission.go and copied_or_moved.go.
 	foreignCalls  []string
 	checks        singleflight.Group // by process
 	refusedAsCopy atomic.Pointer[error]

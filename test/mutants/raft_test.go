@@ -110,8 +110,10 @@ var raftMutants = []mutant{
 	},
 	{
 		name: "m27", bug: "the leader steps down before a follower has given up on it",
-		changes: []patch.SourceChange{inWorkaround("election_timeouts.go", "= HeartbeatTimeout", "= HeartbeatTimeout / 2")},
-		tests:   []productTest{{dir: "cluster/consensus", name: "TestShortPauseCausesNoElection"}},
+		changes: []patch.SourceChange{
+			inWorkaround("election_timeouts.go", "= HeartbeatTimeout", "= HeartbeatTimeout / 2"),
+		},
+		tests: []productTest{{dir: "cluster/consensus", name: "TestShortPauseCausesNoElection"}},
 	},
 	{
 		name: "m28", bug: "a voter with an old configuration refuses its vote to new voters",

@@ -1,0 +1,48 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// udpInterval is how often a node pings the gossip ports of the members.
+const udpInterval = 10 * time.Second
+
+// logBlockedUDP logs which members respond at their peer port but not over UDP, whenever that changes.
+// It returns when ctx ends.
+func (m *Member) logBlockedUDP(ctx context.Context) {
+	logged := ""
+	for concurrent.Sleep(ctx, udpInterval) {
+		var blocked []string
+		for _, e := range sortedByName(m.otherMembers()) {
+			if m.isUDPBlocked(ctx, e) {
+				blocked = append(blocked, fmt.Sprintf("%s (%s)", e.CurrentName(), e.Status.GossipAddr))
+			}
+		}
+
+		nodes := strings.Join(blocked, ", ")
+		switch {
+		case nodes == logged || ctx.Err() != nil:
+		case nodes == "":
+			m.config.Log.Info("gossip reaches all running nodes over UDP again")
+		default:
+			m.config.Log.Warn("some nodes respond over TCP, but not over UDP: "+
+				"a firewall may block UDP on the gossip port, or their gossip keys differ", "nodes", nodes)
+		}
+		logged = nodes
+	}
+}
+
+// isUDPBlocked reports whether a member responds at its peer port, but not to a ping of its gossip port over UDP.
+func (m *Member) isUDPBlocked(ctx context.Context, e peer.Entry) bool {
+	if !e.Responds() || m.Gossip.Probe("udp", e.RaftID, e.Status.GossipAddr) == nil {
+		return false
+	}
+	// The ping also fails if the member has stopped since its last status, so ask it again.
+	return m.Ask(ctx, e.RaftID).Responds()
+}

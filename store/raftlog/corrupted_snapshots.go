@@ -1,0 +1,114 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/musterhq/muster/store/codec"
+	"github.com/musterhq/muster/store/datadir"
+)
+
+// checksumFile is the content of the checksum file.
+type checksumFile struct {
+	Format int    `json:"format"`
+	RaftID string `json:"raft_id"`
+	Meta   uint32 `json:"meta"` // CRC32C of meta.json
+}
+
+// snapshotCorruption is the reason why a snapshot can't be used.
+type snapshotCorruption string
+
+func (c snapshotCorruption) Error() string { return string(c) }
+
+// check verifies a snapshot. It fails only if the node must not start.
+func (s *snapshotStore) check(id string) error {
+	path := filepath.Join(s.path, id)
+	if strings.HasSuffix(id, tmpSuffix) {
+		s.config.Logger.Info("removing an unfinished snapshot", "path", path)
+		if err := os.RemoveAll(path); err != nil {
+			return fmt.Errorf("remove an unfinished snapshot: %w", err)
+		}
+		return nil
+	}
+	err := s.verify(id)
+	corruption, ok := errors.AsType[snapshotCorruption](err)
+	if !ok {
+		return err
+	}
+	quarantined, err := datadir.Quarantine(s.config.DataDir, path)
+	if err != nil {
+		return err
+	}
+	s.config.Logger.Warn("a Raft snapshot is corrupted and was moved to the quarantine; an older one is used",
+		"snapshot", id, "reason", string(corruption), "moved_to", quarantined)
+	return nil
+}
+
+// verify reads a whole snapshot. The error is a [snapshotCorruption] if the snapshot can't be used.
+func (s *snapshotStore) verify(id string) error {
+	if err := s.verifyMeta(id); err != nil {
+		return err
+	}
+	_, content, err := s.files.Open(id)
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("read the Raft snapshots: %w", err)
+	case err != nil:
+		return snapshotCorruption("content: " + err.Error())
+	}
+	return content.Close()
+}
+
+// verifyMeta is like verify, but does not read the content.
+func (s *snapshotStore) verifyMeta(id string) error {
+	path := filepath.Join(s.path, id, checksumName)
+	b, err := os.ReadFile(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return snapshotCorruption("the snapshot was not finished")
+	case err != nil:
+		return fmt.Errorf("read the Raft snapshots: %w", err)
+	}
+	var c checksumFile
+	if err := codec.DecodeJSON(b, &c); err != nil {
+		return snapshotCorruption("checksum file: " + err.Error())
+	}
+	switch {
+	case c.Format > fileFormat:
+		return refuseNewerFormat(path, c.Format)
+	case c.RaftID != s.config.RaftID:
+		return refuse(errWrongNode, "the snapshot %s belongs to node %s, and this is node %s",
+			id, c.RaftID, s.config.RaftID)
+	}
+	meta, err := os.ReadFile(filepath.Join(s.path, id, metaName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("read the Raft snapshots: %w", err)
+	}
+	if err != nil || codec.Checksum(meta) != c.Meta {
+		return snapshotCorruption("the checksum of meta.json does not match")
+	}
+	return nil
+}
+
+// writeChecksum finishes a snapshot.
+func (s *snapshotStore) writeChecksum(id string) error {
+	dir := filepath.Join(s.path, id)
+	meta, err := os.ReadFile(filepath.Join(dir, metaName))
+	if err != nil {
+		return err
+	}
+	b, err := codec.EncodeJSON(checksumFile{Format: fileFormat, RaftID: s.config.RaftID, Meta: codec.Checksum(meta)})
+	if err != nil {
+		return err
+	}
+	return s.watch(func() error { return datadir.WriteFile(filepath.Join(dir, checksumName), b) })
+}
+
+// NeedsSnapshot reports whether Raft has found the content of a snapshot corrupted, and no other snapshot has been
+// written since. Without a new snapshot, a leader would try to send the corrupted one again and again, and the follower
+// would not catch up (hashicorp/raft 522). NeedsSnapshot can be called while Raft runs.
+func (s *Store) NeedsSnapshot() bool { return s.snapshots.corrupted.Load() }
