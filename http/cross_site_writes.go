@@ -3,10 +3,8 @@ package http
 import (
 	"fmt"
 	nethttp "net/http"
-	"strings"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/internal/allowedhost"
 )
 
 // headerDashboard marks the writes of the dashboard. A browser lets a page of another site send such a header only if
@@ -32,19 +30,4 @@ func (h *handler) checkOrigin(r *nethttp.Request) error {
 				"a proxy in front of the node must pass on the header Host, with its port",
 			r.Header.Get("Origin"), r.Host, rule))
 	}
-}
-
-// checkSender refuses requests of health checks, and of web pages that use DNS rebinding. A health check is recognized
-// by its header. Blocking the addresses of the API would not be enough: clients choose the address, method and path of
-// a check, and a node can't know all addresses that lead to the API.
-func (h *handler) checkSender(r *nethttp.Request) error {
-	if r.Header[api.HeaderCheck] != nil {
-		return api.NewProblem(api.CodeForbidden,
-			"health checks must not call the API of Muster; use a check of type tcp")
-	}
-	err := allowedhost.Check(r, h.config.AllowedHosts)
-	if err != nil && !strings.EqualFold(r.Host, h.config.Advertised) {
-		return api.NewProblem(api.CodeForbidden, err.Error())
-	}
-	return nil
 }

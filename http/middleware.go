@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	nethttp "net/http"
 	"runtime/debug"
+	"strings"
 	"time"
 
 	"github.com/gorilla/mux"
@@ -14,6 +15,7 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/http/consul"
+	"github.com/musterhq/muster/internal/allowedhost"
 	"github.com/musterhq/muster/node"
 )
 
@@ -167,4 +169,19 @@ func (h *handler) checkRequest(w *response, r *nethttp.Request, maxBody int64) e
 
 func tooLarge(limit int64) error {
 	return api.NewProblem(api.CodeTooLarge, fmt.Sprintf("the body is larger than the limit of %d KiB", limit>>10))
+}
+
+// checkSender refuses requests of health checks, and of web pages that use DNS rebinding. A health check is recognized
+// by its header. Blocking the addresses of the API would not be enough: clients choose the address, method and path of
+// a check, and a node can't know all addresses that lead to the API.
+func (h *handler) checkSender(r *nethttp.Request) error {
+	if r.Header[api.HeaderCheck] != nil {
+		return api.NewProblem(api.CodeForbidden,
+			"health checks must not call the API of Muster; use a check of type tcp")
+	}
+	err := allowedhost.Check(r, h.config.AllowedHosts)
+	if err != nil && !strings.EqualFold(r.Host, h.config.Advertised) {
+		return api.NewProblem(api.CodeForbidden, err.Error())
+	}
+	return nil
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
@@ -132,24 +131,6 @@ func (n *Node) authorizeOperator(ctx context.Context, c Caller) error {
 		return err
 	}
 	return n.confirmToken(ctx, c)
-}
-
-// maxTokenAge is how old the state of a node may be when it lets a token change something.
-const maxTokenAge = time.Second
-
-// confirmToken must precede each change. If the state of this node is old, it catches up and checks the token again.
-// Otherwise a node that was down or cut off would pass the writes of a revoked token on to the leader.
-func (n *Node) confirmToken(ctx context.Context, c Caller) error {
-	if c.token == nil {
-		return nil
-	}
-	if age, known := n.log.Age(); known && age <= maxTokenAge {
-		return nil
-	}
-	if err := n.waitForReadIndex(ctx); err != nil {
-		return err
-	}
-	return n.refuse(c, n.checkCredentials(c))
 }
 
 // refuse logs an error if it is a refusal, and returns it. The error may be nil.

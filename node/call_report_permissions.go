@@ -96,3 +96,23 @@ func (n *Node) TryCounters(ctx context.Context, caller Caller, service string, p
 	}
 	return n.callMonitor.TryCounters(ctx, service, policy), nil
 }
+
+// Watchers returns the open watches of a service on all nodes. The service may have no instances. An application is
+// usually named after its service, so the list has only names that [Node.maySeeCall] allows.
+func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
+	if err := n.authorize(caller, auth.Read, service); err != nil {
+		return api.WatcherList{}, err
+	}
+	if err := n.authorizeAny(caller); err != nil {
+		return api.WatcherList{}, err
+	}
+	if err := caller.Reserve(nil, reportMemory); err != nil {
+		return api.WatcherList{}, err
+	}
+
+	list := n.callMonitor.Watchers(ctx, service)
+	list.Watchers = slices.DeleteFunc(list.Watchers, func(w api.WatcherCount) bool {
+		return !n.maySeeCall(caller, w.Name, service)
+	})
+	return list, nil
+}

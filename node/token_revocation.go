@@ -122,3 +122,21 @@ func (r *revocations) check() {
 		}
 	}
 }
+
+// maxTokenAge is how old the state of a node may be when it lets a token change something.
+const maxTokenAge = time.Second
+
+// confirmToken must precede each change. If the state of this node is old, it catches up and checks the token again.
+// Otherwise a node that was down or cut off would pass the writes of a revoked token on to the leader.
+func (n *Node) confirmToken(ctx context.Context, c Caller) error {
+	if c.token == nil {
+		return nil
+	}
+	if age, known := n.log.Age(); known && age <= maxTokenAge {
+		return nil
+	}
+	if err := n.waitForReadIndex(ctx); err != nil {
+		return err
+	}
+	return n.refuse(c, n.checkCredentials(c))
+}

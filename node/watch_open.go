@@ -3,12 +3,8 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
-	"math/rand/v2"
 	"slices"
 	"time"
-
-	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
@@ -18,22 +14,11 @@ import (
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
-	"github.com/musterhq/muster/store/history"
 )
 
 const (
 	// maxWatchedServices is how many services one watch may name.
 	maxWatchedServices = 1000
-
-	// bookmarkInterval is the longest time between two events of a watch. Bookmarks come 1 to 3 s earlier, at random.
-	bookmarkInterval = 15 * time.Second
-
-	// refreshesPerBookmark is how often a watch reads the state between two bookmarks even without a notification.
-	refreshesPerBookmark = 3
-
-	// updateInterval and updateBurst limit how often a watch sends changes. Changes in between are sent together.
-	updateInterval = 20 * time.Millisecond
-	updateBurst    = 10
 
 	// A watch needs memory for each service that it names, and more if it acknowledges.
 	watchedServiceBytes = 96
@@ -215,196 +200,4 @@ func (w *Watch) Close() {
 	} else {
 		w.ackMemory.Release()
 	}
-}
-
-// Send delivers events to the caller of a watch, and may block until the caller reads them. Without events, it tells
-// the caller that the watch is open.
-type Send func(events ...watch.Event) error
-
-// bookmarkKind says which bookmark follows the next changes.
-type bookmarkKind int
-
-const (
-	noBookmark bookmarkKind = iota
-	plainBookmark
-	ackBookmark // asks for an acknowledgement, because a drain waits
-)
-
-// Run sends events until send fails, ctx ends, the caller's token is revoked or expires, or the node shuts down or
-// misses writes. It returns the reason. The caller can then resume on any node.
-func (w *Watch) Run(ctx context.Context, send Send) error {
-	ctx, cancel := w.node.untilShutdown(ctx)
-	defer cancel()
-	ctx, release := w.node.untilRevoked(ctx, w.caller)
-	defer release()
-	if err := w.start(ctx, send); err != nil {
-		return err
-	}
-
-	bookmarkPeriod := bookmarkInterval - time.Second - rand.N(2*time.Second)
-	ticker := time.NewTicker(bookmarkPeriod / refreshesPerBookmark)
-	defer ticker.Stop()
-	var ackRequested <-chan struct{}
-	if w.ack != nil {
-		ackRequested = w.ack.Notify()
-	}
-	limiter := rate.NewLimiter(rate.Every(updateInterval), updateBurst)
-
-	ticks := 0
-	bookmark := noBookmark
-	for {
-		if err := w.sendState(ctx, send, bookmark); err != nil {
-			return err
-		}
-		bookmark = noBookmark
-		select {
-		case <-w.changes.C():
-			// Allow comes first because it is cheaper than Wait, which searches ctx for a deadline.
-			if !limiter.Allow() {
-				_ = limiter.Wait(ctx) // The next select notices that ctx has ended.
-			}
-		case <-ticker.C:
-			if err := w.node.MissesWrites(); err != nil {
-				// If the watch stayed open, it would send no changes, and its caller would not look for another node.
-				return err
-			}
-			ticks++
-			if ticks%refreshesPerBookmark == 0 {
-				bookmark = plainBookmark
-			}
-		case <-ackRequested:
-			bookmark = ackBookmark
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-}
-
-// start sends the id of an acknowledging watch. If the caller resumes after an index that this node has not applied
-// yet, start waits for it, or resets the watch if the index is not in the log.
-func (w *Watch) start(ctx context.Context, send Send) error {
-	if w.ack != nil {
-		id := w.ack.ID() + watchIDSeparator + w.node.peers.RaftID()
-		if err := send(watch.NewEvent(api.EventHello, api.Hello{Watch: id})); err != nil {
-			return err
-		}
-	}
-	if w.node.Applied() >= w.request.Index {
-		return nil
-	}
-	if err := send(); err != nil {
-		return err
-	}
-	foreign, err := w.node.isForeignIndex(ctx, w.request.Index)
-	if foreign {
-		w.cursor.Reset()
-	}
-	return err
-}
-
-// pendingEvents returns the events up to the latest state. It waits in the queue for the CPUs unless they are cheap to
-// create. Transitions never are.
-func (w *Watch) pendingEvents(ctx context.Context, bookmark bookmarkKind) ([]watch.Event, error) {
-	if !w.request.Transitions {
-		events, err := w.nextEvents(ctx, bookmark, w.cursor.AdvanceIfCheap)
-		if !errors.Is(err, watch.ErrNotCheap) {
-			return events, err
-		}
-	}
-	return w.computeEvents(ctx, bookmark)
-}
-
-// sendState sends what has changed up to the latest state, and a bookmark if requested.
-func (w *Watch) sendState(ctx context.Context, send Send, bookmark bookmarkKind) error {
-	defer w.caller.Release()
-
-	events, err := w.pendingEvents(ctx, bookmark)
-	if err != nil || len(events) == 0 {
-		return err
-	}
-	if w.ack != nil {
-		w.ack.Sent(events[len(events)-1].ID)
-	}
-	return send(events...)
-}
-
-// computeEvents waits in the caller's queue for the CPUs.
-// A watch buffers no events, so it can wait as long as that takes.
-func (w *Watch) computeEvents(ctx context.Context, bookmark bookmarkKind) (events []watch.Event, err error) {
-	w.caller.Release()
-	err = w.node.compute(ctx, w.caller, 0, func(ctx context.Context) (err error) {
-		events, err = w.nextEvents(ctx, bookmark, w.cursor.Advance)
-		return err
-	})
-	return events, err
-}
-
-// advanceFunc is [watch.Cursor.Advance] or [watch.Cursor.AdvanceIfCheap].
-type advanceFunc func(ctx context.Context, state *catalog.State, age time.Duration) ([]watch.Event, error)
-
-func (w *Watch) nextEvents(ctx context.Context, bookmark bookmarkKind, advance advanceFunc) ([]watch.Event, error) {
-	// The state is read after its age, so the state is at least as new as the age says.
-	age, _ := w.node.freshness()
-	state := w.node.state()
-	if err := w.node.checkCredentials(w.caller); err != nil {
-		return nil, err
-	}
-
-	position := w.cursor.Position()
-	synced := w.cursor.Synced()
-	events, err := advance(ctx, state, age)
-	if err != nil {
-		return nil, err
-	}
-	if bookmark != noBookmark {
-		events = append(events, w.cursor.Bookmark(state.Index(), age, bookmark == ackBookmark))
-	}
-	advanced := synced && position < state.Index()
-	if w.request.Transitions && advanced {
-		return w.addTransitions(events, position, state.Index())
-	}
-	return events, nil
-}
-
-// addTransitions adds the transitions between two indexes to a set of events. The id stays on the last event, so that a
-// client that resumes with the id has the transitions too.
-func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
-	list := w.node.machine.Transitions(history.Query{
-		Services: w.request.Services,
-		Visible:  w.node.readable(w.caller.withoutPublic()),
-		After:    after,
-		UpTo:     upTo,
-		Limit:    defaultTransitions,
-	})
-	if len(list.Transitions) == 0 {
-		return events, nil
-	}
-	body := api.TransitionList{Index: upTo, Transitions: apiTransitions(list.Transitions), More: list.More}
-	e := watch.NewEvent(api.EventTransitions, body)
-	if len(events) == 0 {
-		e.Last = true
-		e.ID = upTo
-	}
-	firstID := slices.IndexFunc(events, func(e watch.Event) bool { return e.Last })
-	return slices.Insert(events, max(firstID, 0), e), w.caller.Reserve(nil, len(e.Data))
-}
-
-// Watchers returns the open watches of a service on all nodes. The service may have no instances. An application is
-// usually named after its service, so the list has only names that [Node.maySeeCall] allows.
-func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
-	if err := n.authorize(caller, auth.Read, service); err != nil {
-		return api.WatcherList{}, err
-	}
-	if err := n.authorizeAny(caller); err != nil {
-		return api.WatcherList{}, err
-	}
-	if err := caller.Reserve(nil, reportMemory); err != nil {
-		return api.WatcherList{}, err
-	}
-
-	list := n.callMonitor.Watchers(ctx, service)
-	list.Watchers = slices.DeleteFunc(list.Watchers, func(w api.WatcherCount) bool {
-		return !n.maySeeCall(caller, w.Name, service)
-	})
-	return list, nil
 }

@@ -16,114 +16,12 @@ type Revision struct {
 	Time  Time
 }
 
-// Register applies the rules of [Registry.Register] to a normalized instance. Old is nil if the instance is new.
-// The error is [ErrSuperseded].
-//
-// Every registration starts a new lease, and restarts the TTLs of checks. If the old lease has expired, the report
-// and the results of checks are dropped.
-func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
-	if err := i.setRegistrationIDs(old); err != nil {
-		return nil, err
-	}
-
-	isLive := old != nil && !old.Expired
-	sameProcess := isLive && old.RegistrationID == i.RegistrationID
-	if sameProcess && old.SameDocument(&i) {
-		// The new spelling is stored, although watchers do not see it. Otherwise a tool that compares what it reads
-		// with what it wants would register again and again.
-		if old.DisplayName != i.DisplayName {
-			old = new(*old)
-			old.DisplayName = i.DisplayName
-		}
-		return r.restartTTLs(r.SetExpired(old, false), &i), nil
-	}
-
-	i.CreateIndex = r.Index
-	i.Incarnation = r.Index
-	i.Reported = Report{}
-	i.Maintenance = Maintenance{}
-	i.Expired = false
-	i.LeaseIndex = 0
-	i.HostFailure = ""
-	if i.Lease != nil {
-		i.LeaseIndex = r.Index
-	}
-	if old != nil {
-		i.CreateIndex = old.CreateIndex
-		i.Maintenance = old.Maintenance
-		i.MaintenanceBy = old.MaintenanceBy
-	}
-	sameEndpoint := isLive && old.Address == i.Address && old.Port == i.Port
-	if sameEndpoint {
-		i.Reported = old.Reported
-	}
-
-	i.Checks = slices.Clone(i.Checks) // The caller shares the list, and the loop changes its elements.
-	for n := range i.Checks {
-		var before *Check
-		if old != nil {
-			before = old.Check(i.Checks[n].Name)
-		}
-		r.registerCheck(&i.Checks[n], before, sameEndpoint)
-	}
-	r.MarkModified(old, &i)
-	return &i, nil
-}
-
-// registerCheck sets the result and the timer of a check in a registration. Before is the stored check with the same
-// name, or nil.
-func (r Revision) registerCheck(c, before *Check, sameEndpoint bool) {
-	keepsTimer := c.keepsTimer() // It depends on the LeaseIndex of the registration, which setResult replaces.
-	switch {
-	case c.inheritsResult(before, sameEndpoint):
-		c.setResult(before.result())
-	case c.Consul == nil:
-		c.setResult(checkResult{status: Unknown})
-	default:
-		c.setResult(checkResult{status: c.Status, output: c.Output})
-	}
-
-	// A check that stays unhealthy does not restart its wait for the deregistration.
-	timerContinues := keepsTimer || c.AwaitsDeregistration()
-	if c.LeaseIndex == 0 || !timerContinues {
-		c.LeaseIndex = r.leaseIndexOf(c)
-	}
-}
-
-// inheritsResult reports whether a check in a registration takes the result of the stored check, which may be nil.
-func (c *Check) inheritsResult(before *Check, sameEndpoint bool) bool {
-	switch {
-	case before == nil:
-		return false
-	case c.Consul != nil:
-		return before.Type == c.Type && !c.isStatic()
-	default:
-		return sameEndpoint && before.SameDefinition(*c)
-	}
-}
-
 // leaseIndexOf returns the [Check.LeaseIndex] of a check whose timer starts now.
 func (r Revision) leaseIndexOf(c *Check) uint64 {
 	if c.TTL == 0 && c.DeregisterAfter == 0 {
 		return 0
 	}
 	return r.Index
-}
-
-// restartTTLs restarts the running TTLs of the checks that a repeated registration has. Watchers do not see that.
-func (r Revision) restartTTLs(old, registration *Instance) *Instance {
-	restarts := func(c Check) bool { return c.AwaitsReport() && !registration.Check(c.Name).keepsTimer() }
-	if !slices.ContainsFunc(old.Checks, restarts) {
-		return old
-	}
-	next := *old
-	next.Checks = slices.Clone(old.Checks)
-	for n, c := range next.Checks {
-		if restarts(c) {
-			next.Checks[n].LeaseIndex = r.Index
-		}
-	}
-	return &next
 }
 
 // ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also sets [Check.Preserved], and restarts

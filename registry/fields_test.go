@@ -129,8 +129,9 @@ func wantNormalized[T any](t *testing.T, fields []sample.Field[T], normalize fun
 
 func TestEveryFieldIsValidated(t *testing.T) {
 	wantValidated(t, sample.InstanceFields(), (*registry.Instance).Validate,
-		"Instance.Validate in registry/validate.go, or Check.validate in registry/validate_check.go")
-	wantValidated(t, sample.PolicyFields(), (*registry.Policy).Validate, "Policy.Validate in registry/policy.go")
+		"Instance.Validate in registry/validate_instance.go, or Check.validate in registry/validate_check.go")
+	wantValidated(t, sample.PolicyFields(), (*registry.Policy).Validate,
+		"Policy.Validate in registry/validate_policy.go")
 }
 
 func wantValidated[T any](t *testing.T, fields []sample.Field[T], validate func(*T) error, place string) {

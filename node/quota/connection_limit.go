@@ -23,20 +23,6 @@ const (
 	// When there are too many connections, one in closeOneIn is closed. They are closed in batches, because each choice
 	// has to sort all connections.
 	closeOneIn = 64
-
-	// parsedSize is how many bytes of memory a received byte can take while the headers of a request are parsed.
-	parsedSize = 16
-
-	// freeHeader is how many bytes may arrive before a request without counting in the memory quota. It is enough for a
-	// TLS handshake and the usual headers.
-	freeHeader = 3 << 10
-
-	// Clients count as reconnecting for reconnectTime when the number of open connections first reaches a multiple of
-	// peakStep. That applies only in the startPeriod of a node, so that a flood of connections can't keep stopped
-	// instances healthy later.
-	peakStep      = 256
-	reconnectTime = 30 * time.Second
-	startPeriod   = 2 * time.Minute
 )
 
 // Connections limits the open connections of a node. If there are too many, it closes the connections that have been
@@ -90,18 +76,6 @@ func (cs *Connections) Refusals() uint64 { return cs.closed.Load() }
 
 // LateHandshakes returns how many TLS handshakes were refused because they had waited too long behind others.
 func (cs *Connections) LateHandshakes() uint64 { return cs.lateHandshakes.Load() }
-
-// Reconnecting reports whether the node has just started, and the number of its open connections still grows. That
-// happens when many clients return after an outage. They can need longer than a TTL, so a missing heartbeat does not
-// mean that an instance has stopped.
-func (cs *Connections) Reconnecting() bool {
-	if time.Since(cs.started) >= startPeriod {
-		return false
-	}
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	return time.Since(cs.peakTime) < reconnectTime
-}
 
 // Limit returns a listener whose connections count against the limit. Each is a [*Conn].
 func (cs *Connections) Limit(l net.Listener) net.Listener { return listener{Listener: l, all: cs} }
@@ -266,14 +240,6 @@ func (c *Conn) SetIdle(idle bool) {
 	}
 }
 
-// Admitted tells that the headers of the current request now count for its client. Otherwise they count for the address
-// of the connection until it is idle again.
-func (c *Conn) Admitted() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.header.Release()
-}
-
 // Read implements [net.Conn]. It closes the connection if its client has reserved too much memory for headers.
 func (c *Conn) Read(b []byte) (int, error) {
 	c.endHandshake()
@@ -296,20 +262,6 @@ func (c *Conn) Read(b []byte) (int, error) {
 func (c *Conn) Write(b []byte) (int, error) {
 	c.endHandshake()
 	return c.Conn.Write(b)
-}
-
-// count reserves memory for received bytes that belong to long headers. After an error the connection must be closed.
-func (c *Conn) count(bytes int) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
-		return net.ErrClosed
-	}
-	c.received += bytes
-	if !c.idle || c.received <= freeHeader {
-		return nil
-	}
-	return c.header.Add(min(bytes, c.received-freeHeader) * parsedSize)
 }
 
 // Close implements [net.Conn].

@@ -1,0 +1,154 @@
+package registry
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Limits of a policy.
+const (
+	MaxPolicyBytes   = 8 << 10 // as JSON, without the access rules
+	maxSplitVersions = 8
+	MaxRoutes        = 32
+
+	maxVersionBytes  = 128
+	maxRetries       = 10
+	minPolicyTimeout = time.Millisecond
+	maxPolicyTimeout = 24 * time.Hour
+)
+
+// Validate returns an [InvalidError] for the first invalid field of a normalized policy.
+func (p *Policy) Validate() error {
+	if p.Service == HostService || p.Service != FoldName(p.Service) {
+		return invalid("service", "must be in lower case, and not %q", HostService)
+	}
+
+	if err := validateName("service", p.Service); err != nil {
+		return err
+	}
+	if err := p.Split.validate(); err != nil {
+		return err
+	}
+	if err := p.Sticky.validate(); err != nil {
+		return err
+	}
+	if err := validateHTTPName("pin_header", p.PinHeader); err != nil {
+		return err
+	}
+	defaults := Route{Timeout: p.Timeout, TryTimeout: p.TryTimeout, Retries: p.Retries}
+	if err := defaults.validateSettings(""); err != nil {
+		return err
+	}
+	if err := p.validateRoutes(); err != nil {
+		return err
+	}
+	if err := p.Access.validate(); err != nil {
+		return err
+	}
+
+	// The access rules and the rest of the policy can come from different changes, so each part has its own limit.
+	withoutAccess := *p
+	withoutAccess.Access = nil
+	if size := len(withoutAccess.document()); size > MaxPolicyBytes {
+		return tooLong("policy", size, MaxPolicyBytes)
+	}
+	return nil
+}
+
+func (s Split) validate() error {
+	if len(s) > maxSplitVersions {
+		return invalid("split", "must have at most %d versions, not %d", maxSplitVersions, len(s))
+	}
+	for _, version := range slices.Sorted(maps.Keys(s)) {
+		field := fmt.Sprintf("split[%.128q]", version)
+		if err := validateText(field, version, 0, maxVersionBytes); err != nil {
+			return err
+		}
+		if share := s[version]; !validShare(share) {
+			return invalid(field, "must be 0 to 100 percent in steps of 0.01, not %g", share)
+		}
+	}
+	if rest := s.Rest(); rest < 0 {
+		return invalid("split", "the shares must add up to at most 100 percent, not %.5g", 100-rest)
+	}
+	return nil
+}
+
+// validShare reports whether a share is 0 to 100 percent in steps of 0.01. It is false for NaN and for -0.
+func validShare(share float64) bool {
+	const allCalls = 100 // percent
+	inRange := !math.Signbit(share) && share <= allCalls
+	rounded := math.Round(share*100) / 100
+	return inRange && rounded == share
+}
+
+func (s Sticky) validate() error {
+	if s.Header != "" && s.Cookie != "" {
+		return invalid("sticky", "must have either header or cookie, not both")
+	}
+	if err := validateHTTPName("sticky.header", s.Header); err != nil {
+		return err
+	}
+	return validateHTTPName("sticky.cookie", s.Cookie)
+}
+
+// validateHTTPName accepts the name of a header or a cookie, and an empty string.
+func validateHTTPName(field, name string) error {
+	if strings.ContainsFunc(name, notTokenRune) {
+		return invalid(field, "%.128q is not a valid name in HTTP", name)
+	}
+	if strings.EqualFold(name, "Host") && field != "sticky.cookie" {
+		return invalid(field, "must not be Host, which names the service")
+	}
+	return validateLength(field, name, maxHeaderNameBytes)
+}
+
+func (p *Policy) validateRoutes() error {
+	if err := validateCount("routes", len(p.Routes), MaxRoutes); err != nil {
+		return err
+	}
+	for n, r := range p.Routes {
+		parent := fmt.Sprintf("routes[%d].", n)
+		if err := validateText(parent+"prefix", r.Prefix, 1, maxCheckPathBytes); err != nil {
+			return err
+		}
+		if err := r.validateSettings(parent); err != nil {
+			return err
+		}
+		if !strings.HasPrefix(r.Prefix, "/") || strings.ContainsAny(r.Prefix, "*?%") {
+			return invalid(parent+"prefix",
+				`must be the start of a path such as "/prices/", without *, ? and %%, not %q`, r.Prefix)
+		}
+		if slices.ContainsFunc(p.Routes[:n], func(other Route) bool { return other.Prefix == r.Prefix }) {
+			return invalid(parent+"prefix", "%q is the prefix of an earlier route too", r.Prefix)
+		}
+	}
+	return nil
+}
+
+func (r Route) validateSettings(parent string) error {
+	if err := validatePolicyTimeout(parent+"timeout", r.Timeout); err != nil {
+		return err
+	}
+	if err := validatePolicyTimeout(parent+"try_timeout", r.TryTimeout); err != nil {
+		return err
+	}
+	switch {
+	case r.Timeout != 0 && r.TryTimeout > r.Timeout:
+		return invalid(parent+"try_timeout", "must be at most the timeout of %s, not %s", r.Timeout, r.TryTimeout)
+	case r.Retries != nil:
+		return validateRange(parent+"retries", *r.Retries, 0, maxRetries)
+	}
+	return nil
+}
+
+func validatePolicyTimeout(field string, d Duration) error {
+	if d == 0 {
+		return nil
+	}
+	return validateRange(field, d, Duration(minPolicyTimeout), Duration(maxPolicyTimeout))
+}
