@@ -1,14 +1,12 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -152,39 +150,5 @@ func (r *Registration) repair(ctx context.Context, failedAt time.Time) error {
 		}
 		return err
 	}
-	return nil
-}
-
-// outlastSuccessor makes r register again if the newer process has been deregistered or expired for a whole TTL. A
-// process that still runs registers again within this time. The time starts again after a failed call, at failedAt.
-func (r *Registration) outlastSuccessor(ctx context.Context, failedAt time.Time) error {
-	response, err := apiclient.Do(ctx, r.group.calls, apiclient.GetInstance(r.name.Service, r.name.ID))
-	if err != nil && !isNotFound(err) {
-		return err
-	}
-	newer, exists := response.Body, err == nil
-	if newer.Lease != nil {
-		r.successorTTL = time.Duration(newer.Lease.TTL)
-	}
-	if exists && !newer.Expired {
-		r.successorGone = time.Time{}
-		return nil
-	}
-	if !r.successorGone.After(failedAt) {
-		r.successorGone = time.Now()
-	}
-	if time.Since(r.successorGone) < cmp.Or(r.successorTTL, DefaultTTL) {
-		return nil
-	}
-	r.successorGone = time.Time{}
-	if exists {
-		if _, err := apiclient.Do(ctx, r.group.calls, apiclient.DeregisterUnchanged(newer)); err != nil {
-			return err
-		}
-	}
-	r.group.mu.Lock()
-	defer r.group.mu.Unlock()
-	r.outdated = ErrForgotten
-	r.retryAt = time.Time{}
 	return nil
 }

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/musterhq/muster/internal/rendezvous"
 )
 
 // strategy creates the picker for a list of endpoints. The caller holds the lock of the session.
@@ -146,48 +144,6 @@ func (l *leastConnections) pick(q Query, _ time.Duration) (best *endpoint) {
 	for _, e := range sample(make([]*endpoint, leastConnectionsSample), l.endpoints, l.indexAt(rand.Float64())) {
 		if load := float64(e.inFlight.load(q.Stream)) / e.weight(); load < lowest && !q.Tried.Has(e.id) {
 			best, lowest = e, load
-		}
-	}
-	return best
-}
-
-// rendezvousHashing chooses the endpoint with the highest score for the key of a call. If an endpoint comes or goes,
-// only its own keys move. If an endpoint has more calls in flight than maxKeyLoad allows, its keys move to the endpoint
-// with the next highest score. The strategy ignores weights. It computes the score of every endpoint.
-type rendezvousHashing struct {
-	endpoints []*endpoint
-	hashes    []uint64
-	total     *inFlight // calls of the service
-}
-
-// maxKeyLoad is the limit for the calls in flight of an endpoint, as a multiple of the average.
-const maxKeyLoad = 1.25
-
-func newRendezvous(s *session, _ poolKey, endpoints []*endpoint) picker {
-	r := &rendezvousHashing{endpoints: endpoints, hashes: make([]uint64, len(endpoints)), total: &s.inFlight}
-	for i, e := range endpoints {
-		r.hashes[i] = rendezvous.Hash(e.id)
-	}
-	return r
-}
-
-func (r *rendezvousHashing) pick(q Query, _ time.Duration) *endpoint {
-	hash := rand.Uint64()
-	if q.Key != "" {
-		hash = rendezvous.Hash(q.Key)
-	}
-	total := r.total.load(q.Stream)
-	limit := 1 + int64(maxKeyLoad*float64(total)/float64(len(r.endpoints)))
-	var best *endpoint
-	var bestScore uint64
-	bestHasRoom := false
-	for i, e := range r.endpoints {
-		score := rendezvous.Score(hash, r.hashes[i])
-		if (bestHasRoom && score < bestScore) || q.Tried.Has(e.id) {
-			continue
-		}
-		if hasRoom := e.inFlight.load(q.Stream) < limit; hasRoom || (!bestHasRoom && score >= bestScore) {
-			best, bestScore, bestHasRoom = e, score, hasRoom
 		}
 	}
 	return best

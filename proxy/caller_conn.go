@@ -3,60 +3,12 @@ package proxy
 import (
 	"bytes"
 	"context"
-	"maps"
 	"net"
 	"net/http"
 	"slices"
-	"sync"
 
 	"github.com/musterhq/muster/internal/concurrent"
 )
-
-// connections are the open connections of callers. It is safe for concurrent use.
-type connections struct {
-	closed chan struct{} // signals that one was closed
-
-	mu   sync.Mutex
-	open map[*callerConn]struct{}
-}
-
-func newConnections() *connections {
-	return &connections{closed: make(chan struct{}, 1), open: map[*callerConn]struct{}{}}
-}
-
-func (c *connections) count() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.open)
-}
-
-// progress returns a number that changes while callers accept data.
-func (c *connections) progress() (sum int64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for conn := range c.open {
-		sum += conn.progress()
-	}
-	return sum
-}
-
-// wait waits until all connections are closed or ctx ends. It returns how many are left.
-func (c *connections) wait(ctx context.Context) int {
-	for c.count() > 0 && ctx.Err() == nil {
-		concurrent.Receive(ctx, c.closed)
-	}
-	return c.count()
-}
-
-func (c *connections) resetAll() {
-	c.mu.Lock()
-	open := slices.Collect(maps.Keys(c.open))
-	c.mu.Unlock()
-	for _, conn := range open {
-		_ = conn.SetLinger(0)
-		_ = conn.Close()
-	}
-}
 
 // track returns a listener whose connections belong to c until they are closed.
 func (c *connections) track(l *net.TCPListener) net.Listener { return trackingListener{l, c} }

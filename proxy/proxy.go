@@ -3,8 +3,6 @@ package proxy
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -178,22 +176,4 @@ func (p *Proxy) recordEvent(e lb.Event) {
 	p.metrics.events.WithLabelValues(e.Service, event).Inc()
 	p.log.Info("balancing has changed",
 		"service", e.Service, "instance", e.Instance, "event", e.Kind, "reason", e.Reason, "cause", e.Cause)
-}
-
-// Close refuses new connections, and waits until all requests are served and all tunnels are closed. When ctx ends, it
-// resets those that are left, and returns an error with their number. It must be called only once.
-func (p *Proxy) Close(ctx context.Context) error {
-	for _, l := range p.listeners {
-		_ = l.Close()
-	}
-	_ = p.server.Shutdown(ctx) // The next line has the result. Shutdown does not wait for tunnels and WebSockets.
-	left := p.connections.wait(ctx)
-	p.connections.resetAll()
-	p.abort()
-	p.running.Wait()
-	err := errors.Join(p.http1.transport.Close(), p.http2.transport.Close(), p.dialer.Close())
-	if left > 0 {
-		return fmt.Errorf("the proxy has closed connections that were still in use: %d", left)
-	}
-	return err
 }

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"context"
 	"errors"
 	"io"
 	"net"
@@ -12,8 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/musterhq/muster/internal/concurrent"
 )
 
 const (
@@ -22,10 +19,6 @@ const (
 
 	// brokenTimeout limits how long the proxy tries to pass on what it has received on a connection that is broken.
 	brokenTimeout = 3 * time.Second
-
-	// stallTimeout limits how long the proxy waits for the next byte after a caller has closed. It can't tell a caller
-	// that has left from one that has closed only its sending side.
-	stallTimeout = time.Minute
 )
 
 // tcpConn has the methods of a [net.TCPConn] that the proxy uses. A connection with mutual TLS has them too.
@@ -160,17 +153,4 @@ func isClosed(c <-chan struct{}) bool {
 	default:
 		return false
 	}
-}
-
-// awaitStall returns true when progress has not changed for stallTimeout, or false when ctx ends.
-func awaitStall(ctx context.Context, progress func() int64) bool {
-	for last, moved := progress(), time.Now(); time.Since(moved) < stallTimeout; {
-		if !concurrent.Sleep(ctx, time.Second) {
-			return false
-		}
-		if now := progress(); now != last {
-			last, moved = now, time.Now()
-		}
-	}
-	return true
 }

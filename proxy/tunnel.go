@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -131,51 +130,4 @@ func (p *Proxy) dial(ctx context.Context, service, target string) (_ *socket, er
 
 func runTunnel(ctx context.Context, caller *callerConn, instance *socket) {
 	joinAndClose(ctx, caller, instance, func() int64 { return caller.progress() + instance.progress() })
-}
-
-// joinAndClose calls [join], and then closes both connections. If one has failed, it resets both.
-func joinAndClose(ctx context.Context, caller *callerConn, instance *socket, progress func() int64) {
-	if err := join(ctx, caller, instance, progress); err != nil {
-		// A slow instance must not delay a stop.
-		defer context.AfterFunc(ctx, func() { _, _ = instance.SetLinger(0), instance.Close() })()
-		caller.reset()
-		instance.reset()
-	}
-	_, _ = caller.Close(), instance.Close()
-}
-
-// duplexConn is a connection whose sending side can be closed alone.
-type duplexConn interface {
-	io.ReadWriteCloser
-	CloseWrite() error
-}
-
-// join copies in both directions until both have ended. It returns an error if one fails, if ctx ends, or if there is
-// no progress for stallTimeout after the caller has closed, unless progress is nil. The copying then ends when the
-// connections are closed.
-func join(ctx context.Context, caller, instance duplexConn, progress func() int64) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	ended := make(chan struct{}, 2)
-	pass := func(to, from duplexConn) {
-		if _, err := io.Copy(to, from); err != nil {
-			cancel()
-			return
-		}
-		_ = to.CloseWrite() // If the connection is broken, the other direction finds that after the last data.
-		ended <- struct{}{}
-	}
-	go pass(caller, instance)
-	go func() {
-		pass(instance, caller)
-		if progress != nil && awaitStall(ctx, progress) {
-			cancel()
-		}
-	}()
-	for range cap(ended) {
-		if !concurrent.Receive(ctx, ended) {
-			return ctx.Err()
-		}
-	}
-	return nil
 }

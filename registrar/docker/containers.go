@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -21,7 +20,6 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
@@ -42,10 +40,6 @@ const (
 	// It is also the delay before the next try.
 	inspectTimeout      = 3 * time.Second
 	parallelInspections = 8
-
-	// stopMargin is how long after its stop timeout a container counts as stopping.
-	// If it still runs then, it has ignored the signal.
-	stopMargin = time.Minute
 )
 
 // Engine reads the containers of one engine. It is not safe for concurrent use.
@@ -263,49 +257,4 @@ func (c *container) inspect(ctx context.Context, api engineAPI) error {
 	c.details = d
 	c.inspectAt = time.Now().Add(maxInterval)
 	return nil
-}
-
-// noteStop records that a container has got its stop signal, because Docker lists it as running until it exits. Other
-// signals, such as SIGHUP for a reload, do not count.
-func (c *container) noteStop(event events.Message) {
-	config := c.details.Config
-	switch event.Action {
-	case events.ActionStart:
-		c.stoppingUntil = time.Time{}
-	case events.ActionKill:
-		stopSignal := cmp.Or(config.StopSignal, "SIGTERM")
-		if signalName(event.Actor.Attributes["signal"]) == signalName(stopSignal) {
-			stopTimeout := time.Duration(config.StopTimeout) * time.Second
-			c.stoppingUntil = time.Now().Add(stopTimeout + stopMargin)
-		}
-	}
-}
-
-// signalName returns TERM for 15, SIGTERM and term.
-func signalName(signal string) string {
-	const firstRealTime = 34 // SIGRTMIN of glibc. Images with systemd stop at SIGRTMIN+3.
-	if number, err := strconv.Atoi(signal); err == nil {
-		signal = cmp.Or(unix.SignalName(unix.Signal(number)), fmt.Sprint("RTMIN+", number-firstRealTime))
-	}
-	return strings.TrimPrefix(strings.ToUpper(signal), "SIG")
-}
-
-// healthOf returns the health of a container that runs or is paused.
-func healthOf(s state) registry.Report {
-	report := registry.Report{Status: registry.Unhealthy}
-	h := s.Health
-	lastCheckFailed := len(h.Log) > 0 && h.Log[len(h.Log)-1].ExitCode != 0
-	switch {
-	case s.Paused:
-		report.Output = "the container is paused"
-	case h.Status == "", h.Status == "none", h.Status == "healthy":
-		report.Status = registry.Healthy
-	case h.Status == "unhealthy" && lastCheckFailed:
-		last := h.Log[len(h.Log)-1]
-		output := cmp.Or(strings.TrimSpace(last.Output), "no output")
-		report.Output = fmt.Sprintf("HEALTHCHECK exits with %d: %s", last.ExitCode, output)
-	default: // after a start or a pause
-		report.Output = "HEALTHCHECK has not succeeded yet"
-	}
-	return report.Normalize()
 }

@@ -7,11 +7,8 @@ package process
 import (
 	"context"
 	"errors"
-	"net"
 	"os/exec"
-	"strconv"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/client"
@@ -140,58 +137,4 @@ func (c *Config) retry(ctx context.Context, interval, quiet time.Duration, step 
 		}
 	}
 	return true
-}
-
-// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout is not reported,
-// because that would take all instances of an overloaded service out of discovery.
-func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
-	const closed = "the port refuses connections"
-	open := true
-	reported := false
-	for concurrent.Sleep(ctx, portInterval) {
-		if !reported && r.Instance().Reported.Output == closed {
-			// An earlier process has reported the closed port, and has exited without a deregistration.
-			open = false
-		}
-
-		// The errors of Report are ignored, because the client retries a report that has failed.
-		err := tryPort(ctx, instance)
-		switch {
-		case open && errors.Is(err, syscall.ECONNREFUSED):
-			open = false
-			reported = true
-			_ = r.Report(ctx, registry.Unhealthy, closed)
-		case !open && err == nil:
-			open = true
-			reported = true
-			_ = r.Report(ctx, registry.Healthy, "")
-		}
-	}
-}
-
-// tryPort opens and closes a connection to an instance. If its address does not belong to this machine, the same port
-// of localhost counts too: a machine behind NAT may be unable to reach its own public address.
-func tryPort(ctx context.Context, instance *registry.Instance) error {
-	connect := func(host string) error {
-		dialer := net.Dialer{Timeout: portInterval}
-		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(instance.Port)))
-		if err != nil {
-			return err
-		}
-		return conn.Close()
-	}
-	if IsLocal(ctx, instance.Address) {
-		return connect(instance.Address)
-	}
-	err := connect("localhost")
-	if err != nil && connect(instance.Address) == nil {
-		return nil
-	}
-	return err
-}
-
-// IsLocal reports whether a process on this machine can listen at a host.
-func IsLocal(ctx context.Context, host string) bool {
-	socket, err := new(net.ListenConfig).ListenPacket(ctx, "udp", net.JoinHostPort(host, "0"))
-	return err == nil && socket.Close() == nil
 }

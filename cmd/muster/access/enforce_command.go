@@ -1,0 +1,119 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registry"
+)
+
+// Enforce returns the command 'muster enforce'.
+func Enforce(p *cli.Program) *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:   "enforce SERVICE on|off",
+		Short: "Refuse the callers of a service that are not allowed",
+		Long: `With on, the instances of a service accept only the callers of 'muster allow', and callers skip
+instances without an identity. Only an operator may do that. The command waits up to 5 seconds until instances and
+callers have confirmed the change.
+
+Unless it is forced, on fails if a healthy instance has no identity or has not reported its callers, or if a caller of
+the last 24 hours would be refused. 'muster access' shows all that.`,
+		Example:           `  muster enforce payments on`,
+		Args:              cli.ExactArgs("SERVICE", "on|off"),
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			on := args[1] == "on"
+			if !on && args[1] != "off" {
+				return cli.Usagef("the last argument must be on or off, not %q", args[1])
+			}
+			return changeAccess(cmd.Context(), p, args[0], func(rules *registry.Access) error {
+				turnsOn := on && !rules.Enforce
+				rules.Enforce = on
+				if !turnsOn || force {
+					return nil
+				}
+				return checkEnforceable(cmd.Context(), p, args[0])
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "enforce the rules even if calls may fail")
+	return cmd
+}
+
+func checkEnforceable(ctx context.Context, p *cli.Program, service string) error {
+	access, err := cli.Fetch(ctx, &p.Connection, apiclient.GetAccess(service, apiclient.Query{Linearizable: true}))
+	if err != nil {
+		return err
+	}
+	problems := unknownCallers(&access)
+	var refused []string
+	for _, c := range access.Callers {
+		if c.Access != api.Allowed {
+			refused = append(refused, fmt.Sprintf("%s (%s ago)", cmp.Or(c.Name, c.Address), c.Age))
+		}
+	}
+	if len(refused) > 0 {
+		problems = append(problems, "these callers would be refused: "+firstFew(refused))
+	}
+	if len(problems) > 0 {
+		return fmt.Errorf("%w: nothing was changed, because %s; see 'muster access %s', or use --force",
+			fault.ErrConflict, strings.Join(problems, "; "), service)
+	}
+	if period := time.Duration(access.Period); period > 0 && period < api.CallerRetention {
+		p.Hintf("warning: only the callers of the last %s are known; one that calls less often may be refused",
+			access.Period)
+	}
+	return nil
+}
+
+// warnIfNotFollowed names the instances of a service that may accept callers which its enforced rules refuse.
+func warnIfNotFollowed(ctx context.Context, p *cli.Program, service string) {
+	access, err := cli.Fetch(ctx, &p.Connection, apiclient.GetAccess(service, apiclient.Query{}))
+	if err != nil {
+		p.Hintf("warning: can't tell whether all instances follow the rules: %s", cli.ErrorMessage(err))
+	}
+	for _, problem := range instanceProblems(&access) {
+		p.Hintf("warning: %s", problem)
+	}
+}
+
+func instanceProblems(a *api.ServiceAccess) []string {
+	problems := unknownCallers(a)
+	if len(a.Expired) > 0 {
+		const problem = "these instances have lost the registry, and keep their old rules if they still run: "
+		problems = append(problems, problem+firstFew(a.Expired))
+	}
+	return problems
+}
+
+// unknownCallers says why the list of callers may be incomplete.
+func unknownCallers(a *api.ServiceAccess) (problems []string) {
+	if len(a.WithoutIdentity) > 0 {
+		const problem = "these instances have no identity, and accept everybody: "
+		problems = append(problems, problem+firstFew(a.WithoutIdentity))
+	}
+	if len(a.NotReported) > 0 {
+		const problem = "these instances have not reported their callers " +
+			"(they are new, or do TLS themselves and follow no rules): "
+		problems = append(problems, problem+firstFew(a.NotReported))
+	}
+	return problems
+}
+
+func firstFew(names []string) string {
+	const few = 5
+	if len(names) > few {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:few], ", "), len(names)-few)
+	}
+	return strings.Join(names, ", ")
+}

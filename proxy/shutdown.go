@@ -1,0 +1,76 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// Close refuses new connections, and waits until all requests are served and all tunnels are closed. When ctx ends, it
+// resets those that are left, and returns an error with their number. It must be called only once.
+func (p *Proxy) Close(ctx context.Context) error {
+	for _, l := range p.listeners {
+		_ = l.Close()
+	}
+	_ = p.server.Shutdown(ctx) // The next line has the result. Shutdown does not wait for tunnels and WebSockets.
+	left := p.connections.wait(ctx)
+	p.connections.resetAll()
+	p.abort()
+	p.running.Wait()
+	err := errors.Join(p.http1.transport.Close(), p.http2.transport.Close(), p.dialer.Close())
+	if left > 0 {
+		return fmt.Errorf("the proxy has closed connections that were still in use: %d", left)
+	}
+	return err
+}
+
+// connections are the open connections of callers. It is safe for concurrent use.
+type connections struct {
+	closed chan struct{} // signals that one was closed
+
+	mu   sync.Mutex
+	open map[*callerConn]struct{}
+}
+
+func newConnections() *connections {
+	return &connections{closed: make(chan struct{}, 1), open: map[*callerConn]struct{}{}}
+}
+
+func (c *connections) count() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.open)
+}
+
+// progress returns a number that changes while callers accept data.
+func (c *connections) progress() (sum int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for conn := range c.open {
+		sum += conn.progress()
+	}
+	return sum
+}
+
+// wait waits until all connections are closed or ctx ends. It returns how many are left.
+func (c *connections) wait(ctx context.Context) int {
+	for c.count() > 0 && ctx.Err() == nil {
+		concurrent.Receive(ctx, c.closed)
+	}
+	return c.count()
+}
+
+func (c *connections) resetAll() {
+	c.mu.Lock()
+	open := slices.Collect(maps.Keys(c.open))
+	c.mu.Unlock()
+	for _, conn := range open {
+		_ = conn.SetLinger(0)
+		_ = conn.Close()
+	}
+}

@@ -1,0 +1,73 @@
+package registrar
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/registry"
+)
+
+func (c comparison) owns(i *registry.Instance) bool { return i.Metadata[OwnerKey] == c.owner }
+
+// ownInstance returns the owner's instance with the same service and ID, or nil.
+func (c comparison) ownInstance(wanted *registry.Instance) *registry.Instance {
+	for _, i := range c.registered[wanted.Service] {
+		if i.ID == wanted.ID && c.owns(i) {
+			return i
+		}
+	}
+	return nil
+}
+
+// ConflictError is the error of a [Skip].
+type ConflictError struct{ Other *registry.Instance }
+
+func (e *ConflictError) Error() string {
+	owner := cmp.Or(e.Other.Metadata[OwnerKey], "an application or by hand")
+	text := fmt.Sprintf("it is already registered as %s, by %s", e.Other.ID, owner)
+	if e.Other.Expired {
+		text += "; its lease has expired, so deregister it if that process is gone"
+	}
+	return text
+}
+
+// conflict returns an error if somebody else has the ID of an instance, or its address and port.
+func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error {
+	// wins reports whether another instance with the same address and port keeps the wanted one out.
+	wins := func(other *registry.Instance) bool {
+		if other.Metadata[OwnerKey] == "" {
+			return true // An application always wins.
+		}
+		// Another owner does not win if its lease has expired, for example because its host has a new name. Nor does it
+		// win if both owners have registered at the same time, because then both would deregister.
+		return !other.Expired && !isRegistered
+	}
+
+	var err error
+	for _, other := range c.registered[wanted.Service] {
+		if c.owns(other) {
+			continue
+		}
+		if other.ID == wanted.ID {
+			return &ConflictError{Other: other}
+		}
+		if sameEndpoint(other, wanted) && wins(other) {
+			err = &ConflictError{Other: other}
+		}
+	}
+	return err
+}
+
+// authorize checks the permissions in advance, because the nodes refuse a whole batch if one instance in it is not
+// allowed.
+func (c comparison) authorize(i *registry.Instance) error {
+	if err := c.me.Require(auth.Write, i.Service); err != nil {
+		return err
+	}
+	return auth.RequireForChecks(i, c.me.Require)
+}
+
+func sameEndpoint(a, b *registry.Instance) bool {
+	return a.Address == b.Address && a.Port == b.Port
+}
