@@ -3,6 +3,7 @@
 // [Write] once. For muster sync, a [Loop] calls them after each change of the list.
 //
 // The rules are the same for all sources. In plan.go, a pure function turns a list into changes that follow them.
+// Rules 3 and 4 are in ownership.go.
 //
 //  1. A source gives complete lists. The comparison is always with the registry, so a restart needs no state.
 //  2. An error is not an empty list. Nothing is deregistered before the first list, or while the source fails.

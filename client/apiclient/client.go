@@ -50,7 +50,8 @@ type Options struct {
 	Pinned    bool     // use no other addresses; see [Client.Pin]
 	Session   bool     // reads never show older data than the client has already seen, on any node
 
-	// Hedge is for the SDK: calls also ask the next node while one is unresponsive. See hedge.go and dial.go.
+	// Hedge is for the SDK: calls also ask the next node while one is unresponsive.
+	// See hedge.go and dial_backoff.go.
 	Hedge bool
 
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s

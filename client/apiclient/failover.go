@@ -49,7 +49,8 @@ func sendToNodes[T any](
 }
 
 // failover is one call with its tries. This file runs the tries, and records what each says about its node.
-// node_order.go decides which node is tried next, hedge.go when to hedge, and errors.go which errors allow another try.
+// node_order.go decides which node is tried next, hedge.go when to hedge, and retryable_errors.go which errors allow
+// another try.
 type failover[T any] struct {
 	client *Client
 	call   request

@@ -134,7 +134,7 @@ func TestDoctorFindsTwoVersions(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3)
 	c.Nodes[2].Kill()
 	c.Nodes[2].SetOverlay(patch.WriteOverlay(t, "../..", []patch.SourceChange{
-		{File: "cmd/muster/nodeadmin/server.go", Old: "c.Version = version", New: `c.Version = "v1.1.0"`},
+		{File: "cmd/muster/nodeadmin/server_command.go", Old: "c.Version = version", New: `c.Version = "v1.1.0"`},
 	}))
 	c.Nodes[2].Start()
 	waitForDoctor(t, c.Nodes[0], "version")
