@@ -22,12 +22,13 @@ const (
 	ResultBroken      Result = "broken"  // The connection or the stream ended before the response was complete.
 	ResultTimeout     Result = "timeout"
 
-	// ResultNoInstance means that no instance was healthy, that all circuit breakers were open, or that gRPC could not
-	// connect to any instance.
+	// ResultNoInstance means that no instance was healthy, that all circuit breakers were open, or
+	// that gRPC could not connect to any instance.
 	ResultNoInstance Result = "no_instance"
 
-	// ResultCanceled is reported only if the service has a policy. The latency of canceled tries tells a rollout that a
-	// version is so slow that callers give up, or that hedged tries finish first.
+	// ResultCanceled is reported only if the service has a policy. The latency of canceled tries
+	// tells a rollout that a version is so slow that callers give up, or that hedged tries finish
+	// first.
 	ResultCanceled Result = "canceled"
 )
 
@@ -37,7 +38,8 @@ var Results = []Result{
 	ResultRefused, ResultBroken, ResultTimeout, ResultNoInstance, ResultCanceled,
 }
 
-// Failed reports whether the result is a failure of the service. A status such as 404 is not a failure.
+// Failed reports whether the result is a failure of the service.
+// A status such as 404 is not a failure.
 func (r Result) Failed() bool {
 	switch r {
 	case ResultSuccess, ResultClientError, ResultCanceled:
@@ -76,21 +78,24 @@ type TryReport struct {
 	Policy uint64 `json:"policy,omitempty"` // the modify index of the policy that the caller has followed
 	Pinned bool   `json:"pinned,omitempty"` // whether the call has asked for the version
 
-	// Retry marks tries that follow the first try of a call. It is set only if the service has a policy. A rollout must
-	// not count retries: a retry prefers another version, so a canary gets all the requests that fail at every version.
+	// Retry marks tries that follow the first try of a call. It is set only if the service has a
+	// policy. A rollout must not count retries: a retry prefers another version, so a canary gets
+	// all the requests that fail at every version.
 	Retry bool `json:"retry,omitempty"`
 }
 
 // InstanceFailures describes the failed tries of an instance.
-// It has no share of failures: only callers that see failures report an instance, so the total of its tries is unknown.
+// It has no share of failures: only callers that see failures report an instance, so the total of
+// its tries is unknown.
 type InstanceFailures struct {
 	ID          string `json:"id"`
 	FailedTries uint64 `json:"failed_tries"`
 	Cause       string `json:"cause"` // of the last failure, such as "status 503" or "connection refused"
 
-	// Failing means that a caller's last two tries at the instance have failed, or its only try. It stays true while
-	// the caller avoids the instance. After a single failure, a minute can pass until the next try. So a display should
-	// also show the instances that have failed tries but are not Failing.
+	// Failing means that a caller's last two tries at the instance have failed, or its only try. It
+	// stays true while the caller avoids the instance. After a single failure, a minute can pass
+	// until the next try. So a display should also show the instances that have failed tries but
+	// are not Failing.
 	Failing bool `json:"failing"`
 }
 
@@ -116,7 +121,8 @@ type CallStats struct {
 	P99     registry.Duration `json:"p99"`     // 0 if no latency was measured
 }
 
-// failingShare is the share of failed calls from which a service is failing. The dashboard has the same rule.
+// failingShare is the share of failed calls from which a service is failing.
+// The dashboard has the same rule.
 const failingShare = 0.01
 
 // Failing reports whether at least 1% of the calls fail.
@@ -144,13 +150,15 @@ type CallSummary struct {
 
 	Encrypted float64 `json:"encrypted,omitempty"` // the share of the calls with mutual TLS, 0 to 1
 
-	// Access is the worst verdict among these clients. It is empty if the service has no access rules.
+	// Access is the worst verdict among these clients.
+	// It is empty if the service has no access rules.
 	Access Verdict `json:"access,omitempty"`
 
 	Identities []string `json:"-"` // of these clients; "" stands for clients without an identity
 }
 
-// ServiceCalls describes the calls of all clients to one service, and their tries. It names no caller.
+// ServiceCalls describes the calls of all clients to one service, and their tries.
+// It names no caller.
 type ServiceCalls struct {
 	Service string `json:"service"`
 	CallStats
@@ -159,7 +167,8 @@ type ServiceCalls struct {
 	Instances []InstanceFailures `json:"instances"` // the few that fail most, the worst first
 }
 
-// Problem says in one sentence what is wrong with the calls, or returns "". It can contain text from clients.
+// Problem says in one sentence what is wrong with the calls, or returns "".
+// It can contain text from clients.
 func (s *ServiceCalls) Problem() string {
 	var parts []string
 	if s.Failing() {

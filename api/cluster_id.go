@@ -6,9 +6,9 @@ import (
 	"github.com/oklog/ulid/v2"
 )
 
-// The id of a cluster is a ULID: a time and 10 random bytes. A recovery makes an id with a later time, and keeps the
-// first lineageBytes of the random bytes. So a client can tell from the id alone that a cluster descends from the one
-// that it knows, even after several recoveries.
+// The id of a cluster is a ULID: a time and 10 random bytes. A recovery makes an id with a later
+// time, and keeps the first lineageBytes of the random bytes. So a client can tell from the id
+// alone that a cluster descends from the one that it knows, even after several recoveries.
 const lineageBytes = 5
 
 // RecoveredClusterID returns a new id for the cluster that is recovered from another one.

@@ -16,7 +16,8 @@ type Cluster struct {
 	Writes      Writes `json:"writes"`
 	Nodes       []Node `json:"nodes"`
 
-	// FailureTolerance is how many more voters may fail without a loss of the quorum. Only healthy voters count.
+	// FailureTolerance is how many more voters may fail without a loss of the quorum.
+	// Only healthy voters count.
 	FailureTolerance int `json:"failure_tolerance"`
 
 	Elections   uint64    `json:"elections"`             // new leaders since the start of the node
@@ -36,8 +37,8 @@ type StateCheck struct {
 type Writes struct {
 	Available bool `json:"available"`
 
-	// Reason says why writes are not available, and what to do. If they are available, it can name another problem with
-	// the connection to the leader.
+	// Reason says why writes are not available, and what to do. If they are available, it can name
+	// another problem with the connection to the leader.
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -99,7 +100,8 @@ type ClusterEventList struct {
 	Events []ClusterEvent `json:"events"` // newest first
 }
 
-// ClusterEvent is something that the responding node has seen happen to a node. The type decides which fields are set.
+// ClusterEvent is something that the responding node has seen happen to a node.
+// The type decides which fields are set.
 type ClusterEvent struct {
 	Type   string    `json:"type"`
 	Time   time.Time `json:"time"`
@@ -116,14 +118,15 @@ type ClusterEvent struct {
 	PreviousVersion string `json:"previous_version,omitempty"`
 }
 
-// The values of [ClusterEvent.Type], with the fields that they have in addition to Time, Node and RaftID.
+// The values of [ClusterEvent.Type], with the fields that they have in addition to Time, Node and
+// RaftID.
 const (
-	// EventElected has Term. If the responding node knew the previous leader, it also has Cause, Reason and
-	// PreviousLeader.
+	// EventElected has Term. If the responding node knew the previous leader, it also has Cause,
+	// Reason and PreviousLeader.
 	EventElected = "leader_elected"
 
-	// EventStarted has Version. If the responding node knew the previous process, it also has Cause, PreviousVersion
-	// and LastSeen.
+	// EventStarted has Version. If the responding node knew the previous process, it also has
+	// Cause, PreviousVersion and LastSeen.
 	EventStarted = "node_started"
 
 	EventStopped     = "node_stopped"     // Version
@@ -143,7 +146,8 @@ const (
 	CauseAfterCrash  = "after_crash" // the previous process crashed, was killed, or could not reach this node
 )
 
-// Self is the response to GET /v1/cluster/self. Nodes with the same AppliedIndex have the same StateHash.
+// Self is the response to GET /v1/cluster/self.
+// Nodes with the same AppliedIndex have the same StateHash.
 type Self struct {
 	ID           string            `json:"id"`
 	RaftID       string            `json:"raft_id"`
@@ -167,7 +171,8 @@ type Diagnosis struct {
 	Links       []Link            `json:"links"`                // to all other nodes
 }
 
-// Link tells whether the responding node reaches the ports of another node. The error of a reachable port is empty.
+// Link tells whether the responding node reaches the ports of another node. The error of a
+// reachable port is empty.
 type Link struct {
 	ID             string `json:"id"` // name of the other node
 	RaftID         string `json:"raft_id"`

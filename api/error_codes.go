@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// Code identifies the kind of a [Problem]. Clients may rely on codes; titles and details can change.
+// Code identifies the kind of a [Problem]. Clients may rely on codes; titles and details can
+// change.
 type Code string
 
 // The codes.
@@ -49,7 +50,8 @@ const (
 	CodeDiskFull             Code = "disk_full"
 )
 
-// Errors that exist only in the HTTP API. The other codes stand for errors of packages registry and fault.
+// Errors that exist only in the HTTP API. The other codes stand for errors of packages registry and
+// fault.
 var (
 	ErrUnauthorized         = errors.New("unauthorized")
 	ErrForbidden            = errors.New("forbidden")
@@ -75,8 +77,8 @@ type codeInfo struct {
 	retryable bool
 }
 
-// codes defines all codes. Each code has an error of its own, so that codes and errors can be converted in both
-// directions.
+// codes defines all codes. Each code has an error of its own, so that codes and errors can be
+// converted in both directions.
 var codes = []codeInfo{
 	{CodeInvalidRequest, http.StatusBadRequest, "Invalid request", registry.ErrInvalid, false},
 	{CodeUnauthorized, http.StatusUnauthorized, "Unauthorized", ErrUnauthorized, false},
@@ -113,7 +115,8 @@ var codes = []codeInfo{
 	{CodeInternal, http.StatusInternalServerError, "Internal error", errInternal, false},
 }
 
-// ErrorCode returns the code of an error: [CodeTimeout] if a context ended, and [CodeInternal] for unknown errors.
+// ErrorCode returns the code of an error: [CodeTimeout] if a context ended, and [CodeInternal] for
+// unknown errors.
 func ErrorCode(err error) Code {
 	if p, ok := errors.AsType[*Problem](err); ok && p.Code != "" {
 		return p.Code
@@ -135,8 +138,8 @@ func (c Code) Status() int { return c.info().status }
 // Title returns a short description, which is the same for all problems with this code.
 func (c Code) Title() string { return c.info().title }
 
-// Retryable reports whether the same request can succeed later or on another node. Whether it is safe to retry a
-// write depends on [Problem.Outcome].
+// Retryable reports whether the same request can succeed later or on another node. Whether it is
+// safe to retry a write depends on [Problem.Outcome].
 func (c Code) Retryable() bool { return c.info().retryable }
 
 // Err returns the sentinel error of the code, or nil if the code is unknown.
@@ -160,8 +163,8 @@ const (
 	OutcomeUnknown Outcome = "unknown"     // the write may have been applied, or may still be
 )
 
-// Problem is the body of a failed response (RFC 9457) and the error that it stands for. It unwraps to the error of
-// its code, marked with [fault.Unknown] if the outcome is unknown.
+// Problem is the body of a failed response (RFC 9457) and the error that it stands for. It unwraps
+// to the error of its code, marked with [fault.Unknown] if the outcome is unknown.
 type Problem struct {
 	Type    string  `json:"type"` // always "about:blank"
 	Title   string  `json:"title"`
@@ -170,8 +173,8 @@ type Problem struct {
 	Detail  string  `json:"detail,omitempty"`
 	Outcome Outcome `json:"outcome,omitempty"`
 
-	// Position says which element of the request has failed: an operation of a batch, a heartbeat, or a service of a
-	// watch. It counts from 0.
+	// Position says which element of the request has failed: an operation of a batch, a heartbeat,
+	// or a service of a watch. It counts from 0.
 	Position *int `json:"position,omitempty"`
 
 	// Needs is the permission that the caller lacks, such as "read on service payments".
@@ -190,9 +193,9 @@ func NewProblem(code Code, detail string) *Problem {
 	}
 }
 
-// ProblemFromError converts an error into a problem. If err wraps a problem, for example from the leader, the result
-// is a copy of that problem. The message of an unknown error stays in the log of the node, because it can contain
-// confidential details.
+// ProblemFromError converts an error into a problem. If err wraps a problem, for example from the
+// leader, the result is a copy of that problem. The message of an unknown error stays in the log of
+// the node, because it can contain confidential details.
 func ProblemFromError(err error) *Problem {
 	var p Problem
 	if wrapped, ok := errors.AsType[*Problem](err); ok {
@@ -220,8 +223,9 @@ func WriteProblemFromError(err error) *Problem {
 	return p
 }
 
-// ParseProblem reads the body of a failed response. If the body is not a problem document, the response came from a
-// proxy or another server. Then the problem has no code and an unknown outcome.
+// ParseProblem reads the body of a failed response. If the body is not a problem document, the
+// response came from a proxy or another server. Then the problem has no code and an unknown
+// outcome.
 func ParseProblem(status int, body []byte) *Problem {
 	p := new(Problem)
 	if err := json.Unmarshal(body, p); err == nil && p.Code != "" {
@@ -278,7 +282,8 @@ func Failure(err error) string {
 	case errors.Is(err, context.Canceled):
 		return "canceled"
 	case code == CodeInternal && !errors.As(err, new(*Problem)):
-		// OpenTelemetry's conventions use this name for an error without a type, such as a broken connection.
+		// OpenTelemetry's conventions use this name for an error without a type, such as a broken
+		// connection.
 		return "_OTHER"
 	default:
 		return string(code)

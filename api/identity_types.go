@@ -6,13 +6,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// CertificateRequest is the body of POST /v1/certificates. The response is an [auth.IssuedCertificate].
+// CertificateRequest is the body of POST /v1/certificates. The response is an
+// [auth.IssuedCertificate].
 type CertificateRequest struct {
 	Service string `json:"service"`
 	CSR     string `json:"csr"` // in the PEM format
 }
 
-// A listener remembers up to MaxCallers callers, each for CallerRetention after its last connection.
+// A listener remembers up to MaxCallers callers, each for CallerRetention after its last
+// connection.
 const (
 	MaxCallers      = 256
 	CallerRetention = 24 * time.Hour
@@ -29,8 +31,9 @@ type ListenerReport struct {
 	Callers []SeenCaller      `json:"callers,omitempty"`
 }
 
-// IsFrom reports whether the report comes from the process that has registered an instance with an identity. If the
-// instance has no registration ID, any process counts, because a restore removes these IDs.
+// IsFrom reports whether the report comes from the process that has registered an instance with an
+// identity. If the instance has no registration ID, any process counts, because a restore removes
+// these IDs.
 func (r *ListenerReport) IsFrom(i *registry.Instance) bool {
 	if !i.Identity {
 		return false

@@ -37,7 +37,8 @@ const (
 	PathHosts          = "/v1/hosts"
 )
 
-// PathService returns the path of a service. Here and in all other paths, a slash in a name is escaped as %2F.
+// PathService returns the path of a service. Here and in all other paths, a slash in a name is
+// escaped as %2F.
 func PathService(service string) string {
 	return PathServices + "/" + url.PathEscape(service)
 }
@@ -142,8 +143,8 @@ const (
 	ParamAddresses   = "addresses"   // of the cluster: only the addresses of its nodes
 	ParamForce       = "force"       // of the removal of a node: even if the cluster loses its majority
 
-	// ParamDrain says how long a deregistration, a change of a policy or the maintenance of a host waits for the
-	// acknowledgements of watches. It is at most [MaxDrain].
+	// ParamDrain says how long a deregistration, a change of a policy or the maintenance of a host
+	// waits for the acknowledgements of watches. It is at most [MaxDrain].
 	ParamDrain = "drain"
 
 	ParamTokens = "tokens" // of a restore: [KeepTokens] or [RestoreTokens]
@@ -151,7 +152,8 @@ const (
 	ParamRegistrationID = "registration_id" // of a deregistration: the process that requests it
 	ParamWithoutLeader  = "without_leader"  // of the readiness: a node stays ready while it finds no leader
 
-	// ParamAgain of a registration or a batch says that the process has registered the instances before.
+	// ParamAgain of a registration or a batch says that the process has registered the instances
+	// before.
 	ParamAgain = "again"
 )
 

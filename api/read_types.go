@@ -29,7 +29,8 @@ type ServiceSummary struct {
 	Warning   int `json:"warning"` // a check warns, and the instance is not preserved
 	Preserved int `json:"preserved"`
 
-	// MixedWeights means that some instances have Consul's default weight 1, and others have our default 100.
+	// MixedWeights means that some instances have Consul's default weight 1, and others have our
+	// default 100.
 	MixedWeights bool `json:"mixed_weights,omitempty"`
 
 	Zones     map[string]ZoneSummary `json:"zones"`                // instances without a zone are under ""
@@ -52,7 +53,8 @@ type DiscoverResponse struct {
 	Policy    *registry.Policy `json:"policy,omitempty"`    // When it changes, a watch sends a new snapshot.
 }
 
-// Preservation explains that unresponsive instances stay healthy, because too many stopped responding at the same time.
+// Preservation explains that unresponsive instances stay healthy, because too many stopped
+// responding at the same time.
 type Preservation struct {
 	Reason string `json:"reason"`
 }
@@ -73,8 +75,9 @@ type TransitionList struct {
 	CompleteSince *time.Time `json:"complete_since,omitempty"`
 }
 
-// Transition is a change of an instance's status. From and To are "absent", "healthy", "unhealthy", "unknown" or
-// "maintenance". They are equal if only the registration has changed, such as the port, or the reason of a maintenance.
+// Transition is a change of an instance's status. From and To are "absent", "healthy", "unhealthy",
+// "unknown" or "maintenance". They are equal if only the registration has changed, such as the
+// port, or the reason of a maintenance.
 type Transition struct {
 	Service string    `json:"service"`
 	ID      string    `json:"id"`
@@ -99,7 +102,8 @@ type Origin struct {
 	Address   string `json:"address"`              // IP address
 	UserAgent string `json:"user_agent,omitempty"` // what the client says about itself, shortened
 
-	// Identity is set only in a secure cluster. Examples are "token shop (5d41402abc4b2a76)" and "operator anna".
+	// Identity is set only in a secure cluster. Examples are "token shop (5d41402abc4b2a76)" and
+	// "operator anna".
 	Identity string `json:"identity,omitempty"`
 }
 

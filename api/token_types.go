@@ -42,7 +42,8 @@ type TokenList struct {
 	Tokens []Token `json:"tokens"` // sorted by name, and then the oldest first
 }
 
-// Require returns an [ErrForbidden] unless the caller has a permission. The service is "" for permissions without one.
+// Require returns an [ErrForbidden] unless the caller has a permission. The service is "" for
+// permissions without one.
 func (m Me) Require(permission auth.Permission, service string) error {
 	if m.Permissions.Allows(permission, service) {
 		return nil

@@ -52,8 +52,8 @@ type Bookmark struct {
 	Ack   bool               `json:"ack,omitempty"` // a drain waits until the client acknowledges this event
 }
 
-// AckRequest is the body of POST /v1/watch/{id}/ack: the client has applied all events up to Index. Index is a
-// pointer because it is required.
+// AckRequest is the body of POST /v1/watch/{id}/ack: the client has applied all events up to Index.
+// Index is a pointer because it is required.
 type AckRequest struct {
 	Index *uint64 `json:"index"`
 }

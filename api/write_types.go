@@ -20,8 +20,8 @@ type InstanceName struct {
 	ID      string `json:"id"`
 }
 
-// Registrations, health reports and maintenance requests return the [registry.Instance] as stored. It is
-// also the body of a registration.
+// Registrations, health reports and maintenance requests return the [registry.Instance] as stored.
+// It is also the body of a registration.
 
 // HealthReport is the body of PUT .../health.
 type HealthReport struct {
@@ -32,7 +32,8 @@ type HealthReport struct {
 	RegistrationID string `json:"registration_id,omitempty"` // see [registry.Instance.RegistrationID]
 }
 
-// MaintenanceRequest is the body of PUT .../maintenance. Enabled is a pointer because it is required.
+// MaintenanceRequest is the body of PUT .../maintenance.
+// Enabled is a pointer because it is required.
 type MaintenanceRequest struct {
 	Enabled *bool  `json:"enabled"`
 	Reason  string `json:"reason,omitempty"`
@@ -53,7 +54,8 @@ type MaintenanceEntry struct {
 	Host       string `json:"host,omitempty"` // see [registry.Maintenance.Host]
 	Registered bool   `json:"registered"`
 
-	// Until is when the maintenance of a deregistered instance ends, unless the instance is registered again.
+	// Until is when the maintenance of a deregistered instance ends, unless the instance is
+	// registered again.
 	Until registry.Time `json:"until,omitempty"`
 }
 
@@ -77,13 +79,13 @@ type DeregisterResponse struct {
 type DrainResult struct {
 	Confirmed int `json:"confirmed"` // number of watches that have acknowledged it
 
-	// Unconfirmed has the names of the other watches, and "node:NAME" for each node that did not respond.
-	// It is never nil.
+	// Unconfirmed has the names of the other watches, and "node:NAME" for each node that did not
+	// respond. It is never nil.
 	Unconfirmed []string `json:"unconfirmed"`
 }
 
-// BatchRequest is the body of POST /v1/batch. Either all operations are applied or none. It may contain up to
-// [MaxOperations] operations, but only one for each instance.
+// BatchRequest is the body of POST /v1/batch. Either all operations are applied or none. It may
+// contain up to [MaxOperations] operations, but only one for each instance.
 type BatchRequest struct {
 	Operations []BatchOperation `json:"operations"`
 }
@@ -142,7 +144,8 @@ type Heartbeat struct {
 	RegistrationID string `json:"registration_id,omitempty"` // see [registry.Instance.RegistrationID]
 }
 
-// HeartbeatResponse is the response to a [HeartbeatRequest]. The lists are in the order of the request.
+// HeartbeatResponse is the response to a [HeartbeatRequest].
+// The lists are in the order of the request.
 type HeartbeatResponse struct {
 	Renewed int            `json:"renewed"` // number of registered instances, including those in Differs
 	Missing []InstanceName `json:"missing"` // not registered

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// The files of a node's or an operator's TLS directory. The first three have the names that a Kubernetes Secret uses.
+// The files of a node's or an operator's TLS directory. The first three have the names that a
+// Kubernetes Secret uses.
 const (
 	CAFile          = "ca.crt" // one or more CAs
 	CertificateFile = "tls.crt"
@@ -60,7 +61,8 @@ func IdentityOf(certificate *x509.Certificate) (Identity, error) {
 	return Identity{}, errors.New("the certificate needs exactly one URI SAN of the form muster://CLUSTER/ROLE/NAME")
 }
 
-// requireIdentity returns the identity in a certificate, or an error unless it has this role in this cluster.
+// requireIdentity returns the identity in a certificate, or an error unless it has this role in
+// this cluster.
 func requireIdentity(certificate *x509.Certificate, cluster string, role Role) (Identity, error) {
 	identity, err := IdentityOf(certificate)
 	switch {
@@ -74,8 +76,8 @@ func requireIdentity(certificate *x509.Certificate, cluster string, role Role) (
 	return identity, nil
 }
 
-// VerifyNode returns an error unless a server has sent the certificate of a node of a cluster. It does not compare
-// addresses. If roots is nil, it uses the CAs of the operating system.
+// VerifyNode returns an error unless a server has sent the certificate of a node of a cluster. It
+// does not compare addresses. If roots is nil, it uses the CAs of the operating system.
 func VerifyNode(sent []*x509.Certificate, roots *x509.CertPool, cluster string) error {
 	if _, err := verify(sent, roots, x509.ExtKeyUsageServerAuth); err != nil {
 		return err
@@ -88,8 +90,8 @@ func VerifyNode(sent []*x509.Certificate, roots *x509.CertPool, cluster string) 
 // Anybody can send them, and each costs checks of signatures.
 const maxChain = 4
 
-// verify returns the chain from a certificate to a CA. If there are several, it returns the chain that expires last.
-// The certificate is the first of the list; intermediates follow.
+// verify returns the chain from a certificate to a CA. If there are several, it returns the chain
+// that expires last. The certificate is the first of the list; intermediates follow.
 func verify(sent []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([]*x509.Certificate, error) {
 	if len(sent) > maxChain {
 		return nil, fmt.Errorf("the chain has %d certificates, and the limit is %d", len(sent), maxChain)
@@ -106,7 +108,8 @@ func verify(sent []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsa
 	return slices.MaxFunc(chains, byExpiry), nil
 }
 
-// IsTLSError reports whether a connection has failed because one side has refused the TLS handshake of the other.
+// IsTLSError reports whether a connection has failed because one side has refused the TLS handshake
+// of the other.
 func IsTLSError(err error) bool {
 	_, refused := errors.AsType[*tls.CertificateVerificationError](err)
 	opErr, ok := errors.AsType[*net.OpError](err)

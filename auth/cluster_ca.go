@@ -29,8 +29,8 @@ const CAKeyFile = "ca.key"
 // caFiles are the files in the directory of a [CA].
 var caFiles = []string{CAFile, CAKeyFile, GossipKeysFile, ServicesCAFile, ServicesKeyFile}
 
-// DefaultCluster is the name of a cluster in its certificates, unless the operator chooses one. Clusters with CAs of
-// their own can all have this name.
+// DefaultCluster is the name of a cluster in its certificates, unless the operator chooses one.
+// Clusters with CAs of their own can all have this name.
 const DefaultCluster = "muster"
 
 // How long certificates last by default.
@@ -39,11 +39,13 @@ const (
 	nodeValidity     = 365 * 24 * time.Hour
 	caValidity       = 10 * nodeValidity
 
-	// backdate is how long a certificate is valid before it is issued, for machines whose clocks are behind.
+	// backdate is how long a certificate is valid before it is issued, for machines whose clocks
+	// are behind.
 	backdate = time.Hour
 )
 
-// roleCA is the role in the CA's own certificate, which records the name of the cluster. The role has no permissions.
+// roleCA is the role in the CA's own certificate, which records the name of the cluster.
+// The role has no permissions.
 const roleCA Role = "ca"
 
 // Subject is a node or an operator who gets a TLS directory with a certificate.
@@ -51,8 +53,9 @@ type Subject struct {
 	Role Role
 	Name string // is also the name of the subject's directory
 
-	// Hosts are the DNS names and IP addresses under which clients reach a node. If it is empty, the node keeps the
-	// hosts of its previous certificate. Without such hosts, it gets the loopback interface.
+	// Hosts are the DNS names and IP addresses under which clients reach a node. If it is empty,
+	// the node keeps the hosts of its previous certificate. Without such hosts, it gets the
+	// loopback interface.
 	Hosts []string
 
 	Validity time.Duration // 0 means the default of the role
@@ -96,8 +99,9 @@ func ValidateCluster(name string) error {
 	return nil
 }
 
-// CA issues the certificates of nodes and operators. Its directory contains its own certificate and key, the files
-// that new nodes get a copy of (the gossip keys and the services' CA), and a TLS directory for each subject.
+// CA issues the certificates of nodes and operators. Its directory contains its own certificate and
+// key, the files that new nodes get a copy of (the gossip keys and the services' CA), and a TLS
+// directory for each subject.
 type CA struct {
 	dir         string
 	cluster     string
@@ -106,9 +110,9 @@ type CA struct {
 	trusted     []byte // the certificates in ca.crt, without other blocks such as a key
 }
 
-// Init creates a CA for a cluster in a directory, and issues a certificate to each subject. The subjects and the
-// name of the cluster must be valid; "" means [DefaultCluster]. If one of the files exists already, the error is an
-// [fs.ErrExist]. After an error, no new file remains.
+// Init creates a CA for a cluster in a directory, and issues a certificate to each subject. The
+// subjects and the name of the cluster must be valid; "" means [DefaultCluster]. If one of the
+// files exists already, the error is an [fs.ErrExist]. After an error, no new file remains.
 func Init(dir, cluster string, subjects ...Subject) (err error) {
 	names := slices.Clone(caFiles)
 	for _, s := range subjects {
@@ -188,9 +192,10 @@ func OpenCA(dir, cluster string) (*CA, error) {
 	return ca, nil
 }
 
-// Issue writes the whole TLS directory of a valid subject, and returns the certificate. The directory gets a new key,
-// and a copy of the CA's certificates. A node also gets copies of the gossip keys and of the services' CA. Issue
-// changes nothing if the subject could not use the files.
+// Issue writes the whole TLS directory of a valid subject, and returns the certificate. The
+// directory gets a new key, and a copy of the CA's certificates. A node also gets copies of the
+// gossip keys and of the services' CA. Issue changes nothing if the subject could not use the
+// files.
 func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	if expiry := ca.certificate.NotAfter; time.Now().After(expiry) {
 		return nil, fmt.Errorf("the CA in %s has expired at %s: make a new one with 'muster tls init'",
@@ -278,8 +283,9 @@ func setHosts(c *x509.Certificate, hosts []string) {
 	}
 }
 
-// sign completes a template, and returns its certificate and a new key in the PEM format. A CA that has no certificate
-// yet creates a self-signed one. The keys use P-256, because browsers do not accept Ed25519.
+// sign completes a template, and returns its certificate and a new key in the PEM format. A CA that
+// has no certificate yet creates a self-signed one. The keys use P-256, because browsers do not
+// accept Ed25519.
 func (ca *CA) sign(template *x509.Certificate, validity time.Duration) (certificatePEM, keyPEM []byte, _ error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

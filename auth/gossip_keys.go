@@ -10,7 +10,8 @@ import (
 // gossipKeySize selects AES-256.
 const gossipKeySize = 32
 
-// GossipKeys returns the current keys, which must not be changed. The first key encrypts, and all keys decrypt.
+// GossipKeys returns the current keys, which must not be changed.
+// The first key encrypts, and all keys decrypt.
 func (d *NodeDir) GossipKeys() [][]byte { return *d.gossipKeys.Get() }
 
 // newGossipKey returns a line for the file of gossip keys.

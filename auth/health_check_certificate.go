@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// HealthCheckCertificate returns the certificate with which this node checks the health of instances that have an
-// identity. d may be nil.
+// HealthCheckCertificate returns the certificate with which this node checks the health of
+// instances that have an identity. d may be nil.
 func (d *NodeDir) HealthCheckCertificate() (*ServiceCertificate, error) {
 	if d == nil {
 		return nil, ErrNoServicesCA

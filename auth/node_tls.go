@@ -24,8 +24,9 @@ type NodeDir struct {
 	gossipKeys   *Files[[][]byte]
 }
 
-// nodeCertificates is one version of the files, except for the gossip keys. The files are replaced together, so
-// a node never uses a ca.crt that refuses the node's own certificate, or that accepts the services' CA.
+// nodeCertificates is one version of the files, except for the gossip keys. The files are replaced
+// together, so a node never uses a ca.crt that refuses the node's own certificate, or that accepts
+// the services' CA.
 type nodeCertificates struct {
 	status    Status // without ReloadError and GossipKeys
 	roots     *x509.CertPool
@@ -45,8 +46,8 @@ type Status struct {
 	Services *ServicesStatus `json:"services,omitempty"` // nil if the node has no CA for services
 }
 
-// OpenNodeDir reads the TLS directory of a node. The error names the file that is missing or wrong. Mistakes that do
-// not stop the node are logged.
+// OpenNodeDir reads the TLS directory of a node. The error names the file that is missing or wrong.
+// Mistakes that do not stop the node are logged.
 func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 	d = &NodeDir{path: path}
 	required := []string{d.file(CAFile), d.file(CertificateFile), d.file(KeyFile)}
@@ -82,7 +83,8 @@ func (d *NodeDir) Reload(log *slog.Logger) (gossipKeysChanged bool) {
 	return d.gossipKeys.Reload(log)
 }
 
-// parseCertificates gets the contents of the required and then the optional files, in the order of [OpenNodeDir].
+// parseCertificates gets the contents of the required and then the optional files, in the order of
+// [OpenNodeDir].
 func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error) {
 	caCerts, err := parseCertificates(contents[0])
 	if err != nil {
@@ -113,8 +115,9 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 	}
 	c.status.Services = c.services.status()
 
-	// VerifyConnection takes the place of the verification by crypto/tls, which has no limit for the length of a chain.
-	// Session tickets are off, so that each connection is verified with the current CAs.
+	// VerifyConnection takes the place of the verification by crypto/tls, which has no limit for
+	// the length of a chain. Session tickets are off, so that each connection is verified with the
+	// current CAs.
 	c.api = &tls.Config{
 		MinVersion:                  tls.VersionTLS12,
 		Certificates:                []tls.Certificate{*pair},
@@ -149,7 +152,8 @@ func (d *NodeDir) parseCertificates(contents [][]byte) (*nodeCertificates, error
 	return c, nil
 }
 
-// verifyClient checks that a CA has issued a certificate for client authentication, and that it is valid now.
+// verifyClient checks that a CA has issued a certificate for client authentication, and that it is
+// valid now.
 func (c *nodeCertificates) verifyClient(sent []*x509.Certificate) error {
 	if until, ok := c.verified.Load(string(sent[0].Raw)); ok {
 		if len(sent) <= maxChain && time.Now().Before(until.(time.Time)) {
@@ -157,8 +161,8 @@ func (c *nodeCertificates) verifyClient(sent []*x509.Certificate) error {
 		}
 	}
 
-	// parseServicesCA refuses a services' CA that verifies under ca.crt. But it can't see that if the files lack an
-	// intermediate between the two, and a client could send that intermediate.
+	// parseServicesCA refuses a services' CA that verifies under ca.crt. But it can't see that if
+	// the files lack an intermediate between the two, and a client could send that intermediate.
 	if slices.ContainsFunc(sent, c.services.has) {
 		return errors.New("the certificate is from the services' CA")
 	}
@@ -170,7 +174,8 @@ func (c *nodeCertificates) verifyClient(sent []*x509.Certificate) error {
 	return err
 }
 
-// forgetExpired keeps the cache small if operators keep getting new certificates with short lifetimes.
+// forgetExpired keeps the cache small if operators keep getting new certificates with short
+// lifetimes.
 func (c *nodeCertificates) forgetExpired() {
 	now := time.Now()
 	for certificate, until := range c.verified.Range {
@@ -199,8 +204,8 @@ func (d *NodeDir) verifyOwn(own []*x509.Certificate, roots *x509.CertPool) ([]*x
 	return chain, nil
 }
 
-// APIConfig returns the configuration of the API's port. Each handshake uses the current files. A client may send a
-// certificate; see [NodeDir.Identify].
+// APIConfig returns the configuration of the API's port. Each handshake uses the current files. A
+// client may send a certificate; see [NodeDir.Identify].
 func (d *NodeDir) APIConfig() *tls.Config {
 	return &tls.Config{
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
@@ -213,9 +218,9 @@ func (d *NodeDir) APIConfig() *tls.Config {
 // It accepts only nodes of this cluster.
 func (d *NodeDir) PeerConfig() *tls.Config { return d.certificates.Get().peer }
 
-// Identify returns the identity of a client with a role in this cluster, or the reason why it has none. sent has
-// the certificates from the client's handshake, at least one. A connection can last long, so Identify verifies them
-// again, with the current time and the current CAs.
+// Identify returns the identity of a client with a role in this cluster, or the reason why it has
+// none. sent has the certificates from the client's handshake, at least one. A connection can last
+// long, so Identify verifies them again, with the current time and the current CAs.
 func (d *NodeDir) Identify(sent []*x509.Certificate, role Role) (Identity, error) {
 	if d.certificates.Get().verifyClient(sent) != nil {
 		return Identity{}, errors.New("the certificate has expired, or its CA is no longer trusted")
@@ -236,7 +241,8 @@ func (d *NodeDir) Status() *Status {
 	return &s
 }
 
-// Err returns an error if the certificate of the node or its CA has expired. It returns nil if d is nil.
+// Err returns an error if the certificate of the node or its CA has expired.
+// It returns nil if d is nil.
 func (d *NodeDir) Err() error {
 	s := d.Status()
 	if s == nil {

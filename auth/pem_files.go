@@ -55,8 +55,9 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 	return certificates, inFile(path, err)
 }
 
-// parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but here such a block
-// is an error: the file may be half written, and a node that lost a CA would refuse the other nodes.
+// parseCertificates returns all certificates in a PEM file. Package pem skips corrupted blocks, but
+// here such a block is an error: the file may be half written, and a node that lost a CA would
+// refuse the other nodes.
 func parseCertificates(text []byte) (certificates []*x509.Certificate, err error) {
 	blocks := 0
 	for block, rest := pem.Decode(withoutBOM(text)); block != nil; block, rest = pem.Decode(rest) {
@@ -76,14 +77,15 @@ func parseCertificates(text []byte) (certificates []*x509.Certificate, err error
 	return certificates, nil
 }
 
-// withoutBOM removes the byte order marks that some editors write. Concatenated files can have several.
+// withoutBOM removes the byte order marks that some editors write.
+// Concatenated files can have several.
 func withoutBOM(text []byte) []byte {
 	return bytes.ReplaceAll(text, []byte("\uFEFF"), nil)
 }
 
-// certificateOfKey finds the certificate that belongs to a key in the PEM format, and returns it with the parsed key.
-// Both are nil if no certificate matches. A renewed CA has several certificates with the same key; the result is the
-// one that expires last.
+// certificateOfKey finds the certificate that belongs to a key in the PEM format, and returns it
+// with the parsed key. Both are nil if no certificate matches. A renewed CA has several
+// certificates with the same key; the result is the one that expires last.
 func certificateOfKey(candidates []*x509.Certificate, key []byte) (found *x509.Certificate, parsed crypto.PrivateKey) {
 	for _, c := range candidates {
 		pair, err := tls.X509KeyPair(encodeCertificates([]*x509.Certificate{c}), withoutBOM(key))
@@ -128,9 +130,10 @@ func keyFile(name string, content []byte) file {
 	return file{name: name, content: content, mode: keyMode}
 }
 
-// writeFiles creates a directory if necessary, and replaces files in it. It writes all files into a staging directory
-// before it renames the first, so a full disk does not leave a new key beside an old certificate. If check is not nil,
-// it gets the staging directory, and its error prevents the renames.
+// writeFiles creates a directory if necessary, and replaces files in it. It writes all files into a
+// staging directory before it renames the first, so a full disk does not leave a new key beside an
+// old certificate. If check is not nil, it gets the staging directory, and its error prevents the
+// renames.
 func writeFiles(dir string, check func(dir string) error, files ...file) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err

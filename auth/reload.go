@@ -15,8 +15,9 @@ import (
 // ReloadInterval is how often nodes and clients read their files again.
 const ReloadInterval = time.Second
 
-// Files holds a value that was read from files. It compares their content and not their modification times, so it also
-// notices a swap of symbolic links. Its methods are safe for concurrent use.
+// Files holds a value that was read from files. It compares their content and not their
+// modification times, so it also notices a swap of symbolic links. Its methods are safe for
+// concurrent use.
 type Files[T any] struct {
 	paths    []string
 	optional []string // the paths that may be missing; the content of a missing file is nil
@@ -50,8 +51,8 @@ func openWithOptional[T any](
 	return f, nil
 }
 
-// Get returns the current value, which must not be changed. Each change of the files gives a new pointer.
-// If f is nil, the value is nil.
+// Get returns the current value, which must not be changed. Each change of the files gives a new
+// pointer. If f is nil, the value is nil.
 func (f *Files[T]) Get() *T {
 	if f == nil {
 		return nil
@@ -59,8 +60,8 @@ func (f *Files[T]) Get() *T {
 	return f.current.Load()
 }
 
-// Reload reads the files again, and reports whether the value has changed. If they are broken, it logs that once and
-// keeps the value. It does nothing if f is nil.
+// Reload reads the files again, and reports whether the value has changed. If they are broken, it
+// logs that once and keeps the value. It does nothing if f is nil.
 func (f *Files[T]) Reload(log *slog.Logger) (changed bool) {
 	if f == nil || f.paths == nil {
 		return false

@@ -19,13 +19,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The paths of the SPIFFE IDs: spiffe://CLUSTER/service/NAME, and spiffe://CLUSTER/node for health checks.
+// The paths of the SPIFFE IDs: spiffe://CLUSTER/service/NAME, and spiffe://CLUSTER/node for health
+// checks.
 const (
 	servicePath = "/service/"
 	nodePath    = "/node"
 )
 
-// NodeName stands for spiffe://CLUSTER/node where the name of a service is expected. No service can have it.
+// NodeName stands for spiffe://CLUSTER/node where the name of a service is expected.
+// No service can have it.
 const NodeName = "(node)"
 
 func spiffeID(cluster, path string) *url.URL {
@@ -50,16 +52,17 @@ func nameIn(c *x509.Certificate) (cluster, name string, _ error) {
 	return "", "", errors.New("the certificate needs exactly one URI SAN of the form spiffe://CLUSTER/service/NAME")
 }
 
-// IssuedCertificate is what a node returns for a certificate request. The certificates are in the PEM format.
+// IssuedCertificate is what a node returns for a certificate request.
+// The certificates are in the PEM format.
 type IssuedCertificate struct {
 	Chain     string    `json:"chain"` // the certificate, and then its intermediates
 	Roots     string    `json:"roots"` // all CAs that services trust
 	ExpiresAt time.Time `json:"expires_at"`
 }
 
-// CertificateRequest is a new key that has no certificate yet. Each certificate needs a key of its own:
-// anybody can get the latest certificate of a service by connecting to it, so a stolen key would work for as long as
-// new certificates are issued for it.
+// CertificateRequest is a new key that has no certificate yet. Each certificate needs a key of its
+// own: anybody can get the latest certificate of a service by connecting to it, so a stolen key
+// would work for as long as new certificates are issued for it.
 type CertificateRequest struct {
 	CSR string // in the PEM format
 	key *ecdsa.PrivateKey
@@ -76,7 +79,8 @@ func NewCertificateRequest() (CertificateRequest, error) {
 	return CertificateRequest{CSR: string(csr), key: key}, err
 }
 
-// Complete joins the key with its certificate. It returns an error unless the certificate is valid now.
+// Complete joins the key with its certificate.
+// It returns an error unless the certificate is valid now.
 func (r CertificateRequest) Complete(issued IssuedCertificate) (*ServiceCertificate, error) {
 	key, err := x509.MarshalPKCS8PrivateKey(r.key)
 	if err != nil {
@@ -86,8 +90,8 @@ func (r CertificateRequest) Complete(issued IssuedCertificate) (*ServiceCertific
 	return parseServiceCertificate([]byte(issued.Chain), keyPEM, []byte(issued.Roots))
 }
 
-// ServiceCertificate is the certificate of a service with its key, and the CAs that the service trusts.
-// It is immutable.
+// ServiceCertificate is the certificate of a service with its key, and the CAs that the service
+// trusts. It is immutable.
 type ServiceCertificate struct {
 	Name  string // of the service, or [NodeName]
 	Pair  tls.Certificate
@@ -138,11 +142,11 @@ type Peer struct {
 	issuer *x509.Certificate
 }
 
-// Verify returns the peer that has sent the certificates of a handshake. There must be at least one. The peer's
-// certificate must be valid now, and for the same cluster as c.
+// Verify returns the peer that has sent the certificates of a handshake. There must be at least
+// one. The peer's certificate must be valid now, and for the same cluster as c.
 //
-// Its direct issuer must be a trusted CA: Verify ignores the intermediates that the peer sends. So if services.crt also
-// has the root of a company, other CAs under that root are not trusted.
+// Its direct issuer must be a trusted CA: Verify ignores the intermediates that the peer sends. So
+// if services.crt also has the root of a company, other CAs under that root are not trusted.
 func (c *ServiceCertificate) Verify(sent []*x509.Certificate, usage x509.ExtKeyUsage) (Peer, error) {
 	cluster, name, err := nameIn(sent[0])
 	if err != nil {
@@ -163,24 +167,27 @@ func (c *ServiceCertificate) Trusts(p Peer) bool {
 	return slices.ContainsFunc(c.Roots, func(root *x509.Certificate) bool { return sameKey(root, p.issuer) })
 }
 
-// KeepsCAsOf reports whether c has the same issuer as an earlier certificate, and trusts all CAs that the earlier one
-// has trusted.
+// KeepsCAsOf reports whether c has the same issuer as an earlier certificate, and trusts all CAs
+// that the earlier one has trusted.
 func (c *ServiceCertificate) KeepsCAsOf(earlier *ServiceCertificate) bool {
 	removed := func(root *x509.Certificate) bool { return !c.Trusts(Peer{issuer: root}) }
 	return sameKey(c.issuer, earlier.issuer) && !slices.ContainsFunc(earlier.Roots, removed)
 }
 
-// Save replaces ca.crt, tls.key and tls.crt in a directory, in this order. It creates the directory if necessary.
+// Save replaces ca.crt, tls.key and tls.crt in a directory, in this order.
+// It creates the directory if necessary.
 func (c *ServiceCertificate) Save(dir string) error { return writeFiles(dir, nil, c.files...) }
 
-// LoadServiceCertificate reads what [ServiceCertificate.Save] has written for a service. It returns nil if the files
-// are missing, broken or expired. It returns an error if they are somebody else's, so that they are not overwritten.
+// LoadServiceCertificate reads what [ServiceCertificate.Save] has written for a service. It returns
+// nil if the files are missing, broken or expired. It returns an error if they are somebody else's,
+// so that they are not overwritten.
 func LoadServiceCertificate(dir, service string) (*ServiceCertificate, error) {
 	chain, _ := os.ReadFile(filepath.Join(dir, CertificateFile))
 	key, _ := os.ReadFile(filepath.Join(dir, KeyFile))
 	roots, _ := os.ReadFile(filepath.Join(dir, CAFile))
 
-	// A CA with a role is the CA of the cluster, so the directory belongs to that CA, a node or an operator.
+	// A CA with a role is the CA of the cluster, so the directory belongs to that CA, a node or an
+	// operator.
 	foreign := identityIn(filepath.Join(dir, CAFile)).Role != ""
 	if own, err := parseCertificates(chain); err == nil {
 		_, name, _ := nameIn(own[0])

@@ -21,15 +21,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// DefaultServiceValidity is how long the certificate of a service lasts by default, and so how long the registry may be
-// down.
+// DefaultServiceValidity is how long the certificate of a service lasts by default, and so how long
+// the registry may be down.
 const DefaultServiceValidity = 24 * time.Hour
 
 var dnsLabel = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// SignService issues a certificate for a service, with the public key of a request in the PEM format. The name of the
-// service must be in lower case. A wrong name or request is a [registry.InvalidError]. Other errors, such as
-// [ErrNoServicesCA], say why this node can't sign.
+// SignService issues a certificate for a service, with the public key of a request in the PEM
+// format. The name of the service must be in lower case. A wrong name or request is a
+// [registry.InvalidError]. Other errors, such as [ErrNoServicesCA], say why this node can't sign.
 func (d *NodeDir) SignService(service, request string, validity time.Duration) (IssuedCertificate, error) {
 	if err := registry.ValidateIdentity("service", service); err != nil {
 		return IssuedCertificate{}, err
@@ -38,7 +38,8 @@ func (d *NodeDir) SignService(service, request string, validity time.Duration) (
 		URIs:        []*url.URL{spiffeID(d.cluster, servicePath+service)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
-	// Some clients take the common name for a host name, so a name with dots could stand for another service.
+	// Some clients take the common name for a host name, so a name with dots could stand for
+	// another service.
 	if dnsLabel.MatchString(service) {
 		template.Subject.CommonName = service
 		template.DNSNames = []string{service, service + ".service.muster"}
@@ -55,8 +56,9 @@ func (d *NodeDir) SignService(service, request string, validity time.Duration) (
 	return ca.sign(template, key, validity)
 }
 
-// publicKeyOf returns the key of a certificate request. No other part of the request gets into the certificate.
-// A request for names that the template lacks is an error, because its sender expects a different certificate.
+// publicKeyOf returns the key of a certificate request. No other part of the request gets into the
+// certificate. A request for names that the template lacks is an error, because its sender expects
+// a different certificate.
 func publicKeyOf(text string, template *x509.Certificate) (crypto.PublicKey, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {

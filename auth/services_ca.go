@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// The files of the services' CA. They are in the directory of the cluster's CA, and are optional in a node's TLS
-// directory.
+// The files of the services' CA. They are in the directory of the cluster's CA, and are optional in
+// a node's TLS directory.
 const (
 	ServicesCAFile  = "services.crt" // all CAs that services trust
 	ServicesKeyFile = "services.key" // the key of the CA that signs
@@ -42,14 +42,16 @@ type servicesCA struct {
 	forChecks *ServiceCertificate // see [NodeDir.HealthCheckCertificate]
 }
 
-// ServicesStatus describes the services' CA of a node. It names a CA by a fingerprint of its public key.
+// ServicesStatus describes the services' CA of a node.
+// It names a CA by a fingerprint of its public key.
 type ServicesStatus struct {
 	Issuer    string    `json:"issuer"`
 	Trusted   []string  `json:"trusted"`    // sorted
 	ExpiresAt time.Time `json:"expires_at"` // the first expiry in the chain of the issuer
 }
 
-// parseServicesCA returns nil if both files are missing. clusterCAs are the CAs of nodes and operators.
+// parseServicesCA returns nil if both files are missing.
+// clusterCAs are the CAs of nodes and operators.
 func (d *NodeDir) parseServicesCA(certificates, key []byte, clusterCAs []*x509.Certificate) (*servicesCA, error) {
 	if certificates == nil && key == nil {
 		return nil, nil
@@ -91,8 +93,8 @@ func sameKey(a, b *x509.Certificate) bool {
 	return bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo)
 }
 
-// signedBy checks only the signature of c. It ignores times and constraints, which a renewal of the parent could
-// change.
+// signedBy checks only the signature of c. It ignores times and constraints, which a renewal of the
+// parent could change.
 func signedBy(c, parent *x509.Certificate) bool {
 	return parent.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
 }
@@ -155,8 +157,9 @@ func (ca *CA) servicesFiles() ([]file, error) {
 	return files, errors.Join(certificatesErr, keyErr)
 }
 
-// CopyServicesCA copies the services' CA into the TLS directories of the nodes in the CA's directory, and returns these
-// directories. A rotation needs that, because [CA.Issue] would also replace the other files.
+// CopyServicesCA copies the services' CA into the TLS directories of the nodes in the CA's
+// directory, and returns these directories. A rotation needs that, because [CA.Issue] would also
+// replace the other files.
 func (ca *CA) CopyServicesCA() (dirs []string, _ error) {
 	files, err := ca.servicesFiles()
 	if err != nil {

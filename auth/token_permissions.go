@@ -17,7 +17,8 @@ const (
 	Write    Permission = "write"
 	Operator Permission = "operator"
 
-	// Checks allows registering instances with health checks, which make the nodes connect to an address.
+	// Checks allows registering instances with health checks, which make the nodes connect to an
+	// address.
 	Checks Permission = "checks"
 
 	// Metrics allows reading the metrics and the events of the cluster.
@@ -54,8 +55,8 @@ func (p Permission) WithAdvice(service string) string {
 	return text
 }
 
-// RequireForChecks calls require with each permission that the health checks of an instance need, and returns the first
-// error.
+// RequireForChecks calls require with each permission that the health checks of an instance need,
+// and returns the first error.
 func RequireForChecks(i *registry.Instance, require func(permission Permission, service string) error) error {
 	if !slices.ContainsFunc(i.Checks, registry.Check.IsProbe) {
 		return nil
@@ -78,7 +79,8 @@ type Permissions struct {
 	Metrics  bool     `json:"metrics"`
 	Operator bool     `json:"operator"` // includes all other permissions
 
-	// Identity is not included in Write, because tools that register other applications often may write all services.
+	// Identity is not included in Write, because tools that register other applications often may
+	// write all services.
 	Identity Patterns `json:"identity,omitempty"`
 }
 
@@ -122,8 +124,8 @@ func (p *Permissions) validate() error {
 	return p.Identity.Validate("permissions.identity")
 }
 
-// AllServices is the pattern that matches every service. It can also stand for the name of a service, to ask for a
-// permission on all services. No other pattern matches it then.
+// AllServices is the pattern that matches every service. It can also stand for the name of a
+// service, to ask for a permission on all services. No other pattern matches it then.
 const AllServices = "*"
 
 // maxPatterns limits a list of patterns, because each request searches the list.

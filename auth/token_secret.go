@@ -14,8 +14,8 @@ import (
 
 // Token is a token as the cluster stores it, without its secret.
 type Token struct {
-	// Name identifies the client. Several tokens can have the same name, as during a rotation. They share the client's
-	// idempotency keys and watches.
+	// Name identifies the client. Several tokens can have the same name, as during a rotation. They
+	// share the client's idempotency keys and watches.
 	Name string
 
 	Hash        Hash
@@ -50,8 +50,9 @@ type Secret string
 // NewSecret returns a secret with at least 128 random bits.
 func NewSecret() Secret { return Secret(secretPrefix + rand.Text()) }
 
-// ParseSecret returns the secret in a string, without the white space around it. It accepts whatever can be sent in a
-// header, because a proxy in front of the nodes may have tokens of its own. The error does not contain the string.
+// ParseSecret returns the secret in a string, without the white space around it. It accepts
+// whatever can be sent in a header, because a proxy in front of the nodes may have tokens of its
+// own. The error does not contain the string.
 func ParseSecret(text string) (Secret, error) {
 	text = strings.TrimSpace(text)
 	if text == "" || strings.ContainsFunc(text, func(c rune) bool { return c <= ' ' || c > '~' }) {
@@ -69,7 +70,8 @@ func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 // WellFormed reports whether [NewSecret] may have returned the secret.
 func (s Secret) WellFormed() bool { return strings.HasPrefix(string(s), secretPrefix) }
 
-// Hash returns the hash of the secret. A secret is random, so it needs neither a salt nor a slow hash function.
+// Hash returns the hash of the secret. A secret is random, so it needs neither a salt nor a slow
+// hash function.
 func (s Secret) Hash() Hash { return sha256.Sum256([]byte(s)) }
 
 // Hash is the SHA-256 of a secret.

@@ -7,9 +7,9 @@
 //		// The breaker rejected the call; charge did not run.
 //	}
 //
-// A [Breaker] has three states. While closed, it lets every call through and counts the results. When
-// too many calls fail or are slow, it opens and rejects every call. After the open time it is half-open
-// and admits a few calls as probes. Their results close the breaker or open it again.
+// A [Breaker] has three states. While closed, it lets every call through and counts the results.
+// When too many calls fail or are slow, it opens and rejects every call. After the open time it is
+// half-open and admits a few calls as probes. Their results close the breaker or open it again.
 //
 // A result counts only if the breaker has not changed its state since the call began. A late result
 // says nothing about a service that may have restarted in the meantime.

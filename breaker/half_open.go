@@ -18,8 +18,8 @@ func (b *Breaker) canAdmit(g *generation) bool {
 	return g.state == Closed
 }
 
-// recordProbe counts the result of a probe. It returns false if the probe has expired or the state has
-// changed since it began. The caller must hold b.mu.
+// recordProbe counts the result of a probe. It returns false if the probe has expired or the state
+// has changed since it began. The caller must hold b.mu.
 func (b *Breaker) recordProbe(p *Permit, o Outcome, cause error) bool {
 	now := b.now()
 	g := b.advance(now)
@@ -39,8 +39,8 @@ func (b *Breaker) recordProbe(p *Permit, o Outcome, cause error) bool {
 	return true
 }
 
-// advance makes the state changes that are due by now and returns the current generation: an open breaker
-// becomes half-open, and expired probes end. The caller must hold b.mu.
+// advance makes the state changes that are due by now and returns the current generation: an open
+// breaker becomes half-open, and expired probes end. The caller must hold b.mu.
 func (b *Breaker) advance(now time.Duration) *generation {
 	if b.openTimeElapsed(now) {
 		b.setState(HalfOpen, now, ReasonOpenTimeElapsed, Counts{}, nil)
@@ -64,8 +64,8 @@ func (b *Breaker) advance(now time.Duration) *generation {
 	return b.current
 }
 
-// evaluateProbes ends the half-open generation g if a probe has failed, or enough have succeeded. The caller
-// must hold b.mu.
+// evaluateProbes ends the half-open generation g if a probe has failed, or enough have succeeded.
+// The caller must hold b.mu.
 func (b *Breaker) evaluateProbes(g *generation, now time.Duration, ifFailed Reason, cause error) {
 	counts := g.counts(now)
 	switch {

@@ -35,7 +35,8 @@ func (c *Config) openTime(n int) time.Duration {
 	return max(1, time.Duration(d))
 }
 
-// openTimeElapsed reports whether the breaker is open, and due to become half-open. The caller must hold b.mu.
+// openTimeElapsed reports whether the breaker is open, and due to become half-open.
+// The caller must hold b.mu.
 func (b *Breaker) openTimeElapsed(now time.Duration) bool {
 	return b.current.state == Open && now-b.current.since >= b.openFor
 }

@@ -25,7 +25,8 @@ type serviceData struct {
 	encodedPolicy json.RawMessage // for the cache file, with unknown fields: a newer SDK may read the file
 }
 
-// newServiceData returns the state of a service with these instances, in any order. It keeps the slice.
+// newServiceData returns the state of a service with these instances, in any order.
+// It keeps the slice.
 func newServiceData(service string, index uint64, instances []registry.Instance) *serviceData {
 	d := &serviceData{snapshot: registry.Snapshot{Service: service, Index: index}}
 	if len(instances) == 0 {
@@ -52,7 +53,8 @@ func (d *serviceData) discover() ([]registry.Instance, error) {
 	return slices.Clone(d.healthy), nil
 }
 
-// update returns the state after a delta. The policy stays until the next snapshot, or until the last instance leaves.
+// update returns the state after a delta. The policy stays until the next snapshot, or until the
+// last instance leaves.
 func (d *serviceData) update(change event) *serviceData {
 	replaced := map[string]bool{}
 	for _, id := range change.Removed {
@@ -89,8 +91,8 @@ type version struct {
 	verifiedAt time.Time
 }
 
-// cache holds the known services and their watchers. Each service has a version of its own. Older data never replaces
-// newer data.
+// cache holds the known services and their watchers. Each service has a version of its own. Older
+// data never replaces newer data.
 type cache struct {
 	linger         time.Duration
 	logger         *slog.Logger
@@ -135,8 +137,8 @@ func newCache(linger time.Duration, logger *slog.Logger) *cache {
 	}
 }
 
-// use returns a service and adds it to the cache. If the cache is full, the result is not part of it, and cached is
-// false.
+// use returns a service and adds it to the cache. If the cache is full, the result is not part of
+// it, and cached is false.
 func (c *cache) use(service string) (s *cachedService, cached bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -174,9 +176,9 @@ func (c *cache) evict() bool {
 	return true
 }
 
-// get returns the data of a service, however old, or nil. If current is true, it can be used without asking a node: it
-// is from the client's cluster and includes the client's own writes up to the index written and everything that direct
-// reads have returned, or no node responds.
+// get returns the data of a service, however old, or nil. If current is true, it can be used
+// without asking a node: it is from the client's cluster and includes the client's own writes up to
+// the index written and everything that direct reads have returned, or no node responds.
 func (c *cache) get(s *cachedService, cluster string, written uint64) (_ *serviceData, current bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -184,9 +186,9 @@ func (c *cache) get(s *cachedService, cluster string, written uint64) (_ *servic
 	return s.data, s.data != nil && s.excluded == nil && (upToDate || c.unavailable != nil)
 }
 
-// directRead records that a node returned a service to a caller, at an index of the whole state. The service itself
-// last changed at serviceIndex, which is 0 if it does not exist. If the cache lacks that change, it is not used until
-// it has caught up.
+// directRead records that a node returned a service to a caller, at an index of the whole state.
+// The service itself last changed at serviceIndex, which is 0 if it does not exist. If the cache
+// lacks that change, it is not used until it has caught up.
 func (c *cache) directRead(service, cluster string, index, serviceIndex uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -233,8 +235,8 @@ func (s *cachedService) setData(d *serviceData) {
 	}
 }
 
-// invalidate marks the data as part of an earlier history. It stays in use until there is new data. The caller must
-// hold the lock of the cache.
+// invalidate marks the data as part of an earlier history. It stays in use until there is new data.
+// The caller must hold the lock of the cache.
 func (s *cachedService) invalidate() {
 	s.version.index = 0
 	s.minIndex = 0
@@ -251,8 +253,8 @@ func (sub *subscription) invalidate() {
 	}
 }
 
-// apply applies events that the stream has delivered up to an index. It reports whether they start a new history. It
-// returns errReplaced if the subscription is no longer the current one.
+// apply applies events that the stream has delivered up to an index. It reports whether they start
+// a new history. It returns errReplaced if the subscription is no longer the current one.
 func (c *cache) apply(sub *subscription, index uint64, cluster string, events []event) (reset bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

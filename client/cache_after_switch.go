@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// registrationTime is how long applications may need to register again after this client has switched to a new
-	// cluster. They notice that cluster with a heartbeat, and switch to it with a later one. So it is enough for a TTL
-	// of 45 s.
+	// registrationTime is how long applications may need to register again after this client has
+	// switched to a new cluster. They notice that cluster with a heartbeat, and switch to it with a
+	// later one. So it is enough for a TTL of 45 s.
 	registrationTime = 30 * time.Second
 
 	// registrationPoll is the average time between two requests that find out whether they have.
@@ -24,9 +24,10 @@ const (
 var errNotRegisteredAgain = errors.New(
 	"the cluster was replaced by another one, and instances have not registered there yet")
 
-// awaitRegistrations keeps the cache in use after the cluster was replaced, as if no node responded. An empty registry
-// would fail calls to instances that work. It returns when each service of the subscription has as many healthy
-// instances as in the cache, after registrationTime, or when the subscription ends.
+// awaitRegistrations keeps the cache in use after the cluster was replaced, as if no node
+// responded. An empty registry would fail calls to instances that work. It returns when each
+// service of the subscription has as many healthy instances as in the cache, after
+// registrationTime, or when the subscription ends.
 func (c *Client) awaitRegistrations(sub *subscription) {
 	ctx, cancel := context.WithDeadline(sub.ctx, c.calls.ReplacedAt().Add(registrationTime))
 	defer cancel()
@@ -41,7 +42,8 @@ func (c *Client) awaitRegistrations(sub *subscription) {
 	}
 }
 
-// hasMoreHealthy reports whether a service of a subscription has more healthy instances in the cache than in a list.
+// hasMoreHealthy reports whether a service of a subscription has more healthy instances in the
+// cache than in a list.
 func (c *cache) hasMoreHealthy(sub *subscription, list []api.ServiceSummary) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

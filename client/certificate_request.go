@@ -11,11 +11,12 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// ErrNoCertificate means that the client has no valid certificate for its [Config.Identity]. The error says why.
-// The client keeps trying.
+// ErrNoCertificate means that the client has no valid certificate for its [Config.Identity]. The
+// error says why. The client keeps trying.
 var ErrNoCertificate = mtls.ErrNoCertificate
 
-// identityHolder lets packages mesh and grpcresolver use the identity. The alias keeps the embedded field unexported.
+// identityHolder lets packages mesh and grpcresolver use the identity.
+// The alias keeps the embedded field unexported.
 type identityHolder = mtls.Holder
 
 // openIdentity returns nil if the configuration has no identity.

@@ -19,43 +19,48 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// Errors of the client. Errors of the registry, such as [registry.ErrServiceNotFound], work with [errors.Is], too.
+// Errors of the client. Errors of the registry, such as [registry.ErrServiceNotFound], work with
+// [errors.Is], too.
 var (
 	// ErrClosed is returned after [Client.Close].
 	ErrClosed = errors.New("client: closed")
 
-	// ErrNoLeader means that a node has reported that the cluster has no leader, for example because most nodes are
-	// down. Writes and [Linearizable] reads need a leader.
+	// ErrNoLeader means that a node has reported that the cluster has no leader, for example
+	// because most nodes are down. Writes and [Linearizable] reads need a leader.
 	ErrNoLeader = fault.ErrNoLeader
 
-	// ErrOutcomeUnknown means that a write was sent, but its result did not arrive. The write may have been applied, or
-	// may still be. It is safe to retry the call. The error also matches its cause, such as [ErrNoLeader].
+	// ErrOutcomeUnknown means that a write was sent, but its result did not arrive. The write may
+	// have been applied, or may still be. It is safe to retry the call. The error also matches its
+	// cause, such as [ErrNoLeader].
 	ErrOutcomeUnknown = fault.ErrOutcomeUnknown
 
-	// ErrUnauthorized means that the token is missing, wrong, expired or revoked. The client keeps its cache, and
-	// retries its heartbeats and watches until a node accepts it again, for example after [Config.TokenFile] has
-	// changed.
+	// ErrUnauthorized means that the token is missing, wrong, expired or revoked. The client keeps
+	// its cache, and retries its heartbeats and watches until a node accepts it again, for example
+	// after [Config.TokenFile] has changed.
 	ErrUnauthorized = api.ErrUnauthorized
 
 	// ErrForbidden means that the token lacks a permission. The error names it.
 	ErrForbidden = api.ErrForbidden
 
-	// ErrLost is yielded by a watch if no node responds. The last snapshot may be outdated. The watch continues.
+	// ErrLost is yielded by a watch if no node responds. The last snapshot may be outdated.
+	// The watch continues.
 	ErrLost = errors.New("client: no node responds")
 
-	// ErrNewHistory is yielded by a watch if the cluster was restored from older data or replaced by another cluster.
-	// The next snapshot may be older than the last one.
+	// ErrNewHistory is yielded by a watch if the cluster was restored from older data or replaced
+	// by another cluster. The next snapshot may be older than the last one.
 	ErrNewHistory = errors.New("client: the history of the cluster has changed")
 
 	// ErrTooMany is returned if the client watches as many services as one stream can carry.
 	ErrTooMany = errors.New("client: too many services are watched")
 
-	// ErrTooLarge means that the instances of one service exceed the limit of the client, which is 64 MiB for a watch.
-	// The client asks for the service again every 30 s. Its other services are not affected.
+	// ErrTooLarge means that the instances of one service exceed the limit of the client, which is
+	// 64 MiB for a watch. The client asks for the service again every 30 s. Its other services are
+	// not affected.
 	ErrTooLarge = apiclient.ErrTooLarge
 
-	// ErrOtherCluster is returned if only nodes of another cluster respond. If that continues for 30 s at an address in
-	// [Config.Addrs], the client switches to that cluster. It does not wait for one that was recovered from its own.
+	// ErrOtherCluster is returned if only nodes of another cluster respond. If that continues for
+	// 30 s at an address in [Config.Addrs], the client switches to that cluster. It does not wait
+	// for one that was recovered from its own.
 	ErrOtherCluster = apiclient.ErrClusterMismatch
 )
 
@@ -80,8 +85,8 @@ type Client struct {
 	running sync.WaitGroup
 }
 
-// New returns a client. It reads the files of the configuration, but does not connect to the registry, which may be
-// down.
+// New returns a client. It reads the files of the configuration, but does not connect to the
+// registry, which may be down.
 func New(config Config) (*Client, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -128,12 +133,12 @@ func New(config Config) (*Client, error) {
 	return c, nil
 }
 
-// Close stops all watches and heartbeats and waits for them. It cancels dials and tries that no call needs any more.
-// Watches end with [ErrClosed]. Close does not deregister instances: their leases expire. Use [Registration.Close] for
-// that.
+// Close stops all watches and heartbeats and waits for them. It cancels dials and tries that no
+// call needs any more. Watches end with [ErrClosed]. Close does not deregister instances: their
+// leases expire. Use [Registration.Close] for that.
 //
-// Drains no longer wait for this client, so first stop everything that calls instances which the client has
-// discovered. The error is always nil.
+// Drains no longer wait for this client, so first stop everything that calls instances which the
+// client has discovered. The error is always nil.
 func (c *Client) Close() error {
 	c.registrations.close()
 	c.endWatch()
@@ -145,14 +150,16 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Logger returns the logger of the configuration, or one that logs nothing. Packages lb, mesh and grpcresolver use it.
+// Logger returns the logger of the configuration, or one that logs nothing.
+// Packages lb, mesh and grpcresolver use it.
 func (c *Client) Logger() *slog.Logger { return c.config.Logger }
 
-// callTracer records the calls of the application. Package apiclient adds a child for each request to a node.
+// callTracer records the calls of the application.
+// Package apiclient adds a child for each request to a node.
 type callTracer struct{ tracer trace.Tracer }
 
-// start starts the span of a call about a service, and about an instance unless id is "". The function end takes the
-// address of the call's error, so that it can be deferred.
+// start starts the span of a call about a service, and about an instance unless id is "". The
+// function end takes the address of the call's error, so that it can be deferred.
 func (t callTracer) start(ctx context.Context, call, service, id string) (_ context.Context, end func(*error)) {
 	ctx, s := t.tracer.Start(ctx, call)
 	if s.IsRecording() {

@@ -24,49 +24,53 @@ const maxNameLength = 128
 
 // Config configures a [Client]. Only Addrs is required.
 type Config struct {
-	// Addrs are the addresses of some nodes of one cluster, such as http://127.0.0.1:7300. Without a scheme, HTTP is
-	// used, or HTTPS if there is a CAFile or a TLSDir. The client discovers the other nodes, but several addresses help
-	// if a node is down when the application starts. An address may also be that of a load balancer, with a path
-	// prefix: https://tools.example/muster.
+	// Addrs are the addresses of some nodes of one cluster, such as http://127.0.0.1:7300. Without
+	// a scheme, HTTP is used, or HTTPS if there is a CAFile or a TLSDir. The client discovers the
+	// other nodes, but several addresses help if a node is down when the application starts. An
+	// address may also be that of a load balancer, with a path prefix:
+	// https://tools.example/muster.
 	Addrs []string
 
-	// InOrder makes the client try the nodes in the order of Addrs. By default the order is random, so that the
-	// clients spread over the nodes.
+	// InOrder makes the client try the nodes in the order of Addrs. By default the order is random,
+	// so that the clients spread over the nodes.
 	InOrder bool
 
-	// Token is the secret of a token for a secure cluster, and TokenFile is a file that contains one. The client
-	// notices when the file changes. Set at most one of them. Unless TLSDir is set, the default is the environment
-	// variable MUSTER_TOKEN_FILE, or else MUSTER_TOKEN. With a token, addresses on other machines must use HTTPS.
+	// Token is the secret of a token for a secure cluster, and TokenFile is a file that contains
+	// one. The client notices when the file changes. Set at most one of them. Unless TLSDir is set,
+	// the default is the environment variable MUSTER_TOKEN_FILE, or else MUSTER_TOKEN. With a
+	// token, addresses on other machines must use HTTPS.
 	Token, TokenFile string
 
-	// CAFile is a file with the cluster's CA certificates. TLSDir is the TLS directory of an operator, whose
-	// certificate has all permissions; applications should use a token. The client notices when the files change. If
-	// neither these nor TLSConfig nor Transport are set, the defaults are the environment variables MUSTER_CA_FILE and
-	// MUSTER_TLS_DIR.
+	// CAFile is a file with the cluster's CA certificates. TLSDir is the TLS directory of an
+	// operator, whose certificate has all permissions; applications should use a token. The client
+	// notices when the files change. If neither these nor TLSConfig nor Transport are set, the
+	// defaults are the environment variables MUSTER_CA_FILE and MUSTER_TLS_DIR.
 	CAFile, TLSDir string
 
 	// Identity is the service as which this application calls and is called with mutual TLS; see
-	// docs/guides/mutual-tls.md. It needs a secure cluster, and a token with the permission identity. The client gets a
-	// certificate and renews it. Packages mesh and grpcresolver use it if their source is the client or embeds it.
-	// Servers use [Client.Listener].
+	// docs/guides/mutual-tls.md. It needs a secure cluster, and a token with the permission
+	// identity. The client gets a certificate and renews it. Packages mesh and grpcresolver use it
+	// if their source is the client or embeds it. Servers use [Client.Listener].
 	Identity string
 
-	// IdentityDir is a directory in which the client keeps tls.crt, tls.key and ca.crt for its identity. With it and a
-	// CacheFile, the application can start while the registry is down. Each client needs its own. If empty, the key is
-	// only in memory.
+	// IdentityDir is a directory in which the client keeps tls.crt, tls.key and ca.crt for its
+	// identity. With it and a CacheFile, the application can start while the registry is down. Each
+	// client needs its own. If empty, the key is only in memory.
 	IdentityDir string
 
-	// Name identifies the client in the result of a drain, if the client has not acknowledged a deregistration. It
-	// can have 128 bytes. By default it consists of the host name, the process id and a random part.
+	// Name identifies the client in the result of a drain, if the client has not acknowledged a
+	// deregistration. It can have 128 bytes. By default it consists of the host name, the process
+	// id and a random part.
 	Name string
 
-	// Caller is the name of this application in the registry's lists of calls and watchers. It has the form of a
-	// service's name. By default it is the Identity, the first service that the client has registered, or else the name
-	// of the executable.
+	// Caller is the name of this application in the registry's lists of calls and watchers. It has
+	// the form of a service's name. By default it is the Identity, the first service that the
+	// client has registered, or else the name of the executable.
 	Caller string
 
-	// CacheFile is a file for the cache, so that the application can start while the registry is down. Its directory
-	// must exist. Each client needs its own file. If empty, the cache is only in memory.
+	// CacheFile is a file for the cache, so that the application can start while the registry is
+	// down. Its directory must exist. Each client needs its own file. If empty, the cache is only
+	// in memory.
 	CacheFile string
 
 	// Timeout limits calls whose context has no deadline. 0 means 10 s.
@@ -78,17 +82,18 @@ type Config struct {
 	// Logger receives warnings and state changes. If nil, nothing is logged.
 	Logger *slog.Logger
 
-	// TracerProvider records a span for each call that asks a node, but none for heartbeats and watches. If nil, the
-	// client uses the global provider of OpenTelemetry, which records nothing until the application sets one.
+	// TracerProvider records a span for each call that asks a node, but none for heartbeats and
+	// watches. If nil, the client uses the global provider of OpenTelemetry, which records nothing
+	// until the application sets one.
 	TracerProvider trace.TracerProvider
 
-	// TLSConfig is used for addresses with https, for example for certificates of your own. It can't be combined with
-	// Transport.
+	// TLSConfig is used for addresses with https, for example for certificates of your own. It
+	// can't be combined with Transport.
 	TLSConfig *tls.Config
 
-	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1. Only that one limits
-	// the dials to each node, which helps if many clients start together. A transport with HTTP/2 needs pings to notice
-	// dead connections: see [http.HTTP2Config].
+	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1.
+	// Only that one limits the dials to each node, which helps if many clients start together. A
+	// transport with HTTP/2 needs pings to notice dead connections: see [http.HTTP2Config].
 	Transport http.RoundTripper
 }
 

@@ -14,11 +14,12 @@ import (
 // closeTimeout limits a deregistration with all its retries.
 const closeTimeout = 10 * time.Second
 
-// Close stops the heartbeats and deregisters the instance. It retries until ctx ends, for at most 10 s. If the
-// outcome of an earlier registration is unknown, Close decides it first, so that the instance cannot come back later.
+// Close stops the heartbeats and deregisters the instance. It retries until ctx ends, for at most
+// 10 s. If the outcome of an earlier registration is unknown, Close decides it first, so that the
+// instance cannot come back later.
 //
-// After an error, no heartbeats are sent and the lease expires; Close may be called again. After a success, or after
-// [Registration.Drain], it does nothing. Close also works after [Client.Close].
+// After an error, no heartbeats are sent and the lease expires; Close may be called again. After a
+// success, or after [Registration.Drain], it does nothing. Close also works after [Client.Close].
 //
 // If a newer process has registered the instance, Close leaves it registered and returns nil.
 func (r *Registration) Close(ctx context.Context) error {
@@ -35,7 +36,8 @@ func (r *Registration) Close(ctx context.Context) error {
 	return nil
 }
 
-// withdraw deregisters an instance whose registration was given up. The caller must have locked r; withdraw unlocks it.
+// withdraw deregisters an instance whose registration was given up.
+// The caller must have locked r; withdraw unlocks it.
 func (r *Registration) withdraw(ctx context.Context) {
 	defer r.unlock()
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
@@ -92,8 +94,9 @@ func (r *Registration) retryDeregistration(ctx context.Context, deregister func(
 	})
 }
 
-// decideUncertain retries the register calls with an unknown outcome until they are decided. Otherwise a copy that is
-// still in flight could register the instance again after the deregistration.
+// decideUncertain retries the register calls with an unknown outcome until they are decided.
+// Otherwise a copy that is still in flight could register the instance again after the
+// deregistration.
 func (r *Registration) decideUncertain(ctx context.Context) error {
 	for {
 		r.group.mu.Lock()
@@ -111,8 +114,8 @@ func (r *Registration) decideUncertain(ctx context.Context) error {
 	}
 }
 
-// sendDeregistration sends the call that deregisters the instance. It always has the same key, so it is applied once
-// and always returns the same index.
+// sendDeregistration sends the call that deregisters the instance. It always has the same key, so
+// it is applied once and always returns the same index.
 func (r *Registration) sendDeregistration(ctx context.Context, drain time.Duration) (api.DeregisterResponse, error) {
 	call := apiclient.DeregisterOwn(r.name.Service, r.name.ID, r.group.id, drain)
 	r.group.mu.Lock()
@@ -128,7 +131,8 @@ func (r *Registration) sendDeregistration(ctx context.Context, drain time.Durati
 	return response.Body, err
 }
 
-// deregistered ends the registration. The index is 0 if this client has not deregistered the instance.
+// deregistered ends the registration. The index is 0 if this client has not deregistered the
+// instance.
 func (r *Registration) deregistered(index uint64) {
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()

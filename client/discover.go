@@ -17,16 +17,16 @@ import (
 // After that, the cached data is used.
 const refreshTimeout = time.Second
 
-// Discover returns the healthy instances of a service that are not in maintenance, ordered by id. It ignores the split
-// of a policy; package lb follows it.
+// Discover returns the healthy instances of a service that are not in maintenance, ordered by id.
+// It ignores the split of a policy; package lb follows it.
 //
-// The first call asks a node and starts to watch the service. Later calls are served from the cache; see
-// [Config.Linger]. The result always includes the client's own writes. If no node responds, Discover returns what the
-// cache holds; [Client.Age] tells how old that is.
+// The first call asks a node and starts to watch the service. Later calls are served from the
+// cache; see [Config.Linger]. The result always includes the client's own writes. If no node
+// responds, Discover returns what the cache holds; [Client.Age] tells how old that is.
 //
 // If the service has no instances, the error is [registry.ErrServiceNotFound]; if none is healthy,
-// [registry.ErrNoHealthyInstances]. The caller may change the slice, but not the maps and slices of the instances,
-// which are shared.
+// [registry.ErrNoHealthyInstances]. The caller may change the slice, but not the maps and slices of
+// the instances, which are shared.
 func (c *Client) Discover(ctx context.Context, service string) ([]registry.Instance, error) {
 	service = registry.FoldName(service)
 	if err := c.checkRead(service); err != nil {
@@ -74,8 +74,9 @@ func (c *Client) discoverOutdated(
 	return old.discover()
 }
 
-// refresh is a fetch of a cached service in the background. Callers share it, and it continues when they stop waiting.
-// Otherwise a slow cluster would get a request for each call of Discover, and could finish none.
+// refresh is a fetch of a cached service in the background. Callers share it, and it continues when
+// they stop waiting. Otherwise a slow cluster would get a request for each call of Discover, and
+// could finish none.
 type refresh struct {
 	seen uint64        // the index that the client had seen at the start
 	done chan struct{} // closed when data or err are set
@@ -119,7 +120,8 @@ func (c *Client) refresh(ctx context.Context, s *cachedService) *refresh {
 	return r
 }
 
-// fetch asks a node for all instances of a service. If the service does not exist, the result has no instances.
+// fetch asks a node for all instances of a service.
+// If the service does not exist, the result has no instances.
 func (c *Client) fetch(ctx context.Context, service string) (*serviceData, version, error) {
 	start := time.Now()
 	response, err := c.askNode(ctx, service, apiclient.Query{Status: registry.StatusAny})
@@ -143,8 +145,8 @@ func (c *Client) askNode(
 	return apiclient.Retry(ctx, c.calls, apiclient.DiscoverEncoded(service, q))
 }
 
-// Age returns the time since the cached data of a service was last verified. While nodes respond, it is a few seconds.
-// It returns false if the service is not in the cache.
+// Age returns the time since the cached data of a service was last verified. While nodes respond,
+// it is a few seconds. It returns false if the service is not in the cache.
 func (c *Client) Age(service string) (time.Duration, bool) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -159,8 +161,8 @@ type ReadOption func(*readOptions)
 
 type readOptions apiclient.Query
 
-// Linearizable requires a result that includes all writes which were acknowledged before the call, by any client. The
-// node has to ask the leader, which needs a majority.
+// Linearizable requires a result that includes all writes which were acknowledged before the call,
+// by any client. The node has to ask the leader, which needs a majority.
 func Linearizable() ReadOption { return func(q *readOptions) { q.Linearizable = true } }
 
 // MaxStale requires a node whose state was confirmed by the leader within this time.
@@ -169,14 +171,17 @@ func MaxStale(age time.Duration) ReadOption { return func(q *readOptions) { q.Ma
 // Tag selects instances with a tag. If used several times, all tags must match.
 func Tag(tag string) ReadOption { return func(q *readOptions) { q.Tags = append(q.Tags, tag) } }
 
-// Filter selects instances that match an expression over their fields. [registry.Filter] describes the syntax.
+// Filter selects instances that match an expression over their fields.
+// [registry.Filter] describes the syntax.
 func Filter(expression string) ReadOption { return func(q *readOptions) { q.Filter = expression } }
 
-// Any selects instances of every status, including those in maintenance. The result may be empty without an error.
+// Any selects instances of every status, including those in maintenance.
+// The result may be empty without an error.
 func Any() ReadOption { return func(q *readOptions) { q.Status = registry.StatusAny } }
 
-// DiscoverWith returns the instances that the options select, by default those of [Client.Discover]. It always asks a
-// node. The result is never older than what the client has already seen.
+// DiscoverWith returns the instances that the options select, by default those of
+// [Client.Discover]. It always asks a node. The result is never older than what the client has
+// already seen.
 func (c *Client) DiscoverWith(ctx context.Context, service string, options ...ReadOption) ([]registry.Instance, error) {
 	service = registry.FoldName(service)
 	if err := c.checkRead(service); err != nil {

@@ -20,10 +20,11 @@ const (
 	drainPause   = 100 * time.Millisecond
 )
 
-// DrainError is returned by [Registration.Drain] if the instance is deregistered, but some clients may still use it.
+// DrainError is returned by [Registration.Drain] if the instance is deregistered, but some clients
+// may still use it.
 type DrainError struct {
-	// Index is the index at which the deregistration was committed. It is 0 if another client deregistered or took
-	// over the instance.
+	// Index is the index at which the deregistration was committed. It is 0 if another client
+	// deregistered or took over the instance.
 	Index uint64
 
 	Confirmed   int      // number of watches that have acknowledged the deregistration
@@ -42,13 +43,14 @@ func (e *DrainError) Error() string {
 // Unwrap returns Err.
 func (e *DrainError) Unwrap() error { return e.Err }
 
-// Drain stops the heartbeats, deregisters the instance, and waits until all acknowledging watches of the service have
-// seen that. After that, no client of this package chooses the instance. Calls that were sent before may still be
-// running, so shut the server down gracefully after Drain.
+// Drain stops the heartbeats, deregisters the instance, and waits until all acknowledging watches
+// of the service have seen that. After that, no client of this package chooses the instance. Calls
+// that were sent before may still be running, so shut the server down gracefully after Drain.
 //
-// Drain waits until ctx ends, for at most a minute. If a node fails, it continues with another one. A [*DrainError]
-// means that the instance is deregistered, but not all watches have acknowledged it. After any other error, the
-// instance may still be registered, and Drain or Close may be called again.
+// Drain waits until ctx ends, for at most a minute. If a node fails, it continues with another one.
+// A [*DrainError] means that the instance is deregistered, but not all watches have acknowledged
+// it. After any other error, the instance may still be registered, and Drain or Close may be called
+// again.
 func (r *Registration) Drain(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, api.MaxDrain)
 	defer cancel()
@@ -68,7 +70,8 @@ func (r *Registration) Drain(ctx context.Context) (err error) {
 	deadline, _ := ctx.Deadline()
 	err = r.retryDeregistration(ctx, func() error {
 		for {
-			// The last node may be asked after half of the time, and has to respond before the deadline, too.
+			// The last node may be asked after half of the time, and has to respond before the
+			// deadline, too.
 			response, err := r.sendDeregistration(ctx, min(wait, max(time.Until(deadline)/3, time.Millisecond)))
 			switch {
 			case isNotFound(err), isSuperseded(err):

@@ -9,9 +9,10 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Report reports the health of the instance. With [registry.Unhealthy], the instance is no longer discovered, but
-// stays registered. If the instance has to be registered again, the client resends the last report. It also does so
-// if Report returns an error, unless the registry refused the report.
+// Report reports the health of the instance. With [registry.Unhealthy], the instance is no longer
+// discovered, but stays registered. If the instance has to be registered again, the client resends
+// the last report. It also does so if Report returns an error, unless the registry refused the
+// report.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
 	ctx, end := r.group.tracer.start(ctx, "muster.Report", r.name.Service, r.name.ID)
 	defer end(&err)

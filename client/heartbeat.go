@@ -17,8 +17,8 @@ const (
 	// heartbeatsPerTTL allows two lost heartbeats.
 	heartbeatsPerTTL = 3
 
-	// maxHeartbeats is the number of heartbeats in one call. It is lower than [api.MaxHeartbeats], because names can
-	// be long and the size of the body is limited.
+	// maxHeartbeats is the number of heartbeats in one call. It is lower than [api.MaxHeartbeats],
+	// because names can be long and the size of the body is limited.
 	maxHeartbeats = 2_500
 
 	// maxFirstRetry limits the delay after the first failed round, for long leases.
@@ -29,11 +29,12 @@ const (
 	maxLoopTimeout = 12 * time.Second
 )
 
-// heartbeatLoop sends the heartbeats for all registrations with the same TTL in one call, and registers them if
-// necessary.
+// heartbeatLoop sends the heartbeats for all registrations with the same TTL in one call, and
+// registers them if necessary.
 //
-// While no node responds, the loop starts no more calls than usual. So clients cause no burst of calls when the
-// registry comes back, and it has received all heartbeats after about a third of the TTL.
+// While no node responds, the loop starts no more calls than usual. So clients cause no burst of
+// calls when the registry comes back, and it has received all heartbeats after about a third of the
+// TTL.
 type heartbeatLoop struct {
 	group         *registrations
 	ttl           time.Duration
@@ -53,8 +54,9 @@ func newHeartbeatLoop(group *registrations, ttl time.Duration) *heartbeatLoop {
 
 func (l *heartbeatLoop) interval() time.Duration { return l.ttl / heartbeatsPerTTL }
 
-// timeout returns how long the heartbeats or the registrations of a round may take: about the rest of a lease. If all
-// clients gave up early on overloaded nodes and tried again, no request would ever succeed.
+// timeout returns how long the heartbeats or the registrations of a round may take: about the rest
+// of a lease. If all clients gave up early on overloaded nodes and tried again, no request would
+// ever succeed.
 func (l *heartbeatLoop) timeout() time.Duration {
 	return min(max(l.ttl-l.interval(), minLoopTimeout), maxLoopTimeout)
 }
@@ -64,8 +66,8 @@ func (l *heartbeatLoop) run(ctx context.Context) {
 	// The first delay is random, so that processes that start together spread their heartbeats.
 	timer := time.NewTimer(l.interval()/4 + rand.N(l.interval()*3/4))
 	defer timer.Stop()
-	// The delay soon reaches the usual interval, because in an outage all clients of the registry retry at the same
-	// time.
+	// The delay soon reaches the usual interval, because in an outage all clients of the registry
+	// retry at the same time.
 	retryDelays := backoff.New(min(l.interval()/4, maxFirstRetry), l.interval()).WithJitter(0.1)
 	failing := false
 	for {
@@ -117,7 +119,8 @@ func (l *heartbeatLoop) oldestRenewal() (age time.Duration) {
 	return age
 }
 
-// sendHeartbeats sends a heartbeat for each registration that is neither superseded nor waiting to be registered.
+// sendHeartbeats sends a heartbeat for each registration that is neither superseded nor waiting to
+// be registered.
 func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout())
 	defer cancel()

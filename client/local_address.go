@@ -11,12 +11,13 @@ import (
 	"github.com/musterhq/muster/client/apiclient"
 )
 
-// LocalAddress returns the IP address under which an application on this machine should register: the one from which
-// the machine reaches the nodes of the registry. Behind NAT, for example in a container with published ports, configure
-// the address instead.
+// LocalAddress returns the IP address under which an application on this machine should register:
+// the one from which the machine reaches the nodes of the registry. Behind NAT, for example in a
+// container with published ports, configure the address instead.
 //
-// If [Config.Addrs] has only loopback addresses, LocalAddress asks a node for the addresses that the nodes advertise,
-// and fails if no node responds. So it returns a loopback address only if the whole cluster uses loopback addresses.
+// If [Config.Addrs] has only loopback addresses, LocalAddress asks a node for the addresses that
+// the nodes advertise, and fails if no node responds. So it returns a loopback address only if the
+// whole cluster uses loopback addresses.
 func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	local, err := sourceAddress(ctx, c.config.Addrs)
 	if err != nil {
@@ -39,9 +40,9 @@ func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	return local.String(), nil
 }
 
-// sourceAddress returns the address from which this machine reaches the first node that is not at a loopback address.
-// It returns a loopback address if all nodes have one. Nodes are given as URLs or as host and port; empty ones are
-// skipped.
+// sourceAddress returns the address from which this machine reaches the first node that is not at a
+// loopback address. It returns a loopback address if all nodes have one. Nodes are given as URLs or
+// as host and port; empty ones are skipped.
 func sourceAddress(ctx context.Context, nodes []string) (loopback netip.Addr, failure error) {
 	for _, node := range nodes {
 		if node == "" {
@@ -62,7 +63,8 @@ func sourceAddress(ctx context.Context, nodes []string) (loopback netip.Addr, fa
 	return loopback, failure
 }
 
-// routeTo asks the kernel for the source address of packets to a node. It sends nothing to the node.
+// routeTo asks the kernel for the source address of packets to a node.
+// It sends nothing to the node.
 func routeTo(ctx context.Context, node string) (netip.Addr, error) {
 	u, err := apiclient.ParseAddress(node)
 	if err != nil {

@@ -18,23 +18,24 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// rulesInterval is how often a listener asks for its access rules while its service has no instances.
-// A watch has no policy then.
+// rulesInterval is how often a listener asks for its access rules while its service has no
+// instances. A watch has no policy then.
 const rulesInterval = 500 * time.Millisecond
 
-// Listener returns a listener that accepts mutual TLS as [Config.Identity], and follows the access rules of that
-// service. Serve HTTP, gRPC or another protocol on it, without TLS. It also accepts plain connections, unless the rules
-// are enforced. Closing it closes l. Without an identity, Listener returns l.
+// Listener returns a listener that accepts mutual TLS as [Config.Identity], and follows the access
+// rules of that service. Serve HTTP, gRPC or another protocol on it, without TLS. It also accepts
+// plain connections, unless the rules are enforced. Closing it closes l. Without an identity,
+// Listener returns l.
 //
-// The listener accepts nothing while it lacks its certificate or its rules. If the rules change, it closes the
-// connections that they refuse. After [Client.Close], it keeps its last rules.
+// The listener accepts nothing while it lacks its certificate or its rules. If the rules change, it
+// closes the connections that they refuse. After [Client.Close], it keeps its last rules.
 //
-// From this call on, the instances of the service that the client registers have [registry.Instance.Identity], also
-// earlier ones. They are registered only when the listener works, and get no heartbeats while its certificate is
-// expired.
+// From this call on, the instances of the service that the client registers have
+// [registry.Instance.Identity], also earlier ones. They are registered only when the listener
+// works, and get no heartbeats while its certificate is expired.
 //
-// The connections are not of the type [net.TCPConn], and the local address of one with TLS is not a [net.TCPAddr]; see
-// [CallerAt].
+// The connections are not of the type [net.TCPConn], and the local address of one with TLS is not a
+// [net.TCPAddr]; see [CallerAt].
 func (c *Client) Listener(l net.Listener) net.Listener {
 	id := mtls.IdentityOf(c)
 	if id == nil {
@@ -53,8 +54,8 @@ func (c *Client) Listener(l net.Listener) net.Listener {
 	return c.registrations.server.Load().Listen(l)
 }
 
-// CallerOf returns the service that has sent a request to a [Client.Listener], as its certificate proves. It returns ""
-// for a caller without an identity, and for a health check.
+// CallerOf returns the service that has sent a request to a [Client.Listener], as its certificate
+// proves. It returns "" for a caller without an identity, and for a health check.
 func CallerOf(r *http.Request) string {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	return CallerAt(local)
@@ -98,7 +99,8 @@ func (c *Client) pollRules(ctx context.Context, server *mtls.Server) {
 	}
 }
 
-// setRules also keeps the rules for the cache file, which has no policy of a service without instances.
+// setRules also keeps the rules for the cache file, which has no policy of a service without
+// instances.
 func (c *Client) setRules(server *mtls.Server, rules *registry.Access) {
 	server.SetRules(rules)
 	c.cache.mu.Lock()
@@ -133,7 +135,8 @@ func (g *registrations) addIdentity(service string) {
 	}
 }
 
-// awaitListener returns an error if a call would register an instance whose listener accepts nothing.
+// awaitListener returns an error if a call would register an instance whose listener accepts
+// nothing.
 func (g *registrations) awaitListener(ctx context.Context, rc *registerCall) error {
 	server := g.server.Load()
 	if server == nil || !slices.ContainsFunc(rc.targets, func(t target) bool { return t.document.Identity }) {

@@ -8,11 +8,12 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// CacheError returns why the cached instances of a service may be outdated, and how old they are. It returns nil while
-// the client follows the registry. Packages lb, mesh and grpcresolver add it to the errors of their calls.
+// CacheError returns why the cached instances of a service may be outdated, and how old they are.
+// It returns nil while the client follows the registry. Packages lb, mesh and grpcresolver add it
+// to the errors of their calls.
 //
-// The error matches [ErrForbidden] or [ErrTooLarge] if only this service is affected. Otherwise it matches [ErrLost],
-// and also [ErrUnauthorized] if the token is the reason.
+// The error matches [ErrForbidden] or [ErrTooLarge] if only this service is affected. Otherwise it
+// matches [ErrLost], and also [ErrUnauthorized] if the token is the reason.
 func (c *Client) CacheError(service string) error {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -38,8 +39,8 @@ func (e *outdatedError) Error() string {
 		e.service, e.age.Round(time.Second), e.reason)
 }
 
-// Is matches only errors of this package. A timeout or a refused connection at a node must not look like one at an
-// instance.
+// Is matches only errors of this package. A timeout or a refused connection at a node must not look
+// like one at an instance.
 func (e *outdatedError) Is(target error) bool {
 	switch target {
 	case ErrUnauthorized, ErrForbidden, ErrTooLarge:
@@ -49,7 +50,8 @@ func (e *outdatedError) Is(target error) bool {
 	}
 }
 
-// setOutdated records why the whole cache may be outdated, or nil if it is current again. It logs only the change.
+// setOutdated records why the whole cache may be outdated, or nil if it is current again.
+// It logs only the change.
 func (c *cache) setOutdated(reason error) {
 	c.mu.Lock()
 	before := c.outdated

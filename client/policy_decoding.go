@@ -8,7 +8,8 @@ import (
 // withPolicy sets the policy of new data, from the JSON that a node has sent.
 // The JSON is empty or null if there is no policy.
 //
-// A newer node can send fields that this SDK does not know. They are ignored, and each problem is logged once.
+// A newer node can send fields that this SDK does not know.
+// They are ignored, and each problem is logged once.
 func (c *cache) withPolicy(d *serviceData, encoded json.RawMessage) *serviceData {
 	if len(encoded) == 0 {
 		return d

@@ -34,38 +34,40 @@ type registerOptions struct {
 	background bool
 }
 
-// WithTTL sets the TTL of the lease. Without a heartbeat for this time, the instance becomes unhealthy. The client
-// sends three heartbeats per TTL.
+// WithTTL sets the TTL of the lease. Without a heartbeat for this time, the instance becomes
+// unhealthy. The client sends three heartbeats per TTL.
 func WithTTL(ttl time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.TTL = registry.Duration(ttl) }
 }
 
-// WithDeregisterAfter makes the registry deregister the instance this long after its lease has expired, for example
-// after a crash.
+// WithDeregisterAfter makes the registry deregister the instance this long after its lease has
+// expired, for example after a crash.
 func WithDeregisterAfter(d time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.DeregisterAfter = registry.Duration(d) }
 }
 
-// InBackground makes [Client.Register] return immediately. The client registers the instance as soon as a node
-// responds. If the registry refuses the instance, [Registration.Status] tells why.
+// InBackground makes [Client.Register] return immediately. The client registers the instance as
+// soon as a node responds. If the registry refuses the instance, [Registration.Status] tells why.
 func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
 }
 
-// Register registers an instance and keeps it registered until [Registration.Close] or [Registration.Drain]. The
-// client sends heartbeats, and registers the instance again if the registry has lost it or holds another document.
+// Register registers an instance and keeps it registered until [Registration.Close] or
+// [Registration.Drain]. The client sends heartbeats, and registers the instance again if the
+// registry has lost it or holds another document.
 //
-// Register returns when the registration is acknowledged. While no node accepts it, Register retries until ctx ends.
-// If it returns an error, the instance is not registered: the client rolls back what may have been applied. An
-// application that must start without the registry uses [InBackground].
+// Register returns when the registration is acknowledged. While no node accepts it, Register
+// retries until ctx ends. If it returns an error, the instance is not registered: the client rolls
+// back what may have been applied. An application that must start without the registry uses
+// [InBackground].
 //
-// Another call with the same service and id replaces the document and returns the same [Registration]. If that fails,
-// the previous document stays.
+// Another call with the same service and id replaces the document and returns the same
+// [Registration]. If that fails, the previous document stays.
 //
-// If another client registers the same service and id later, it takes the instance over, and the state becomes
-// [Superseded]. Register then returns [registry.ErrSuperseded] for this instance. When the other client has
-// deregistered it or let its lease expire for a whole TTL, this one registers it again. The client sets
-// [registry.Instance.RegistrationID] for this purpose.
+// If another client registers the same service and id later, it takes the instance over, and the
+// state becomes [Superseded]. Register then returns [registry.ErrSuperseded] for this instance.
+// When the other client has deregistered it or let its lease expire for a whole TTL, this one
+// registers it again. The client sets [registry.Instance.RegistrationID] for this purpose.
 func (c *Client) Register(
 	ctx context.Context, instance registry.Instance, opts ...RegisterOption,
 ) (_ *Registration, err error) {
@@ -101,7 +103,8 @@ func (c *Client) Register(
 	return r, nil
 }
 
-// registrations holds all registrations of a client. Those with the same TTL share a [heartbeatLoop].
+// registrations holds all registrations of a client.
+// Those with the same TTL share a [heartbeatLoop].
 type registrations struct {
 	calls  *apiclient.Client
 	id     string // the registration ID of all instances
@@ -147,8 +150,8 @@ func (g *registrations) close() {
 	g.running.Wait()
 }
 
-// start runs work in the background. It returns false if the client is closed. The caller must hold g.mu, here and
-// below.
+// start runs work in the background. It returns false if the client is closed.
+// The caller must hold g.mu, here and below.
 func (g *registrations) start(work func(ctx context.Context)) bool {
 	if !g.closed {
 		g.running.Go(func() { work(g.ctx) })
@@ -156,7 +159,8 @@ func (g *registrations) start(work func(ctx context.Context)) bool {
 	return !g.closed
 }
 
-// get returns the registration of an instance, and creates it if there is none. The error is [ErrClosed].
+// get returns the registration of an instance, and creates it if there is none.
+// The error is [ErrClosed].
 func (g *registrations) get(name api.InstanceName) (*Registration, error) {
 	if g.closed {
 		return nil, ErrClosed
@@ -213,8 +217,8 @@ func (g *registrations) stopHeartbeats(r *Registration) {
 	}
 }
 
-// registerInBackground leaves the registration of a document to its heartbeat loop. If the last registration of the
-// instance is being closed, it first waits for that.
+// registerInBackground leaves the registration of a document to its heartbeat loop. If the last
+// registration of the instance is being closed, it first waits for that.
 func (g *registrations) registerInBackground(ctx context.Context, document registry.Instance) (*Registration, error) {
 	name := api.InstanceName{Service: document.Service, ID: document.ID}
 	for {
@@ -255,8 +259,8 @@ func (g *registrations) replaceDocument(r *Registration, document registry.Insta
 
 var errNewDocument = errors.New("the document is new")
 
-// reserve returns the registration of an instance and locks it. If the last registration was closed, it returns a new
-// one.
+// reserve returns the registration of an instance and locks it. If the last registration was
+// closed, it returns a new one.
 func (g *registrations) reserve(ctx context.Context, name api.InstanceName) (*Registration, error) {
 	for {
 		g.mu.Lock()
@@ -290,8 +294,8 @@ func (g *registrations) reserve(ctx context.Context, name api.InstanceName) (*Re
 	}
 }
 
-// register registers a document, until it is accepted or refused or ctx ends. The caller must have locked r; register
-// unlocks it.
+// register registers a document, until it is accepted or refused or ctx ends. The caller must have
+// locked r; register unlocks it.
 func (r *Registration) register(ctx context.Context, document registry.Instance) error {
 	g := r.group
 	g.mu.Lock()
@@ -334,8 +338,9 @@ type registered struct {
 	index    uint64
 }
 
-// registerCall is a registration of one or more instances with an idempotency key. It can be retried, but is applied
-// only once. Once it is decided, copies that are still in flight have no effect.
+// registerCall is a registration of one or more instances with an idempotency key. It can be
+// retried, but is applied only once. Once it is decided, copies that are still in flight have no
+// effect.
 type registerCall struct {
 	targets []target
 	send    func(ctx context.Context) ([]registered, error)
@@ -401,8 +406,8 @@ func (g *registrations) try(ctx context.Context, rc *registerCall) error {
 	return err
 }
 
-// isCurrent reports whether all targets still have to be registered with the documents of the call. The caller
-// must hold the lock of the registrations.
+// isCurrent reports whether all targets still have to be registered with the documents of the call.
+// The caller must hold the lock of the registrations.
 func (rc *registerCall) isCurrent() bool {
 	return !rc.decided && !slices.ContainsFunc(rc.targets, func(t target) bool {
 		return t.closing || t.outdated == nil || t.Registration.version != t.version
@@ -426,16 +431,16 @@ func jitter(d time.Duration) time.Duration {
 	return d - d/10 + rand.N(d/5+1)
 }
 
-// isRefused reports whether the registry refused a call, so that retrying it is useless. A 401 says nothing about the
-// call: it may succeed with the next token.
+// isRefused reports whether the registry refused a call, so that retrying it is useless. A 401 says
+// nothing about the call: it may succeed with the next token.
 func isRefused(err error) bool {
 	p, ok := errors.AsType[*api.Problem](err)
 	return ok && p.Code != "" && !p.Code.Retryable() && p.Status >= 400 && p.Status < 500 && !fault.IsUnknown(err) &&
 		p.Code != api.CodeUnauthorized
 }
 
-// failedItem returns the position of the item for which a request with a number of items has failed, if the error names
-// one.
+// failedItem returns the position of the item for which a request with a number of items has
+// failed, if the error names one.
 func failedItem(err error, items int) (position int, ok bool) {
 	p, ok := errors.AsType[*api.Problem](err)
 	if !ok || p.Position == nil {

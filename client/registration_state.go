@@ -24,7 +24,8 @@ const (
 	Deregistered State = "deregistered" // after Close or Drain
 	Abandoned    State = "abandoned"    // the client was closed, so the lease expires
 
-	// Superseded means that a newer process has registered the instance. The client waits until that process is gone.
+	// Superseded means that a newer process has registered the instance.
+	// The client waits until that process is gone.
 	Superseded State = "superseded"
 )
 
@@ -51,8 +52,8 @@ type Registration struct {
 	group *registrations
 	name  api.InstanceName
 
-	// writing is a lock for calls that change the instance. Without it, a node could apply a registration and a
-	// deregistration in the wrong order.
+	// writing is a lock for calls that change the instance. Without it, a node could apply a
+	// registration and a deregistration in the wrong order.
 	writing chan struct{}
 
 	// Guarded by writing.
@@ -82,8 +83,8 @@ type Registration struct {
 	changed chan struct{} // closed when the status changes
 }
 
-// Instance returns the instance as stored by the last registration, or as given if there was none. The caller may
-// change it.
+// Instance returns the instance as stored by the last registration, or as given if there was none.
+// The caller may change it.
 func (r *Registration) Instance() registry.Instance {
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
@@ -100,8 +101,9 @@ func (r *Registration) Status() Status {
 	return r.status
 }
 
-// Changes yields the current status, and the new status after each change, until ctx ends or the state is final. A
-// slow consumer misses intermediate changes. Successful heartbeats are not a change.
+// Changes yields the current status, and the new status after each change, until ctx ends or the
+// state is final. A slow consumer misses intermediate changes. Successful heartbeats are not a
+// change.
 func (r *Registration) Changes(ctx context.Context) iter.Seq[Status] {
 	return func(yield func(Status) bool) {
 		for {

@@ -11,15 +11,16 @@ import (
 )
 
 const (
-	// Registrations are sent in batches, with a delay in between. If the registry has lost all instances, this leaves
-	// room for other clients.
+	// Registrations are sent in batches, with a delay in between. If the registry has lost all
+	// instances, this leaves room for other clients.
 	maxBatchSize  = 100       // registrations
 	maxBatchBytes = 512 << 10 // half of what the server accepts
 	batchDelay    = 50 * time.Millisecond
 )
 
-// registerOutdated sends the registrations that are outdated, and then repairs the others. After half of the
-// heartbeat interval, it leaves the rest for the next round, so that heartbeats are sent on time.
+// registerOutdated sends the registrations that are outdated, and then repairs the others. After
+// half of the heartbeat interval, it leaves the rest for the next round, so that heartbeats are
+// sent on time.
 func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, l.timeout())
 	defer cancel()
@@ -47,8 +48,9 @@ func (l *heartbeatLoop) registerOutdated(ctx context.Context) error {
 	}
 }
 
-// nextCall locks registrations that have to be sent and returns a call for them, or nil. If the outcome of an
-// earlier call is unknown, that call is retried first: with its key, it is applied only once.
+// nextCall locks registrations that have to be sent and returns a call for them, or nil. If the
+// outcome of an earlier call is unknown, that call is retried first: with its key, it is applied
+// only once.
 func (l *heartbeatLoop) nextCall() *registerCall {
 	l.group.mu.Lock()
 	defer l.group.mu.Unlock()
@@ -94,8 +96,8 @@ func (rc *registerCall) tryLockOthers(r *Registration) bool {
 	return busy < 0
 }
 
-// callDone records the error of a register call. If a batch was refused because of one instance, only that one has
-// failed.
+// callDone records the error of a register call. If a batch was refused because of one instance,
+// only that one has failed.
 func (l *heartbeatLoop) callDone(rc *registerCall, err error) {
 	if err == nil {
 		return

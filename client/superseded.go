@@ -9,8 +9,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// superseded records that a newer process has the instance. From then on, r neither sends heartbeats nor deregisters:
-// after a restore, the registry can't tell the two processes apart. The caller must hold group.mu.
+// superseded records that a newer process has the instance. From then on, r neither sends
+// heartbeats nor deregisters: after a restore, the registry can't tell the two processes apart. The
+// caller must hold group.mu.
 func (r *Registration) superseded() {
 	r.outdated = nil
 	r.mayExist = len(r.uncertain) > 0
@@ -19,8 +20,9 @@ func (r *Registration) superseded() {
 	}
 }
 
-// outlastSuccessor makes r register again if the newer process has been deregistered or expired for a whole TTL. A
-// process that still runs registers again within this time. The time starts again after a failed call, at failedAt.
+// outlastSuccessor makes r register again if the newer process has been deregistered or expired for
+// a whole TTL. A process that still runs registers again within this time. The time starts again
+// after a failed call, at failedAt.
 func (r *Registration) outlastSuccessor(ctx context.Context, failedAt time.Time) error {
 	response, err := apiclient.Do(ctx, r.group.calls, apiclient.GetInstance(r.name.Service, r.name.ID))
 	if err != nil && !isNotFound(err) {

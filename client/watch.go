@@ -10,21 +10,24 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Watch yields a snapshot of a service with instances of every status, and another one after each change, until ctx
-// ends. If the service does not exist, the snapshot is empty. A slow consumer misses intermediate snapshots, but
-// never the newest. If no node responds within a second, the first snapshot is what the cache holds.
+// Watch yields a snapshot of a service with instances of every status, and another one after each
+// change, until ctx ends. If the service does not exist, the snapshot is empty. A slow consumer
+// misses intermediate snapshots, but never the newest. If no node responds within a second, the
+// first snapshot is what the cache holds.
 //
 // Watch also yields errors, and continues afterwards:
 //
-//   - [ErrLost] if no node responds or accepts the token. The last snapshot may be outdated. If there was none, the
-//     watch first yields what the cache holds.
-//   - [ErrForbidden] if the token may not read the service, and [ErrTooLarge] if the service is too large.
+//   - [ErrLost] if no node responds or accepts the token. The last snapshot may be outdated. If
+//     there was none, the watch first yields what the cache holds.
+//   - [ErrForbidden] if the token may not read the service, and [ErrTooLarge] if the service is too
+//     large.
 //   - [ErrNewHistory] if the next snapshot may be older than the last one.
 //
 // After [Client.Close], the watch ends with [ErrClosed].
 //
-// All watches of a client share one stream, which continues on another node without missing changes. The client
-// acknowledges a change when the consumer asks for the next one, so a drain waits until the consumer has handled it.
+// All watches of a client share one stream, which continues on another node without missing
+// changes. The client acknowledges a change when the consumer asks for the next one, so a drain
+// waits until the consumer has handled it.
 func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	service = registry.FoldName(service)
 	return func(yield func(registry.Snapshot, error) bool) {
@@ -76,7 +79,8 @@ type watcher struct {
 
 	lossReported, refusalReported bool
 
-	// The lowest index of a change that waits for the consumer, and of one that the consumer handles now. 0 means none.
+	// The lowest index of a change that waits for the consumer, and of one that the consumer
+	// handles now. 0 means none.
 	waiting, handling uint64
 }
 
@@ -103,8 +107,9 @@ func (c *cache) removeWatcher(w *watcher) {
 	concurrent.Notify(c.ackReady)
 }
 
-// stopWaiting makes the cached data of a service usable if the stream has not delivered it yet, and reports whether
-// that is so. The data must include the writes of the client up to the index written, and what it has read.
+// stopWaiting makes the cached data of a service usable if the stream has not delivered it yet, and
+// reports whether that is so. The data must include the writes of the client up to the index
+// written, and what it has read.
 func (c *cache) stopWaiting(s *cachedService, written uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -130,8 +135,8 @@ func (w *watcher) available() {
 	}
 }
 
-// next returns what to yield next; ok is false if there is nothing. By calling it, the consumer confirms that it has
-// handled the last snapshot.
+// next returns what to yield next; ok is false if there is nothing. By calling it, the consumer
+// confirms that it has handled the last snapshot.
 func (c *cache) next(w *watcher) (_ registry.Snapshot, ok bool, _ error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

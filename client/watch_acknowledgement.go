@@ -17,11 +17,12 @@ import (
 // maxAckPause limits the pause after a slow acknowledgement. Drains wait for the next one.
 const maxAckPause = 5 * time.Second
 
-// endWatchTimeout limits the call that ends a watch. If it fails, drains wait for the watch for a while.
+// endWatchTimeout limits the call that ends a watch.
+// If it fails, drains wait for the watch for a while.
 const endWatchTimeout = time.Second
 
-// acknowledge tells the node of a stream what all consumers have handled, until ctx ends with the stream. It sends one
-// request at a time, and only if the node needs it.
+// acknowledge tells the node of a stream what all consumers have handled, until ctx ends with the
+// stream. It sends one request at a time, and only if the node needs it.
 func (c *Client) acknowledge(ctx context.Context) {
 	var acknowledged uint64
 	delays := backoff.New(100*time.Millisecond, 1500*time.Millisecond)
@@ -44,9 +45,10 @@ func (c *Client) acknowledge(ctx context.Context) {
 	}
 }
 
-// DelayAcknowledgement lets the loop of a [Client.Watch] continue without acknowledging the snapshot that it has just
-// received. Drains wait until the returned function is called. Use it if calls to a removed instance are still running.
-// Call the function within seconds, because later changes of all services are not acknowledged either.
+// DelayAcknowledgement lets the loop of a [Client.Watch] continue without acknowledging the
+// snapshot that it has just received. Drains wait until the returned function is called. Use it if
+// calls to a removed instance are still running. Call the function within seconds, because later
+// changes of all services are not acknowledged either.
 func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -81,8 +83,8 @@ func (c *cache) nextAck() (node, watch string, index uint64) {
 	return sub.node, sub.watch, index
 }
 
-// handledIndex returns the index before the first change that a consumer has not handled yet, or the highest number if
-// there is none. The caller must hold the lock of the cache.
+// handledIndex returns the index before the first change that a consumer has not handled yet, or
+// the highest number if there is none. The caller must hold the lock of the cache.
 func (s *cachedService) handledIndex() uint64 {
 	index := uint64(math.MaxUint64)
 	for w := range s.watchers {
@@ -95,8 +97,8 @@ func (s *cachedService) handledIndex() uint64 {
 	return index
 }
 
-// endWatch tells the node of the stream that the client stops using its data, so that drains do not wait for the
-// client.
+// endWatch tells the node of the stream that the client stops using its data, so that drains do not
+// wait for the client.
 func (c *Client) endWatch() {
 	node, watch, _ := c.cache.nextAck()
 	if watch == "" {

@@ -82,9 +82,10 @@ func (sub *subscription) failedService(err error) *cachedService {
 	return nil
 }
 
-// checkHistory asks a majority for its index, because no node has reached the index that the client has seen. If the
-// majority has not reached it either, the cluster was restored from older data. Then the client discards the versions
-// in its cache; otherwise it would wait for that index forever.
+// checkHistory asks a majority for its index, because no node has reached the index that the client
+// has seen. If the majority has not reached it either, the cluster was restored from older data.
+// Then the client discards the versions in its cache; otherwise it would wait for that index
+// forever.
 func (c *Client) checkHistory(sub *subscription) {
 	call := apiclient.Discover(sub.names[0], apiclient.Query{Status: registry.StatusAny, Linearizable: true})
 	response, err := apiclient.Do(sub.ctx, c.calls, call)

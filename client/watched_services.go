@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// subscribeDelay is how long the client waits for further services before it opens the stream again.
+	// subscribeDelay is how long the client waits for further services before it opens the stream
+	// again.
 	subscribeDelay = 20 * time.Millisecond
 
 	// fetchRetryDelay is the average delay before services are fetched again.
@@ -19,15 +20,18 @@ const (
 	// maxFetches is the number of services that are fetched at the same time.
 	maxFetches = 8
 
-	// recentlyVerified is the maximum age of data from which the stream can continue. Older data is fetched again.
+	// recentlyVerified is the maximum age of data from which the stream can continue.
+	// Older data is fetched again.
 	recentlyVerified = 5 * time.Second
 
-	// forgetAfter is how long a service that left the stream stays in the cache, in case no node responds.
+	// forgetAfter is how long a service that left the stream stays in the cache, in case no node
+	// responds.
 	forgetAfter = time.Hour
 )
 
-// subscription is a set of services that the stream carries. The cache replaces it when a service joins or leaves.
-// The lock of the cache guards node, watch and toAck. Only [Client.stream] uses after, minIndex and pending.
+// subscription is a set of services that the stream carries. The cache replaces it when a service
+// joins or leaves. The lock of the cache guards node, watch and toAck. Only [Client.stream] uses
+// after, minIndex and pending.
 type subscription struct {
 	names    []string
 	services map[string]*cachedService
@@ -42,7 +46,8 @@ type subscription struct {
 	pending     []event // events of an index that has not arrived completely
 }
 
-// manageSubscriptions adds services to the stream when they are used, and removes unused ones, until ctx ends.
+// manageSubscriptions adds services to the stream when they are used, and removes unused ones,
+// until ctx ends.
 func (c *Client) manageSubscriptions(ctx context.Context) {
 	cleanup := time.Tick(max(c.config.Linger/4, subscribeDelay))
 	var retry <-chan time.Time // not nil while services wait for their next fetch
@@ -83,8 +88,8 @@ func (c *cache) watchedButExcluded() (services []*cachedService) {
 	return services
 }
 
-// updateSubscriptions replaces the subscription if services join or leave. It returns false if some could not join,
-// because they had to be fetched and no node responded.
+// updateSubscriptions replaces the subscription if services join or leave. It returns false if some
+// could not join, because they had to be fetched and no node responded.
 func (c *Client) updateSubscriptions(ctx context.Context) (complete bool) {
 	outdated, changed, empty := c.cache.reviewSubscriptions(ctx)
 	if empty {
@@ -113,9 +118,10 @@ func (c *Client) updateSubscriptions(ctx context.Context) (complete bool) {
 	return len(fetched) == len(outdated)
 }
 
-// reviewSubscriptions decides which services join and leave the stream. If changed, the caller must resubscribe;
-// empty means that no service is left. Outdated services must be fetched before they join: the stream continues at
-// the lowest version of all its services, and the history of the cluster may not reach back that far.
+// reviewSubscriptions decides which services join and leave the stream. If changed, the caller must
+// resubscribe; empty means that no service is left. Outdated services must be fetched before they
+// join: the stream continues at the lowest version of all its services, and the history of the
+// cluster may not reach back that far.
 func (c *cache) reviewSubscriptions(ctx context.Context) (outdated []*cachedService, changed, empty bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -185,9 +191,9 @@ func (c *cache) currentSubscription() *subscription {
 	return c.subscription
 }
 
-// start prepares the next try to open the stream. The stream continues at the lowest version of its services. If
-// there is none, it starts with snapshots that are not older than the index seen. Data of another cluster is
-// invalidated.
+// start prepares the next try to open the stream. The stream continues at the lowest version of its
+// services. If there is none, it starts with snapshots that are not older than the index seen. Data
+// of another cluster is invalidated.
 func (c *cache) start(sub *subscription, cluster string, seen uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

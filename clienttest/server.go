@@ -1,8 +1,8 @@
 // Package clienttest provides a registry for tests of applications that use package client.
 //
-// A [Server] has the HTTP API, the leases and the drains of a node, but keeps everything in memory and starts within
-// milliseconds. It runs no health checks: the checks of an instance have the status that is reported for them. Calls
-// that change the cluster fail.
+// A [Server] has the HTTP API, the leases and the drains of a node, but keeps everything in memory
+// and starts within milliseconds. It runs no health checks: the checks of an instance have the
+// status that is reported for them. Calls that change the cluster fail.
 //
 // The package contains most of the server, so import it only in tests.
 // Its functions panic after an error, like those of [net/http/httptest].
@@ -25,14 +25,14 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// maxWait limits how long a change waits until the clients have it. Without a limit, a test could wait for itself:
-// the goroutine that makes the change may be the one that reads the watch.
+// maxWait limits how long a change waits until the clients have it. Without a limit, a test could
+// wait for itself: the goroutine that makes the change may be the one that reads the watch.
 const maxWait = time.Second
 
 // Server is a registry of one node. Its methods are safe for concurrent use.
 //
-// A method that changes an instance returns when all clients that have discovered the service know the change. It
-// waits at most a second for a client that is still busy with an earlier change.
+// A method that changes an instance returns when all clients that have discovered the service know
+// the change. It waits at most a second for a client that is still busy with an earlier change.
 type Server struct {
 	URL string // http://127.0.0.1:PORT, for [client.Config] and the flag --addr of the command line
 
@@ -66,7 +66,8 @@ func NewServer() *Server {
 	return s
 }
 
-// Stop stops the server, but not its clients, to test what an application does while no registry responds.
+// Stop stops the server, but not its clients, to test what an application does while no registry
+// responds.
 func (s *Server) Stop() { s.stop() }
 
 // Close closes all clients of [Server.Client] and stops the server.
@@ -91,7 +92,8 @@ func (s *Server) Client() *client.Client {
 	return c
 }
 
-// Register adds an instance or replaces the one with the same service and ID. It is healthy unless it has checks.
+// Register adds an instance or replaces the one with the same service and ID.
+// It is healthy unless it has checks.
 func (s *Server) Register(i registry.Instance) {
 	s.apply(operation.Register{Instance: i})
 }
@@ -113,8 +115,8 @@ func (s *Server) SetPolicy(p registry.Policy) {
 	must(err)
 }
 
-// Instances returns the instances of a service in every status, sorted by ID, for example to check what an application
-// has registered.
+// Instances returns the instances of a service in every status, sorted by ID, for example to check
+// what an application has registered.
 func (s *Server) Instances(service string) (instances []registry.Instance) {
 	state, err := s.node.Read(context.Background(), node.Caller{}, node.Consistency{})
 	must(err)

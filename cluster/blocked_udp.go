@@ -13,8 +13,8 @@ import (
 // udpInterval is how often a node pings the gossip ports of the members.
 const udpInterval = 10 * time.Second
 
-// logBlockedUDP logs which members respond at their peer port but not over UDP, whenever that changes.
-// It returns when ctx ends.
+// logBlockedUDP logs which members respond at their peer port but not over UDP, whenever that
+// changes. It returns when ctx ends.
 func (m *Member) logBlockedUDP(ctx context.Context) {
 	logged := ""
 	for concurrent.Sleep(ctx, udpInterval) {
@@ -38,7 +38,8 @@ func (m *Member) logBlockedUDP(ctx context.Context) {
 	}
 }
 
-// isUDPBlocked reports whether a member responds at its peer port, but not to a ping of its gossip port over UDP.
+// isUDPBlocked reports whether a member responds at its peer port, but not to a ping of its gossip
+// port over UDP.
 func (m *Member) isUDPBlocked(ctx context.Context, e peer.Entry) bool {
 	if !e.Responds() || m.Gossip.Probe("udp", e.RaftID, e.Status.GossipAddr) == nil {
 		return false

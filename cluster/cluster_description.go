@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// statusTimeout is how long a member may take to report its status, with a Raft multiplier of 1.
+	// statusTimeout is how long a member may take to report its status, with a Raft multiplier
+	// of 1.
 	statusTimeout = time.Second
 
 	// describeTimeout is how long [Member.Describe] waits for the statuses.
@@ -50,8 +51,9 @@ func (m *Member) firstProblem() error {
 	return m.Problem()
 }
 
-// Describe asks all members for their status, and describes the cluster. It leaves the fields Writes and StateCheck
-// empty, and takes up to 500 ms. The nodes are sorted by name. Several nodes may have the same name.
+// Describe asks all members for their status, and describes the cluster. It leaves the fields
+// Writes and StateCheck empty, and takes up to 500 ms. The nodes are sorted by name. Several nodes
+// may have the same name.
 func (m *Member) Describe(ctx context.Context) api.Cluster {
 	view := m.Refresh(ctx, describeTimeout)
 	c := api.Cluster{
@@ -109,9 +111,9 @@ func copyStatus(node *api.Node, s peer.Status) {
 	node.DiskReserve = s.Disk.Reserve
 }
 
-// Nodes lists the members like [Member.Describe], but asks no node, and sets only the fields that rarely change. The
-// state is unknown for all nodes but the leader. The health only says whether a node runs, like the status of an agent
-// in Consul.
+// Nodes lists the members like [Member.Describe], but asks no node, and sets only the fields that
+// rarely change. The state is unknown for all nodes but the leader. The health only says whether a
+// node runs, like the status of an agent in Consul.
 func (m *Member) Nodes() (nodes []api.Node) {
 	leader, _ := m.Leader()
 	for _, e := range sortedByName(m.View()) {
@@ -165,7 +167,8 @@ func (m *Member) describe(e peer.Entry) api.Node {
 	return node
 }
 
-// infoOf returns how a member has last described itself. It ignores gossip, whose messages can be forged.
+// infoOf returns how a member has last described itself.
+// It ignores gossip, whose messages can be forged.
 func (m *Member) infoOf(raftID string) peer.Info {
 	if raftID == m.Self().RaftID {
 		return m.Gossip.Self()
@@ -173,7 +176,8 @@ func (m *Member) infoOf(raftID string) peer.Info {
 	return m.Get(raftID).Status.Info
 }
 
-// LeaderURL returns the base URL of the leader's API, or "" if it is unknown. This node may not be able to reach it.
+// LeaderURL returns the base URL of the leader's API, or "" if it is unknown.
+// This node may not be able to reach it.
 func (m *Member) LeaderURL() string { return m.infoOf(m.KnownLeader()).URL() }
 
 // Addresses returns each host:port that a member has reported. Some may be "".
@@ -189,8 +193,8 @@ func (m *Member) otherMembers() peer.View {
 	return m.View().Filter(func(e peer.Entry) bool { return e.RaftID != m.RaftID() })
 }
 
-// ActiveNodes returns the Raft ids of the other members that can run health checks: they run, and learn of new
-// instances.
+// ActiveNodes returns the Raft ids of the other members that can run health checks: they run, and
+// learn of new instances.
 func (m *Member) ActiveNodes() (ids []string) {
 	for _, e := range m.otherMembers() {
 		runs := !e.Unreachable() && !e.Status.Stopping

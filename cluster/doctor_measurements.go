@@ -18,14 +18,17 @@ import (
 const (
 	diagnosisTimeout = 3 * time.Second
 
-	// A measurement of the disk ends after syncSamples writes, or after the write that exceeds maxSyncTime.
+	// A measurement of the disk ends after syncSamples writes, or after the write that exceeds
+	// maxSyncTime.
 	syncSamples = 5
 	maxSyncTime = 500 * time.Millisecond
 
-	// syncsPerWrite is how often bbolt syncs in a transaction: after the data, and after the page that commits it.
+	// syncsPerWrite is how often bbolt syncs in a transaction: after the data, and after the page
+	// that commits it.
 	syncsPerWrite = 2
 
-	// probeFile is created in the data directory and removed again, to test whether the node can create files.
+	// probeFile is created in the data directory and removed again, to test whether the node can
+	// create files.
 	probeFile = "probe.tmp"
 )
 
@@ -68,8 +71,8 @@ func (m *Member) Diagnose(ctx context.Context) api.Diagnosis {
 	return d
 }
 
-// checkNewFile returns an error if this node can't create a file in its data directory. A write to the log does not
-// show that, because the log is open already. But a snapshot needs a new file.
+// checkNewFile returns an error if this node can't create a file in its data directory. A write to
+// the log does not show that, because the log is open already. But a snapshot needs a new file.
 func (m *Member) checkNewFile() error {
 	path := filepath.Join(m.config.DataDir, probeFile)
 	writeErr := os.WriteFile(path, nil, 0o600)

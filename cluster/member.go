@@ -1,12 +1,13 @@
-// Package cluster makes a process a member of a Muster cluster. It assembles, starts and closes four parts:
+// Package cluster makes a process a member of a Muster cluster.
+// It assembles, starts and closes four parts:
 //
 //	peer        connects the nodes, and keeps a table of their statuses
 //	gossip      finds nodes and their addresses
 //	consensus   replicates a log of commands with Raft
 //	membership  decides who is a member
 //
-// These parts know nothing of services and instances. [New] opens the files and the peer port. Then set the handlers
-// for calls of other nodes, and call [Member.Start].
+// These parts know nothing of services and instances. [New] opens the files and the peer port. Then
+// set the handlers for calls of other nodes, and call [Member.Start].
 //
 // This package is part of the Muster server. It is not a stable API.
 package cluster
@@ -30,20 +31,22 @@ import (
 	"github.com/musterhq/muster/store/raftlog"
 )
 
-// Config is the configuration of a [Member]. The caller validates it, because only the caller can name the flag to
-// correct.
+// Config is the configuration of a [Member]. The caller validates it, because only the caller can
+// name the flag to correct.
 type Config struct {
-	// Self describes this node to the others. The member sets RaftID, ClusterID, HTTPS and GossipAddr. The default of
-	// PeerAddr is the address that the node listens on.
+	// Self describes this node to the others. The member sets RaftID, ClusterID, HTTPS and
+	// GossipAddr. The default of PeerAddr is the address that the node listens on.
 	Self peer.Info
 
-	// DataDir holds the identity, the log, the vote and the snapshots. Only one process can use it at a time.
+	// DataDir holds the identity, the log, the vote and the snapshots.
+	// Only one process can use it at a time.
 	DataDir string
 
 	// PeerAddr is the host:port to listen on. Port 0 takes a free port.
 	PeerAddr string
 
-	// TLS has the certificates for connections between nodes, and the keys for gossip. Nil means no encryption.
+	// TLS has the certificates for connections between nodes, and the keys for gossip.
+	// Nil means no encryption.
 	TLS *auth.NodeDir
 
 	Network peer.Network
@@ -57,7 +60,8 @@ type Config struct {
 	// If the function is nil, the status has no hash.
 	StateHash func() (hash string, index uint64)
 
-	// Storage replaces the files of Raft in DataDir, in simulations. The identity is stored in DataDir in any case.
+	// Storage replaces the files of Raft in DataDir, in simulations.
+	// The identity is stored in DataDir in any case.
 	Storage consensus.Storage
 }
 
@@ -76,7 +80,8 @@ type Member struct {
 	failed   chan error
 }
 
-// New opens the files and the peer port of a member. It sends nothing. The context is only for New itself.
+// New opens the files and the peer port of a member. It sends nothing.
+// The context is only for New itself.
 func New(ctx context.Context, c Config) (*Member, error) {
 	m := &Member{
 		config:  c,
@@ -153,8 +158,8 @@ func (m *Member) assemble(ctx context.Context, c Config, identity *membership.Id
 	return nil
 }
 
-// Start starts gossip and Raft, and looks for a cluster if the node has none. It does not wait for a leader. After an
-// error, call [Member.Close].
+// Start starts gossip and Raft, and looks for a cluster if the node has none. It does not wait for
+// a leader. After an error, call [Member.Close].
 func (m *Member) Start() error {
 	var ctx context.Context
 	ctx, m.cancel = context.WithCancel(context.Background())
@@ -208,21 +213,24 @@ func (m *Member) failStalled(err error) {
 	m.fail(err)
 }
 
-// ClosePorts closes the peer port and the gossip port without waiting for the disk. A thread that waits in the kernel
-// can keep a process from exiting. Once the ports are closed, the other nodes treat this node as stopped.
+// ClosePorts closes the peer port and the gossip port without waiting for the disk. A thread that
+// waits in the kernel can keep a process from exiting. Once the ports are closed, the other nodes
+// treat this node as stopped.
 func (m *Member) ClosePorts() {
 	m.Port.Close()
 	_ = m.Gossip.Stop() // The process exits anyway.
 }
 
-// AnnounceStop tells the other nodes that this one is about to stop, so that they no longer count on it.
+// AnnounceStop tells the other nodes that this one is about to stop, so that they no longer count
+// on it.
 func (m *Member) AnnounceStop(ctx context.Context) {
 	m.stopping.Store(true)
 	m.Announce(ctx)
 }
 
-// Close stops the member and closes its files. The node stays in the cluster. Call AnnounceStop and StepDown first. The
-// context limits how long Close waits for other nodes. Close can be called before Start, or after Start has failed.
+// Close stops the member and closes its files. The node stays in the cluster. Call AnnounceStop and
+// StepDown first. The context limits how long Close waits for other nodes. Close can be called
+// before Start, or after Start has failed.
 func (m *Member) Close(ctx context.Context) error {
 	m.cancel()
 	err := errors.Join(m.Gossip.Stop(), m.Stop(ctx))

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// TransferLeadership calls [consensus.Node.RequestTransfer] for a node that an operator has named. It finds the node
-// as [Member.RemoveNode] does.
+// TransferLeadership calls [consensus.Node.RequestTransfer] for a node that an operator has named.
+// It finds the node as [Member.RemoveNode] does.
 func (m *Member) TransferLeadership(ctx context.Context, to string) (leader string, err error) {
 	found, err := m.findNode(ctx, to)
 	if err != nil {
@@ -21,8 +21,9 @@ func (m *Member) TransferLeadership(ctx context.Context, to string) (leader stri
 	return cmp.Or(found.ID, leader), err
 }
 
-// RemoveNode calls [membership.Manager.Remove] for a node that an operator has named, by its Raft id or by the name
-// that [Member.Describe] shows. The error is a [fault.ErrConflict] if several nodes have the name.
+// RemoveNode calls [membership.Manager.Remove] for a node that an operator has named, by its Raft
+// id or by the name that [Member.Describe] shows. The error is a [fault.ErrConflict] if several
+// nodes have the name.
 func (m *Member) RemoveNode(
 	ctx context.Context, node string, force bool, reason string,
 ) (api.RemoveNodeResponse, error) {
@@ -33,9 +34,9 @@ func (m *Member) RemoveNode(
 	return api.RemoveNodeResponse{ID: found.ID, RaftID: found.RaftID}, err
 }
 
-// findNode returns the node with a name or a Raft id. It compares names here and not on the leader, so that a command
-// acts on the node that this member shows. If no node matches, the argument is taken for a Raft id, because the leader
-// may know more nodes.
+// findNode returns the node with a name or a Raft id. It compares names here and not on the leader,
+// so that a command acts on the node that this member shows. If no node matches, the argument is
+// taken for a Raft id, because the leader may know more nodes.
 func (m *Member) findNode(ctx context.Context, node string) (found api.Node, err error) {
 	found = api.Node{ID: node, RaftID: node}
 	var ids []string

@@ -10,12 +10,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// ExportRaftMetrics exports a selection of what Raft, its log store and memberlist measure, as metrics whose names
-// begin with muster_raft and muster_gossip. The libraries have one destination per process, so several nodes in one
-// process share the metrics.
+// ExportRaftMetrics exports a selection of what Raft, its log store and memberlist measure, as
+// metrics whose names begin with muster_raft and muster_gossip. The libraries have one destination
+// per process, so several nodes in one process share the metrics.
 //
-// The Prometheus sink of go-metrics is not used: it has times in milliseconds and in summaries, which can't be added up
-// over nodes, and it forgets a counter that does not change.
+// The Prometheus sink of go-metrics is not used: it has times in milliseconds and in summaries,
+// which can't be added up over nodes, and it forgets a counter that does not change.
 func ExportRaftMetrics(to prometheus.Registerer) error {
 	buckets := []float64{.0001, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 5, 15, 60}
 	var errs []error
@@ -58,7 +58,8 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 			"0 if this node gets and sends gossip in time. It rises up to 7 if this node is slow or cut off."),
 	}
 
-	// Raft and memberlist report to hashicorp/go-metrics, and raft-boltdb v2.3.0 to its predecessor armon/go-metrics.
+	// Raft and memberlist report to hashicorp/go-metrics, and raft-boltdb v2.3.0 to its predecessor
+	// armon/go-metrics.
 	raftConfig := &metrics.Config{TimerGranularity: time.Second, FilterDefault: true}
 	_, raftErr := metrics.NewGlobal(raftConfig, &raftSink{selected: selected})
 	logConfig := &armon.Config{TimerGranularity: time.Second, FilterDefault: true}
@@ -69,8 +70,8 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 	return nil
 }
 
-// libraryMetrics maps the key of a library's metric to the function that records a value. Other keys are ignored, and
-// so are labels: they have the Raft ids of nodes, which change over time.
+// libraryMetrics maps the key of a library's metric to the function that records a value. Other
+// keys are ignored, and so are labels: they have the Raft ids of nodes, which change over time.
 type libraryMetrics map[[4]string]func(float64)
 
 func (m libraryMetrics) record(key []string, value float32) {
@@ -80,7 +81,8 @@ func (m libraryMetrics) record(key []string, value float32) {
 	}
 }
 
-// raftSink receives the values of Raft and memberlist. go-metrics calls only the methods with labels.
+// raftSink receives the values of Raft and memberlist.
+// go-metrics calls only the methods with labels.
 type raftSink struct {
 	metrics.BlackholeSink
 	selected libraryMetrics

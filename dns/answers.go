@@ -14,11 +14,12 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// minRecordBytes is the size of the smallest record in a message: an A record with a compressed name.
+// minRecordBytes is the size of the smallest record in a message: an A record with a compressed
+// name.
 const minRecordBytes = 16
 
-// maxNames limits the names that one query looks up: the name in the question, and the targets of aliases and SRV
-// records. Each lookup may have to read a large service.
+// maxNames limits the names that one query looks up: the name in the question, and the targets of
+// aliases and SRV records. Each lookup may have to read a large service.
 const maxNames = 16
 
 // lookup is the state of one query.
@@ -32,8 +33,8 @@ type lookup struct {
 	targets      []string // the SRV targets of instances whose address is a host name
 }
 
-// answer fills the reply to a query. It may add more records than fit into size bytes, so the caller must truncate the
-// reply.
+// answer fills the reply to a query. It may add more records than fit into size bytes, so the
+// caller must truncate the reply.
 func (s *Server) answer(ctx context.Context, caller node.Caller, reply *dns.Msg, size int) {
 	q := reply.Question[0]
 	l := lookup{Question: q, server: s, reply: reply, limit: size/minRecordBytes + 1}
@@ -61,8 +62,8 @@ func (l *lookup) setName(text string) bool {
 	return l.name.kind != kindForeign
 }
 
-// resolve adds the records of the name, and follows aliases within the zones of this server (RFC 1034, section 4.3.2).
-// It returns the response code of the last name (RFC 6604).
+// resolve adds the records of the name, and follows aliases within the zones of this server (RFC
+// 1034, section 4.3.2). It returns the response code of the last name (RFC 6604).
 func (l *lookup) resolve(view node.View) int {
 	isAnswered := func(r dns.RR) bool { return strings.EqualFold(r.Header().Name, l.Name) }
 	for l.names < maxNames && !slices.ContainsFunc(l.reply.Answer, isAnswered) {
@@ -90,7 +91,8 @@ func (l *lookup) resolve(view node.View) int {
 	return dns.RcodeServerFailure
 }
 
-// addTargets adds the addresses of the SRV targets that are services or hosts of this server, as additional records.
+// addTargets adds the addresses of the SRV targets that are services or hosts of this server, as
+// additional records.
 func (l *lookup) addTargets(view node.View) {
 	target := lookup{
 		Question: dns.Question{Qtype: dns.TypeANY},
@@ -191,9 +193,10 @@ func (l *lookup) addService(hosts node.Hosts, all iter.Seq[*registry.Instance]) 
 	return len(instances) > 0
 }
 
-// addAddresses adds one record for each distinct IP address of the type that the question asks for. An address may also
-// be a host name, which needs an alias (CNAME). DNS allows only one alias for a name, and no addresses beside it. So a
-// host name is added only if there is no IP address of any type.
+// addAddresses adds one record for each distinct IP address of the type that the question asks for.
+// An address may also be a host name, which needs an alias (CNAME). DNS allows only one alias for a
+// name, and no addresses beside it. So a host name is added only if there is no IP address of any
+// type.
 func (l *lookup) addAddresses(addresses ...string) {
 	seen := map[netip.Addr]bool{}
 	alias := ""
@@ -266,7 +269,8 @@ func (l *lookup) addressRecord(owner string, ip netip.Addr) dns.RR {
 	return &dns.AAAA{Hdr: l.header(owner, dns.TypeAAAA), AAAA: ip.AsSlice()}
 }
 
-// soa returns the SOA record of the zone. A stub zone of BIND asks for the name servers again after Refresh seconds.
+// soa returns the SOA record of the zone. A stub zone of BIND asks for the name servers again after
+// Refresh seconds.
 func (l *lookup) soa() dns.RR {
 	zone := l.name.zone
 	return &dns.SOA{

@@ -1,6 +1,7 @@
-// Package dns answers DNS queries about services and hosts from the state of one node. It is authoritative for the
-// domains muster. and consul., and for the domains of --dns-domain. Each domain contains the same names. Queries for
-// any other domain are refused. docs/reference/dns.md lists the names.
+// Package dns answers DNS queries about services and hosts from the state of one node. It is
+// authoritative for the domains muster. and consul., and for the domains of --dns-domain. Each
+// domain contains the same names. Queries for any other domain are refused. docs/reference/dns.md
+// lists the names.
 //
 // DNS has no credentials, so the caller is always anonymous.
 //

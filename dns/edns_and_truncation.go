@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// maxQuery is the size in bytes of the largest message that the server reads. It is the usual size for EDNS.
+	// maxQuery is the size in bytes of the largest message that the server reads.
+	// It is the usual size for EDNS.
 	maxQuery = 1232
 
 	// maxDatagram is the most that a UDP packet over IPv4 can carry.
@@ -56,7 +57,8 @@ func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte,
 
 	records := len(reply.Answer)
 	reply.Truncate(size)
-	// A reply is not marked as truncated if only additional records are missing; see RFC 2181, section 9.
+	// A reply is not marked as truncated if only additional records are missing; see RFC 2181,
+	// section 9.
 	reply.Truncated = len(reply.Answer) < records
 
 	answer, err := reply.Pack()

@@ -8,7 +8,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// The kinds of names. The value of each of the first four is also the DNS label that marks a name of this kind.
+// The kinds of names. The value of each of the first four is also the DNS label that marks a name
+// of this kind.
 const (
 	kindService = "service" // [tag.]name.service, or _name._tag.service
 	kindHost    = "node"    // name.node
@@ -105,8 +106,8 @@ func cutLast(labels []string) (last string, rest []string) {
 	return labels[len(labels)-1], labels[:len(labels)-1]
 }
 
-// addressName returns a name that contains an IP address. The name omits the data center, because the name of a data
-// center need not be a valid DNS label.
+// addressName returns a name that contains an IP address. The name omits the data center, because
+// the name of a data center need not be a valid DNS label.
 func addressName(ip netip.Addr, zone string) string {
 	return hex.EncodeToString(ip.AsSlice()) + "." + kindAddress + "." + zone
 }

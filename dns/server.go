@@ -29,10 +29,12 @@ const (
 	// RFC 7766 recommends some seconds.
 	tcpTimeout = 10 * time.Second
 
-	// errorPause is how long the server waits after an error of a socket, such as too many open files.
+	// errorPause is how long the server waits after an error of a socket, such as too many open
+	// files.
 	errorPause = 50 * time.Millisecond
 
-	// maxPortTries limits how many free TCP ports [Listen] tries, because each may be taken for UDP.
+	// maxPortTries limits how many free TCP ports [Listen] tries, because each may be taken for
+	// UDP.
 	maxPortTries = 10
 )
 
@@ -78,7 +80,8 @@ func (p *Ports) Close() {
 
 // Server answers the DNS queries of one node.
 //
-// It has its own loops, because the server of miekg/dns starts a goroutine for each packet without a limit.
+// It has its own loops, because the server of miekg/dns starts a goroutine for each packet without
+// a limit.
 type Server struct {
 	node    *node.Node
 	zones   []string // in lower case, with a final dot
@@ -100,7 +103,8 @@ func New(n *node.Node, domains []string, ttl time.Duration, log *slog.Logger) *S
 		Help: "DNS queries by response code.",
 	}, []string{"code"})
 	for _, code := range []int{dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeRefused, dns.RcodeServerFailure} {
-		// Export each counter as 0, because Prometheus sees the first query only as an increase from 0.
+		// Export each counter as 0, because Prometheus sees the first query only as an increase
+		// from 0.
 		queries.WithLabelValues(dns.RcodeToString[code])
 	}
 
@@ -116,14 +120,15 @@ func New(n *node.Node, domains []string, ttl time.Duration, log *slog.Logger) *S
 // Metrics returns the metrics of the server.
 func (s *Server) Metrics() prometheus.Collector { return s.queries }
 
-// Serve answers queries until ctx ends. Then it closes the ports, and returns when all connections are closed.
+// Serve answers queries until ctx ends. Then it closes the ports, and returns when all connections
+// are closed.
 func (s *Server) Serve(ctx context.Context, ports *Ports) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	context.AfterFunc(ctx, ports.Close)
 
-	// One goroutine for each CPU is enough, because an answer never waits. During a flood, the kernel drops the packets
-	// that these goroutines can't read in time.
+	// One goroutine for each CPU is enough, because an answer never waits. During a flood, the
+	// kernel drops the packets that these goroutines can't read in time.
 	for range runtime.GOMAXPROCS(0) {
 		running.Go(func() { s.serveUDP(ctx, ports.UDP) })
 	}
@@ -183,7 +188,8 @@ func (s *Server) serveTCP(ctx context.Context, conn *quota.Conn) {
 	}
 }
 
-// answerTCP answers one query within the limits of the client. After an error the connection must be closed.
+// answerTCP answers one query within the limits of the client.
+// After an error the connection must be closed.
 func (s *Server) answerTCP(conn *quota.Conn, packet []byte) error {
 	caller, err := s.node.Admit(callerAt(conn.RemoteAddr()), len(packet), false)
 	defer caller.Release()

@@ -13,7 +13,8 @@ import (
 // Backup is a snapshot for an operator.
 type Backup struct{ state store.State }
 
-// Backup returns the newest state with only the tables that backups contain. It returns the error of [Machine.Healthy].
+// Backup returns the newest state with only the tables that backups contain.
+// It returns the error of [Machine.Healthy].
 func (m *Machine) Backup() (Backup, error) {
 	if err := m.Healthy(); err != nil {
 		return Backup{}, err
@@ -65,8 +66,8 @@ func (c Checksum) String() string { return hex.EncodeToString(c[:]) }
 // MarshalText returns the checksum in hexadecimal digits.
 func (c Checksum) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
-// Inspect reads a whole snapshot and verifies it. The error says what is wrong with it. Inspect does not keep the
-// instances in memory.
+// Inspect reads a whole snapshot and verifies it. The error says what is wrong with it. Inspect
+// does not keep the instances in memory.
 func Inspect(from io.Reader) (Summary, error) {
 	sum := sha256.New()
 	counter := &countingWriter{to: sum}

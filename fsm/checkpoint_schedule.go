@@ -7,9 +7,10 @@ import (
 	"github.com/musterhq/muster/store"
 )
 
-// Checkpoints compete with the log for the disk, and a late checkpoint only makes the next start replay more of the
-// log. So the interval grows with the time that a checkpoint takes. The interval has a maximum, because bbolt holds all
-// changes of a checkpoint in memory until it is written, and a longer interval collects more changes.
+// Checkpoints compete with the log for the disk, and a late checkpoint only makes the next start
+// replay more of the log. So the interval grows with the time that a checkpoint takes. The interval
+// has a maximum, because bbolt holds all changes of a checkpoint in memory until it is written, and
+// a longer interval collects more changes.
 const (
 	checkpointInterval    = 2 * time.Second
 	maxCheckpointInterval = 30 * time.Second
@@ -22,8 +23,9 @@ type Checkpoint interface {
 	Save(state store.State) error
 }
 
-// RunCheckpoints saves the state from time to time, and once more when ctx ends. It saves nothing if the machine is not
-// healthy. After an error the process must exit, because the content of the disk is unknown.
+// RunCheckpoints saves the state from time to time, and once more when ctx ends. It saves nothing
+// if the machine is not healthy. After an error the process must exit, because the content of the
+// disk is unknown.
 func (m *Machine) RunCheckpoints(ctx context.Context, c Checkpoint) error {
 	saved := m.loaded
 	timer := time.NewTimer(checkpointInterval)

@@ -12,34 +12,37 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// CommandVersion is the newest version of commands that this binary can apply. A change that older binaries must not
-// ignore needs a new version, which [Command.MinVersion] returns for the commands that contain the change. The leader
-// refuses such commands until all nodes support the version. So a cluster can be upgraded node by node.
+// CommandVersion is the newest version of commands that this binary can apply. A change that older
+// binaries must not ignore needs a new version, which [Command.MinVersion] returns for the commands
+// that contain the change. The leader refuses such commands until all nodes support the version. So
+// a cluster can be upgraded node by node.
 const CommandVersion = 1
 
-// Command is a change of the state that the log carries: a [Write], a [PolicyChange], a [HostMaintenanceChange], a
-// step of a restore, or a change of the tokens.
+// Command is a change of the state that the log carries: a [Write], a [PolicyChange], a
+// [HostMaintenanceChange], a step of a restore, or a change of the tokens.
 type Command interface {
-	// Keys names what the command changes. Commands with a common key need different log entries. A command without
-	// keys needs an entry of its own.
+	// Keys names what the command changes. Commands with a common key need different log entries. A
+	// command without keys needs an entry of its own.
 	Keys() []string
 
 	// MinVersion returns the lowest command version that a node must support to apply the command.
 	MinVersion() int
 
-	// Idempotent reports whether the command may be proposed again after an unknown outcome, and then has the same
-	// result.
+	// Idempotent reports whether the command may be proposed again after an unknown outcome, and
+	// then has the same result.
 	Idempotent() bool
 
-	// Validate checks the command without a state. Call it before the command is proposed. The machine does not call it
-	// for an entry of the log, so that an old entry has the same result under newer rules. Only [addChunk],
-	// [readStaged] and [createToken] validate while they are applied.
+	// Validate checks the command without a state. Call it before the command is proposed. The
+	// machine does not call it for an entry of the log, so that an old entry has the same result
+	// under newer rules. Only [addChunk], [readStaged] and [createToken] validate while they are
+	// applied.
 	Validate() error
 
 	// Encode encodes the command for [Machine.EncodeEntry].
 	Encode() []byte
 
-	// apply changes the state. If the result has no index, the machine sets the index of the log entry.
+	// apply changes the state. If the result has no index, the machine sets the index of the log
+	// entry.
 	apply(t *txn) (Result, error)
 }
 
@@ -49,7 +52,8 @@ type Propose func(ctx context.Context, command Command) (Result, error)
 // decoders has the decoder for each kind of command. A decoded command may share memory with b.
 type decoders map[byte]func(b []byte) (Command, error)
 
-// commandDecoders lists all kinds of commands. The kinds are stored in the log, so they must not change.
+// commandDecoders lists all kinds of commands.
+// The kinds are stored in the log, so they must not change.
 func commandDecoders() decoders {
 	return decoders{
 		kindWrite:                 decodeWrite,
@@ -61,10 +65,11 @@ func commandDecoders() decoders {
 	}
 }
 
-// CheckCommand decodes and validates a command that another node sent, and calls [Machine.CheckCapacity]. It returns
-// the [Command.Keys] and the [Command.MinVersion].
+// CheckCommand decodes and validates a command that another node sent, and calls
+// [Machine.CheckCapacity]. It returns the [Command.Keys] and the [Command.MinVersion].
 func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err error) {
-	// The leader appends the data to a log entry. Any other field in the data would overwrite the header of that entry.
+	// The leader appends the data to a log entry. Any other field in the data would overwrite the
+	// header of that entry.
 	number, _, size := protowire.ConsumeField(data)
 	if number != entryCommand || size != len(data) {
 		return nil, 0, errors.New("the data must consist of exactly one command")
@@ -87,7 +92,8 @@ type Result struct {
 	Results []operation.Result // of a write: one for each of its operations, in order
 	Policy  *registry.Policy   // after a [PolicyChange]; nil after a deletion
 
-	// Restored means that a restore has replaced the state. All instances then have Index as their index.
+	// Restored means that a restore has replaced the state.
+	// All instances then have Index as their index.
 	Restored bool
 }
 

@@ -12,25 +12,25 @@ import (
 )
 
 const (
-	// shortText is the length in bytes up to which even a full registry accepts the output of a check or the reason of
-	// a maintenance.
+	// shortText is the length in bytes up to which even a full registry accepts the output of a
+	// check or the reason of a maintenance.
 	shortText = 128
 
-	// Longer texts are accepted until the registry exceeds its capacity by 1/textReserveDivisor. So they still fit
-	// after registrations have filled the registry.
+	// Longer texts are accepted until the registry exceeds its capacity by 1/textReserveDivisor. So
+	// they still fit after registrations have filled the registry.
 	textReserveDivisor = 4
 )
 
-// SetCapacity sets the size in bytes at which the registry is full while this node leads; see [catalog.State.Size]. 0
-// means no limit. Call it before Raft starts.
+// SetCapacity sets the size in bytes at which the registry is full while this node leads; see
+// [catalog.State.Size]. 0 means no limit. Call it before Raft starts.
 func (m *Machine) SetCapacity(bytes int) { m.capacity = bytes }
 
 // CapacityRefusals returns how often [Machine.CheckCapacity] has refused a command.
 func (m *Machine) CapacityRefusals() uint64 { return m.refusals.Load() }
 
-// CheckCapacity returns an error if the registry is full and a valid command would make it larger. The leader calls it
-// before the command enters the log. So nodes with less memory still apply the same writes. Writes that are already in
-// flight can exceed the capacity a little.
+// CheckCapacity returns an error if the registry is full and a valid command would make it larger.
+// The leader calls it before the command enters the log. So nodes with less memory still apply the
+// same writes. Writes that are already in flight can exceed the capacity a little.
 func (m *Machine) CheckCapacity(command Command) error {
 	if m.capacity == 0 {
 		return nil
@@ -55,8 +55,9 @@ func (m *Machine) CheckCapacity(command Command) error {
 			return m.refuseAsFull(state, advice)
 		}
 	case restoreStep:
-		// The chunks need a limit, because each node has them in memory beside the old and the new state. The backup
-		// of a full registry still fits, because a backup has fewer bytes than [catalog.State.Size] estimates.
+		// The chunks need a limit, because each node has them in memory beside the old and the new
+		// state. The backup of a full registry still fits, because a backup has fewer bytes than
+		// [catalog.State.Size] estimates.
 		if command.kind == stepChunk && command.number >= uint64(m.capacity/maxChunkSize) {
 			m.refusals.Add(1)
 			return fmt.Errorf("%w: limit state: the snapshot is larger than %s; give all nodes more memory",

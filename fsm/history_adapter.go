@@ -42,7 +42,8 @@ func (m *Machine) Transitions(q history.Query) history.List {
 	return m.history.Select(m.current.Load().History(), q)
 }
 
-// TransitionCount returns how many transitions to a condition this node has recorded since its start.
+// TransitionCount returns how many transitions to a condition this node has recorded since its
+// start.
 func (m *Machine) TransitionCount(to history.Condition, rule history.Rule) uint64 {
 	return m.history.Count(to, rule)
 }

@@ -8,8 +8,8 @@ import (
 
 const kindHostMaintenanceChange = 'M'
 
-// HostMaintenanceChange starts or ends the maintenance of a host; see [catalog.HostMaintenance]. Key and By have the
-// same meaning as in a [Write].
+// HostMaintenanceChange starts or ends the maintenance of a host; see [catalog.HostMaintenance].
+// Key and By have the same meaning as in a [Write].
 type HostMaintenanceChange struct {
 	Key     string
 	By      codec.Client

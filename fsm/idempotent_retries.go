@@ -37,7 +37,8 @@ func (t *txn) remember(key string, request store.RequestHash, results []operatio
 	t.machine.records[key] = record
 }
 
-// trimRecords keeps the idempotency records within their size limit, which shrinks with the registry.
+// trimRecords keeps the idempotency records within their size limit, which shrinks with the
+// registry.
 func (t *txn) trimRecords() {
 	records, removed := t.state.Idempotency().Trim(t.registry.Len())
 	if len(removed) > 0 { // Set allocates memory, so it is called only after a change.
@@ -48,8 +49,9 @@ func (t *txn) trimRecords() {
 	}
 }
 
-// repeat answers a write whose idempotency key was used before, with the result of the first write. The instances in
-// that result may have a newer status and newer indexes than the first response had.
+// repeat answers a write whose idempotency key was used before, with the result of the first write.
+// The instances in that result may have a newer status and newer indexes than the first response
+// had.
 func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
 	if record.Request != requestHash(w) {
 		return Result{}, errKeyReused(record)
@@ -83,9 +85,9 @@ func refusalOf(record *store.IdempotencyRecord) error {
 		record.Error.Err(), record.Key, record.Index)
 }
 
-// resultInstance returns the current version of the instance that an operation at an earlier index has changed. If the
-// instance was deregistered or changed by a client since, resultInstance returns what the operation alone tells about
-// it, without times.
+// resultInstance returns the current version of the instance that an operation at an earlier index
+// has changed. If the instance was deregistered or changed by a client since, resultInstance
+// returns what the operation alone tells about it, without times.
 func (t *txn) resultInstance(op operation.Operation, index uint64) *registry.Instance {
 	service, id := op.Target()
 	current := t.registry.Instance(service, id)
@@ -100,7 +102,8 @@ func (t *txn) resultInstance(op operation.Operation, index uint64) *registry.Ins
 		return current
 	}
 
-	// The registration is gone or was replaced. Apply it to an empty state to get the instance that it describes.
+	// The registration is gone or was replaced. Apply it to an empty state to get the instance that
+	// it describes.
 	register.If = operation.Precondition{}
 	results, err := catalog.NewState().Txn().Apply(index, register)
 	if err != nil {
@@ -109,8 +112,8 @@ func (t *txn) resultInstance(op operation.Operation, index uint64) *registry.Ins
 	return results[0].Instance
 }
 
-// requestHash identifies the content of a write. It leaves out the client, because a client that sends the write again
-// may have another address.
+// requestHash identifies the content of a write. It leaves out the client, because a client that
+// sends the write again may have another address.
 func requestHash(w Write) store.RequestHash {
 	w.Key = ""
 	w.By = codec.Client{}

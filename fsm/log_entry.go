@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// entryCommand is the number of the field that a log entry has for each of its commands. The field contains the kind
-// of the command in one byte, and then the encoded command.
+// entryCommand is the number of the field that a log entry has for each of its commands. The field
+// contains the kind of the command in one byte, and then the encoded command.
 const entryCommand = 3
 
 // encodeCommand returns an encoded command as a field of a log entry.
@@ -25,12 +25,12 @@ func encodeCommand(kind byte, encoded []byte) []byte {
 	return append(b, encoded...)
 }
 
-// errUnreadable means that this node can't apply a committed entry. The node must stop: if it skipped the entry, its
-// state would differ from the other nodes'.
+// errUnreadable means that this node can't apply a committed entry. The node must stop: if it
+// skipped the entry, its state would differ from the other nodes'.
 var errUnreadable = errors.New("can't read a log entry")
 
-// logEntry is an entry of the log. It is encoded as a CRC32C, the version in one byte, and fields. Fields with an
-// unknown number are skipped, but a command of an unknown kind is an error.
+// logEntry is an entry of the log. It is encoded as a CRC32C, the version in one byte, and fields.
+// Fields with an unknown number are skipped, but a command of an unknown kind is an error.
 type logEntry struct {
 	index, term uint64
 	version     int

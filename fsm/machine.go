@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// Machine applies the log to the state and shows the state to readers. Raft calls ApplyBatch, Snapshot and Restore, one
-// at a time. All other methods are safe for concurrent use.
+// Machine applies the log to the state and shows the state to readers. Raft calls ApplyBatch,
+// Snapshot and Restore, one at a time. All other methods are safe for concurrent use.
 type Machine struct {
 	clusterID func() string
 	decoders  decoders
@@ -40,10 +40,11 @@ type Machine struct {
 	history   history.Index
 }
 
-// NewMachine returns a machine with the state of a checkpoint. Raft replays the log from its own snapshot on, and the
-// machine skips the entries that the state contains.
+// NewMachine returns a machine with the state of a checkpoint. Raft replays the log from its own
+// snapshot on, and the machine skips the entries that the state contains.
 //
-// Snapshots and checkpoints contain the cluster ID. It is passed as a function, because it may not be known yet.
+// Snapshots and checkpoints contain the cluster ID.
+// It is passed as a function, because it may not be known yet.
 func NewMachine(state store.State, clusterID func() string) *Machine {
 	m := &Machine{
 		clusterID: clusterID,
@@ -83,10 +84,11 @@ func (m *Machine) State() store.State {
 	return s
 }
 
-// Observer is notified of all changes of the state, in order. The machine calls it before the writers get their
-// results, and waits for it. Only one goroutine at a time calls it.
+// Observer is notified of all changes of the state, in order. The machine calls it before the
+// writers get their results, and waits for it. Only one goroutine at a time calls it.
 type Observer interface {
-	// Applied is called after entries were applied. The changes include those that watchers don't see.
+	// Applied is called after entries were applied.
+	// The changes include those that watchers don't see.
 	Applied(changes iter.Seq[operation.Change])
 
 	// Replaced is called after the whole state was replaced by a snapshot.
@@ -96,8 +98,8 @@ type Observer interface {
 // Observe adds an observer. Call it before Raft starts.
 func (m *Machine) Observe(o Observer) { m.observers = append(m.observers, o) }
 
-// Healthy returns an error if the state must not be used any more, because [Machine.Stop] was called or an entry can't
-// be read.
+// Healthy returns an error if the state must not be used any more, because [Machine.Stop] was
+// called or an entry can't be read.
 func (m *Machine) Healthy() error {
 	if err := m.stopped.Load(); err != nil {
 		return *err
@@ -105,8 +107,8 @@ func (m *Machine) Healthy() error {
 	return nil
 }
 
-// Stop stops the machine permanently, because its state is corrupted. It applies no more entries, and writes no more
-// snapshots and checkpoints. The caller must end the process.
+// Stop stops the machine permanently, because its state is corrupted. It applies no more entries,
+// and writes no more snapshots and checkpoints. The caller must end the process.
 func (m *Machine) Stop(reason error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -128,11 +130,12 @@ func (m *Machine) fail(err error) {
 // Apply applies one entry; see [Machine.ApplyBatch].
 func (m *Machine) Apply(entry *raft.Log) any { return m.ApplyBatch([]*raft.Log{entry})[0] }
 
-// ApplyBatch applies committed entries and then publishes the state. The commit of a restore is published
-// separately from the entries before and after it.
+// ApplyBatch applies committed entries and then publishes the state. The commit of a restore is
+// published separately from the entries before and after it.
 //
-// The response to an entry is an []any with a result for each command: a [Result] or an error. [fault.IndexOf] returns
-// the index at which the error was decided. The response is nil if the entry was not applied.
+// The response to an entry is an []any with a result for each command: a [Result] or an error.
+// [fault.IndexOf] returns the index at which the error was decided. The response is nil if the
+// entry was not applied.
 func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -163,7 +166,8 @@ func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 		m.hashes.add(entry.Index, t.hash())
 	}
 
-	// Publish even after an unreadable entry, because the writers of the entries before it get their results.
+	// Publish even after an unreadable entry, because the writers of the entries before it get
+	// their results.
 	t.publish()
 	return responses
 }
@@ -185,8 +189,9 @@ func (m *Machine) replace(next *store.State) {
 	}
 }
 
-// txn applies entries to a copy of the state, until it is published. A txn can't be abandoned, because each entry also
-// updates [Machine.records] and [Machine.history], which must match the state.
+// txn applies entries to a copy of the state, until it is published. A txn can't be abandoned,
+// because each entry also updates [Machine.records] and [Machine.history], which must match the
+// state.
 type txn struct {
 	machine  *Machine
 	state    store.State // state.Registry is outdated until publish; read instances from registry

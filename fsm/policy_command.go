@@ -11,7 +11,8 @@ import (
 
 const kindPolicyChange = 'P'
 
-// PolicyChange sets or deletes the policy of a service. Key and By have the same meaning as in a [Write].
+// PolicyChange sets or deletes the policy of a service.
+// Key and By have the same meaning as in a [Write].
 type PolicyChange struct {
 	Key    string
 	By     codec.Client

@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// HashAt returns the hash of the state after an entry, if the machine is healthy and still has the hash.
+// HashAt returns the hash of the state after an entry, if the machine is healthy and still has the
+// hash.
 func (m *Machine) HashAt(index uint64) (codec.Hash, bool) {
 	hash, ok := m.hashes.get(index)
 	return hash, ok && m.Healthy() == nil
@@ -21,13 +22,13 @@ func (t *txn) hash() codec.Hash {
 	return hash
 }
 
-// keptHashes is the number of entries for which a machine knows the hash of the state. Nodes compare their states at an
-// index that one of them has just applied. At a few thousand entries per second, the other nodes have about a second to
-// respond.
+// keptHashes is the number of entries for which a machine knows the hash of the state. Nodes
+// compare their states at an index that one of them has just applied. At a few thousand entries per
+// second, the other nodes have about a second to respond.
 const keptHashes = 4096
 
-// recentHashes has the hashes of the state after the last entries. It has one for each entry, not for each batch,
-// because the nodes get the entries in different batches.
+// recentHashes has the hashes of the state after the last entries. It has one for each entry, not
+// for each batch, because the nodes get the entries in different batches.
 type recentHashes struct {
 	mu     sync.Mutex
 	hashes []hashAt // the oldest first

@@ -42,8 +42,9 @@ func (s *restoreStep) fields(c *codec.Coder) {
 
 func (restoreStep) Keys() []string { return nil }
 
-// MinVersion returns the newest version, because a snapshot may contain all that this binary can store. The steps that
-// only end a restore need version 1, so that a restore from before an upgrade can end during the upgrade.
+// MinVersion returns the newest version, because a snapshot may contain all that this binary can
+// store. The steps that only end a restore need version 1, so that a restore from before an upgrade
+// can end during the upgrade.
 func (s restoreStep) MinVersion() int {
 	if s.kind == stepAbort || s.kind == stepSettle {
 		return 1
@@ -51,8 +52,8 @@ func (s restoreStep) MinVersion() int {
 	return CommandVersion
 }
 
-// Idempotent returns false: a retried step has no effect, but it fails if another restore has begun. [Restore] retries
-// steps itself, so that it knows when the outcome is unknown.
+// Idempotent returns false: a retried step has no effect, but it fails if another restore has
+// begun. [Restore] retries steps itself, so that it knows when the outcome is unknown.
 func (restoreStep) Idempotent() bool { return false }
 
 func (s restoreStep) Validate() error {
@@ -116,9 +117,9 @@ func (s restoreStep) apply(t *txn) (_ Result, err error) {
 	return Result{}, err
 }
 
-// addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have been sent again. It
-// validates the step, because a snapshot with an invalid chunk could not be loaded.
-// So stricter rules for a chunk need a new command version.
+// addChunk stages a chunk. It ignores a chunk that is staged already, because the chunk may have
+// been sent again. It validates the step, because a snapshot with an invalid chunk could not be
+// loaded. So stricter rules for a chunk need a new command version.
 func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging, error) {
 	if err := s.Validate(); err != nil {
 		return staging, err

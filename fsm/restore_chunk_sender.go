@@ -15,23 +15,26 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// An operator's restore goes through the log, so that indexes never go back. First, the chunks of the snapshot are
-// staged beside the state of every node. Then one entry replaces the state, on all nodes at the same index.
+// An operator's restore goes through the log, so that indexes never go back. First, the chunks of
+// the snapshot are staged beside the state of every node. Then one entry replaces the state, on all
+// nodes at the same index.
 const (
-	// MaxSnapshotSize limits the snapshot of a restore, because each node has it in memory together with the old and
-	// the new state. The limit is enough for more than a million instances.
+	// MaxSnapshotSize limits the snapshot of a restore, because each node has it in memory together
+	// with the old and the new state. The limit is enough for more than a million instances.
 	MaxSnapshotSize = store.MaxStagedBytes
 
 	maxChunkSize = 256 << 10
 
-	// stepTimeout limits one try to commit a step, and stepRetryTimeout all tries. That is enough for a few elections.
+	// stepTimeout limits one try to commit a step, and stepRetryTimeout all tries.
+	// That is enough for a few elections.
 	stepTimeout       = 10 * time.Second
 	stepRetryTimeout  = 30 * time.Second
 	stepRetryInterval = 20 * time.Millisecond
 
 	abortTimeout = 10 * time.Second
 
-	// If a restore has staged no chunk for stalledAfter, it has given up, or the node that ran it has stopped.
+	// If a restore has staged no chunk for stalledAfter, it has given up, or the node that ran it
+	// has stopped.
 	stalledAfter       = stepRetryTimeout + stepTimeout
 	stallCheckInterval = 5 * time.Second
 )
@@ -42,11 +45,12 @@ type RestoreOptions struct {
 	Tokens TokenChoice
 }
 
-// Restore replaces the state of all nodes with a snapshot, at the same index. Call [Inspect] first: the nodes refuse a
-// snapshot with another checksum than sum. Restore waits if there is no leader for a while.
+// Restore replaces the state of all nodes with a snapshot, at the same index. Call [Inspect] first:
+// the nodes refuse a snapshot with another checksum than sum. Restore waits if there is no leader
+// for a while.
 //
-// After an error nothing has changed, unless [fault.IsUnknown] returns true. [fault.ErrConflict] means that another
-// restore has begun, or that the choice of tokens is not possible.
+// After an error nothing has changed, unless [fault.IsUnknown] returns true. [fault.ErrConflict]
+// means that another restore has begun, or that the choice of tokens is not possible.
 func Restore(ctx context.Context, propose Propose, o RestoreOptions, snapshot io.Reader, sum Checksum) (Result, error) {
 	id := rand.Text()
 	if err := propose.chunks(ctx, id, snapshot); err != nil {
@@ -84,9 +88,9 @@ func (propose Propose) chunks(ctx context.Context, id string, snapshot io.Reader
 	}
 }
 
-// step commits a step. It tries again after a temporary error and after an unknown outcome, because a retried step has
-// no effect. If it returns an error, unknown reports whether any try may have been applied: a later try may have failed
-// only because another restore had begun.
+// step commits a step. It tries again after a temporary error and after an unknown outcome, because
+// a retried step has no effect. If it returns an error, unknown reports whether any try may have
+// been applied: a later try may have failed only because another restore had begun.
 func (propose Propose) step(ctx context.Context, s restoreStep) (_ Result, unknown bool, _ error) {
 	if err := s.Validate(); err != nil {
 		return Result{}, false, err
@@ -120,8 +124,8 @@ func isTemporary(err error) bool {
 		errors.Is(err, fault.ErrOverloaded)
 }
 
-// chunkError returns the error of a restore that could not stage a chunk. The outcome is never unknown, because a chunk
-// does not change what readers see.
+// chunkError returns the error of a restore that could not stage a chunk. The outcome is never
+// unknown, because a chunk does not change what readers see.
 func chunkError(ctx context.Context, number uint64, err error) error {
 	if !isTemporary(err) {
 		return fmt.Errorf("chunk %d: %w", number, err)
@@ -139,8 +143,9 @@ func chunkError(ctx context.Context, number uint64, err error) error {
 		kind, number, stepRetryTimeout)
 }
 
-// abort discards the staged chunks of a failed restore. Its result also decides an unknown outcome of the commit:
-// either the state was replaced, or it never will be. If the abort fails as well, the outcome stays unknown.
+// abort discards the staged chunks of a failed restore. Its result also decides an unknown outcome
+// of the commit: either the state was replaced, or it never will be. If the abort fails as well,
+// the outcome stays unknown.
 func (propose Propose) abort(ctx context.Context, id string, failure error) (Result, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 	defer cancel()
@@ -155,10 +160,11 @@ func (propose Propose) abort(ctx context.Context, id string, failure error) (Res
 	return Result{}, failure
 }
 
-// AbortStalledRestores discards the chunks of restores that have stalled, until ctx ends. The chunks would otherwise
-// stay in the memory and the snapshots of all nodes until the next restore.
+// AbortStalledRestores discards the chunks of restores that have stalled, until ctx ends. The
+// chunks would otherwise stay in the memory and the snapshots of all nodes until the next restore.
 //
-// Every node runs AbortStalledRestores. proposeAsLeader must propose only while its node is the leader.
+// Every node runs AbortStalledRestores. proposeAsLeader must propose only while its node is the
+// leader.
 func (m *Machine) AbortStalledRestores(ctx context.Context, proposeAsLeader Propose, log *slog.Logger) {
 	var last store.RestoreStaging
 	var since time.Time // when last was seen first

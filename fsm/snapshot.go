@@ -17,9 +17,9 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// A snapshot is a stream of records, each with a checksum: a header, the records of all tables in their order, and a
-// trailer. So each state has exactly one stream. The first byte of a record is its kind. In the record of a table, the
-// length of the key, the key and the value follow.
+// A snapshot is a stream of records, each with a checksum: a header, the records of all tables in
+// their order, and a trailer. So each state has exactly one stream. The first byte of a record is
+// its kind. In the record of a table, the length of the key, the key and the value follow.
 const (
 	snapshotFormat = 1
 
@@ -38,12 +38,13 @@ type snapshotHeader struct {
 	store.Header
 }
 
-// errReplaying means that the state, which was loaded from a checkpoint, is newer than the last entry from Raft. Raft
-// gives a snapshot the index of that entry, which would not match the content.
+// errReplaying means that the state, which was loaded from a checkpoint, is newer than the last
+// entry from Raft. Raft gives a snapshot the index of that entry, which would not match the
+// content.
 var errReplaying = errors.New("no snapshot while the log is replayed up to the checkpoint")
 
-// Snapshot implements [raft.FSM]. It returns immediately; Persist writes the snapshot while further entries are
-// applied.
+// Snapshot implements [raft.FSM]. It returns immediately; Persist writes the snapshot while further
+// entries are applied.
 func (m *Machine) Snapshot() (raft.FSMSnapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -77,8 +78,8 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 // Release implements [raft.FSMSnapshot].
 func (s *snapshot) Release() {}
 
-// Restore implements [raft.FSM]. If the snapshot can't be read, the machine fails, because Raft would continue with the
-// entries after the snapshot.
+// Restore implements [raft.FSM]. If the snapshot can't be read, the machine fails, because Raft
+// would continue with the entries after the snapshot.
 func (m *Machine) Restore(from io.ReadCloser) error {
 	defer func() { _ = from.Close() }()
 	next, _, err := readSnapshot(from, m.current.Load().Loader())

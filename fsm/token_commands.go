@@ -14,10 +14,12 @@ const (
 	kindRevokeToken = 'V'
 )
 
-// Tokens returns the tokens in the newest state. They change before readers see the entry in the catalog.
+// Tokens returns the tokens in the newest state.
+// They change before readers see the entry in the catalog.
 func (m *Machine) Tokens() store.Tokens { return store.Get[store.Tokens](m.current.Load()) }
 
-// CreateToken returns the command that adds a token. It fails with [fault.ErrConflict] if there are too many.
+// CreateToken returns the command that adds a token.
+// It fails with [fault.ErrConflict] if there are too many.
 func CreateToken(token *auth.Token) Command { return createToken{token} }
 
 type createToken struct{ token *auth.Token }
@@ -42,7 +44,8 @@ func (c createToken) apply(t *txn) (Result, error) {
 
 	tokens := t.state.Tokens().Add(c.token)
 	if tokens.Len() > store.MaxTokens {
-		// Expired tokens are removed only at the limit, because a leader whose clock is ahead would remove valid ones.
+		// Expired tokens are removed only at the limit, because a leader whose clock is ahead would
+		// remove valid ones.
 		now := t.entry.time()
 		tokens = tokens.Remove(func(token *auth.Token) bool { return token != c.token && token.Expired(now) })
 	}

@@ -37,10 +37,11 @@ func (s restoreStep) commit(t *txn) error {
 	return nil
 }
 
-// readStaged returns the state in the staged snapshot. All indexes in its registry are set to the index of the entry.
+// readStaged returns the state in the staged snapshot.
+// All indexes in its registry are set to the index of the entry.
 //
-// It validates the records like [Inspect], because another node can stage any bytes. So a change of the rules for a
-// stored record needs a new command version.
+// It validates the records like [Inspect], because another node can stage any bytes. So a change of
+// the rules for a stored record needs a new command version.
 func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, error) {
 	sum := sha256.New()
 	var readers []io.Reader
@@ -67,8 +68,8 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 		return backup, fmt.Errorf("%w: can't read the staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
 	}
 
-	// Drop a maintenance that is retained for a registered instance. The deregistration of that instance would retain
-	// a second one with the same key.
+	// Drop a maintenance that is retained for a registered instance. The deregistration of that
+	// instance would retain a second one with the same key.
 	registered := func(m *catalog.RetainedMaintenance) bool { return txn.Instance(m.Service, m.ID) != nil }
 	txn.RestoreRetained(slices.DeleteFunc(slices.Clone(backup.Registry.Retained()), registered))
 
@@ -92,8 +93,8 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 	return backup, err
 }
 
-// resetRestoredInstance gives an instance of a backup the index of the restore, and clears what was true only at the
-// time of the backup.
+// resetRestoredInstance gives an instance of a backup the index of the restore, and clears what was
+// true only at the time of the backup.
 func resetRestoredInstance(i *registry.Instance, index uint64) {
 	i.CreateIndex = index
 	i.ModifyIndex = index
@@ -115,8 +116,9 @@ func resetRestoredInstance(i *registry.Instance, index uint64) {
 	}
 }
 
-// keepEnforcedRules copies the access rules that are enforced now into a restored state. An old snapshot must not give
-// access back to a caller that is refused, just as it does not bring back a revoked token.
+// keepEnforcedRules copies the access rules that are enforced now into a restored state. An old
+// snapshot must not give access back to a caller that is refused, just as it does not bring back a
+// revoked token.
 func keepEnforcedRules(present *catalog.State, restored *catalog.Txn, index uint64) error {
 	for p := range present.Policies() {
 		if !p.Access.Enforced() {
@@ -132,12 +134,14 @@ func keepEnforcedRules(present *catalog.State, restored *catalog.Txn, index uint
 	return nil
 }
 
-// TokenChoice is what an operator wants a restore to do with tokens. The numbers are stored in the log.
+// TokenChoice is what an operator wants a restore to do with tokens.
+// The numbers are stored in the log.
 type TokenChoice uint64
 
 // The choices.
 const (
-	// NoTokenChoice is like KeepTokens, but the restore fails if the cluster has no tokens and the snapshot has some.
+	// NoTokenChoice is like KeepTokens, but the restore fails if the cluster has no tokens and the
+	// snapshot has some.
 	NoTokenChoice TokenChoice = iota
 
 	// KeepTokens keeps the tokens of the cluster.
@@ -149,8 +153,8 @@ const (
 	numTokenChoices
 )
 
-// choose returns the tokens after a restore. A snapshot may have tokens that were revoked since, so its tokens are
-// restored only if the operator asks for it.
+// choose returns the tokens after a restore. A snapshot may have tokens that were revoked since, so
+// its tokens are restored only if the operator asks for it.
 func (c TokenChoice) choose(present, saved store.Tokens) (store.Tokens, error) {
 	onlySnapshotHasTokens := present.Len() == 0 && saved.Len() > 0
 	switch {

@@ -16,15 +16,16 @@ const kindWrite = 'W'
 
 // Write is a request to change the state. Either all of its operations are applied or none.
 type Write struct {
-	// Key is an idempotency key. A write with a key that was used before is not applied again, and gets the same
-	// result. A write without a key never counts as a repetition.
+	// Key is an idempotency key. A write with a key that was used before is not applied again, and
+	// gets the same result. A write without a key never counts as a repetition.
 	Key string
 
-	// Term makes the write valid in one term only, for decisions of a leader that may be outdated in the next term.
-	// 0 means any term.
+	// Term makes the write valid in one term only, for decisions of a leader that may be outdated
+	// in the next term. 0 means any term.
 	Term uint64
 
-	// By is the client that requested the write, for the history. It is zero for decisions of the registry itself.
+	// By is the client that requested the write, for the history.
+	// It is zero for decisions of the registry itself.
 	By codec.Client
 
 	Operations []operation.Operation
@@ -36,9 +37,10 @@ func (w Write) Encode() []byte { return encodeCommand(kindWrite, w.payload()) }
 // MinVersion implements [Command].
 func (Write) MinVersion() int { return 1 }
 
-// Keys names the instances that the write changes. Two writes with a common key need different log entries: they would
-// have the same index, and a client could not tell the two versions of an instance apart with If-Match. A write to the
-// record of a host has no keys, because it also changes the instances on the host.
+// Keys names the instances that the write changes. Two writes with a common key need different log
+// entries: they would have the same index, and a client could not tell the two versions of an
+// instance apart with If-Match. A write to the record of a host has no keys, because it also
+// changes the instances on the host.
 func (w Write) Keys() []string {
 	keys := make([]string, len(w.Operations))
 	for i, op := range w.Operations {
@@ -54,7 +56,8 @@ func (w Write) Keys() []string {
 // Idempotent reports whether the write has an idempotency key.
 func (w Write) Idempotent() bool { return w.Key != "" }
 
-// maxKeyBytes limits [Write.Key]. That is enough for the key of a client together with the name of its token.
+// maxKeyBytes limits [Write.Key]. That is enough for the key of a client together with the name of
+// its token.
 const maxKeyBytes = 256
 
 func validateKey(key string) error {

@@ -1,8 +1,8 @@
 // Package health checks the instances of an in-memory registry.
 //
-// [Checker] is for use within one process. The nodes of a cluster share their checks with package health/check instead.
-// Package health/probe checks a single instance, and package health/lease holds the leases of instances that send
-// heartbeats.
+// [Checker] is for use within one process. The nodes of a cluster share their checks with package
+// health/check instead. Package health/probe checks a single instance, and package health/lease
+// holds the leases of instances that send heartbeats.
 package health
 
 import (
@@ -18,7 +18,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// updateInterval limits how often a [Checker] looks for changed instances, because it reads all instances each time.
+// updateInterval limits how often a [Checker] looks for changed instances, because it reads all
+// instances each time.
 const updateInterval = 10 * time.Millisecond
 
 // Checker checks the instances of an in-memory registry and reports their health to the registry.
@@ -28,15 +29,16 @@ type Checker struct {
 	running  atomic.Bool
 }
 
-// New returns a checker for a registry. It runs the checks that an instance defines. For an instance without checks it
-// sends GET /health to the instance's address at each interval, and expects a status code from 200 to 299 within the
-// timeout.
+// New returns a checker for a registry. It runs the checks that an instance defines. For an
+// instance without checks it sends GET /health to the instance's address at each interval, and
+// expects a status code from 200 to 299 within the timeout.
 //
-// The first result decides. Later, three failures in a row make an instance unhealthy, and one success makes it
-// healthy. If a user has reported an instance as unhealthy or unknown, no result overrides that report; see
-// [registry.Registry.ReportHealth].
+// The first result decides. Later, three failures in a row make an instance unhealthy, and one
+// success makes it healthy. If a user has reported an instance as unhealthy or unknown, no result
+// overrides that report; see [registry.Registry.ReportHealth].
 //
-// An interval of 0 or less means 10 s, a timeout of 0 or less means 2 s. The timeout is at most the interval.
+// An interval of 0 or less means 10 s, a timeout of 0 or less means 2 s.
+// The timeout is at most the interval.
 func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
 	template := registry.Instance{Checks: []registry.Check{{
 		Type:     registry.CheckHTTP,
@@ -49,7 +51,8 @@ func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
 	return &Checker{registry: reg, check: c}
 }
 
-// Start runs the checks until ctx ends, and then returns nil. It returns an error if the checker is already running.
+// Start runs the checks until ctx ends, and then returns nil.
+// It returns an error if the checker is already running.
 //
 // Checks may use loopback and private addresses, but no link-local ones.
 func (c *Checker) Start(ctx context.Context) error {
@@ -79,9 +82,10 @@ func (c *Checker) report(_ context.Context, r check.Run) {
 		return // The instance has changed since the check began.
 	}
 
-	// Repeated results are reported too, because only the registry knows whether a report changes anything. The
-	// scheduler gets its instances from a watch, which does not deliver a change of the output alone. The errors are
-	// ignored: a report fails if the instance was just deregistered.
+	// Repeated results are reported too, because only the registry knows whether a report changes
+	// anything. The scheduler gets its instances from a watch, which does not deliver a change of
+	// the output alone. The errors are ignored: a report fails if the instance was just
+	// deregistered.
 	report := registry.Report{Status: r.Status, Output: r.Result.Output}
 	switch {
 	case r.Check.Name != "":
@@ -89,8 +93,8 @@ func (c *Checker) report(_ context.Context, r check.Run) {
 	case r.Status == registry.Unknown:
 		// Report nothing, because an instance without a report counts as healthy.
 	case i.Reported.Status != r.Instance.Reported.Status:
-		// The scheduler has derived the result from an outdated status, so the result may only repeat a manual report
-		// that has just ended.
+		// The scheduler has derived the result from an outdated status, so the result may only
+		// repeat a manual report that has just ended.
 	default:
 		if r.Status == registry.Warning {
 			report.Status = registry.Healthy // Only checks can have warnings.

@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// batch commits several operations in one log entry, either all or none. Errors have the position of the operation.
+// batch commits several operations in one log entry, either all or none.
+// Errors have the position of the operation.
 func (h *handler) batch(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	again := p.flag(api.ParamAgain)
@@ -78,8 +79,9 @@ func decodeOperation(body api.BatchOperation, again bool) (operation.Operation, 
 	return ops[0], nil
 }
 
-// addPosition adds the position to the error of a batch with a single operation, because the node gives a position only
-// if there are several. Errors that do not concern the operation, such as a missing leader, have no position.
+// addPosition adds the position to the error of a batch with a single operation, because the node
+// gives a position only if there are several. Errors that do not concern the operation, such as a
+// missing leader, have no position.
 func addPosition(ops []operation.Operation, err error) error {
 	if len(ops) != 1 {
 		return err

@@ -15,7 +15,8 @@ func show[T any](method func(context.Context, node.Caller) (T, error)) handlerFu
 	})
 }
 
-// showOfNode is like [show], for a method that describes one node. The query parameter "node" names that node.
+// showOfNode is like [show], for a method that describes one node.
+// The query parameter "node" names that node.
 func showOfNode[T any](method func(context.Context, node.Caller, string) (T, error)) handlerFunc {
 	return func(w *response, r *nethttp.Request) error {
 		p := newParams(r)
@@ -39,7 +40,8 @@ func (h *handler) cluster(w *response, r *nethttp.Request) error {
 	return w.respond(h.node.Cluster(r.Context(), w.caller))
 }
 
-// clusterEvents returns what happened to the cluster. It reads the state of this node, even without a leader.
+// clusterEvents returns what happened to the cluster.
+// It reads the state of this node, even without a leader.
 func (h *handler) clusterEvents(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	since, until := p.period()

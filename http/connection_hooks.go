@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/node/quota"
 )
 
-// connection has the wrappers around the TCP connection of a request. Both are nil if a test calls the handler
-// directly.
+// connection has the wrappers around the TCP connection of a request.
+// Both are nil if a test calls the handler directly.
 type connection struct {
 	counted  *quota.Conn
 	batching *batchingConn // nil without TLS
@@ -28,20 +28,22 @@ func layersOf(conn net.Conn) (c connection) {
 // connectionKey is the key of the [connection] in the context of a request.
 type connectionKey struct{}
 
-// withConnection implements [nethttp.Server.ConnContext]. The context of a request then ends as soon as its connection
-// is closed. Package net/http by itself notices a closed connection only while it reads from it.
+// withConnection implements [nethttp.Server.ConnContext]. The context of a request then ends as
+// soon as its connection is closed. Package net/http by itself notices a closed connection only
+// while it reads from it.
 func withConnection(_ context.Context, conn net.Conn) context.Context {
 	layers := layersOf(conn)
 	return context.WithValue(layers.counted.Context(), connectionKey{}, layers)
 }
 
-// queueHandshakes makes each TLS handshake wait in the queue for the CPUs. The wait begins when the ClientHello has
-// arrived, which is before the expensive part of the handshake.
+// queueHandshakes makes each TLS handshake wait in the queue for the CPUs. The wait begins when the
+// ClientHello has arrived, which is before the expensive part of the handshake.
 func queueHandshakes(config *tls.Config) *tls.Config {
 	queued := config.Clone()
 	queued.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if err := hello.Conn.(*batchingConn).Conn.(*quota.Conn).BeforeHandshake(); err != nil {
-			// Close first. Otherwise the client gets a TLS alert, and concludes that its certificate was refused.
+			// Close first. Otherwise the client gets a TLS alert, and concludes that its
+			// certificate was refused.
 			_ = hello.Conn.Close()
 			return nil, err
 		}

@@ -44,8 +44,8 @@ func (p *params) minIndex() node.Consistency {
 	return c
 }
 
-// read takes the parameters for consistency, and returns a view of the state that satisfies them. The handler must have
-// taken its own parameters before, because read refuses all that remain.
+// read takes the parameters for consistency, and returns a view of the state that satisfies them.
+// The handler must have taken its own parameters before, because read refuses all that remain.
 func (h *handler) read(w *response, r *nethttp.Request, p *params) (node.View, error) {
 	c := p.consistency()
 	if err := p.err(); err != nil {
@@ -54,7 +54,8 @@ func (h *handler) read(w *response, r *nethttp.Request, p *params) (node.View, e
 	return w.describe(h.node.Read(r.Context(), w.caller, c))
 }
 
-// readOrPoll is like read. If the request has an index, it is a long poll for a change after that index.
+// readOrPoll is like read. If the request has an index, it is a long poll for a change after that
+// index.
 func (h *handler) readOrPoll(w *response, r *nethttp.Request, p *params, change node.Poll) (node.View, error) {
 	index, polls := p.index(api.ParamIndex)
 	if !polls {
@@ -75,7 +76,8 @@ func (h *handler) readOrPoll(w *response, r *nethttp.Request, p *params, change 
 	return w.describe(h.node.Wait(r.Context(), w.caller, c, change))
 }
 
-// describe sets the headers with the index and the age of the state that a read has returned. It returns its arguments.
+// describe sets the headers with the index and the age of the state that a read has returned. It
+// returns its arguments.
 func (w *response) describe(view node.View, err error) (node.View, error) {
 	if err == nil {
 		w.setIndex(view.Index())

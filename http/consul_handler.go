@@ -7,7 +7,8 @@ import (
 	"github.com/musterhq/muster/http/consul"
 )
 
-// serveConsul responds to a request to Consul's API, with the authentication and the limits of all other requests.
+// serveConsul responds to a request to Consul's API, with the authentication and the limits of all
+// other requests.
 func (h *handler) serveConsul(w *response, r *nethttp.Request, rt consul.Route) {
 	handle := func(w *response, r *nethttp.Request) (err error) {
 		var body []byte

@@ -7,14 +7,14 @@ import (
 	"github.com/musterhq/muster/api"
 )
 
-// headerDashboard marks the writes of the dashboard. A browser lets a page of another site send such a header only if
-// the server allows it in a CORS preflight, and a node never does.
+// headerDashboard marks the writes of the dashboard. A browser lets a page of another site send
+// such a header only if the server allows it in a CORS preflight, and a node never does.
 const headerDashboard = "Muster-Dashboard"
 
 // checkOrigin refuses writes that a page of another site sends through a browser.
 //
-// Over plain HTTP, browsers send no Sec-Fetch-Site, and net/http compares Origin with Host. That would refuse the
-// dashboard behind a proxy that replaces Host, as nginx and Apache do by default.
+// Over plain HTTP, browsers send no Sec-Fetch-Site, and net/http compares Origin with Host. That
+// would refuse the dashboard behind a proxy that replaces Host, as nginx and Apache do by default.
 func (h *handler) checkOrigin(r *nethttp.Request) error {
 	const rule = "browsers may write only from pages of this node"
 	switch {

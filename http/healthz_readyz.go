@@ -12,7 +12,8 @@ type probeResponse struct {
 	Status string `json:"status"`
 }
 
-// healthz reports that the process works. It does not depend on a leader: restarting the node would not help.
+// healthz reports that the process works. It does not depend on a leader: restarting the node would
+// not help.
 func (h *handler) healthz(w *response, _ *nethttp.Request) error {
 	return w.writeJSON(nethttp.StatusOK, probeResponse{Status: "ok"})
 }

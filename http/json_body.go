@@ -17,12 +17,12 @@ import (
 	"github.com/musterhq/muster/api/strictjson"
 )
 
-// typeForm is the content type that curl sends by default. It is safe to accept, because [handler.checkRequest] refuses
-// the forms that a browser sends from another site.
+// typeForm is the content type that curl sends by default. It is safe to accept, because
+// [handler.checkRequest] refuses the forms that a browser sends from another site.
 const typeForm = "application/x-www-form-urlencoded"
 
-// decodeBody decodes the body, which must be a single JSON object without unknown or duplicate fields. The type of v
-// limits how deep the body is nested.
+// decodeBody decodes the body, which must be a single JSON object without unknown or duplicate
+// fields. The type of v limits how deep the body is nested.
 func (h *handler) decodeBody(w *response, r *nethttp.Request, v any) error {
 	if err := checkContentType(r, api.TypeJSON, isJSON); err != nil {
 		return err
@@ -55,8 +55,8 @@ func (h *handler) decodeOptionalBody(w *response, r *nethttp.Request, v any) err
 	return h.decodeBody(w, r, v)
 }
 
-// checkContentType returns an error if the body is compressed or has another content type than expected. It accepts
-// requests without a type, and [typeForm].
+// checkContentType returns an error if the body is compressed or has another content type than
+// expected. It accepts requests without a type, and [typeForm].
 func checkContentType(r *nethttp.Request, expected string, accept func(mediaType string) bool) error {
 	encoding := r.Header.Get("Content-Encoding")
 	if encoding != "" && !strings.EqualFold(encoding, "identity") {

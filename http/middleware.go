@@ -79,7 +79,8 @@ func (h *handler) setCommonHeaders(w *response) {
 	w.setIndex(h.node.Applied())
 }
 
-// observe ends the span and updates the metrics after a response, and logs the request at level debug.
+// observe ends the span and updates the metrics after a response, and logs the request at level
+// debug.
 func (h *handler) observe(w *response, r *nethttp.Request) {
 	duration := time.Since(w.start)
 	endSpan(w)
@@ -102,8 +103,8 @@ func (h *handler) observe(w *response, r *nethttp.Request) {
 	)
 }
 
-// handlePanic responds to a request whose handler has panicked. If the response has begun, it closes the connection, so
-// that the client notices that the response is incomplete.
+// handlePanic responds to a request whose handler has panicked. If the response has begun, it
+// closes the connection, so that the client notices that the response is incomplete.
 func (h *handler) handlePanic(w *response, r *nethttp.Request) {
 	cause := recover()
 	if cause == nil {
@@ -151,8 +152,8 @@ func (h *handler) serve(w *response, r *nethttp.Request, rt route, token auth.Se
 	return rt.handle(w, r)
 }
 
-// checkRequest refuses writes that a page of another site sends through a browser, requests for another cluster, and
-// bodies that are too large.
+// checkRequest refuses writes that a page of another site sends through a browser, requests for
+// another cluster, and bodies that are too large.
 func (h *handler) checkRequest(w *response, r *nethttp.Request, maxBody int64) error {
 	if err := h.checkOrigin(r); err != nil {
 		return err
@@ -171,9 +172,10 @@ func tooLarge(limit int64) error {
 	return api.NewProblem(api.CodeTooLarge, fmt.Sprintf("the body is larger than the limit of %d KiB", limit>>10))
 }
 
-// checkSender refuses requests of health checks, and of web pages that use DNS rebinding. A health check is recognized
-// by its header. Blocking the addresses of the API would not be enough: clients choose the address, method and path of
-// a check, and a node can't know all addresses that lead to the API.
+// checkSender refuses requests of health checks, and of web pages that use DNS rebinding. A health
+// check is recognized by its header. Blocking the addresses of the API would not be enough: clients
+// choose the address, method and path of a check, and a node can't know all addresses that lead to
+// the API.
 func (h *handler) checkSender(r *nethttp.Request) error {
 	if r.Header[api.HeaderCheck] != nil {
 		return api.NewProblem(api.CodeForbidden,

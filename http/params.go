@@ -21,9 +21,9 @@ func invalid(field, format string, args ...any) error {
 	return &registry.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
 }
 
-// params are the query parameters of a request. A handler takes the parameters that it knows, and then calls
-// [params.err]. That method returns the first error. A parameter that was not taken is an error too, because a misspelt
-// parameter must not be ignored.
+// params are the query parameters of a request. A handler takes the parameters that it knows, and
+// then calls [params.err]. That method returns the first error. A parameter that was not taken is
+// an error too, because a misspelt parameter must not be ignored.
 type params struct {
 	rest     url.Values // not taken yet
 	firstErr error
@@ -88,7 +88,8 @@ func (p *params) list(name string) []string {
 	return values
 }
 
-// pairs takes all parameters with a prefix. The keys of the result have no prefix. Values may be empty.
+// pairs takes all parameters with a prefix. The keys of the result have no prefix.
+// Values may be empty.
 func (p *params) pairs(prefix string) map[string]string {
 	var pairs map[string]string
 	for name, values := range p.rest {
@@ -225,7 +226,8 @@ func (h *handler) query(w *response, r *nethttp.Request, p *params) registry.Que
 	return q
 }
 
-// status takes the status of the selected instances. The default is "", which selects the instances that can be called.
+// status takes the status of the selected instances.
+// The default is "", which selects the instances that can be called.
 func (p *params) status() registry.Status {
 	text, _ := p.text(api.ParamStatus)
 	status := registry.Status(text)
@@ -247,7 +249,8 @@ func pathInstance(r *nethttp.Request) (service, id string, err error) {
 	return service, id, err
 }
 
-// pathName decodes and validates a variable of the path. It decodes only once, so "%252F" is not a valid name.
+// pathName decodes and validates a variable of the path.
+// It decodes only once, so "%252F" is not a valid name.
 func pathName(r *nethttp.Request, variable string) (string, error) {
 	raw := mux.Vars(r)[variable]
 	name, err := url.PathUnescape(raw)

@@ -62,7 +62,8 @@ func (h *handler) changePolicy(
 	return changed, index, err
 }
 
-// parsePolicyChange sets the fields of a change that come from the request. It returns the time for the drain.
+// parsePolicyChange sets the fields of a change that come from the request.
+// It returns the time for the drain.
 func (h *handler) parsePolicyChange(w *response, r *nethttp.Request, change *fsm.PolicyChange) (time.Duration, error) {
 	service, err := pathService(r)
 	if err != nil {
@@ -89,7 +90,8 @@ func (h *handler) parsePolicyChange(w *response, r *nethttp.Request, change *fsm
 	return drain, setFromPath("service", &change.Policy.Service, service)
 }
 
-// policyTries returns the tries that callers have made under one version of a policy. A rollout reads them.
+// policyTries returns the tries that callers have made under one version of a policy.
+// A rollout reads them.
 func (h *handler) policyTries(w *response, r *nethttp.Request) error {
 	service, err := pathService(r)
 	if err != nil {

@@ -14,14 +14,16 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// targetGroup is an element of a response to http_sd; see https://prometheus.io/docs/prometheus/latest/http_sd/.
+// targetGroup is an element of a response to http_sd; see
+// https://prometheus.io/docs/prometheus/latest/http_sd/.
 type targetGroup struct {
 	Targets []string          `json:"targets"`
 	Labels  map[string]string `json:"labels"`
 }
 
-// prometheusTargets returns the instances that match the query as targets of Prometheus. By default it returns
-// instances in any status: the metrics of an unhealthy instance tell what is wrong with it.
+// prometheusTargets returns the instances that match the query as targets of Prometheus. By default
+// it returns instances in any status: the metrics of an unhealthy instance tell what is wrong with
+// it.
 func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	services := p.services()
@@ -51,8 +53,8 @@ func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 	return err
 }
 
-// encodeTargets reserves memory for the response while the response grows, because it can be larger than the whole
-// state.
+// encodeTargets reserves memory for the response while the response grows, because it can be larger
+// than the whole state.
 func encodeTargets(
 	ctx context.Context, caller node.Caller, view node.View, services []string, query registry.Query,
 ) ([]byte, error) {
@@ -98,8 +100,8 @@ func targetOf(i *registry.Instance) targetGroup {
 		prefix + "health":  history.ConditionOf(i).String(),
 	}
 	for key, value := range i.Metadata {
-		// Several keys can map to the same label. The largest value wins, so that the choice does not change from one
-		// response to the next.
+		// Several keys can map to the same label. The largest value wins, so that the choice does
+		// not change from one response to the next.
 		label := prefix + "metadata_" + strings.Map(labelRune, key)
 		labels[label] = max(labels[label], value)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// listServices returns the numbers of instances of all services. With a filter, it counts only instances that match,
-// and omits services without any.
+// listServices returns the numbers of instances of all services. With a filter, it counts only
+// instances that match, and omits services without any.
 func (h *handler) listServices(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	query := h.query(w, r, p)
@@ -51,7 +51,8 @@ func (h *handler) getInstance(w *response, r *nethttp.Request) error {
 	})
 }
 
-// history returns the transitions of an instance. They are kept for some time after the instance was removed.
+// history returns the transitions of an instance.
+// They are kept for some time after the instance was removed.
 func (h *handler) history(w *response, r *nethttp.Request) error {
 	return h.serveInstanceRead(w, r, func(view node.View, service, id string) (any, error) {
 		transitions, err := view.History(service, id)
@@ -59,7 +60,8 @@ func (h *handler) history(w *response, r *nethttp.Request) error {
 	})
 }
 
-// serveInstanceRead handles a read of the instance in the path. Such a read has only the parameters for consistency.
+// serveInstanceRead handles a read of the instance in the path.
+// Such a read has only the parameters for consistency.
 func (h *handler) serveInstanceRead(
 	w *response, r *nethttp.Request, result func(_ node.View, service, id string) (any, error),
 ) error {
@@ -83,7 +85,8 @@ func (h *handler) listMaintenance(w *response, r *nethttp.Request) error {
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.Maintenances(), nil })
 }
 
-// calls returns the calls that clients have reported to any node. It needs neither a leader nor the state.
+// calls returns the calls that clients have reported to any node.
+// It needs neither a leader nor the state.
 func (h *handler) calls(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	service := p.service(api.ParamService)

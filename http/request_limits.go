@@ -15,31 +15,34 @@ const (
 	maxBatchBody = 1 << 20  // bytes of a body with many operations
 	maxHeader    = 16 << 10 // bytes of the URL and all headers
 
-	// maxWatchQuery is what the URL of a watch may add to maxHeader. It is enough for 1,000 names of 128 escaped bytes.
+	// maxWatchQuery is what the URL of a watch may add to maxHeader.
+	// It is enough for 1,000 names of 128 escaped bytes.
 	maxWatchQuery = 384 << 10
 
 	headerTimeout  = 5 * time.Second  // to receive the headers
 	requestTimeout = 15 * time.Second // to receive headers and body
 	idleTimeout    = 60 * time.Second // between two requests of a connection
 
-	// responseTimeout is how long a client may take to receive a response. It counts from the start of the response,
-	// because a read may wait for minutes before that.
+	// responseTimeout is how long a client may take to receive a response. It counts from the start
+	// of the response, because a read may wait for minutes before that.
 	responseTimeout = 15 * time.Second
 
-	// pieceSize is the unit in which snapshots and watches are sent. They have no time limit as a whole, but each piece
-	// has one. So the client of a snapshot must transfer about 17 KiB/s.
+	// pieceSize is the unit in which snapshots and watches are sent. They have no time limit as a
+	// whole, but each piece has one. So the client of a snapshot must transfer about 17 KiB/s.
 	pieceSize = 256 << 10
 
-	// eventTimeout is how long the client of a watch may take to receive a piece. It is longer than responseTimeout, so
-	// that a watch survives a short pause of its client.
+	// eventTimeout is how long the client of a watch may take to receive a piece. It is longer than
+	// responseTimeout, so that a watch survives a short pause of its client.
 	eventTimeout = 30 * time.Second
 
-	// smallBody is the size of the largest body that is decoded without waiting in the queue for the CPUs.
+	// smallBody is the size of the largest body that is decoded without waiting in the queue for
+	// the CPUs.
 	smallBody = 4 << 10
 )
 
 // headerTooLarge reports whether a request exceeds maxHeader.
-// Package net/http can't check this: it has one limit for all paths, which must allow the long URL of a watch.
+// Package net/http can't check this: it has one limit for all paths, which must allow the long URL
+// of a watch.
 func headerTooLarge(r *nethttp.Request) bool {
 	size := headerSize(r, 0)
 	if r.URL.Path == api.PathWatch {
@@ -48,7 +51,8 @@ func headerTooLarge(r *nethttp.Request) bool {
 	return size > maxHeader
 }
 
-// headerSize returns the bytes of the URL and the headers, plus perHeader bytes for each value of a header.
+// headerSize returns the bytes of the URL and the headers, plus perHeader bytes for each value of a
+// header.
 func headerSize(r *nethttp.Request, perHeader int) int {
 	size := len(r.Host) + len(r.RequestURI)
 	for name, values := range r.Header {
@@ -59,7 +63,8 @@ func headerSize(r *nethttp.Request, perHeader int) int {
 	return size
 }
 
-// admit counts a request in the limits of its client. It returns an error if the node refuses the request.
+// admit counts a request in the limits of its client.
+// It returns an error if the node refuses the request.
 func (h *handler) admit(w *response, r *nethttp.Request, rt route) (err error) {
 	const mapEntrySize = 16 // the memory that a header needs in addition to its text
 	bodySize := r.ContentLength
@@ -72,7 +77,8 @@ func (h *handler) admit(w *response, r *nethttp.Request, rt route) (err error) {
 
 	w.caller, err = h.node.Admit(w.caller, size, isHeartbeat(rt.name))
 	if err != nil {
-		// Read the body. Otherwise a client that is still sending gets a TCP reset instead of the refusal.
+		// Read the body. Otherwise a client that is still sending gets a TCP reset instead of the
+		// refusal.
 		_, _ = io.Copy(io.Discard, r.Body)
 	} else if w.conn.counted != nil {
 		w.conn.counted.Admitted()

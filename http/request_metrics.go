@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/api"
 )
 
-// metrics are the metrics of the requests. Their labels never have values that clients can choose, such as service
-// names.
+// metrics are the metrics of the requests. Their labels never have values that clients can choose,
+// such as service names.
 type metrics struct {
 	requests *prometheus.CounterVec
 	duration *prometheus.HistogramVec
@@ -46,7 +46,8 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 			Help: "Events sent to watches, by type.",
 		}, []string{"event"}),
 	}
-	// Export this counter as 0, because Prometheus sees the first of these rare events only as an increase from 0.
+	// Export this counter as 0, because Prometheus sees the first of these rare events only as an
+	// increase from 0.
 	m.events.WithLabelValues(string(api.EventReset))
 
 	for _, c := range []prometheus.Collector{m.requests, m.duration, m.inFlight, m.streams, m.events} {
@@ -65,8 +66,9 @@ func (m *metrics) observe(w *response, r *nethttp.Request, duration time.Duratio
 	}
 }
 
-// waitsForOthers reports whether a request is a watch, a long poll, a blocking query of Consul's API or a drain. These
-// take long even on a fast node, and would hide the latency of other requests.
+// waitsForOthers reports whether a request is a watch, a long poll, a blocking query of Consul's
+// API or a drain. These take long even on a fast node, and would hide the latency of other
+// requests.
 func waitsForOthers(w *response, r *nethttp.Request) bool {
 	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") {
 		name, _, _ := strings.Cut(parameter, "=")

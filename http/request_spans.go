@@ -15,8 +15,9 @@ import (
 // maxTracedPath limits the bytes of a path in a span. Valid paths are shorter.
 const maxTracedPath = 1 << 10
 
-// isTraced reports whether the requests of a route can have spans. Requests that a client repeats or keeps open for as
-// long as it runs have no spans. Requests for unknown paths have none either, because such a path may contain a secret.
+// isTraced reports whether the requests of a route can have spans. Requests that a client repeats
+// or keeps open for as long as it runs have no spans. Requests for unknown paths have none either,
+// because such a path may contain a secret.
 func isTraced(route string) bool {
 	switch route {
 	case "heartbeat", "heartbeats", consul.RouteReport, "watch", "acknowledge", "end_watch",
@@ -36,7 +37,8 @@ func (h *handler) startSpan(w *response, r *nethttp.Request, rt route) *nethttp.
 		return r
 	}
 
-	// A health report does not start a trace like other writes, because applications send it as often as a heartbeat.
+	// A health report does not start a trace like other writes, because applications send it as
+	// often as a heartbeat.
 	changes := isWrite(r) && rt.name != "report_health"
 	name := r.Method + " " + rt.path
 	traceparent := r.Header.Get(span.Header)

@@ -28,8 +28,8 @@ type response struct {
 
 	conn connection
 
-	// closeConnection reports whether the connection must be closed after this response. If it is nil, the connection
-	// stays open.
+	// closeConnection reports whether the connection must be closed after this response. If it is
+	// nil, the connection stays open.
 	closeConnection func() bool
 }
 
@@ -57,7 +57,8 @@ func (w *response) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// setIndex sets the index of the state that the response shows, or at which the write was committed.
+// setIndex sets the index of the state that the response shows, or at which the write was
+// committed.
 func (w *response) setIndex(index uint64) {
 	w.Header().Set(api.HeaderIndex, strconv.FormatUint(index, 10))
 }
@@ -98,8 +99,9 @@ func (w *response) respond(result any, err error) error {
 	return w.writeJSON(nethttp.StatusOK, result)
 }
 
-// computeResponse responds with a result that may be large or take long. It calls result and encodes the value within
-// the node's CPU limit. The memory of the response counts in the caller's quota until the response is sent.
+// computeResponse responds with a result that may be large or take long. It calls result and
+// encodes the value within the node's CPU limit. The memory of the response counts in the caller's
+// quota until the response is sent.
 func (h *handler) computeResponse(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
 	var body []byte
 	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
@@ -126,7 +128,8 @@ func (w *response) noContent(err error) error {
 	return err
 }
 
-// writeBody writes the whole response. It ignores errors: they mean that the client has disconnected.
+// writeBody writes the whole response. It ignores errors: they mean that the client has
+// disconnected.
 func (w *response) writeBody(status int, contentType string, body []byte) {
 	header := w.Header()
 	header.Set("Content-Type", contentType)
@@ -158,8 +161,9 @@ func (w *response) writeInBatch(b []byte) (err error) {
 	return err
 }
 
-// pieceWriter writes a snapshot or events in pieces of at most [pieceSize]. The function nextPiece renews the deadline
-// for each piece, so that a client with a slow connection can receive everything.
+// pieceWriter writes a snapshot or events in pieces of at most [pieceSize]. The function nextPiece
+// renews the deadline for each piece, so that a client with a slow connection can receive
+// everything.
 type pieceWriter struct {
 	w         *response
 	nextPiece func() // called between two pieces
@@ -188,8 +192,8 @@ func encode(v any) ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// problemOf converts an error into a problem document. It logs internal errors, because the document hides their cause
-// from the client.
+// problemOf converts an error into a problem document. It logs internal errors, because the
+// document hides their cause from the client.
 func (h *handler) problemOf(w *response, r *nethttp.Request, err error) *api.Problem {
 	problem := api.ProblemFromError(err)
 	if isWrite(r) {

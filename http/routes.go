@@ -112,8 +112,8 @@ func (h *handler) routes() []route {
 	}
 }
 
-// newRouter matches paths as the client sent them, so that %2F stays part of a name. It neither cleans nor redirects
-// paths, because a redirected write would lose its body.
+// newRouter matches paths as the client sent them, so that %2F stays part of a name. It neither
+// cleans nor redirects paths, because a redirected write would lose its body.
 func (h *handler) newRouter() *mux.Router {
 	router := mux.NewRouter().UseEncodedPath().SkipClean(true).StrictSlash(false)
 	for _, rt := range h.routes() {
@@ -121,8 +121,9 @@ func (h *handler) newRouter() *mux.Router {
 		if rt.method == get {
 			methods = append(methods, nethttp.MethodHead)
 		}
-		// Set the path before the methods: mux forgets that the method was wrong as soon as the first condition of a
-		// later route matches. With the methods first, it would respond with 404 instead of 405.
+		// Set the path before the methods: mux forgets that the method was wrong as soon as the
+		// first condition of a later route matches. With the methods first, it would respond with
+		// 404 instead of 405.
 		router.Path(rt.path).Methods(methods...).Name(rt.name).Handler(h.serveRoute(rt))
 	}
 
@@ -134,7 +135,8 @@ func (h *handler) newRouter() *mux.Router {
 	return router
 }
 
-// dashboard returns a file of the dashboard. It also works on a node that is not ready, so that the page can say why.
+// dashboard returns a file of the dashboard. It also works on a node that is not ready, so that the
+// page can say why.
 func (h *handler) dashboard(w *response, r *nethttp.Request) error {
 	content, contentType, ok := ui.File(mux.Vars(r)["file"])
 	if !ok {
@@ -145,7 +147,8 @@ func (h *handler) dashboard(w *response, r *nethttp.Request) error {
 	return nil
 }
 
-// redirectToDashboard serves / and /ui. The location is relative, so a proxy can serve the node under a prefix.
+// redirectToDashboard serves / and /ui. The location is relative, so a proxy can serve the node
+// under a prefix.
 func redirectToDashboard(w *response, _ *nethttp.Request) error {
 	w.Header().Set("Location", "ui/")
 	w.WriteHeader(nethttp.StatusFound)
@@ -164,8 +167,8 @@ func (h *handler) notFound(_ *response, r *nethttp.Request) error {
 	return api.NewProblem(api.CodeNotFound, detail)
 }
 
-// relativeTo returns a path of the API as a URL that is relative to the URL of a request. A relative URL keeps the path
-// prefix that a proxy may have.
+// relativeTo returns a path of the API as a URL that is relative to the URL of a request. A
+// relative URL keeps the path prefix that a proxy may have.
 func relativeTo(r *nethttp.Request, path string) string {
 	return strings.Repeat("../", strings.Count(r.URL.EscapedPath(), "/")-1) + strings.TrimPrefix(path, "/")
 }

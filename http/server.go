@@ -22,9 +22,9 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// shutdownDelay is how long a stopping server still accepts requests. During that time, it closes each connection after
-// its next response. If it closed the connections immediately, clients could not know whether their requests in transit
-// were handled.
+// shutdownDelay is how long a stopping server still accepts requests. During that time, it closes
+// each connection after its next response. If it closed the connections immediately, clients could
+// not know whether their requests in transit were handled.
 const shutdownDelay = 250 * time.Millisecond
 
 // Config is the configuration of a [Server].
@@ -32,7 +32,8 @@ type Config struct {
 	// Node handles the requests. Required.
 	Node *node.Node
 
-	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the client.
+	// TrustedProxies are the networks of the load balancers whose header X-Forwarded-For names the
+	// client.
 	TrustedProxies []netip.Prefix
 
 	// AllowedHosts are the domain names of the API; see [allowedhost.Check].
@@ -43,11 +44,12 @@ type Config struct {
 	// DNSAddr is where the node serves DNS, or "". Consul's API tells it to clients.
 	DNSAddr string
 
-	// Logger receives internal errors and panics, and every request at level debug. Nil discards them.
+	// Logger receives internal errors and panics, and every request at level debug.
+	// Nil discards them.
 	Logger *slog.Logger
 
-	// Metrics is the registry for the metrics of the server, and what /metrics shows. Nil means a new one.
-	// Two servers must not share a registry.
+	// Metrics is the registry for the metrics of the server, and what /metrics shows. Nil means a
+	// new one. Two servers must not share a registry.
 	Metrics *prometheus.Registry
 }
 
@@ -95,7 +97,8 @@ func New(c Config) (*Server, error) {
 			MaxHeaderBytes:    maxHeader + maxWatchQuery,
 			ErrorLog:          errorLog,
 
-			// This limits what net/http writes itself, such as 100 Continue. Our responses renew the deadline.
+			// This limits what net/http writes itself, such as 100 Continue.
+			// Our responses renew the deadline.
 			WriteTimeout: responseTimeout,
 
 			// net/http would respond to OPTIONS * without our headers.
@@ -107,8 +110,8 @@ func New(c Config) (*Server, error) {
 // Handler returns the API as a handler.
 func (s *Server) Handler() nethttp.Handler { return s.handler }
 
-// Serve accepts connections on l until [Server.Shutdown], and then returns nil. It closes l. It can be called for
-// several listeners at the same time.
+// Serve accepts connections on l until [Server.Shutdown], and then returns nil. It closes l. It can
+// be called for several listeners at the same time.
 func (s *Server) Serve(l net.Listener) error { return s.serve(s.handler.node.LimitConnections(l)) }
 
 // ServeTLS is like [Server.Serve] for HTTPS.
@@ -127,8 +130,8 @@ func (s *Server) serve(l net.Listener) error {
 	return nil
 }
 
-// Shutdown calls [node.Node.BeginShutdown], accepts requests for another 250 ms, and waits until all are
-// served. If ctx ends first, Shutdown closes the connections and returns an error.
+// Shutdown calls [node.Node.BeginShutdown], accepts requests for another 250 ms, and waits until
+// all are served. If ctx ends first, Shutdown closes the connections and returns an error.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.handler.node.BeginShutdown()
 	concurrent.Sleep(ctx, shutdownDelay)

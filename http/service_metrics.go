@@ -16,20 +16,21 @@ import (
 )
 
 const (
-	// maxMetricsAge is how old the state may be. A node that is cut off refuses the scrape, because old figures could
-	// hide an outage.
+	// maxMetricsAge is how old the state may be. A node that is cut off refuses the scrape, because
+	// old figures could hide an outage.
 	maxMetricsAge = 5 * time.Second
 
-	// removedServiceTime is how long a service is shown after it has lost its last instance, so that an alert can fire.
-	// It is shown for longer if it still gets calls.
+	// removedServiceTime is how long a service is shown after it has lost its last instance, so
+	// that an alert can fire. It is shown for longer if it still gets calls.
 	removedServiceTime = time.Hour
 
-	// sampleMemory is the memory of one sample and its line of text, without the name of the service.
+	// sampleMemory is the memory of one sample and its line of text, without the name of the
+	// service.
 	sampleMemory = 400
 )
 
-// showServiceMetrics returns the instances and the recent calls of each service that the caller may read, for the whole
-// cluster.
+// showServiceMetrics returns the instances and the recent calls of each service that the caller may
+// read, for the whole cluster.
 func (h *handler) showServiceMetrics(w *response, r *nethttp.Request) error {
 	// Calls waits for other nodes, so it runs outside the CPU limit of Compute.
 	calls, err := h.node.Calls(r.Context(), w.caller, "", callreport.RecentWindow)
@@ -52,7 +53,8 @@ func (h *handler) showServiceMetrics(w *response, r *nethttp.Request) error {
 	return err
 }
 
-// encodeServiceMetrics takes all names from the registry, so calls to invented names create no time series.
+// encodeServiceMetrics takes all names from the registry, so calls to invented names create no time
+// series.
 func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.View, calls api.CallList) ([]byte, error) {
 	callsTo := map[string]api.CallStats{}
 	for _, c := range calls.Services {
@@ -109,8 +111,8 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 	return encodeGauges(instances, rate, failed, retries, p99, missing)
 }
 
-// gauge has the samples of one metric for one response. It is cheaper than a prometheus.Registry, which would copy,
-// check and sort all samples.
+// gauge has the samples of one metric for one response. It is cheaper than a prometheus.Registry,
+// which would copy, check and sort all samples.
 type gauge struct{ *dto.MetricFamily }
 
 func newGauge(name, help string) gauge {

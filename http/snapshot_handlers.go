@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// saveSnapshot streams the state. Unlike other reads, it is linearizable unless the request accepts a stale state.
+// saveSnapshot streams the state. Unlike other reads, it is linearizable unless the request accepts
+// a stale state.
 func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	// Backup scripts for Consul send the parameter stale without a value.
@@ -98,8 +99,8 @@ func (p *params) tokenChoice() fsm.TokenChoice {
 	return choice
 }
 
-// upload reads a large body. It times out if the client takes longer than [requestTimeout] for a piece, and ends when
-// the server stops.
+// upload reads a large body. It times out if the client takes longer than [requestTimeout] for a
+// piece, and ends when the server stops.
 type upload struct {
 	control    *nethttp.ResponseController
 	body       io.Reader
@@ -123,8 +124,9 @@ func (u *upload) Read(b []byte) (int, error) {
 	return n, u.err
 }
 
-// extendDeadline gives the client [requestTimeout] when a new piece begins. It does not change the deadline after the
-// end of the body, because net/http then reads the connection itself, to notice when the client closes it.
+// extendDeadline gives the client [requestTimeout] when a new piece begins. It does not change the
+// deadline after the end of the body, because net/http then reads the connection itself, to notice
+// when the client closes it.
 func (u *upload) extendDeadline() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()

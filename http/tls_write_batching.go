@@ -21,8 +21,8 @@ func (l batchingListener) Accept() (net.Conn, error) {
 	return &batchingConn{Conn: conn, batches: l.batches}, nil
 }
 
-// batchingConn is a connection below TLS that can send several records together. Package tls makes a system call for
-// each record of 16 KiB, which costs more than the encryption.
+// batchingConn is a connection below TLS that can send several records together. Package tls makes
+// a system call for each record of 16 KiB, which costs more than the encryption.
 type batchingConn struct {
 	net.Conn
 	batches *semaphore.Weighted // of all connections
@@ -39,14 +39,16 @@ const (
 	// maxBatch is how many bytes a connection collects before it sends them.
 	maxBatch = 64 << 10
 
-	// maxBatches limits the batches in progress, because a client that does not read keeps its batch in memory.
+	// maxBatches limits the batches in progress, because a client that does not read keeps its
+	// batch in memory.
 	maxBatches = 64
 )
 
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// batch calls write, collects the records that it writes, and then sends them together. After an error it closes the
-// connection, because TLS does not know that records are lost. If there are too many batches, it only calls write.
+// batch calls write, collects the records that it writes, and then sends them together. After an
+// error it closes the connection, because TLS does not know that records are lost. If there are too
+// many batches, it only calls write.
 func (c *batchingConn) batch(write func() error) error {
 	if !c.batches.TryAcquire(1) {
 		return write()

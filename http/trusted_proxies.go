@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// sourceAddress returns the IP address of the client. Each proxy appends the address of its own client to
-// X-Forwarded-For, and a client can put any addresses before these. So sourceAddress reads the list from its end, and
-// stops at the first address that is not a trusted proxy.
+// sourceAddress returns the IP address of the client. Each proxy appends the address of its own
+// client to X-Forwarded-For, and a client can put any addresses before these. So sourceAddress
+// reads the list from its end, and stops at the first address that is not a trusted proxy.
 func (h *handler) sourceAddress(r *nethttp.Request) string {
 	address, _, _ := net.SplitHostPort(r.RemoteAddr)
 	if len(h.config.TrustedProxies) == 0 {

@@ -33,8 +33,8 @@ func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.Watch
 		req.Ack = "" // Drains must not wait for a client that gets no events.
 	}
 
-	// An EventSource in a browser reconnects with its original URL, and sends the id of its latest event in this
-	// header.
+	// An EventSource in a browser reconnects with its original URL, and sends the id of its latest
+	// event in this header.
 	if id := r.Header.Get(api.HeaderLastEventID); id != "" {
 		index, err := strconv.ParseUint(id, 10, 64)
 		if err != nil {
@@ -46,7 +46,8 @@ func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.Watch
 	return req, p.err()
 }
 
-// negotiateFormat returns the content type that the client prefers. The default is server-sent events.
+// negotiateFormat returns the content type that the client prefers.
+// The default is server-sent events.
 func negotiateFormat(r *nethttp.Request) (string, error) {
 	accept := strings.Join(r.Header.Values("Accept"), ",")
 	if strings.TrimSpace(accept) == "" {
@@ -82,8 +83,8 @@ func negotiateFormat(r *nethttp.Request) (string, error) {
 	return best, nil
 }
 
-// watch streams the selected services and their changes until the client closes the connection or the node ends the
-// watch.
+// watch streams the selected services and their changes until the client closes the connection or
+// the node ends the watch.
 func (h *handler) watch(w *response, r *nethttp.Request) error {
 	req, err := h.parseWatchRequest(w, r)
 	if err != nil {
@@ -118,7 +119,8 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 		return err // Nothing was sent, for example because a limit has refused the first events.
 	}
 
-	// Once the stream has begun, its error is not sent: the client resumes the watch, whatever has ended it.
+	// Once the stream has begun, its error is not sent: the client resumes the watch, whatever has
+	// ended it.
 	s.renewDeadline() // for the end of the stream
 	return nil
 }
@@ -146,8 +148,8 @@ func (s *stream) interrupt() {
 	_ = s.control.SetWriteDeadline(*s.end.Load())
 }
 
-// renewDeadline gives the client [eventTimeout] for the next piece, or up to a second less. A new deadline for each
-// event would make a change for many watches more expensive.
+// renewDeadline gives the client [eventTimeout] for the next piece, or up to a second less. A new
+// deadline for each event would make a change for many watches more expensive.
 func (s *stream) renewDeadline() {
 	if time.Since(s.renewed) < time.Second {
 		return
@@ -195,8 +197,8 @@ func (s *stream) beginPiece(bytes int) {
 	s.renewDeadline()
 }
 
-// count counts an event. It keeps the counter of the last event, because most events are of the same kind as the one
-// before, and looking up a counter takes time.
+// count counts an event. It keeps the counter of the last event, because most events are of the
+// same kind as the one before, and looking up a counter takes time.
 func (s *stream) count(kind api.EventType) {
 	if kind != s.kind {
 		s.kind = kind
@@ -205,8 +207,8 @@ func (s *stream) count(kind api.EventType) {
 	s.counter.Inc()
 }
 
-// appendEventHeader appends what precedes the data of an event, and returns what follows it. The data itself is shared
-// by many streams, so it is not copied.
+// appendEventHeader appends what precedes the data of an event, and returns what follows it. The
+// data itself is shared by many streams, so it is not copied.
 func appendEventHeader(b []byte, format string, e watch.Event) (_ []byte, end string) {
 	if format == api.TypeNDJSON { // see [api.Event]
 		b = append(b, `{"event":"`...)

@@ -39,7 +39,8 @@ func (h *handler) putInstance(w *response, r *nethttp.Request) error {
 	return h.register(w, r, id)
 }
 
-// postInstance registers or replaces an instance. The body has its id, or the id is derived from its address.
+// postInstance registers or replaces an instance.
+// The body has its id, or the id is derived from its address.
 func (h *handler) postInstance(w *response, r *nethttp.Request) error { return h.register(w, r, "") }
 
 func (h *handler) register(w *response, r *nethttp.Request, id string) error {
@@ -97,8 +98,8 @@ func setFromPath(field string, value *string, path string) error {
 	return nil
 }
 
-// deleteInstance deregisters the instance in the path. With the parameter drain, it then waits until all acknowledging
-// watchers of the service have applied the change.
+// deleteInstance deregisters the instance in the path. With the parameter drain, it then waits
+// until all acknowledging watchers of the service have applied the change.
 func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	service, id, err := pathInstance(r)
 	if err != nil {

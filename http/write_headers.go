@@ -14,8 +14,9 @@ const (
 	ifNoneMatch = "If-None-Match"
 )
 
-// precondition returns the precondition of a write: If-Match: "<modify_index>", or If-None-Match: *. Other forms that
-// HTTP allows, such as lists, are refused, because a client that sends them expects them to be checked.
+// precondition returns the precondition of a write: If-Match: "<modify_index>", or If-None-Match:
+// *. Other forms that HTTP allows, such as lists, are refused, because a client that sends them
+// expects them to be checked.
 func precondition(r *nethttp.Request) (operation.Precondition, error) {
 	var p operation.Precondition
 	match := r.Header.Values(ifMatch)

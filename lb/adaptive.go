@@ -8,36 +8,40 @@ import (
 )
 
 const (
-	// unknownLatency is the latency, in seconds, of an endpoint that has not responded yet while calls wait for it. So
-	// a new endpoint gets one call at a time until its latency is known.
+	// unknownLatency is the latency, in seconds, of an endpoint that has not responded yet while
+	// calls wait for it. So a new endpoint gets one call at a time until its latency is known.
 	unknownLatency = 1e9
 
-	// minLatency is the latency, in seconds, of an endpoint that has not responded yet and has no calls.
+	// minLatency is the latency, in seconds, of an endpoint that has not responded yet and has no
+	// calls.
 	minLatency = 1e-9
 )
 
-// The coefficients of adaptive. They were chosen with the simulation in simulation_test.go and with real processes; see
-// docs/explanation/benchmarks-features.md.
+// The coefficients of adaptive. They were chosen with the simulation in simulation_test.go and with
+// real processes; see docs/explanation/benchmarks-features.md.
 const (
 	// adaptiveSample is how many endpoints are compared.
 	adaptiveSample = 5
 
-	// similarCost is the ratio below which a cost is better than another one. Smaller differences are noise: a client
-	// with few calls would always choose the same endpoint and learn nothing about the others.
+	// similarCost is the ratio below which a cost is better than another one. Smaller differences
+	// are noise: a client with few calls would always choose the same endpoint and learn nothing
+	// about the others.
 	similarCost = 0.8
 
 	// goodSuccessRate is the success rate above which an endpoint counts as working.
 	goodSuccessRate = 0.99
 
-	// minSuccessFactor limits the effect of the success rate, so that endpoints that always fail can still be compared.
+	// minSuccessFactor limits the effect of the success rate, so that endpoints that always fail
+	// can still be compared.
 	minSuccessFactor = 1e-6
 
-	// latencyLifetime is the time in which the latency of an endpoint without calls falls to a third.
+	// latencyLifetime is the time in which the latency of an endpoint without calls falls to a
+	// third.
 	latencyLifetime = 10 * time.Second
 )
 
-// adaptive first draws an endpoint by weight, so that a weight is a share of the calls. Then it compares that endpoint
-// with others of the same weight, and chooses the one with the lowest cost.
+// adaptive first draws an endpoint by weight, so that a weight is a share of the calls. Then it
+// compares that endpoint with others of the same weight, and chooses the one with the lowest cost.
 type adaptive struct {
 	shares
 	byWeight map[float64][]*endpoint
@@ -76,8 +80,9 @@ func lowestCost(endpoints []*endpoint, q Query, now time.Duration) (best *endpoi
 	return best
 }
 
-// cost estimates the time until a successful response: the latency, times the calls in flight, divided by the square of
-// the success rate. Without the success rate, an endpoint that fails immediately would be the best.
+// cost estimates the time until a successful response: the latency, times the calls in flight,
+// divided by the square of the success rate. Without the success rate, an endpoint that fails
+// immediately would be the best.
 func (e *endpoint) cost(now time.Duration, stream bool) float64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -86,8 +91,8 @@ func (e *endpoint) cost(now time.Duration, stream bool) float64 {
 		return unknownLatency * load
 	}
 	latency, success, idle := max(e.latency, minLatency), e.success, now-e.measuredAt
-	// Latencies are measured when calls end, so an instance that hangs would keep its good latency and attract all
-	// clients. The longer the wait, the less likely is a response.
+	// Latencies are measured when calls end, so an instance that hangs would keep its good latency
+	// and attract all clients. The longer the wait, the less likely is a response.
 	if ratio := (now - e.waitingSince).Seconds() / latency; waits && ratio > 1 {
 		latency *= ratio * ratio * ratio
 	}
@@ -105,9 +110,9 @@ func (e *endpoint) cost(now time.Duration, stream bool) float64 {
 	return latency * load / max(success*success, minSuccessFactor)
 }
 
-// failureLifetime returns the time in which the failures of an endpoint without calls lose two thirds of their weight.
-// Each try at a failing endpoint costs a call, so the time grows with consecutive failures. With the maximum, the next
-// try follows after 35 s at the latest.
+// failureLifetime returns the time in which the failures of an endpoint without calls lose two
+// thirds of their weight. Each try at a failing endpoint costs a call, so the time grows with
+// consecutive failures. With the maximum, the next try follows after 35 s at the latest.
 func failureLifetime(consecutiveFailures int) time.Duration {
 	switch consecutiveFailures {
 	case 0:

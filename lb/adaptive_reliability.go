@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// drawReliable draws an endpoint by weight. If it is less reliable than the best one, the call probably goes to
-// another. That does not depend on the weights, so a heavy endpoint loses its calls as fast as a light one. It returns
-// nil if all were tried.
+// drawReliable draws an endpoint by weight. If it is less reliable than the best one, the call
+// probably goes to another. That does not depend on the weights, so a heavy endpoint loses its
+// calls as fast as a light one. It returns nil if all were tried.
 func (s *shares) drawReliable(tried *Tried, now time.Duration) *endpoint {
 	drawn, chance := s.endpoints[s.indexAt(rand.Float64())], rand.Float64()
 	keeps := func(best float64) bool {
@@ -39,9 +39,9 @@ func (s *shares) drawReliable(tried *Tried, now time.Duration) *endpoint {
 	return other
 }
 
-// keptShare returns which part of its calls an endpoint keeps. Small differences are noise: errors that all instances
-// have must not move the shares. Beside an instance without errors, one with a reliability of 0.7 keeps a quarter, and
-// one with 0.5 keeps 3%.
+// keptShare returns which part of its calls an endpoint keeps. Small differences are noise: errors
+// that all instances have must not move the shares. Beside an instance without errors, one with a
+// reliability of 0.7 keeps a quarter, and one with 0.5 keeps 3%.
 func keptShare(reliability, best float64) float64 {
 	const noise, steepness = 0.15, 8
 	if reliability+noise >= best {
@@ -59,8 +59,8 @@ const (
 	maxDownPause  = 30 * time.Second      // between two calls to an endpoint that is down
 )
 
-// recentCalls tells whether an endpoint deserves its share. The averages of [measurements] can't: they depend on the
-// rate of calls, so they are comparable only between equal weights.
+// recentCalls tells whether an endpoint deserves its share. The averages of [measurements] can't:
+// they depend on the rate of calls, so they are comparable only between equal weights.
 type recentCalls struct {
 	latency     float64 // of the successful calls, in seconds
 	failureRate float64
@@ -106,8 +106,9 @@ func (e *endpoint) isDown(now time.Duration) bool {
 		(e.recent.hangs(now-e.recent.first) || e.consecutiveFailures >= downCalls)
 }
 
-// reliability returns the share of successful calls, or 0 for an endpoint that is down. Such an endpoint gets one call
-// after a pause that is as long as it has been down. So a few failures by chance cost it only a few calls.
+// reliability returns the share of successful calls, or 0 for an endpoint that is down. Such an
+// endpoint gets one call after a pause that is as long as it has been down. So a few failures by
+// chance cost it only a few calls.
 func (e *endpoint) reliability(now time.Duration) float64 {
 	down := e.isDown(now)
 	e.mu.Lock()

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The errors of this package. Calls also return [registry.ErrServiceNotFound], [registry.ErrNoHealthyInstances] and
-// [breaker.ErrOpen].
+// The errors of this package. Calls also return [registry.ErrServiceNotFound],
+// [registry.ErrNoHealthyInstances] and [breaker.ErrOpen].
 var (
 	ErrAllTried = errors.New("all instances were tried")
 	ErrClosed   = errors.New("balancer is closed")
@@ -36,9 +36,9 @@ type Balancer struct {
 	running sync.WaitGroup
 }
 
-// New returns a balancer that uses a strategy of [Strategies]. An unknown strategy or an invalid option returns an
-// error that matches [ErrInvalid]. The balancer starts to watch a service when the service is first used. Without a
-// source, it gets the instances from [Service.SetSnapshot].
+// New returns a balancer that uses a strategy of [Strategies]. An unknown strategy or an invalid
+// option returns an error that matches [ErrInvalid]. The balancer starts to watch a service when
+// the service is first used. Without a source, it gets the instances from [Service.SetSnapshot].
 func New(strategy string, source Source, opts ...Option) (*Balancer, error) {
 	chosen, err := strategyByName(strategy)
 	if err != nil {
@@ -55,14 +55,15 @@ func New(strategy string, source Source, opts ...Option) (*Balancer, error) {
 
 func (b *Balancer) now() time.Duration { return time.Since(b.created) }
 
-// Service returns the handle of a service. Names match in any case: the source is asked for the name in lower case.
+// Service returns the handle of a service. Names match in any case: the source is asked for the
+// name in lower case.
 func (b *Balancer) Service(name string) *Service { return &Service{b, registry.FoldName(name)} }
 
 // Filter returns the filter of [WithFilter], or nil.
 func (b *Balancer) Filter() *registry.Filter { return b.options.compiledFilter }
 
-// SelectInstance chooses an instance without counting a call or using a probe of a circuit breaker. Its errors are
-// those of [Service.Acquire].
+// SelectInstance chooses an instance without counting a call or using a probe of a circuit breaker.
+// Its errors are those of [Service.Acquire].
 func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry.Instance, error) {
 	c, err := b.candidatesOf(ctx, registry.FoldName(service))
 	if err != nil {
@@ -79,8 +80,9 @@ func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry
 	return registry.Instance{}, c.noCandidate(c.home.groups[0].rejection())
 }
 
-// Pick chooses an instance for a call. The caller ends the call with done, which takes the error of the call. Further
-// calls of done have no effect. The errors of Pick are those of [Service.Acquire].
+// Pick chooses an instance for a call. The caller ends the call with done, which takes the error of
+// the call. Further calls of done have no effect. The errors of Pick are those of
+// [Service.Acquire].
 func (b *Balancer) Pick(ctx context.Context, service string) (instance registry.Instance, done func(error), err error) {
 	call, err := b.Service(service).Acquire(ctx, Query{})
 	if err != nil {
@@ -90,8 +92,8 @@ func (b *Balancer) Pick(ctx context.Context, service string) (instance registry.
 	return *call.Instance(), func(err error) { once.Do(func() { call.Done(Outcome{Err: err}) }) }, nil
 }
 
-// Close stops all watches and waits for their goroutines. Running calls can still end, but no more instances are
-// chosen. Do not call Close from the function of [WithOnChange].
+// Close stops all watches and waits for their goroutines. Running calls can still end, but no more
+// instances are chosen. Do not call Close from the function of [WithOnChange].
 func (b *Balancer) Close() error {
 	b.mu.Lock()
 	b.cancel()
@@ -127,8 +129,8 @@ func (s *session) addEvent(e Event) {
 
 // Query holds the options of one call. The zero value has none.
 type Query struct {
-	// Key is a value such as a user ID, and can be empty. It determines the version in a split, and the instance with
-	// the strategy "rendezvous".
+	// Key is a value such as a user ID, and can be empty. It determines the version in a split, and
+	// the instance with the strategy "rendezvous".
 	Key string
 
 	Tried  *Tried // instances that must not be chosen; can be nil
@@ -138,18 +140,18 @@ type Query struct {
 	Stream bool   // the response may begin or end at any time, so it is not measured, and no load for other calls
 	Dial   bool   // the stream is a connection that is being opened: it is successful only after [Call.ResponseStarted]
 
-	// Route names what is called, such as a method and a path. One broken route can open the circuit breakers of all
-	// instances. So if no breaker admits a call with a route, the call still gets an instance where it is not known to
-	// fail.
+	// Route names what is called, such as a method and a path. One broken route can open the
+	// circuit breakers of all instances. So if no breaker admits a call with a route, the call
+	// still gets an instance where it is not known to fail.
 	Route string
 
-	// Header has the headers of the request, for the sticky value and the pin header of a [registry.Policy].
-	// It can be nil.
+	// Header has the headers of the request, for the sticky value and the pin header of a
+	// [registry.Policy]. It can be nil.
 	Header http.Header
 }
 
-// Tried is the set of instances that a call has already tried, so that a retry goes to another instance. The zero value
-// is empty. A Tried is not safe for concurrent use.
+// Tried is the set of instances that a call has already tried, so that a retry goes to another
+// instance. The zero value is empty. A Tried is not safe for concurrent use.
 type Tried struct{ ids []string }
 
 // Add adds the ID of an instance.
@@ -175,8 +177,8 @@ type Service struct {
 	name     string
 }
 
-// SetSnapshot replaces the instances and the policy, for a balancer without a source. Calls use them when it returns.
-// Do not change them afterwards.
+// SetSnapshot replaces the instances and the policy, for a balancer without a source. Calls use
+// them when it returns. Do not change them afterwards.
 func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 	if current, err := s.balancer.sessionOf(s.name); err == nil {
 		current.apply(snapshot, nil)
@@ -185,12 +187,12 @@ func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 
 // Acquire chooses an instance for a call. The caller must end the call with [Call.Done].
 //
-// The first Acquire waits until the instances are known. It returns an error when ctx ends or, if ctx has no deadline,
-// when the source fails. Later calls do not wait for the source.
+// The first Acquire waits until the instances are known. It returns an error when ctx ends or, if
+// ctx has no deadline, when the source fails. Later calls do not wait for the source.
 //
-// The error matches [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances] if the source has reported that,
-// [ErrAllTried] if the query excludes all instances, [breaker.ErrOpen] if all circuit breakers reject the call,
-// [ErrClosed], or the error of ctx.
+// The error matches [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances] if the source
+// has reported that, [ErrAllTried] if the query excludes all instances, [breaker.ErrOpen] if all
+// circuit breakers reject the call, [ErrClosed], or the error of ctx.
 func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	c, err := s.balancer.candidatesOf(ctx, s.name)
 	if err != nil {

@@ -12,36 +12,42 @@ import (
 // Result is what a call says about its instance.
 type Result int8
 
-// The results. A call without a response is not always the fault of the instance: its caller may have had no time, or
-// the request may be one that takes long everywhere. So [TimedOut] and [Expired] count as [ServerError] if the instance
-// has responded to another call in the meantime, and otherwise as [Failure].
+// The results. A call without a response is not always the fault of the instance: its caller may
+// have had no time, or the request may be one that takes long everywhere. So [TimedOut] and
+// [Expired] count as [ServerError] if the instance has responded to another call in the meantime,
+// and otherwise as [Failure].
 const (
-	// ByError lets the classifier of the circuit breaker decide by the error. The default is [breaker.Classify].
+	// ByError lets the classifier of the circuit breaker decide by the error.
+	// The default is [breaker.Classify].
 	ByError Result = iota
 	// Success means that the instance works.
 	Success
 	// Failure means that the instance failed.
 	Failure
-	// Rejected means that the instance works but is overloaded. It gets fewer calls, but is not ejected.
+	// Rejected means that the instance works but is overloaded.
+	// It gets fewer calls, but is not ejected.
 	Rejected
-	// Neutral means that the call says nothing about the instance, for example because it was canceled.
+	// Neutral means that the call says nothing about the instance, for example because it was
+	// canceled.
 	Neutral
-	// ServerError means that the instance works but had an error, such as status 500. With more errors than other
-	// instances, it gets fewer calls.
+	// ServerError means that the instance works but had an error, such as status 500. With more
+	// errors than other instances, it gets fewer calls.
 	ServerError
-	// TimedOut means that the instance did not respond within the timeout for calls to this service.
+	// TimedOut means that the instance did not respond within the timeout for calls to this
+	// service.
 	TimedOut
-	// Expired means that the deadline of the caller passed. It is neutral if the instance had less than [FairTime].
+	// Expired means that the deadline of the caller passed.
+	// It is neutral if the instance had less than [FairTime].
 	Expired
 )
 
-// FairTime is how long an instance must have had for a call until the lack of a response says something about it. A
-// call whose deadline was shorter does not count. A stream that has run for this time is successful, whatever comes
-// later.
+// FairTime is how long an instance must have had for a call until the lack of a response says
+// something about it. A call whose deadline was shorter does not count. A stream that has run for
+// this time is successful, whatever comes later.
 const FairTime = time.Second
 
-// minConnectTime is how long a caller must have waited for a connection, so that giving up counts as a failed
-// connection.
+// minConnectTime is how long a caller must have waited for a connection, so that giving up counts
+// as a failed connection.
 const minConnectTime = 250 * time.Millisecond
 
 // Outcome describes the result of a call.
@@ -49,8 +55,9 @@ type Outcome struct {
 	Err    error // also the reason that later errors name if the circuit breaker opens
 	Result Result
 
-	// NoConnection says that the call got no connection. It need not be set if Err is the error of a [net.Dialer]. An
-	// instance that is kept despite its expired lease gets no more calls after that.
+	// NoConnection says that the call got no connection. It need not be set if Err is the error of
+	// a [net.Dialer]. An instance that is kept despite its expired lease gets no more calls after
+	// that.
 	NoConnection bool
 }
 
@@ -71,7 +78,8 @@ func (o *Outcome) result(classify func(error) breaker.Outcome) Result {
 	}
 }
 
-// Call is a call to a chosen instance. It is not safe for concurrent use. Do not copy it after its first use.
+// Call is a call to a chosen instance. It is not safe for concurrent use.
+// Do not copy it after its first use.
 type Call struct {
 	endpoint *endpoint
 	permit   breaker.Permit // zero without a circuit breaker, or if it was bypassed
@@ -104,15 +112,16 @@ func (e *endpoint) newCall(q *Query, now time.Duration, permit breaker.Permit) C
 // Instance returns the chosen instance. It is shared, so do not change it.
 func (c *Call) Instance() *registry.Instance { return c.endpoint.instance.Load() }
 
-// Policy returns the policy by which the instance was chosen, or nil. It is shared, so do not change it.
+// Policy returns the policy by which the instance was chosen, or nil.
+// It is shared, so do not change it.
 func (c *Call) Policy() *registry.Policy { return c.policy }
 
 // Pinned reports whether the pin header of the policy has chosen the version.
 func (c *Call) Pinned() bool { return c.pinned }
 
-// ResponseStarted reports that the response has begun, for example that its headers have arrived. The outcome counts
-// now, however long the response is, and the call is no longer a load for its instance. The caller still has to call
-// [Call.Done].
+// ResponseStarted reports that the response has begun, for example that its headers have arrived.
+// The outcome counts now, however long the response is, and the call is no longer a load for its
+// instance. The caller still has to call [Call.Done].
 func (c *Call) ResponseStarted(o Outcome) {
 	if c.running && !c.responded {
 		c.responded = true
@@ -120,9 +129,9 @@ func (c *Call) ResponseStarted(o Outcome) {
 	}
 }
 
-// Done ends the call. Only the first Done has an effect. After [Call.ResponseStarted], the outcome is that of the rest
-// of the response: failures count as [ServerError]. After two of them, so does each response, until one ends with
-// [Success].
+// Done ends the call. Only the first Done has an effect. After [Call.ResponseStarted], the outcome
+// is that of the rest of the response: failures count as [ServerError]. After two of them, so does
+// each response, until one ends with [Success].
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return
@@ -161,7 +170,8 @@ func (c *Call) count(o *Outcome) {
 	}
 }
 
-// measure updates the measurements of the endpoint. It returns the result as it has counted, which is never a timeout.
+// measure updates the measurements of the endpoint.
+// It returns the result as it has counted, which is never a timeout.
 func (c *Call) measure(o *Outcome, r Result) Result {
 	e, s := c.endpoint, c.endpoint.session
 	e.mu.Lock()

@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// candidates are the endpoints that calls can use. They are immutable, except for the measurements of the endpoints.
+// candidates are the endpoints that calls can use.
+// They are immutable, except for the measurements of the endpoints.
 type candidates struct {
 	home    *selection
 	others  sync.Map // viewKey to *selection: what other queries have asked for
@@ -38,7 +39,8 @@ type poolKey struct {
 	elsewhere bool   // all zones except this one
 }
 
-// publish updates the ejections and publishes the candidates that result. The caller must hold s.mu.
+// publish updates the ejections and publishes the candidates that result.
+// The caller must hold s.mu.
 func (s *session) publish() {
 	c := &candidates{ejected: s.updateEjections(s.balancer.now()), session: s, next: s.next}
 	c.home = s.newSelection(viewKey{zone: s.options.zone})
@@ -61,7 +63,8 @@ func (s *session) newPool(key poolKey, endpoints []*endpoint) pool {
 	return p
 }
 
-// maxPicks is how often a strategy chooses again if its choice can't be used, before all endpoints are searched.
+// maxPicks is how often a strategy chooses again if its choice can't be used, before all endpoints
+// are searched.
 const maxPicks = 4
 
 func (p *pool) pick(q *Query, now time.Duration) *endpoint {

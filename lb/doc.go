@@ -1,10 +1,11 @@
 // Package lb chooses one instance of a service for each call.
 //
-// A [Balancer] watches the services that it is used for. It chooses among their healthy instances with one of several
-// strategies, see [Strategies]. It counts the calls in flight, and measures latency and failures.
+// A [Balancer] watches the services that it is used for. It chooses among their healthy instances
+// with one of several strategies, see [Strategies]. It counts the calls in flight, and measures
+// latency and failures.
 //
-// When instances change, the balancer works out which of them are candidates: it considers zones, subsets, ejection and
-// circuit breakers. Calls do not wait for that.
+// When instances change, the balancer works out which of them are candidates: it considers zones,
+// subsets, ejection and circuit breakers. Calls do not wait for that.
 //
 // # Guarantees
 //
@@ -13,13 +14,14 @@
 //   - With [Local], a call sees every change of the registry that has returned before it.
 //   - If the source fails, the last instances stay in use.
 //     If the source reports that there are none, the balancer has none.
-//   - While more than half of the instances in use are unhealthy only because their lease expired, they stay in use.
-//     Each is dropped at its first failed connection.
-//   - With the default strategy, a weight is a share of the calls. An instance that fails or hangs loses its calls,
-//     even if it has the highest weight, or fails faster than the others respond.
-//   - With every strategy, a version gets the share that the policy of its service gives it, as long as it accepts
-//     calls. A source that is no [Watcher] has no policies.
+//   - While more than half of the instances in use are unhealthy only because their lease expired,
+//     they stay in use. Each is dropped at its first failed connection.
+//   - With the default strategy, a weight is a share of the calls. An instance that fails or hangs
+//     loses its calls, even if it has the highest weight, or fails faster than the others respond.
+//   - With every strategy, a version gets the share that the policy of its service gives it, as
+//     long as it accepts calls. A source that is no [Watcher] has no policies.
 //   - All state of a service is freed when the service is idle.
 //
-// The package makes no calls and no retries. Packages client/mesh and client/grpcresolver do, and use this package.
+// The package makes no calls and no retries. Packages client/mesh and client/grpcresolver do, and
+// use this package.
 package lb

@@ -7,16 +7,18 @@ import (
 
 // Ejection configures outlier detection. The zero value of each field selects its default.
 type Ejection struct {
-	// ConsecutiveFailures is the number of failures in a row that ejects an instance, unless at least half of the calls
-	// to the others have failed in the last 20 s, too. The default is 5; a negative value disables ejection.
+	// ConsecutiveFailures is the number of failures in a row that ejects an instance, unless at
+	// least half of the calls to the others have failed in the last 20 s, too. The default is 5; a
+	// negative value disables ejection.
 	ConsecutiveFailures int
 
-	// Time is the duration of the first ejection. Each further ejection lasts longer by Time, up to 5 min. Each
-	// Interval without an ejection undoes one such step. The defaults are 30 s and 10 s.
+	// Time is the duration of the first ejection. Each further ejection lasts longer by Time, up to
+	// 5 min. Each Interval without an ejection undoes one such step. The defaults are 30 s and 10
+	// s.
 	Time, Interval time.Duration
 
-	// MaxShare is the share of the healthy instances that can be ejected at the same time. At least one instance can be
-	// ejected, but never the last one. The default is 0.1.
+	// MaxShare is the share of the healthy instances that can be ejected at the same time. At least
+	// one instance can be ejected, but never the last one. The default is 0.1.
 	MaxShare float64
 }
 
@@ -34,7 +36,8 @@ func (e Ejection) withDefaults() Ejection {
 	return e
 }
 
-// updateEjections begins and ends ejections, and returns how many members are ejected. The caller must hold s.mu.
+// updateEjections begins and ends ejections, and returns how many members are ejected.
+// The caller must hold s.mu.
 func (s *session) updateEjections(now time.Duration) (ejected int) {
 	c := &s.options.ejection
 	if c.ConsecutiveFailures < 0 {
@@ -58,7 +61,8 @@ func (s *session) updateEjections(now time.Duration) (ejected int) {
 		if e.ejected || ejected >= limit || m.consecutiveFailures < c.ConsecutiveFailures {
 			continue
 		}
-		// If the others fail as well, for example because of one broken URL, an ejection would help no call.
+		// If the others fail as well, for example because of one broken URL, an ejection would help
+		// no call.
 		otherCalls, otherFailures := calls-m.calls.Sum(now), failures-m.failures.Sum(now)
 		if otherCalls <= 0 || 2*otherFailures < otherCalls {
 			s.eject(e, now, m.lastFailure)

@@ -40,8 +40,8 @@ type Endpoint struct {
 	Weight              float64
 }
 
-// Endpoints returns what is known about each healthy instance, sorted by ID. It returns nil if the service is not in
-// use.
+// Endpoints returns what is known about each healthy instance, sorted by ID. It returns nil if the
+// service is not in use.
 func (s *Service) Endpoints() (list []Endpoint) {
 	value, inUse := s.balancer.sessions.Load(s.name)
 	if !inUse {
@@ -62,8 +62,8 @@ func (s *Service) Endpoints() (list []Endpoint) {
 	return list
 }
 
-// endpoint holds the measurements of an instance. It is kept while the instances change, unless the instance has
-// restarted or moved.
+// endpoint holds the measurements of an instance. It is kept while the instances change, unless the
+// instance has restarted or moved.
 type endpoint struct {
 	session  *session
 	id       string
@@ -146,9 +146,9 @@ type inFlight struct {
 	waiting atomic.Int64 // those of them that wait for a response; streams do not
 }
 
-// load returns how many calls count for the choice of an endpoint. A call counts while it waits. Open streams are
-// usually idle: if they counted, a new instance would get nearly all calls. They count only for the choice of another
-// stream, so that streams are spread evenly.
+// load returns how many calls count for the choice of an endpoint. A call counts while it waits.
+// Open streams are usually idle: if they counted, a new instance would get nearly all calls. They
+// count only for the choice of another stream, so that streams are spread evenly.
 func (f *inFlight) load(stream bool) int64 {
 	if stream {
 		return f.calls.Load()
@@ -157,11 +157,13 @@ func (f *inFlight) load(stream bool) int64 {
 }
 
 const (
-	// decayTime is the time in which a sample loses two thirds of its weight in the moving averages.
+	// decayTime is the time in which a sample loses two thirds of its weight in the moving
+	// averages.
 	decayTime = time.Second
 
-	// minFailureWeight is the weight of a failure in the success rate, even if the last call ended just before.
-	// Otherwise an instance that fails thousands of calls per second would be noticed only after thousands of failures.
+	// minFailureWeight is the weight of a failure in the success rate, even if the last call ended
+	// just before. Otherwise an instance that fails thousands of calls per second would be noticed
+	// only after thousands of failures.
 	minFailureWeight = 0.1
 
 	// unmeasured is the latency of a call whose duration says nothing about the instance.

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// maxFailedRoutes is how many different routes must fail in a row until all routes of an instance count as failing.
+	// maxFailedRoutes is how many different routes must fail in a row until all routes of an
+	// instance count as failing.
 	maxFailedRoutes = 32
 
 	// failureMemory is how long failed routes are remembered.
@@ -33,8 +34,8 @@ type failedCalls struct {
 	limit time.Duration // a call with at most this much time fails
 }
 
-// recordFailure records a failed call. If only its deadline has expired, a call with more time may succeed.
-// The caller must hold e.mu.
+// recordFailure records a failed call. If only its deadline has expired, a call with more time may
+// succeed. The caller must hold e.mu.
 func (e *endpoint) recordFailure(route string, expired bool, waited time.Duration) {
 	limit := forever
 	if expired {
@@ -51,7 +52,8 @@ func (e *endpoint) recordFailure(route string, expired bool, waited time.Duratio
 	}
 }
 
-// fails reports whether a call is known to fail: its route has failed minCalls times, or too many routes have.
+// fails reports whether a call is known to fail: its route has failed minCalls times, or too many
+// routes have.
 func (f *failedRoutes) fails(route string, timeLeft time.Duration, minCalls int) bool {
 	if time.Since(f.since) > failureMemory {
 		return false
@@ -62,8 +64,8 @@ func (f *failedRoutes) fails(route string, timeLeft time.Duration, minCalls int)
 	return len(f.routes) == maxFailedRoutes && timeLeft <= f.limit
 }
 
-// lastResort returns an endpoint whose circuit breaker is not closed, but where a call may succeed, or nil.
-// See [Query.Route].
+// lastResort returns an endpoint whose circuit breaker is not closed, but where a call may succeed,
+// or nil. See [Query.Route].
 func (v *view) lastResort(ctx context.Context, q *Query) *endpoint {
 	if q.Route == "" {
 		return nil

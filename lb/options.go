@@ -24,9 +24,9 @@ type options struct {
 	onInstances    func(string, []registry.Instance, bool)
 }
 
-// WithZone prefers the instances of a zone. All calls stay in the zone while its share of the capacity is close to that
-// of the other zones. Below that, a growing share of the calls goes elsewhere. [Query.Zone] overrides the zone for one
-// call.
+// WithZone prefers the instances of a zone. All calls stay in the zone while its share of the
+// capacity is close to that of the other zones. Below that, a growing share of the calls goes
+// elsewhere. [Query.Zone] overrides the zone for one call.
 func WithZone(zone string) Option { return func(o *options) { o.zone = zone } }
 
 // WithFilter limits the balancer to the instances that match an expression, for example
@@ -37,9 +37,10 @@ func WithZone(zone string) Option { return func(o *options) { o.zone = zone } }
 // [registry.Filter] describes the language. [Query.Filter] limits one call, in addition to that.
 func WithFilter(expression string) Option { return func(o *options) { o.filter = expression } }
 
-// WithSubset limits this client to size instances of each service. Use it if connections from every client to every
-// instance are too many. The client ID determines the subset. If an instance comes or goes, at most one instance of the
-// subset changes. Each [Query.Filter] has its own subset, of the instances that match. So has each group of a split.
+// WithSubset limits this client to size instances of each service. Use it if connections from every
+// client to every instance are too many. The client ID determines the subset. If an instance comes
+// or goes, at most one instance of the subset changes. Each [Query.Filter] has its own subset, of
+// the instances that match. So has each group of a split.
 func WithSubset(size int, clientID string) Option {
 	return func(o *options) {
 		o.subsetSize = size
@@ -47,21 +48,24 @@ func WithSubset(size int, clientID string) Option {
 	}
 }
 
-// WithEjection enables outlier detection: it ejects instances for some time if they keep failing while the others work.
+// WithEjection enables outlier detection: it ejects instances for some time if they keep failing
+// while the others work.
 func WithEjection(e Ejection) Option { return func(o *options) { o.ejection = e } }
 
-// WithBreaker gives each instance a circuit breaker. An instance with an open breaker is not chosen. An instance with a
-// half-open breaker is chosen first, for as many probes as the breaker admits.
+// WithBreaker gives each instance a circuit breaker. An instance with an open breaker is not
+// chosen. An instance with a half-open breaker is chosen first, for as many probes as the breaker
+// admits.
 func WithBreaker(c breaker.Config) Option { return func(o *options) { o.breaker = &c } }
 
-// WithOnChange sets a function that receives the events of the balancer. The events of a service arrive one at a time
-// and in order. The function runs outside of calls and locks, but a slow function delays the maintenance of the
-// service.
+// WithOnChange sets a function that receives the events of the balancer. The events of a service
+// arrive one at a time and in order. The function runs outside of calls and locks, but a slow
+// function delays the maintenance of the service.
 func WithOnChange(f func(Event)) Option { return func(o *options) { o.onChange = f } }
 
-// WithOnInstances sets a function for callers that keep connections. It receives the instances of a service just before
-// the balancer uses them; only the discoverable ones get calls. When the service is idle or the balancer closes, inUse
-// is false. The function must not block, change the instances, or call the balancer.
+// WithOnInstances sets a function for callers that keep connections. It receives the instances of a
+// service just before the balancer uses them; only the discoverable ones get calls. When the
+// service is idle or the balancer closes, inUse is false. The function must not block, change the
+// instances, or call the balancer.
 func WithOnInstances(f func(service string, instances []registry.Instance, inUse bool)) Option {
 	return func(o *options) { o.onInstances = f }
 }

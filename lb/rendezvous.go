@@ -7,9 +7,10 @@ import (
 	"github.com/musterhq/muster/internal/rendezvous"
 )
 
-// rendezvousHashing chooses the endpoint with the highest score for the key of a call. If an endpoint comes or goes,
-// only its own keys move. If an endpoint has more calls in flight than maxKeyLoad allows, its keys move to the endpoint
-// with the next highest score. The strategy ignores weights. It computes the score of every endpoint.
+// rendezvousHashing chooses the endpoint with the highest score for the key of a call. If an
+// endpoint comes or goes, only its own keys move. If an endpoint has more calls in flight than
+// maxKeyLoad allows, its keys move to the endpoint with the next highest score. The strategy
+// ignores weights. It computes the score of every endpoint.
 type rendezvousHashing struct {
 	endpoints []*endpoint
 	hashes    []uint64

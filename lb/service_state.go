@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// idleTimeout is how long a service must be unused until its watch ends and its measurements are dropped.
+// idleTimeout is how long a service must be unused until its watch ends and its measurements are
+// dropped.
 const idleTimeout = 5 * time.Minute
 
 // session is the state of a service from its first use until it is idle.
@@ -42,7 +43,8 @@ type session struct {
 	endpoints map[string]*endpoint // all registered instances by ID
 	healthy   []*endpoint          // ranked for the subset, if there is one
 
-	// members has the subsets of all groups, also for the filters that calls have used since the last change.
+	// members has the subsets of all groups, also for the filters that calls have used since the
+	// last change.
 	members []*endpoint
 
 	emptyErr  error // why there are no members
@@ -169,7 +171,8 @@ func (s *session) apply(snapshot registry.Snapshot, err error) {
 	}
 }
 
-// connectionFailed records that an instance can't be reached. If its lease has expired, it is no longer a candidate.
+// connectionFailed records that an instance can't be reached.
+// If its lease has expired, it is no longer a candidate.
 func (s *session) connectionFailed(e *endpoint) {
 	e.mu.Lock()
 	e.unreachable = true
@@ -181,9 +184,9 @@ func (s *session) connectionFailed(e *endpoint) {
 	}
 }
 
-// setInstances replaces the instances of the service. If there are none, calls fail with emptyErr or an error that
-// describes why. A [Snapshotter] is asked for the instances, because those of the watch may be older than those that a
-// call has fetched. The caller must hold s.mu.
+// setInstances replaces the instances of the service. If there are none, calls fail with emptyErr
+// or an error that describes why. A [Snapshotter] is asked for the instances, because those of the
+// watch may be older than those that a call has fetched. The caller must hold s.mu.
 func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
 	if s.ctx.Err() != nil {
 		return
@@ -265,8 +268,9 @@ func (s *session) noHealthyInstances(only selector) error {
 	return registry.NoHealthyInstances(s.name, matching, example)
 }
 
-// maintain does what is due by time or because of failed calls: it updates ejections and the pools of circuit breakers,
-// and ends the session if the service is idle. It also delivers the events, so that calls do not wait for that.
+// maintain does what is due by time or because of failed calls: it updates ejections and the pools
+// of circuit breakers, and ends the session if the service is idle. It also delivers the events, so
+// that calls do not wait for that.
 func (s *session) maintain() {
 	defer s.end()
 	idleCheck := time.Tick(idleTimeout)
@@ -299,7 +303,8 @@ func (s *session) maintain() {
 	}
 }
 
-// update publishes the candidates again. It returns the new events, and when the next ejection ends.
+// update publishes the candidates again. It returns the new events, and when the next ejection
+// ends.
 func (s *session) update() (events []Event, next time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

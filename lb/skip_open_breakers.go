@@ -14,15 +14,16 @@ const maxServerErrors = 10
 
 // acquire begins a call. The error is [ErrAllTried], or that of a circuit breaker.
 //
-// It chooses a half-open endpoint first: strategies avoid it because it has failed, so it would never be probed.
+// It chooses a half-open endpoint first: strategies avoid it because it has failed, so it would
+// never be probed.
 func (v *view) acquire(ctx context.Context, q *Query, now time.Duration) (Call, error) {
 	if e := v.halfOpen(); e != nil && !q.Tried.Has(e.id) && e.breaker.Ready() {
 		if call, err := e.tryBreaker(q, now); err == nil {
 			return call, nil
 		}
 	}
-	// A breaker may have opened since the candidates were published. Then let the strategy choose again, and finally
-	// try all.
+	// A breaker may have opened since the candidates were published. Then let the strategy choose
+	// again, and finally try all.
 	for range maxPicks {
 		e := v.pick(q, now)
 		if e == nil {
@@ -79,7 +80,8 @@ func (v *view) rejection() error {
 	return breaker.ErrOpen
 }
 
-// breakerChanged records the event and wakes the maintenance loop, which moves the endpoint to another pool.
+// breakerChanged records the event and wakes the maintenance loop, which moves the endpoint to
+// another pool.
 func (s *session) breakerChanged(e *endpoint, event breaker.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

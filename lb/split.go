@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// This file applies the split and the pin header of a [registry.Policy]. A call first gets a group, and then an
-// instance of it. So the strategy, weights and zones can't move calls between versions.
+// This file applies the split and the pin header of a [registry.Policy]. A call first gets a group,
+// and then an instance of it. So the strategy, weights and zones can't move calls between versions.
 
 // selection holds the candidates that match the filter and the tag of a query.
 type selection struct {
@@ -129,7 +129,8 @@ func (s *selection) pinnedView(header http.Header) *view {
 	return nil
 }
 
-// groupsFor returns the groups in the order in which a call prefers them. Those that it has tried come last.
+// groupsFor returns the groups in the order in which a call prefers them.
+// Those that it has tried come last.
 func (s *selection) groupsFor(q *Query) []group {
 	if len(s.groups) == 1 {
 		return s.groups
@@ -148,9 +149,10 @@ func (s *selection) groupsFor(q *Query) []group {
 	return groups
 }
 
-// score is weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted distributed hash tables", 2005). A group
-// has the highest score for its share of the users. The score of a group does not depend on the other
-// groups. So a group keeps its users if only its own share grows, or if another group loses all its instances.
+// score is weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted distributed hash
+// tables", 2005). A group has the highest score for its share of the users. The score of a group
+// does not depend on the other groups. So a group keeps its users if only its own share grows, or
+// if another group loses all its instances.
 //
 // Callers of all releases must agree, so do not change the result.
 func (g group) score(user uint64) float64 {

@@ -25,13 +25,14 @@ var strategies = []strategy{
 	{"rendezvous", newRendezvous},
 }
 
-// picker is a strategy for one list of endpoints. It is safe for concurrent use. If the call has tried endpoints, its
-// method can return one of them or nil, even if there are others.
+// picker is a strategy for one list of endpoints. It is safe for concurrent use. If the call has
+// tried endpoints, its method can return one of them or nil, even if there are others.
 type picker interface {
 	pick(q Query, now time.Duration) *endpoint
 }
 
-// Strategies returns the names of the strategies. The first one is the default of package client/mesh.
+// Strategies returns the names of the strategies.
+// The first one is the default of package client/mesh.
 func Strategies() (names []string) {
 	for _, s := range strategies {
 		names = append(names, s.name)
@@ -49,8 +50,8 @@ func strategyByName(name string) (strategy, error) {
 	return strategy{}, fmt.Errorf("%w: unknown strategy %q: use one of %s", ErrInvalid, name, known)
 }
 
-// rotation is the position of round robin in a pool. It is kept while the endpoints change. Each pool has its own
-// rotation: calls in one pool must not move the position in another.
+// rotation is the position of round robin in a pool. It is kept while the endpoints change. Each
+// pool has its own rotation: calls in one pool must not move the position in another.
 type rotation struct {
 	mu     sync.Mutex
 	lastID string  // for round-robin
@@ -86,8 +87,8 @@ func (r *roundRobin) pick(_ Query, _ time.Duration) *endpoint {
 	return e
 }
 
-// weighted is a smooth weighted round robin. Each call moves a point on by the golden ratio. This sequence spreads
-// evenly over the shares, however short it is.
+// weighted is a smooth weighted round robin. Each call moves a point on by the golden ratio. This
+// sequence spreads evenly over the shares, however short it is.
 type weighted struct {
 	*rotation
 	shares
@@ -113,9 +114,10 @@ func (r random) pick(_ Query, _ time.Duration) *endpoint {
 	return r[rand.IntN(len(r))]
 }
 
-// sample fills a buffer with different endpoints, or returns all if there are fewer. It begins with the one at the
-// index first. The rest of the list is divided into equal parts, and one endpoint is drawn from each. So a sample
-// spreads over a long list: neighbors often fail together, for example during a rollout.
+// sample fills a buffer with different endpoints, or returns all if there are fewer. It begins with
+// the one at the index first. The rest of the list is divided into equal parts, and one endpoint is
+// drawn from each. So a sample spreads over a long list: neighbors often fail together, for example
+// during a rollout.
 func sample(buffer, endpoints []*endpoint, first int) []*endpoint {
 	size := min(len(buffer), len(endpoints))
 	buffer[0] = endpoints[first]
@@ -126,13 +128,15 @@ func sample(buffer, endpoints []*endpoint, first int) []*endpoint {
 	return buffer[:size]
 }
 
-// leastConnectionsSample is how many endpoints are compared. If all were, many clients would choose the same one.
+// leastConnectionsSample is how many endpoints are compared.
+// If all were, many clients would choose the same one.
 const leastConnectionsSample = 16
 
-// leastConnections chooses the endpoint with the fewest calls in flight in proportion to its weight.
+// leastConnections chooses the endpoint with the fewest calls in flight in proportion to its
+// weight.
 //
-// The first endpoint of a sample is drawn by weight, and chosen if others are equally loaded. So weights have an effect
-// even if there are no calls in flight.
+// The first endpoint of a sample is drawn by weight, and chosen if others are equally loaded. So
+// weights have an effect even if there are no calls in flight.
 type leastConnections struct{ shares }
 
 func newLeastConnections(_ *session, _ poolKey, endpoints []*endpoint) picker {

@@ -18,12 +18,12 @@ type view struct {
 	stay float64 // the share of the calls that use near
 }
 
-// maxOverload is how much more load than the average the instances of the preferred zone may get, before calls go
-// elsewhere.
+// maxOverload is how much more load than the average the instances of the preferred zone may get,
+// before calls go elsewhere.
 const maxOverload = 1.4
 
-// newView returns the view of the subset of a group. Without instances in the zone, there is no preference.
-// The caller must hold s.mu.
+// newView returns the view of the subset of a group. Without instances in the zone, there is no
+// preference. The caller must hold s.mu.
 func (s *session) newView(key viewKey, group string, ranked []*endpoint) *view {
 	endpoints := s.subset(ranked)
 	remaining := slices.DeleteFunc(slices.Clone(endpoints), func(e *endpoint) bool { return e.ejected })
@@ -85,7 +85,8 @@ func rank(endpoints []*endpoint, clientID string) {
 	})
 }
 
-// subset returns the best of the ranked endpoints, sorted by ID. They become members. The caller must hold s.mu.
+// subset returns the best of the ranked endpoints, sorted by ID. They become members.
+// The caller must hold s.mu.
 func (s *session) subset(ranked []*endpoint) []*endpoint {
 	size := min(cmp.Or(s.options.subsetSize, len(ranked)), len(ranked))
 	list := slices.Clone(ranked[:size])

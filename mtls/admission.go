@@ -15,8 +15,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Server decides who may call a service, and remembers who has called it. All listeners of a process share the server.
-// Its rules still apply to a connection whose listener was closed. Its methods are safe for concurrent use.
+// Server decides who may call a service, and remembers who has called it. All listeners of a
+// process share the server. Its rules still apply to a connection whose listener was closed. Its
+// methods are safe for concurrent use.
 type Server struct {
 	id        *Identity
 	log       *slog.Logger
@@ -31,8 +32,8 @@ type Server struct {
 	since   time.Time                    // callers is complete from this time on
 }
 
-// NewServer returns a server that accepts nothing until it has its rules. It notifies newCaller, which may be nil, of
-// callers that are not in its last report.
+// NewServer returns a server that accepts nothing until it has its rules. It notifies newCaller,
+// which may be nil, of callers that are not in its last report.
 func NewServer(id *Identity, newCaller chan<- struct{}, log *slog.Logger) *Server {
 	return &Server{
 		id:        id,
@@ -45,7 +46,8 @@ func NewServer(id *Identity, newCaller chan<- struct{}, log *slog.Logger) *Serve
 	}
 }
 
-// SetRules replaces the rules, which may be nil. When it returns, the connections that they refuse are closed.
+// SetRules replaces the rules, which may be nil.
+// When it returns, the connections that they refuse are closed.
 func (s *Server) SetRules(rules *registry.Access) {
 	s.mu.Lock()
 	changed := s.rules != rules
@@ -57,7 +59,8 @@ func (s *Server) SetRules(rules *registry.Access) {
 	}
 }
 
-// FollowCAs closes connections when their CA is removed, until ctx ends. The expiry of a certificate closes none.
+// FollowCAs closes connections when their CA is removed, until ctx ends. The expiry of a
+// certificate closes none.
 func (s *Server) FollowCAs(ctx context.Context) {
 	for range s.id.Certificates(ctx) {
 		s.closeRefused()
@@ -95,8 +98,8 @@ func (s *Server) closeRefused() {
 	}
 }
 
-// check returns the reason why a peer is refused, or nil if it is allowed. For a plain connection, peer is the zero
-// value. s.mu must be held.
+// check returns the reason why a peer is refused, or nil if it is allowed. For a plain connection,
+// peer is the zero value. s.mu must be held.
 func (s *Server) check(peer auth.Peer) error {
 	switch {
 	case peer.Name != "" && !s.id.State().Certificate.Trusts(peer):

@@ -21,19 +21,22 @@ const (
 // handshakeTimeout limits a handshake with its status byte.
 const handshakeTimeout = 10 * time.Second
 
-// Conn is a connection between services, with or without TLS. It hides TLS, so that net/http and gRPC treat it like a
-// plain one. It has no method SyscallConn, with which libraries would bypass TLS.
+// Conn is a connection between services, with or without TLS. It hides TLS, so that net/http and
+// gRPC treat it like a plain one. It has no method SyscallConn, with which libraries would bypass
+// TLS.
 type Conn struct {
 	net.Conn          // with TLS, or else the same as raw
 	raw      net.Conn // the socket
 
-	// closeNotify says whether Close and CloseWrite send the TLS alert close_notify, which other software expects. With
-	// muster/1, no alert is sent: if the peer closes its socket with the alert unread, its kernel sends a reset, which
-	// can cut off the peer's last response. crypto/tls does not require the alert.
+	// closeNotify says whether Close and CloseWrite send the TLS alert close_notify, which other
+	// software expects. With muster/1, no alert is sent: if the peer closes its socket with the
+	// alert unread, its kernel sends a reset, which can cut off the peer's last response.
+	// crypto/tls does not require the alert.
 	closeNotify atomic.Bool
 }
 
-// setTLS makes the connection use TLS after a handshake. It reports whether the peer speaks muster/1.
+// setTLS makes the connection use TLS after a handshake.
+// It reports whether the peer speaks muster/1.
 func (c *Conn) setTLS(secure *tls.Conn) (hasStatus bool) {
 	hasStatus = secure.ConnectionState().NegotiatedProtocol == protocol
 	c.Conn = secure
@@ -74,8 +77,8 @@ func (c *Conn) SetLinger(seconds int) error {
 	return errors.ErrUnsupported
 }
 
-// reset closes the socket with a TCP reset, so that the peer can't mistake a cut-off response for a complete one.
-// It does not block.
+// reset closes the socket with a TCP reset, so that the peer can't mistake a cut-off response for a
+// complete one. It does not block.
 func (c *Conn) reset() {
 	_ = c.SetLinger(0)
 	_ = c.raw.Close()

@@ -31,9 +31,9 @@ const (
 	HTTP2 = "h2"
 )
 
-// Secure starts mutual TLS on a new connection to an instance of a service. inner is [HTTP1] or [HTTP2]. After an
-// error, the connection is closed, and the application has not seen it. The error can be an [ErrRefused] or an
-// [ErrNoCertificate].
+// Secure starts mutual TLS on a new connection to an instance of a service. inner is [HTTP1] or
+// [HTTP2]. After an error, the connection is closed, and the application has not seen it. The error
+// can be an [ErrRefused] or an [ErrNoCertificate].
 func (id *Identity) Secure(ctx context.Context, raw net.Conn, service, inner string) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -100,8 +100,8 @@ func (id *Identity) handshake(ctx context.Context, c *Conn, service, inner strin
 	}
 }
 
-// Wrapper is a connection that inspects the HTTP which it carries, as the connections of the proxy do.
-// It needs the plain text, so TLS must be inserted between the wrapper and its socket.
+// Wrapper is a connection that inspects the HTTP which it carries, as the connections of the proxy
+// do. It needs the plain text, so TLS must be inserted between the wrapper and its socket.
 type Wrapper interface {
 	// Unwrap returns the socket, and a function that puts a new wrapper around another connection.
 	Unwrap() (raw net.Conn, wrap func(net.Conn) net.Conn)

@@ -27,7 +27,8 @@ type Identity struct {
 	earlyLimit *rate.Limiter
 }
 
-// State is the state of an [Identity] from one try to renew its certificate until the next. Do not change it.
+// State is the state of an [Identity] from one try to renew its certificate until the next.
+// Do not change it.
 type State struct {
 	Certificate *auth.ServiceCertificate // nil before the first one; it may have expired
 	Failures    int                      // how many renewals in a row have failed
@@ -71,8 +72,8 @@ func (id *Identity) Name() string {
 // State returns the current state.
 func (id *Identity) State() *State { return id.state.Load() }
 
-// Generation grows when the issuer changes, or a CA is removed. Callers must then move to new connections, because
-// servers will close the old ones. It is 0 if id is nil.
+// Generation grows when the issuer changes, or a CA is removed. Callers must then move to new
+// connections, because servers will close the old ones. It is 0 if id is nil.
 func (id *Identity) Generation() int {
 	if id == nil {
 		return 0
@@ -80,7 +81,8 @@ func (id *Identity) Generation() int {
 	return id.State().generation
 }
 
-// Certificates yields the current certificate as soon as there is one, and then each new one, until ctx ends.
+// Certificates yields the current certificate as soon as there is one, and then each new one, until
+// ctx ends.
 func (id *Identity) Certificates(ctx context.Context) iter.Seq[*auth.ServiceCertificate] {
 	return func(yield func(*auth.ServiceCertificate) bool) {
 		var last *auth.ServiceCertificate
@@ -97,8 +99,8 @@ func (id *Identity) Certificates(ctx context.Context) iter.Seq[*auth.ServiceCert
 	}
 }
 
-// Await returns nil if there is a valid certificate. If there is none and the last renewal has not failed, it waits for
-// the result of the next renewal. The error is an [ErrNoCertificate].
+// Await returns nil if there is a valid certificate. If there is none and the last renewal has not
+// failed, it waits for the result of the next renewal. The error is an [ErrNoCertificate].
 func (id *Identity) Await(ctx context.Context) error {
 	for {
 		s := id.State()
@@ -109,7 +111,8 @@ func (id *Identity) Await(ctx context.Context) error {
 			return id.noCertificate(s.Err)
 		}
 		if s.Certificate != nil {
-			// The certificate has expired without a failed renewal: the machine was suspended, or its clock has jumped.
+			// The certificate has expired without a failed renewal: the machine was suspended, or
+			// its clock has jumped.
 			id.renewEarly(s)
 		}
 		if !concurrent.Receive(ctx, s.replaced) {
@@ -122,8 +125,9 @@ func (id *Identity) noCertificate(cause error) error {
 	return fmt.Errorf("identity %s has %w: %w", id.name, ErrNoCertificate, cause)
 }
 
-// verify returns the peer that has sent the certificates of a handshake. If the peer's CA is unknown, the nodes may
-// have a new CA. So verify renews the identity, which also fetches the current CAs, and tries once more.
+// verify returns the peer that has sent the certificates of a handshake. If the peer's CA is
+// unknown, the nodes may have a new CA. So verify renews the identity, which also fetches the
+// current CAs, and tries once more.
 func (id *Identity) verify(ctx context.Context, sent []*x509.Certificate, usage x509.ExtKeyUsage) (auth.Peer, error) {
 	s := id.State()
 	peer, err := s.Certificate.Verify(sent, usage)
@@ -140,8 +144,8 @@ func (id *Identity) verify(ctx context.Context, sent []*x509.Certificate, usage 
 	return peer, nil
 }
 
-// Holder gives an identity to the type that embeds it, and adds nothing to the public API of that type.
-// The client of the SDK embeds it.
+// Holder gives an identity to the type that embeds it, and adds nothing to the public API of that
+// type. The client of the SDK embeds it.
 type Holder struct{ id *Identity }
 
 // Hold returns a holder. id may be nil.

@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-// maxHandshakeBytes limits what a caller sends before it is authenticated. The SDK sends about 2 KiB.
+// maxHandshakeBytes limits what a caller sends before it is authenticated.
+// The SDK sends about 2 KiB.
 const maxHandshakeBytes = 32 << 10
 
 // Incoming is a connection of a [Listener].
@@ -23,11 +24,12 @@ type Incoming struct {
 	peer      auth.Peer // zero for a plain connection
 	hasStatus bool      // whether the caller waits for the status byte
 
-	// silent is set if the connection counts as plain because the caller has sent nothing, until the first data arrive.
+	// silent is set if the connection counts as plain because the caller has sent nothing, until
+	// the first data arrive.
 	silent atomic.Bool
 
-	// notACaller keeps the connection out of reports and logs. It is set if the connection has ended without data, as
-	// a port check does, or if it has begun TLS too late.
+	// notACaller keeps the connection out of reports and logs. It is set if the connection has
+	// ended without data, as a port check does, or if it has begun TLS too late.
 	notACaller atomic.Bool
 }
 
@@ -55,17 +57,18 @@ func (c *Incoming) handshake(ctx context.Context, peeked *peekedConn) error {
 				return err
 			}
 			if s.NegotiatedProtocol != protocol && c.server.refuses(c.peer) {
-				// This caller gets no status byte, so it needs a TLS alert, and only an error during the handshake
-				// becomes one. The caller has not proved yet that it has the key of its certificate, so the report
-				// may get a wrong name.
+				// This caller gets no status byte, so it needs a TLS alert, and only an error
+				// during the handshake becomes one. The caller has not proved yet that it has the
+				// key of its certificate, so the report may get a wrong name.
 				return c.server.admit(c)
 			}
 			return nil
 		},
 	}
 	withProtocols := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		// The listener does not know what the application speaks. HTTP/1 is likely if the caller has a choice. gRPC
-		// offers only h2, and needs it. If the caller offers none of these, it gets its first choice.
+		// The listener does not know what the application speaks. HTTP/1 is likely if the caller
+		// has a choice. gRPC offers only h2, and needs it. If the caller offers none of these, it
+		// gets its first choice.
 		firstChoice := hello.SupportedProtos[:min(1, len(hello.SupportedProtos))]
 		config.NextProtos = slices.Concat([]string{protocol, HTTP1, HTTP2}, firstChoice)
 		return config, nil
@@ -81,8 +84,8 @@ func (c *Incoming) handshake(ctx context.Context, peeked *peekedConn) error {
 	return nil
 }
 
-// sendStatus sends the status byte if the caller waits for it. It does not block, because the socket has room for one
-// byte. It ignores an error, because the next read then fails too.
+// sendStatus sends the status byte if the caller waits for it. It does not block, because the
+// socket has room for one byte. It ignores an error, because the next read then fails too.
 func (c *Incoming) sendStatus(status byte) {
 	if c.hasStatus {
 		_, _ = c.Write([]byte{status})
@@ -107,7 +110,8 @@ func (c *Incoming) Close() error {
 	return c.Conn.Close()
 }
 
-// LocalAddr carries the identity of the caller, for [CallerAt]. net/http and gRPC pass this value on to their handlers.
+// LocalAddr carries the identity of the caller, for [CallerAt].
+// net/http and gRPC pass this value on to their handlers.
 func (c *Incoming) LocalAddr() net.Addr {
 	if c.peer.Name == "" || c.peer.Name == auth.NodeName {
 		return c.raw.LocalAddr()
@@ -120,7 +124,8 @@ type localAddr struct {
 	caller string
 }
 
-// CallerAt returns the calling service from the result of [Incoming.LocalAddr], or "" if the caller is no service.
+// CallerAt returns the calling service from the result of [Incoming.LocalAddr], or "" if the caller
+// is no service.
 func CallerAt(local net.Addr) string {
 	address, _ := local.(localAddr)
 	return address.caller

@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// maxPending limits the connections that the application has not accepted yet. Further ones wait in the kernel.
+	// maxPending limits the connections that the application has not accepted yet.
+	// Further ones wait in the kernel.
 	maxPending = 1024
 
 	// slowHandshake is how long a handshake may take while maxPending is reached.
@@ -17,8 +18,8 @@ const (
 	slowHandshake = 2 * plainAfter
 )
 
-// Listener accepts callers with and without TLS on one port. Handshakes run in the background, so a slow one delays no
-// other. Its methods are safe for concurrent use.
+// Listener accepts callers with and without TLS on one port. Handshakes run in the background, so a
+// slow one delays no other. Its methods are safe for concurrent use.
 type Listener struct {
 	inner  net.Listener
 	server *Server
@@ -57,7 +58,8 @@ func (l *Listener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-// Next is like Accept, but the service that has connected waits for [Incoming.Confirm] or [Incoming.Decline].
+// Next is like Accept, but the service that has connected waits for [Incoming.Confirm] or
+// [Incoming.Decline].
 func (l *Listener) Next() (*Incoming, error) {
 	select {
 	case c := <-l.admitted:

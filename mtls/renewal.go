@@ -15,16 +15,17 @@ import (
 )
 
 const (
-	// renewInterval is far shorter than the lifetime of a certificate. So new CAs arrive soon, and nearly the whole
-	// lifetime is left when the registry goes down.
+	// renewInterval is far shorter than the lifetime of a certificate. So new CAs arrive soon, and
+	// nearly the whole lifetime is left when the registry goes down.
 	renewInterval = 10 * time.Minute
 
 	// The average delays after a failed renewal.
 	minRetryDelay = 200 * time.Millisecond
 	maxRetryDelay = 10 * time.Second
 
-	// A certificate of an unknown CA causes an early renewal, but anybody can send such a certificate. So early
-	// renewals are limited to a burst of earlyRenewals, and then to one in each interval.
+	// A certificate of an unknown CA causes an early renewal, but anybody can send such a
+	// certificate. So early renewals are limited to a burst of earlyRenewals, and then to one in
+	// each interval.
 	earlyRenewals        = 3
 	earlyRenewalInterval = 10 * time.Second
 
@@ -41,8 +42,8 @@ const (
 
 // KeepRenewed gets a certificate now, and renews it until ctx ends. Only one goroutine may call it.
 //
-// renew may return a certificate together with an error, for example if it could not save it. The certificate is used
-// then, and the renewal is retried.
+// renew may return a certificate together with an error, for example if it could not save it. The
+// certificate is used then, and the renewal is retried.
 func (id *Identity) KeepRenewed(
 	ctx context.Context,
 	renew func(context.Context) (*auth.ServiceCertificate, error),
@@ -95,7 +96,8 @@ func (s *State) timeLeft() time.Duration {
 	return time.Until(s.Certificate.ExpiresAt()).Truncate(time.Second)
 }
 
-// Update records the result of a renewal, and returns the new state. Only one goroutine may call it at a time.
+// Update records the result of a renewal, and returns the new state.
+// Only one goroutine may call it at a time.
 func (id *Identity) Update(certificate *auth.ServiceCertificate, err error) *State {
 	old := id.State()
 	next := &State{
@@ -115,8 +117,9 @@ func (id *Identity) Update(certificate *auth.ServiceCertificate, err error) *Sta
 	return next
 }
 
-// renewEarly requests a renewal now, if the rate limit allows it. It does nothing if one was already requested for s.
-// It reports whether a renewal was requested for s, so that a newer state will follow soon.
+// renewEarly requests a renewal now, if the rate limit allows it. It does nothing if one was
+// already requested for s. It reports whether a renewal was requested for s, so that a newer state
+// will follow soon.
 func (id *Identity) renewEarly(s *State) bool {
 	if !s.renewing.Load() && id.earlyLimit.Allow() {
 		s.renewing.Store(true)
@@ -125,8 +128,8 @@ func (id *Identity) renewEarly(s *State) bool {
 	return s.renewing.Load()
 }
 
-// handshakeFailed renews the identity if the peer has sent a TLS alert, because the peer may no longer trust the issuer
-// of this identity.
+// handshakeFailed renews the identity if the peer has sent a TLS alert, because the peer may no
+// longer trust the issuer of this identity.
 func (id *Identity) handshakeFailed(err error) {
 	_, refusedHere := errors.AsType[*tls.CertificateVerificationError](err)
 	if !refusedHere && auth.IsTLSError(err) {

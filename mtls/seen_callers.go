@@ -36,8 +36,8 @@ func (s *Server) Report() api.ListenerReport {
 	return report
 }
 
-// remember records that the caller of a connection was seen now. If there are too many callers, it forgets the one
-// that was seen least recently. s.mu must be held.
+// remember records that the caller of a connection was seen now. If there are too many callers, it
+// forgets the one that was seen least recently. s.mu must be held.
 func (s *Server) remember(c *Incoming) {
 	if caller, ok := c.caller(); ok {
 		s.callers[caller] = time.Now()

@@ -18,12 +18,13 @@ const (
 	// In protocols such as SMTP, the server speaks first.
 	plainAfter = 250 * time.Millisecond
 
-	// refuseAfter takes the place of plainAfter if the rules refuse plain connections. No allowed caller waits for
-	// the server to speak first then, so a handshake whose first packet was lost can get more time.
+	// refuseAfter takes the place of plainAfter if the rules refuse plain connections. No allowed
+	// caller waits for the server to speak first then, so a handshake whose first packet was lost
+	// can get more time.
 	refuseAfter = 2 * time.Second
 
-	// startBytes is the size of the first read. One byte would do, but careless applications expect a whole request
-	// from their first read.
+	// startBytes is the size of the first read. One byte would do, but careless applications expect
+	// a whole request from their first read.
 	startBytes = 4 << 10
 )
 
@@ -60,7 +61,8 @@ func (c *Incoming) open(ctx context.Context) error {
 	return nil
 }
 
-// readStart returns the first data of the caller, or none if the caller is silent, or has closed its sending side.
+// readStart returns the first data of the caller, or none if the caller is silent, or has closed
+// its sending side.
 func (c *Incoming) readStart() ([]byte, error) {
 	wait := plainAfter
 	if c.server.refuses(auth.Peer{}) {
@@ -88,8 +90,8 @@ func (c *Incoming) Read(p []byte) (int, error) {
 	}
 	wasSilent := c.silent.Swap(false)
 	if wasSilent && bytes.HasPrefix(p[:n], tlsStart) {
-		// The handshake has come too late, so the caller will connect again. If this connection were reported as a
-		// plain caller, it would keep 'muster enforce' from working for a day.
+		// The handshake has come too late, so the caller will connect again. If this connection
+		// were reported as a plain caller, it would keep 'muster enforce' from working for a day.
 		c.notACaller.Store(true)
 	}
 	return n, err

@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// reportListener stores the report of a listener, if it is from the process that has registered the instance.
+// reportListener stores the report of a listener, if it is from the process that has registered the
+// instance.
 func (n *Node) reportListener(caller Caller, r api.ListenerReport) {
 	r.Service = registry.FoldName(r.Service)
 	i, err := n.state().Instance(r.Service, r.ID)
@@ -21,8 +22,9 @@ func (n *Node) reportListener(caller Caller, r api.ListenerReport) {
 	}
 }
 
-// ServiceAccess returns the access rules of a service in a view, and who has connected to its instances. That shows the
-// names and addresses of other clients, so it needs the permission to write the service.
+// ServiceAccess returns the access rules of a service in a view, and who has connected to its
+// instances. That shows the names and addresses of other clients, so it needs the permission to
+// write the service.
 func (n *Node) ServiceAccess(ctx context.Context, caller Caller, v View, service string) (api.ServiceAccess, error) {
 	if err := n.authorize(caller, auth.Write, service); err != nil {
 		return api.ServiceAccess{}, err
@@ -43,7 +45,8 @@ func (n *Node) ServiceAccess(ctx context.Context, caller Caller, v View, service
 	}
 }
 
-// verdictFor returns the worst verdict for the identities that callers with one name have, or "" if there are no rules.
+// verdictFor returns the worst verdict for the identities that callers with one name have, or "" if
+// there are no rules.
 func verdictFor(rules *registry.Access, identities []string) (verdict api.Verdict) {
 	if rules == nil {
 		return ""

@@ -10,21 +10,22 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// Acknowledge records the index that the caller of an acknowledging watch has applied. The watch may be open on any
-// node. The error is [api.ErrWatchNotFound] if the watch has ended, [fault.ErrConflict] if the index was not sent, and
-// [fault.ErrTimeout] if the node of the watch does not respond. Only the owner of the watch may do this.
+// Acknowledge records the index that the caller of an acknowledging watch has applied. The watch
+// may be open on any node. The error is [api.ErrWatchNotFound] if the watch has ended,
+// [fault.ErrConflict] if the index was not sent, and [fault.ErrTimeout] if the node of the watch
+// does not respond. Only the owner of the watch may do this.
 func (n *Node) Acknowledge(ctx context.Context, caller Caller, watchID string, index uint64) error {
 	return n.updateWatch(ctx, caller, watchID, watchUpdate{Index: index})
 }
 
-// EndWatch removes an acknowledging watch whose data the caller no longer uses, so that drains do not wait for it. It
-// has the errors of [Node.Acknowledge].
+// EndWatch removes an acknowledging watch whose data the caller no longer uses, so that drains do
+// not wait for it. It has the errors of [Node.Acknowledge].
 func (n *Node) EndWatch(ctx context.Context, caller Caller, watchID string) error {
 	return n.updateWatch(ctx, caller, watchID, watchUpdate{End: true})
 }
 
-// watchIDSeparator joins the two parts of the id that a caller gets: the ID of the watch on its node, and the Raft ID
-// of the node.
+// watchIDSeparator joins the two parts of the id that a caller gets: the ID of the watch on its
+// node, and the Raft ID of the node.
 const watchIDSeparator = "."
 
 // watchUpdate is what the caller of an acknowledging watch tells the node of the watch.

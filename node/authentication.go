@@ -12,17 +12,19 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-// Credentials are what a caller has sent to prove who it is. If it has sent both, only the token counts.
+// Credentials are what a caller has sent to prove who it is.
+// If it has sent both, only the token counts.
 type Credentials struct {
 	Token auth.Secret
 	Chain []*x509.Certificate // of a client certificate, whose key TLS has checked
 }
 
-// Authenticate returns the caller with the identity that its credentials prove. A front end calls it before it decodes
-// a request. readOnly says whether the request only reads, because anonymous callers may do nothing else. An insecure
-// cluster ignores credentials.
+// Authenticate returns the caller with the identity that its credentials prove. A front end calls
+// it before it decodes a request. readOnly says whether the request only reads, because anonymous
+// callers may do nothing else. An insecure cluster ignores credentials.
 //
-// The error is [api.ErrUnauthorized], or one of package fault if this node can't tell now whether a token exists.
+// The error is [api.ErrUnauthorized], or one of package fault if this node can't tell now whether a
+// token exists.
 func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, readOnly bool) (_ Caller, err error) {
 	if n.config.Access == nil {
 		return c, nil
@@ -61,7 +63,8 @@ var (
 )
 
 // findToken returns the token with an ID and a hash.
-// Before it refuses a token, it catches up with the leader, because the token may have just been created.
+// Before it refuses a token, it catches up with the leader, because the token may have just been
+// created.
 func (n *Node) findToken(ctx context.Context, id string, hash auth.Hash) (*auth.Token, error) {
 	find := func() *auth.Token {
 		if token := n.machine.Tokens().Get(id); token != nil && token.Hash.Equal(hash) {
@@ -98,9 +101,9 @@ const (
 	catchUpTimeout = time.Second
 )
 
-// catchUp waits until this node has applied every write that was acknowledged before the call. All calls that begin
-// within one interval share one round, which asks the leader at the end of that interval. So a flood of wrong tokens
-// neither loads the leader, nor delays a new token.
+// catchUp waits until this node has applied every write that was acknowledged before the call. All
+// calls that begin within one interval share one round, which asks the leader at the end of that
+// interval. So a flood of wrong tokens neither loads the leader, nor delays a new token.
 func (n *Node) catchUp(ctx context.Context) error {
 	if err := n.log.FollowError(); err != nil {
 		return err
@@ -120,8 +123,9 @@ func (n *Node) catchUp(ctx context.Context) error {
 	}
 }
 
-// checkCredentials returns an [api.ErrUnauthorized] if the token or the certificate of a caller is no longer valid.
-// Call it after reading the state: then the caller gets nothing that was written after the revocation of its token.
+// checkCredentials returns an [api.ErrUnauthorized] if the token or the certificate of a caller is
+// no longer valid. Call it after reading the state: then the caller gets nothing that was written
+// after the revocation of its token.
 func (n *Node) checkCredentials(c Caller) error {
 	switch {
 	case c.token != nil && n.machine.Tokens().Get(c.tokenID) == nil:

@@ -30,7 +30,8 @@ type Access struct {
 	SignService func(service, request string) (auth.IssuedCertificate, error)
 }
 
-// allows reports whether a caller has a permission. It does not check that the caller's credentials are still valid.
+// allows reports whether a caller has a permission.
+// It does not check that the caller's credentials are still valid.
 func (n *Node) allows(c Caller, permission auth.Permission, service string) bool {
 	access := n.config.Access
 	if access == nil || c.chain != nil {
@@ -45,15 +46,17 @@ func (n *Node) allows(c Caller, permission auth.Permission, service string) bool
 	return service != registry.HostService && access.Public.Match(service)
 }
 
-// withoutPublic returns the caller with only its own permissions. [Access.Public] opens the instances of a service, but
-// not its history, callers and watchers, which have the names and addresses of other clients.
+// withoutPublic returns the caller with only its own permissions. [Access.Public] opens the
+// instances of a service, but not its history, callers and watchers, which have the names and
+// addresses of other clients.
 func (c Caller) withoutPublic() Caller {
 	c.ignorePublic = true
 	return c
 }
 
-// maySeeCall reports whether a caller may know that an application calls or watches a service. The caller must be able
-// to read both services, and at least one of them with its own permissions and not through [Access.Public].
+// maySeeCall reports whether a caller may know that an application calls or watches a service. The
+// caller must be able to read both services, and at least one of them with its own permissions and
+// not through [Access.Public].
 func (n *Node) maySeeCall(c Caller, from, to string) bool {
 	if !n.mayList(c, from) || !n.mayList(c, to) {
 		return false
@@ -62,8 +65,8 @@ func (n *Node) maySeeCall(c Caller, from, to string) bool {
 	return n.mayList(own, from) || n.mayList(own, to)
 }
 
-// readable returns a function that reports whether a caller may read a service. Lists show no other services, and never
-// the records of hosts.
+// readable returns a function that reports whether a caller may read a service. Lists show no other
+// services, and never the records of hosts.
 func (n *Node) readable(c Caller) func(service string) bool {
 	return func(service string) bool { return n.mayList(c, service) }
 }
@@ -72,9 +75,9 @@ func (n *Node) mayList(c Caller, service string) bool {
 	return service != registry.HostService && n.allows(c, auth.Read, service)
 }
 
-// authorize returns nil if a caller has a permission. The service is "" for a permission that is not about a service.
-// The error is an [api.ErrForbidden] that names the missing permission, or an [api.ErrUnauthorized] for a caller
-// without valid credentials.
+// authorize returns nil if a caller has a permission. The service is "" for a permission that is
+// not about a service. The error is an [api.ErrForbidden] that names the missing permission, or an
+// [api.ErrUnauthorized] for a caller without valid credentials.
 func (n *Node) authorize(c Caller, permission auth.Permission, service string) error {
 	if err := n.checkCredentials(c); err != nil {
 		return n.refuse(c, err)
@@ -106,7 +109,8 @@ func (n *Node) authorizeFilter(c Caller, service string) error {
 	return n.authorize(c, auth.Read, service)
 }
 
-// authorizeList is like [Node.authorizeFilter], but in a secure cluster it also requires valid credentials.
+// authorizeList is like [Node.authorizeFilter], but in a secure cluster it also requires valid
+// credentials.
 func (n *Node) authorizeList(c Caller, service string) error {
 	if err := n.authorizeFilter(c, service); err != nil {
 		return err
@@ -122,7 +126,8 @@ func (n *Node) authorizeAny(c Caller) error {
 	return n.refuse(c, n.checkCredentials(c))
 }
 
-// AuthorizeMetrics returns an error unless a caller may read the metrics. The front end serves them itself.
+// AuthorizeMetrics returns an error unless a caller may read the metrics.
+// The front end serves them itself.
 func (n *Node) AuthorizeMetrics(c Caller) error { return n.authorize(c, auth.Metrics, "") }
 
 // authorizeOperator is [Node.authorize] for changes that only operators may make.

@@ -14,11 +14,12 @@ import (
 	"github.com/musterhq/muster/fsm"
 )
 
-// Backup returns a state that satisfies c as a snapshot, and its age. The errors are those of [Node.Read].
+// Backup returns a state that satisfies c as a snapshot, and its age.
+// The errors are those of [Node.Read].
 //
-// Unlike a read, a backup that is not linearizable also works before the node has caught up since its start, because a
-// node without a majority never catches up. Such a node refuses only if it has no instances, so that an empty snapshot
-// does not replace a good one.
+// Unlike a read, a backup that is not linearizable also works before the node has caught up since
+// its start, because a node without a majority never catches up. Such a node refuses only if it has
+// no instances, so that an empty snapshot does not replace a good one.
 func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.Backup, age time.Duration, _ error) {
 	if err := n.authorize(caller, auth.Operator, ""); err != nil {
 		return fsm.Backup{}, 0, err
@@ -49,8 +50,9 @@ func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.
 	return backup, view.Age, err
 }
 
-// Restore replaces the state of the cluster with a snapshot, which may take long. It reads and checks the whole
-// snapshot before it changes anything. A node runs one restore at a time, and returns [fault.ErrConflict] for others.
+// Restore replaces the state of the cluster with a snapshot, which may take long. It reads and
+// checks the whole snapshot before it changes anything. A node runs one restore at a time, and
+// returns [fault.ErrConflict] for others.
 func (n *Node) Restore(
 	ctx context.Context, caller Caller, tokens fsm.TokenChoice, upload io.Reader,
 ) (api.RestoreResponse, error) {

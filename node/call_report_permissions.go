@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// mayReport reports whether a caller may read the service that was called, and does not report in the name of another
-// service. A report that fails this test is dropped without an error, because refusing the request would also lose its
-// heartbeats and its other reports.
+// mayReport reports whether a caller may read the service that was called, and does not report in
+// the name of another service. A report that fails this test is dropped without an error, because
+// refusing the request would also lose its heartbeats and its other reports.
 func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
 	if !n.allows(caller, auth.Read, r.To) {
 		return false
@@ -22,9 +22,9 @@ func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
 	return n.allows(caller, auth.Write, r.From) || n.state().Service(r.From) == nil
 }
 
-// Calls returns the calls from and to a service that clients have reported to any node, or all calls if the name is
-// empty. The window is at most [callreport.Window], and is extended if clients report too rarely for it. Calls needs
-// neither a leader nor a recent state.
+// Calls returns the calls from and to a service that clients have reported to any node, or all
+// calls if the name is empty. The window is at most [callreport.Window], and is extended if clients
+// report too rarely for it. Calls needs neither a leader nor a recent state.
 //
 // It shows only the pairs that [Node.maySeeCall] allows.
 // The totals of a service name no caller, so they need only the permission to read it.
@@ -59,8 +59,9 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 	return list, nil
 }
 
-// CallSeries returns the calls to each of 1 to [calls.MaxSeries] services over time. Like [Node.Calls], it counts a
-// call only if the caller may see it, and needs neither a leader nor the state.
+// CallSeries returns the calls to each of 1 to [calls.MaxSeries] services over time. Like
+// [Node.Calls], it counts a call only if the caller may see it, and needs neither a leader nor the
+// state.
 func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string) (api.CallSeries, error) {
 	if len(services) == 0 || len(services) > calls.MaxSeries {
 		return api.CallSeries{}, invalid(api.ParamService,
@@ -97,8 +98,9 @@ func (n *Node) TryCounters(ctx context.Context, caller Caller, service string, p
 	return n.callMonitor.TryCounters(ctx, service, policy), nil
 }
 
-// Watchers returns the open watches of a service on all nodes. The service may have no instances. An application is
-// usually named after its service, so the list has only names that [Node.maySeeCall] allows.
+// Watchers returns the open watches of a service on all nodes. The service may have no instances.
+// An application is usually named after its service, so the list has only names that
+// [Node.maySeeCall] allows.
 func (n *Node) Watchers(ctx context.Context, caller Caller, service string) (api.WatcherList, error) {
 	if err := n.authorize(caller, auth.Read, service); err != nil {
 		return api.WatcherList{}, err

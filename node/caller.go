@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// Caller is the sender of a request. It is anonymous until [Node.Authenticate] has found its token or certificate.
+// Caller is the sender of a request. It is anonymous until [Node.Authenticate] has found its token
+// or certificate.
 type Caller struct {
 	Address   string // the source IP address
 	UserAgent string // as the caller has sent it
@@ -37,8 +38,8 @@ type Caller struct {
 
 func (c Caller) isAnonymous() bool { return c.token == nil && c.chain == nil }
 
-// owner returns to whom the caller's idempotency keys and watches belong, or "" if it is anonymous. It stays the same
-// when a client gets a new token with the same name.
+// owner returns to whom the caller's idempotency keys and watches belong, or "" if it is anonymous.
+// It stays the same when a client gets a new token with the same name.
 func (c Caller) owner() string {
 	switch {
 	case c.token != nil:
@@ -72,8 +73,8 @@ func (c Caller) client() codec.Client {
 	return codec.Client{Address: c.Address, UserAgent: printable(c.UserAgent), Identity: c.identity()}
 }
 
-// maxText is how many bytes of a user agent or of an operator's name are kept. It is small, because every write in the
-// log contains both strings.
+// maxText is how many bytes of a user agent or of an operator's name are kept. It is small, because
+// every write in the log contains both strings.
 const maxText = 100
 
 // printable returns the start of a string from outside, without characters that can't be shown.
@@ -86,7 +87,8 @@ func printable(text string) string {
 	}, strings.ToValidUTF8(text[:min(len(text), maxText)], ""))
 }
 
-// application returns the name of the application in the user agent, such as "curl" for "curl/8.5.0".
+// application returns the name of the application in the user agent, such as "curl" for
+// "curl/8.5.0".
 func (c Caller) application() string {
 	name, _, _ := strings.Cut(c.UserAgent, " ")
 	name, _, _ = strings.Cut(name, "/")

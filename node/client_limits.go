@@ -35,20 +35,23 @@ const (
 	// A request is decoded, copied, and encoded for the log and the response.
 	decodedSize = 4
 
-	// writeBytes limits the memory of one client's in-flight writes. It fits the largest batch, or more
-	// than 1,000 single registrations. One client can't queue more than this ahead of another client's write.
+	// writeBytes limits the memory of one client's in-flight writes. It fits the largest batch, or
+	// more than 1,000 single registrations. One client can't queue more than this ahead of another
+	// client's write.
 	writeBytes = 4 << 20
 
 	// heartbeatCount is how many heartbeats one client may have in flight to the leader.
 	heartbeatCount = 2 * api.MaxHeartbeats
 
-	// busyClients is how many clients can use their whole quota of writes or heartbeats at the same time.
+	// busyClients is how many clients can use their whole quota of writes or heartbeats at the same
+	// time.
 	busyClients = 4
 )
 
 // limits keeps one client from hurting the others.
 type limits struct {
-	// Heartbeats have limits of their own, so that other requests can't keep them from renewing leases.
+	// Heartbeats have limits of their own, so that other requests can't keep them from renewing
+	// leases.
 	requests, heartbeats requestLimits
 
 	headers, watches *quota.Memory
@@ -122,19 +125,21 @@ func (l *limits) metrics() []prometheus.Collector {
 	return metrics
 }
 
-// LimitConnections returns a listener that closes connections if the node has too many. Each connection is a
-// [*quota.Conn]. The front end (the HTTP or DNS server) must report idle connections with [quota.Conn.SetIdle].
+// LimitConnections returns a listener that closes connections if the node has too many. Each
+// connection is a [*quota.Conn]. The front end (the HTTP or DNS server) must report idle
+// connections with [quota.Conn.SetIdle].
 func (n *Node) LimitConnections(l net.Listener) net.Listener { return n.limits.connections.Limit(l) }
 
-// CountSlowClient counts a request that a front end has ended because its client sent or read too slowly.
+// CountSlowClient counts a request that a front end has ended because its client sent or read too
+// slowly.
 func (n *Node) CountSlowClient() { n.limits.slowClients.Add(1) }
 
-// Admit reserves memory for an authenticated caller's request. bytes is the received or expected request size.
-// Heartbeats have limits of their own. The front end must call [Caller.Release] after it has sent the response, even
-// after an error.
+// Admit reserves memory for an authenticated caller's request. bytes is the received or expected
+// request size. Heartbeats have limits of their own. The front end must call [Caller.Release] after
+// it has sent the response, even after an error.
 //
-// The error is [api.ErrRateLimited] if the caller uses too much, and [fault.ErrOverloaded] if other clients do. All
-// methods that take a Caller can return these errors.
+// The error is [api.ErrRateLimited] if the caller uses too much, and [fault.ErrOverloaded] if other
+// clients do. All methods that take a Caller can return these errors.
 func (n *Node) Admit(c Caller, bytes int, heartbeats bool) (Caller, error) {
 	c.requestMemory = bytes * decodedSize
 	c.heartbeats = heartbeats
@@ -142,14 +147,15 @@ func (n *Node) Admit(c Caller, bytes int, heartbeats bool) (Caller, error) {
 	return c, c.Reserve(nil, c.requestMemory)
 }
 
-// account returns the key for the caller's quotas: its address and credential, or the address alone.
+// account returns the key for the caller's quotas: its address and credential, or the address
+// alone.
 func (c Caller) account() quota.Client {
 	return quota.Client{Address: c.Address, Credential: cmp.Or(c.tokenID, c.operator)}
 }
 
-// Reserve charges memory, such as an unsent response, to the caller until the request ends. If other requests may
-// reserve the same memory, shared is a pointer to that memory. Otherwise shared is nil. A caller that was not admitted
-// has no limit.
+// Reserve charges memory, such as an unsent response, to the caller until the request ends. If
+// other requests may reserve the same memory, shared is a pointer to that memory. Otherwise shared
+// is nil. A caller that was not admitted has no limit.
 func (c Caller) Reserve(shared any, bytes int) error {
 	if c.memory == nil {
 		return nil
@@ -164,9 +170,9 @@ func (c Caller) Release() {
 	}
 }
 
-// Compute waits in the caller's queue for the CPUs and calls work. Use it for work whose cost depends on client input,
-// such as a large body or a filter. The work must not block on the client. It must pass its context to filters: the
-// context ends with the request, or after 5 s.
+// Compute waits in the caller's queue for the CPUs and calls work. Use it for work whose cost
+// depends on client input, such as a large body or a filter. The work must not block on the client.
+// It must pass its context to filters: the context ends with the request, or after 5 s.
 func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context) error) error {
 	return n.compute(ctx, c, n.limits.of(c).maxWait, work)
 }

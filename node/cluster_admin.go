@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Admin describes and changes the members of the cluster, for the methods of [Node] with the same names. All methods
-// must be safe for concurrent use.
+// Admin describes and changes the members of the cluster, for the methods of [Node] with the same
+// names. All methods must be safe for concurrent use.
 type Admin interface {
 	Cluster(ctx context.Context) api.Cluster
 	Diagnose(ctx context.Context) api.Diagnosis
@@ -23,8 +23,8 @@ type Admin interface {
 	TransferLeadership(ctx context.Context, to string) (leader string, err error)
 	RemoveNode(ctx context.Context, node string, force bool, reason string) (api.RemoveNodeResponse, error)
 
-	// Nodes returns the nodes, sorted by name, with what this node knows about them without asking them.
-	// The Raft state is known only for the leader.
+	// Nodes returns the nodes, sorted by name, with what this node knows about them without asking
+	// them. The Raft state is known only for the leader.
 	Nodes() []api.Node
 
 	// Events returns the events that this node has seen, the oldest first.
@@ -62,7 +62,8 @@ func (n *Node) SelfOf(ctx context.Context, caller Caller, node string) (api.Self
 	return callSelf.Send(ctx, n.relayTo(n.raftIDOf(node), relayTimeout), rpc.None{})
 }
 
-// Cluster describes all nodes. It asks each for its status, and needs no leader. Only operators get [api.Node.TLS].
+// Cluster describes all nodes. It asks each for its status, and needs no leader.
+// Only operators get [api.Node.TLS].
 func (n *Node) Cluster(ctx context.Context, caller Caller) (api.Cluster, error) {
 	if err := n.authorizeAny(caller); err != nil {
 		return api.Cluster{}, err
@@ -91,8 +92,8 @@ func (n *Node) Addresses(_ context.Context, caller Caller) (api.ClusterAddresses
 	return addresses, nil
 }
 
-// NameServers returns the IP addresses at which this node and the other live nodes serve DNS. It needs no permission,
-// because resolvers have no token.
+// NameServers returns the IP addresses at which this node and the other live nodes serve DNS. It
+// needs no permission, because resolvers have no token.
 func (n *Node) NameServers() (addresses []string) {
 	for _, m := range n.members().all {
 		listener, err := netip.ParseAddrPort(m.DNS)
@@ -115,8 +116,9 @@ func (n *Node) NameServers() (addresses []string) {
 	return slices.Compact(addresses)
 }
 
-// ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero time leaves that end of
-// the period open, and the limit 0 means all events. This node knows only the events since its own start.
+// ClusterEvents returns up to limit events of the cluster in a period, the newest first. A zero
+// time leaves that end of the period open, and the limit 0 means all events. This node knows only
+// the events since its own start.
 func (n *Node) ClusterEvents(
 	_ context.Context, caller Caller, since, until time.Time, limit int,
 ) ([]api.ClusterEvent, error) {
@@ -136,8 +138,8 @@ func (n *Node) ClusterEvents(
 	return events, nil
 }
 
-// Diagnose makes a node measure its disk and contact the other nodes. It may take some seconds, and needs no leader.
-// It finds the node like [Node.SelfOf], and has the same errors.
+// Diagnose makes a node measure its disk and contact the other nodes. It may take some seconds, and
+// needs no leader. It finds the node like [Node.SelfOf], and has the same errors.
 func (n *Node) Diagnose(ctx context.Context, caller Caller, node string) (api.Diagnosis, error) {
 	if err := n.authorize(caller, auth.Operator, ""); err != nil {
 		return api.Diagnosis{}, err
@@ -158,8 +160,8 @@ func (n *Node) InitCluster(ctx context.Context, caller Caller, force bool) (api.
 	})
 }
 
-// TransferLeadership transfers leadership to the node with a name or Raft ID, or to any node if to is empty. It returns
-// the name of the new leader.
+// TransferLeadership transfers leadership to the node with a name or Raft ID, or to any node if to
+// is empty. It returns the name of the new leader.
 func (n *Node) TransferLeadership(ctx context.Context, caller Caller, to string) (leader string, err error) {
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return "", err
@@ -174,8 +176,8 @@ func (n *Node) TransferLeadership(ctx context.Context, caller Caller, to string)
 	return leader, err
 }
 
-// RemoveNode removes the node with a name or Raft ID from the cluster. Without force, it returns [fault.ErrConflict] if
-// the cluster would lose its quorum.
+// RemoveNode removes the node with a name or Raft ID from the cluster. Without force, it returns
+// [fault.ErrConflict] if the cluster would lose its quorum.
 func (n *Node) RemoveNode(ctx context.Context, caller Caller, node string, force bool) (api.RemoveNodeResponse, error) {
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return api.RemoveNodeResponse{}, err

@@ -11,8 +11,9 @@ import (
 // resolveTimeout leaves time for a second name server, which a resolver usually asks after 5 s.
 const resolveTimeout = 8 * time.Second
 
-// ResolveCheckName returns the first of the addresses that the host name in a check resolves to, or "". It returns an
-// error if the caller may not register checks: such a caller must not make this node send queries to name servers.
+// ResolveCheckName returns the first of the addresses that the host name in a check resolves to, or
+// "". It returns an error if the caller may not register checks: such a caller must not make this
+// node send queries to name servers.
 func (n *Node) ResolveCheckName(ctx context.Context, c Caller, name string, addresses ...string) (string, error) {
 	if err := n.authorize(c, auth.Checks, ""); err != nil {
 		return "", err

@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// Host is a machine with instances, which Consul calls a node. Muster has no agents, so a host is the source address of
-// a call, or a name that a client of Consul's catalog has chosen. See decision 26.
+// Host is a machine with instances, which Consul calls a node. Muster has no agents, so a host is
+// the source address of a call, or a name that a client of Consul's catalog has chosen. See
+// decision 26.
 type Host struct {
 	Key     string // as in [registry.Consul.Host]
 	Name    string // the name of the member, or the key if the host has no member
@@ -29,8 +30,8 @@ type Host struct {
 // isStored reports whether the state has the host itself, and not only instances on it.
 func (h Host) isStored() bool { return h.Record != nil || h.Maintenance != nil }
 
-// hasChecks reports whether Consul's API shows checks of the host that a client has caused. A maintenance is shown as
-// such a check.
+// hasChecks reports whether Consul's API shows checks of the host that a client has caused. A
+// maintenance is shown as such a check.
 func (h Host) hasChecks() bool {
 	if h.Maintenance != nil {
 		return true
@@ -52,8 +53,8 @@ type Hosts struct {
 	view    View
 	members *memberList
 
-	// records caches the records of hosts by key, so that a record is not decoded again for each instance on its host.
-	// The map is nil if no host has a record.
+	// records caches the records of hosts by key, so that a record is not decoded again for each
+	// instance on its host. The map is nil if no host has a record.
 	records map[string]*registry.Instance
 }
 
@@ -66,12 +67,12 @@ func (v View) Hosts() Hosts {
 	return h
 }
 
-// Version identifies the members and the outputs of the hosts' checks. Together with the version of a service it
-// decides what [Hosts.Of] returns for its instances.
+// Version identifies the members and the outputs of the hosts' checks. Together with the version of
+// a service it decides what [Hosts.Of] returns for its instances.
 func (h Hosts) Version() uint64 { return h.members.version + h.view.state.HostOutputs() }
 
-// Of returns the host of an instance that the caller has read. The result has a record and a maintenance only if the
-// instance was registered through Consul's API.
+// Of returns the host of an instance that the caller has read. The result has a record and a
+// maintenance only if the instance was registered through Consul's API.
 func (h Hosts) Of(i *registry.Instance) Host {
 	if i.Consul == nil {
 		return h.describe(Host{Key: i.Address})
@@ -115,9 +116,9 @@ func (h Hosts) describe(host Host) Host {
 // OfCaller returns the host from which the caller has sent its request.
 func (h Hosts) OfCaller() Host { return h.withKey(h.members.keyOf(h.view.caller)) }
 
-// keyOf returns the key of a caller's host. A call from 127.0.0.1 or ::1 comes from the machine of this node. If this
-// node has an address in 127.0.0.0/8, all nodes run on this machine. They must then all return the same key, although
-// their addresses may differ.
+// keyOf returns the key of a caller's host. A call from 127.0.0.1 or ::1 comes from the machine of
+// this node. If this node has an address in 127.0.0.0/8, all nodes run on this machine. They must
+// then all return the same key, although their addresses may differ.
 func (l *memberList) keyOf(caller Caller) string {
 	switch key := canonicalHost(caller.Address); {
 	case key != "127.0.0.1" && key != "::1":
@@ -129,8 +130,8 @@ func (l *memberList) keyOf(caller Caller) string {
 	}
 }
 
-// HostOf is like [Hosts.OfCaller], but also works before the node has caught up. The host has no record and no
-// maintenance.
+// HostOf is like [Hosts.OfCaller], but also works before the node has caught up. The host has no
+// record and no maintenance.
 func (n *Node) HostOf(caller Caller) (Host, error) {
 	members := n.members()
 	return Hosts{members: members}.describe(Host{Key: members.keyOf(caller)}), n.authorizeAny(caller)
@@ -139,8 +140,8 @@ func (n *Node) HostOf(caller Caller) (Host, error) {
 // Named returns the host with a name, ignoring case.
 // The host may not exist, or may be hidden from the caller: use [Hosts.Visible] for reads.
 //
-// The name of a member always means the member. If another host had that name before the member joined, that host is
-// from then on named with a dot at the end.
+// The name of a member always means the member. If another host had that name before the member
+// joined, that host is from then on named with a dot at the end.
 func (h Hosts) Named(name string) Host {
 	host := h.withKey(canonicalHost(name))
 	meansEarlierHost := host.isStored() && strings.HasSuffix(name, ".")
@@ -150,9 +151,9 @@ func (h Hosts) Named(name string) Host {
 	return host
 }
 
-// Visible returns what the caller may see of a host, and whether the host exists for it. That needs the permission to
-// read all hosts, or a readable instance of Consul's API on the host. A native instance is not enough, because it can
-// have any address.
+// Visible returns what the caller may see of a host, and whether the host exists for it. That needs
+// the permission to read all hosts, or a readable instance of Consul's API on the host. A native
+// instance is not enough, because it can have any address.
 func (h Hosts) Visible(host Host) (_ Host, exists bool) {
 	isListed := host.Member != nil || host.isStored()
 	if isListed && h.maySeeAll() {
@@ -171,8 +172,8 @@ func (h Hosts) maySeeAll() bool {
 	return h.view.node.allows(h.view.caller, auth.Read, registry.HostService)
 }
 
-// Listed returns the members and the hosts with a record or a maintenance, if the caller may read all hosts.
-// Other hosts exist through instances.
+// Listed returns the members and the hosts with a record or a maintenance, if the caller may read
+// all hosts. Other hosts exist through instances.
 func (h Hosts) Listed() (hosts []Host) {
 	if !h.maySeeAll() {
 		return nil
@@ -244,8 +245,8 @@ func (h Hosts) instanceOf(m *MemberHost) *registry.Instance {
 	return i
 }
 
-// WeightOf returns the weight of an instance. An instance of Consul's API has its warning weight while a check of the
-// instance or of its host warns.
+// WeightOf returns the weight of an instance. An instance of Consul's API has its warning weight
+// while a check of the instance or of its host warns.
 func (h Hosts) WeightOf(i *registry.Instance) int {
 	warns := func(i *registry.Instance) bool {
 		return i != nil && slices.ContainsFunc(i.Checks, func(c registry.Check) bool { return c.Warns() })
@@ -280,7 +281,8 @@ func (h Hosts) Instances(host Host) iter.Seq[*registry.Instance] {
 	}
 }
 
-// AgentInstance returns the instance that has one of Consul's IDs on the caller's host, or nil. The error is a refusal.
+// AgentInstance returns the instance that has one of Consul's IDs on the caller's host, or nil.
+// The error is a refusal.
 func (h Hosts) AgentInstance(id string) (*registry.Instance, error) {
 	for i := range h.view.state.WithConsulID(id, h.OfCaller().Key) {
 		return i, h.view.authorizeFound(auth.Read, i.Service)
@@ -288,8 +290,8 @@ func (h Hosts) AgentInstance(id string) (*registry.Instance, error) {
 	return nil, nil
 }
 
-// AgentCheck is like [Hosts.AgentInstance] for the ID of a check that the caller wants to change. The result may be the
-// record of the caller's host.
+// AgentCheck is like [Hosts.AgentInstance] for the ID of a check that the caller wants to change.
+// The result may be the record of the caller's host.
 func (h Hosts) AgentCheck(id string) (*registry.Instance, error) {
 	for i := range h.view.state.WithCheck(id, h.OfCaller().Key) {
 		return i, h.view.authorizeFound(auth.Write, i.Service)

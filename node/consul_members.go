@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// MembersService is the service under which Consul's API and DNS list the nodes of the cluster that are alive.
+// MembersService is the service under which Consul's API and DNS list the nodes of the cluster that
+// are alive.
 const MembersService = "consul"
 
 // MemberHost is a node of the cluster, as far as this node knows it without asking.
@@ -23,12 +24,14 @@ type MemberHost struct {
 	Address string // without a port
 	Alive   bool   // it responds to this node
 
-	// HostKey is the key of the member's host, which is usually its address. If several members have the same address,
-	// only the first of them uses the address as its key. The other members use their names.
+	// HostKey is the key of the member's host, which is usually its address. If several members
+	// have the same address, only the first of them uses the address as its key. The other members
+	// use their names.
 	HostKey string
 }
 
-// membersMaxAge is how long the list of members is reused. Each read of Consul's API needs the list.
+// membersMaxAge is how long the list of members is reused.
+// Each read of Consul's API needs the list.
 const membersMaxAge = 250 * time.Millisecond
 
 type memberList struct {
@@ -95,8 +98,8 @@ func (l *memberList) named(key string) *MemberHost {
 	return nil
 }
 
-// Members returns the nodes of the cluster, sorted by name. It asks no other node, and needs neither a leader nor the
-// state. Do not change the result.
+// Members returns the nodes of the cluster, sorted by name. It asks no other node, and needs
+// neither a leader nor the state. Do not change the result.
 func (n *Node) Members(caller Caller) ([]MemberHost, error) {
 	if err := n.authorizeAny(caller); err != nil {
 		return nil, err

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/registry/consulhost"
 )
 
-// Services of different tenants can share a host of Consul's API. These rules keep a tenant from changing or learning
-// anything about another one through the host. TestTenantsAreApart in package http/consul checks them with random
-// calls.
+// Services of different tenants can share a host of Consul's API. These rules keep a tenant from
+// changing or learning anything about another one through the host. TestTenantsAreApart in package
+// http/consul checks them with random calls.
 
 // authorizeFound is like [Node.authorize] for a service that the caller has not named.
 // The error does not reveal a hidden name.
@@ -50,12 +50,14 @@ func (e *Edit) authorize(d *draft, changes bool) error {
 	return nil
 }
 
-// IsMachine reports whether applications can register from a host. Other hosts are only names in the catalog.
+// IsMachine reports whether applications can register from a host.
+// Other hosts are only names in the catalog.
 func (h Host) IsMachine() bool { return h.Member != nil || !consulhost.IsNamed(h.Key) }
 
-// authorizeRecord checks a change to the record of a host. The checks of a host, and the whole record of a machine,
-// also apply to instances that other clients register later. So changing them needs the permission to write all hosts.
-// A client that may write all services on a named host may change the description of that host.
+// authorizeRecord checks a change to the record of a host. The checks of a host, and the whole
+// record of a machine, also apply to instances that other clients register later. So changing them
+// needs the permission to write all hosts. A client that may write all services on a named host may
+// change the description of that host.
 func (e *Edit) authorizeRecord(d *draft, host Host) error {
 	v := e.Hosts.view
 	old := cmp.Or(d.old, d.next)
@@ -83,10 +85,11 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 	return v.node.authorizeChecks(v.caller, &registry.Instance{Checks: old.Checks})
 }
 
-// authorizeNewInstance checks a new instance on a host other than the caller's. On a machine, the instance would take
-// an ID away from the applications there. The instance also makes its host visible to the caller, and that must reveal
-// nothing. So a stored host that the caller can't see needs the permission to read all hosts, unless it has no checks
-// and the call itself sets its address and metadata.
+// authorizeNewInstance checks a new instance on a host other than the caller's. On a machine, the
+// instance would take an ID away from the applications there. The instance also makes its host
+// visible to the caller, and that must reveal nothing. So a stored host that the caller can't see
+// needs the permission to read all hosts, unless it has no checks and the call itself sets its
+// address and metadata.
 func (e *Edit) authorizeNewInstance(host Host) error {
 	if host.IsMachine() {
 		return e.Hosts.view.authorizeFound(auth.Write, registry.HostService)

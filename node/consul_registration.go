@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the instance that has
-// Consul's ID on the same host, even one of another service. With keepChecks, the instance keeps those of its old
-// checks that the new registration does not name.
+// Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the
+// instance that has Consul's ID on the same host, even one of another service. With keepChecks, the
+// instance keeps those of its old checks that the new registration does not name.
 func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 	i = i.Normalize()
 	if i.Service == registry.HostService {
@@ -33,7 +33,8 @@ func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 		e.Deregister(old)
 	}
 
-	// The loop has deregistered all exact matches, so an instance that remains has the Consul ID in another spelling.
+	// The loop has deregistered all exact matches, so an instance that remains has the Consul ID in
+	// another spelling.
 	old := e.draftOf(i.Service, i.ID).next
 	replacesOtherSpelling := old != nil && old.Consul != nil
 	if replacesOtherSpelling && keepChecks {
@@ -62,8 +63,8 @@ func (e *Edit) SetMaintenance(i *registry.Instance, m registry.Maintenance) {
 	e.updates = append(e.updates, operation.SetMaintenance{Service: i.Service, ID: i.ID, Maintenance: m})
 }
 
-// StartHostMaintenance starts the maintenance of a host, or changes its reason. An edit can change the maintenance of
-// only one host.
+// StartHostMaintenance starts the maintenance of a host, or changes its reason. An edit can change
+// the maintenance of only one host.
 func (e *Edit) StartHostMaintenance(host Host, reason string) {
 	next := registry.Maintenance{Enabled: true, Reason: reason}
 	e.hostMaintenance = &hostMaintenanceDraft{host: host.Key, next: next}
@@ -145,8 +146,8 @@ func (e *Edit) SetRecord(host Host, address string, metadata map[string]string, 
 	if host.Member != nil {
 		return host, nil
 	}
-	// A host that is named by an IP address must keep that address. Otherwise a client could redirect the calls to
-	// instances that register from that address later.
+	// A host that is named by an IP address must keep that address. Otherwise a client could
+	// redirect the calls to instances that register from that address later.
 	if !consulhost.IsNamed(host.Key) && canonicalHost(address) != host.Key {
 		return host, invalid("address", "must be %s, because this is the name of the node", host.Key)
 	}
@@ -158,7 +159,8 @@ func (e *Edit) SetRecord(host Host, address string, metadata map[string]string, 
 	return host, nil
 }
 
-// RemoveHost removes the record of a host and its instances of Consul's API, and ends its maintenance.
+// RemoveHost removes the record of a host and its instances of Consul's API, and ends its
+// maintenance.
 func (e *Edit) RemoveHost(host Host) {
 	for i := range e.Hosts.view.state.OnHost(host.Key) {
 		e.drafts = append(e.drafts, &draft{old: i})

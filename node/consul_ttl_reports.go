@@ -9,12 +9,13 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// ReportCheck reports the status of the TTL check that the caller means with one of Consul's IDs; see
-// [Hosts.AgentCheck]. The error is [registry.ErrCheckNotFound] if there is no such check, and [fault.ErrConflict] if it
-// has no TTL.
+// ReportCheck reports the status of the TTL check that the caller means with one of Consul's IDs;
+// see [Hosts.AgentCheck]. The error is [registry.ErrCheckNotFound] if there is no such check, and
+// [fault.ErrConflict] if it has no TTL.
 func (n *Node) ReportCheck(ctx context.Context, caller Caller, id string, report registry.Report) error {
-	// Nearly every report finds its check in the state of this node, and needs no linearizable read. If the check is
-	// not there, this node may not have applied its registration yet, so the report is tried again as an edit.
+	// Nearly every report finds its check in the state of this node, and needs no linearizable
+	// read. If the check is not there, this node may not have applied its registration yet, so the
+	// report is tried again as an edit.
 	hosts := View{state: n.state(), node: n, caller: caller}.Hosts()
 	i, err := hosts.AgentCheck(id)
 	found := err == nil && i != nil

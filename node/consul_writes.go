@@ -19,8 +19,9 @@ import (
 // A try fails only if another write to one of its instances succeeds.
 const maxEditTries = 2 * registry.MaxChecks
 
-// Edit collects the changes of one call to Consul's API. These calls change parts of instances, and name them by IDs
-// that only the state can resolve. Its methods take instances that [Edit.Hosts] has returned.
+// Edit collects the changes of one call to Consul's API. These calls change parts of instances, and
+// name them by IDs that only the state can resolve. Its methods take instances that [Edit.Hosts]
+// has returned.
 type Edit struct {
 	Hosts Hosts
 
@@ -44,9 +45,9 @@ type draft struct {
 	putChecks []registry.Check // that the call adds or replaces
 }
 
-// Edit calls change with a state that has all acknowledged writes, and commits its changes as [Node.Write] does. If
-// another write changes one of the instances in between, Edit calls change again. Afterwards, this node shows the
-// changes unless it is far behind.
+// Edit calls change with a state that has all acknowledged writes, and commits its changes as
+// [Node.Write] does. If another write changes one of the instances in between, Edit calls change
+// again. Afterwards, this node shows the changes unless it is far behind.
 func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error) error {
 	for range maxEditTries {
 		view, err := n.readBeforeWrite(ctx, caller)
@@ -77,7 +78,8 @@ func (n *Node) readBeforeWrite(ctx context.Context, caller Caller) (view View, e
 	return view, err
 }
 
-// isOutdated reports whether a write has failed because the state in which it was prepared is no longer the latest.
+// isOutdated reports whether a write has failed because the state in which it was prepared is no
+// longer the latest.
 func isOutdated(err error) bool {
 	return errors.Is(err, registry.ErrPreconditionFailed) ||
 		errors.Is(err, registry.ErrInstanceNotFound) ||
@@ -91,8 +93,8 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 		if op == nil {
 			continue
 		}
-		// Write checks most of this again, but its errors name a position that means nothing to the caller. The
-		// permissions for the records of hosts are checked only here.
+		// Write checks most of this again, but its errors name a position that means nothing to the
+		// caller. The permissions for the records of hosts are checked only here.
 		if err := e.authorize(d, changes); err != nil {
 			return err
 		}
@@ -113,8 +115,9 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 	return n.writeInChunks(ctx, caller, ops)
 }
 
-// writeWithHostMaintenance commits operations and the maintenance of their host. The maintenance needs a log entry of
-// its own. It starts before the operations and ends after them, so that no instance is in discovery in between.
+// writeWithHostMaintenance commits operations and the maintenance of their host. The maintenance
+// needs a log entry of its own. It starts before the operations and ends after them, so that no
+// instance is in discovery in between.
 func (n *Node) writeWithHostMaintenance(
 	ctx context.Context, view View, ops []operation.Operation, m hostMaintenanceDraft,
 ) error {
@@ -136,8 +139,9 @@ func (n *Node) writeWithHostMaintenance(
 	return afterPartialWrite(n.commitHostMaintenance(ctx, view, m.host, m.next))
 }
 
-// afterPartialWrite marks the error of the second write of a call. An unmarked error would promise that the call has
-// changed nothing. [Node.Edit] repeats an outdated write, so that error needs no mark.
+// afterPartialWrite marks the error of the second write of a call. An unmarked error would promise
+// that the call has changed nothing. [Node.Edit] repeats an outdated write, so that error needs no
+// mark.
 func afterPartialWrite(err error) error {
 	if err == nil || isOutdated(err) || fault.IsUnknown(err) {
 		return err
@@ -155,8 +159,9 @@ func (n *Node) writeInChunks(ctx context.Context, caller Caller, ops []operation
 	return nil
 }
 
-// writeAndApply writes, and waits briefly until this node has applied the write. It is for the clients of Consul's API,
-// which send neither idempotency keys nor a minimum index for their next read.
+// writeAndApply writes, and waits briefly until this node has applied the write. It is for the
+// clients of Consul's API, which send neither idempotency keys nor a minimum index for their next
+// read.
 func (n *Node) writeAndApply(ctx context.Context, caller Caller, ops ...operation.Operation) error {
 	result, err := n.Write(ctx, caller, WriteRequest{Operations: ops, fromEdit: true})
 	if err == nil {
@@ -165,8 +170,9 @@ func (n *Node) writeAndApply(ctx context.Context, caller Caller, ops ...operatio
 	return err
 }
 
-// operation returns the operation that commits a draft, and whether it would change anything. The operation is nil if
-// the instance neither existed nor will exist. The index belongs to the state from which the draft was made.
+// operation returns the operation that commits a draft, and whether it would change anything. The
+// operation is nil if the instance neither existed nor will exist. The index belongs to the state
+// from which the draft was made.
 func (d *draft) operation(index uint64) (op operation.Operation, changes bool) {
 	condition := operation.Precondition{Absent: true}
 	if d.old != nil {

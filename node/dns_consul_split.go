@@ -7,9 +7,10 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// withoutSplit yields the instances of a service for the clients of DNS and of Consul's API, which can't split their
-// calls between versions. These clients see an instance whose version has a share of 0 as in maintenance, so that a
-// rollback reaches them too. That applies only while a version with a share above 0 has a healthy instance.
+// withoutSplit yields the instances of a service for the clients of DNS and of Consul's API, which
+// can't split their calls between versions. These clients see an instance whose version has a share
+// of 0 as in maintenance, so that a rollback reaches them too. That applies only while a version
+// with a share above 0 has a healthy instance.
 func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	policy := s.Policy()
 	if policy == nil || !hasHealthyShare(s, policy.Split) {

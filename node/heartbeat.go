@@ -16,9 +16,10 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// Heartbeat renews leases through the leader, and stores the call reports of the request. After an error some leases
-// may have been renewed. Retrying the request is harmless. If the caller may not write one of the services, nothing is
-// renewed, and the error is an [operation.Error] with the position of that heartbeat.
+// Heartbeat renews leases through the leader, and stores the call reports of the request. After an
+// error some leases may have been renewed. Retrying the request is harmless. If the caller may not
+// write one of the services, nothing is renewed, and the error is an [operation.Error] with the
+// position of that heartbeat.
 func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequest) (api.HeartbeatResponse, error) {
 	if err := n.authorizeHeartbeats(caller, r.Instances); err != nil {
 		return api.HeartbeatResponse{}, err
@@ -36,11 +37,13 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 		}
 	}
 
-	// Reports are stored last. The caller may retry a failed request, and its reports would then count twice.
+	// Reports are stored last. The caller may retry a failed request, and its reports would then
+	// count twice.
 	reports := slices.DeleteFunc(slices.Clone(r.Calls), func(report api.CallReport) bool {
 		return !n.mayReport(caller, report)
 	})
-	// A token counts as one client, so it can't store more reports by sending them from many addresses.
+	// A token counts as one client, so it can't store more reports by sending them from many
+	// addresses.
 	client := cmp.Or(caller.owner(), caller.Address)
 	n.callMonitor.Report(client, reports, n.state().Len())
 	if r.Listener != nil {
@@ -52,8 +55,8 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	return response, nil
 }
 
-// authorizeHeartbeats checks the permission for each heartbeat, but the credentials only once, because a request can
-// have 10,000 heartbeats.
+// authorizeHeartbeats checks the permission for each heartbeat, but the credentials only once,
+// because a request can have 10,000 heartbeats.
 func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) error {
 	for position, h := range heartbeats {
 		if !n.allows(caller, auth.Write, h.Service) {
@@ -63,8 +66,8 @@ func (n *Node) authorizeHeartbeats(caller Caller, heartbeats []api.Heartbeat) er
 	return n.authorizeAny(caller)
 }
 
-// HeartbeatOne renews the lease of one instance. Unlike [Node.Heartbeat], it returns an error of package registry if
-// the instance is missing or superseded.
+// HeartbeatOne renews the lease of one instance. Unlike [Node.Heartbeat], it returns an error of
+// package registry if the instance is missing or superseded.
 func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat) error {
 	if err := n.authorize(caller, auth.Write, h.Service); err != nil {
 		return err
@@ -105,8 +108,8 @@ func (n *Node) renew(
 	return response, err
 }
 
-// renewCheck sends a write as a heartbeat if the write only repeats the result of a TTL check. If renewCheck returns
-// neither true nor an error, the write must be committed as usual.
+// renewCheck sends a write as a heartbeat if the write only repeats the result of a TTL check. If
+// renewCheck returns neither true nor an error, the write must be committed as usual.
 func (n *Node) renewCheck(
 	ctx context.Context, caller Caller, w fsm.Write,
 ) (result WriteResult, renewed bool, err error) {

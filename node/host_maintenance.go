@@ -14,10 +14,11 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// SetHostMaintenance starts or ends the maintenance of a host. The name is an address, a host's name, or "" for the
-// caller's host. The maintenance covers all instances on the host or at its address, including instances that register
-// later. After it has started a maintenance, SetHostMaintenance waits up to drain for the callers of these instances;
-// see [WriteRequest.Drain]. It has the errors of [Node.Write], and may be repeated.
+// SetHostMaintenance starts or ends the maintenance of a host. The name is an address, a host's
+// name, or "" for the caller's host. The maintenance covers all instances on the host or at its
+// address, including instances that register later. After it has started a maintenance,
+// SetHostMaintenance waits up to drain for the callers of these instances; see
+// [WriteRequest.Drain]. It has the errors of [Node.Write], and may be repeated.
 func (n *Node) SetHostMaintenance(
 	ctx context.Context, caller Caller, name string, m registry.Maintenance, drain time.Duration,
 ) (result api.HostMaintenanceResponse, err error) {
@@ -37,7 +38,8 @@ func (n *Node) SetHostMaintenance(
 	}
 	host := before.machineNamed(name)
 	if m.Enabled {
-		// A mistake such as "10.0.0.7:80" must not look like a successful maintenance of a host without instances.
+		// A mistake such as "10.0.0.7:80" must not look like a successful maintenance of a host
+		// without instances.
 		if err := registry.ValidateAddress(host.Address); err != nil {
 			return result, err
 		}
@@ -61,8 +63,8 @@ func (n *Node) SetHostMaintenance(
 	return result, nil
 }
 
-// machineNamed returns the host with a name, or the caller's host for "". The name of a member stands for its address,
-// because several members can share a machine.
+// machineNamed returns the host with a name, or the caller's host for "". The name of a member
+// stands for its address, because several members can share a machine.
 func (v View) machineNamed(name string) Host {
 	hosts := v.Hosts()
 	host := hosts.OfCaller()
@@ -75,8 +77,9 @@ func (v View) machineNamed(name string) Host {
 	return host
 }
 
-// commitHostMaintenance writes the maintenance of a host for the caller of a view, unless the view has it already. The
-// view must come from [Node.readBeforeWrite], and the permission must have been checked.
+// commitHostMaintenance writes the maintenance of a host for the caller of a view, unless the view
+// has it already. The view must come from [Node.readBeforeWrite], and the permission must have been
+// checked.
 func (n *Node) commitHostMaintenance(ctx context.Context, view View, host string, m registry.Maintenance) (err error) {
 	if view.state.HostMaintenance(host).Matches(m) {
 		return nil
@@ -98,7 +101,8 @@ func (n *Node) commitHostMaintenance(ctx context.Context, view View, host string
 	ctx, s := span.Child(ctx, "write")
 	defer func() { span.End(s, api.Failure(err)) }()
 
-	// Applying the change searches all instances, so it counts in the caller's queue as if it changed them all.
+	// Applying the change searches all instances, so it counts in the caller's queue as if it
+	// changed them all.
 	bytes := (1 + view.state.Len()) * operationBytes
 	result, err := n.proposeFor(ctx, view.caller, change, bytes)
 	// The history has only the changes of instances, and a host may have none.

@@ -14,8 +14,9 @@ import (
 // defaultTransitions is the limit of a query that has none.
 const defaultTransitions = 1_000
 
-// History returns the transitions of an instance, the newest first. They are kept for some time after the instance was
-// removed. After that, the error is [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
+// History returns the transitions of an instance, the newest first. They are kept for some time
+// after the instance was removed. After that, the error is [registry.ErrServiceNotFound] or
+// [registry.ErrInstanceNotFound].
 func (v View) History(service, id string) ([]api.Transition, error) {
 	v.caller = v.caller.withoutPublic()
 	if err := v.authorize(service); err != nil {
@@ -28,7 +29,8 @@ func (v View) History(service, id string) ([]api.Transition, error) {
 	return apiTransitions(transitions), nil
 }
 
-// Transitions returns the transitions that a query includes, up to the index of the view. A limit of 0 means 1,000.
+// Transitions returns the transitions that a query includes, up to the index of the view.
+// A limit of 0 means 1,000.
 func (v View) Transitions(q history.Query) (api.TransitionList, error) {
 	v.caller = v.caller.withoutPublic()
 	if err := v.node.authorizeList(v.caller, q.Service); err != nil {
@@ -70,7 +72,8 @@ func apiTransitions(transitions []*history.Transition) []api.Transition {
 	return list
 }
 
-// evidence describes a cause in one string, such as "http: connection refused" or "port 8080 → 8081, checks".
+// evidence describes a cause in one string, such as "http: connection refused" or "port 8080 →
+// 8081, checks".
 func evidence(c *history.Cause) string {
 	var parts []string
 	for _, change := range c.Changes {

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// commitIndexInterval is how often the leader is asked for the end of the log while a caller waits for an unknown
-// index.
+// commitIndexInterval is how often the leader is asked for the end of the log while a caller waits
+// for an unknown index.
 const commitIndexInterval = 250 * time.Millisecond
 
 // Poll is the change that a long poll waits for. If it names none, it waits for any write.
@@ -25,8 +25,8 @@ type Poll struct {
 	Nothing     bool           // or only the timeout
 }
 
-// Wait is like [Node.Read], but first waits for a change. A timeout is not an error. Wait returns immediately if the
-// index of the caller is not in the log of this cluster.
+// Wait is like [Node.Read], but first waits for a change. A timeout is not an error. Wait returns
+// immediately if the index of the caller is not in the log of this cluster.
 func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (View, error) {
 	service := p.Service
 	if p.Transitions != nil {
@@ -36,7 +36,8 @@ func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (
 		p.Transitions = &query
 		service = query.Service
 	}
-	// Refuse before the wait. Otherwise the time of the refusal would tell when the service changes.
+	// Refuse before the wait. Otherwise the time of the refusal would tell when the service
+	// changes.
 	if err := n.authorizeFilter(caller, service); err != nil {
 		return View{}, err
 	}
@@ -99,7 +100,8 @@ func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 	}
 }
 
-// waitFor waits until a condition holds. It checks the condition after each change, and closes the subscription.
+// waitFor waits until a condition holds. It checks the condition after each change, and closes the
+// subscription.
 func waitFor(ctx context.Context, changes *catalog.Subscription, condition func() bool) error {
 	defer changes.Close()
 	for !condition() {
@@ -123,9 +125,10 @@ func (n *Node) waitForMembers(ctx context.Context, condition func() bool) error 
 	return nil
 }
 
-// isForeignIndex reports whether an index that this node has not applied is beyond the end of the log, so it belongs to
-// another cluster or to a history before a recovery. If the index belongs to this cluster, isForeignIndex returns after
-// the node has applied it. Without a leader it waits for one.
+// isForeignIndex reports whether an index that this node has not applied is beyond the end of the
+// log, so it belongs to another cluster or to a history before a recovery. If the index belongs to
+// this cluster, isForeignIndex returns after the node has applied it. Without a leader it waits for
+// one.
 //
 // A wrong result does no harm: the client starts again with a full snapshot.
 func (n *Node) isForeignIndex(ctx context.Context, index uint64) (bool, error) {
@@ -136,7 +139,8 @@ func (n *Node) isForeignIndex(ctx context.Context, index uint64) (bool, error) {
 			return true, nil
 		}
 		if err == nil && logReached {
-			// The log may end with entries of Raft itself. They change no state, so no client has received their index.
+			// The log may end with entries of Raft itself.
+			// They change no state, so no client has received their index.
 			if readIndex, err := queryIndex(ctx, n.log.ReadIndex); err == nil && readIndex < index {
 				return true, nil
 			}

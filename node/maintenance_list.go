@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Maintenances returns all instances in maintenance, including deregistered ones, and the hosts in maintenance if the
-// caller may read all hosts.
+// Maintenances returns all instances in maintenance, including deregistered ones, and the hosts in
+// maintenance if the caller may read all hosts.
 func (v View) Maintenances() api.MaintenanceList {
 	all := []api.MaintenanceEntry{}
 	for s := range v.Services() {

@@ -62,7 +62,8 @@ func (n *Node) leaseGauge(state string, of func(*catalog.Service) int) prometheu
 	return metric.Gauge("muster_leases", "Leases in the state of this node.", labels, n.sumOverServices(of))
 }
 
-// sumOverServices returns a function that adds up one number for each service. It skips the records of hosts.
+// sumOverServices returns a function that adds up one number for each service.
+// It skips the records of hosts.
 func (n *Node) sumOverServices(of func(*catalog.Service) int) func() float64 {
 	return func() (sum float64) {
 		for service := range n.state().Services() {

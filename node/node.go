@@ -47,21 +47,24 @@ type Config struct {
 	// Memory is the memory limit of the node. The state and the clients each get a quota.
 	Memory memlimit.Node
 
-	// MaxConnections limits the connections of clients, in addition to Memory. 0 means no further limit.
+	// MaxConnections limits the connections of clients, in addition to Memory.
+	// 0 means no further limit.
 	MaxConnections int
 
-	// AllowStaleStart allows local reads right after the start, before the node has received the writes that it missed.
+	// AllowStaleStart allows local reads right after the start, before the node has received the
+	// writes that it missed.
 	AllowStaleStart bool
 
 	Tracer trace.Tracer // nil means no spans
 	Logger *slog.Logger
 }
 
-// Node serves the callers of one node. All methods are safe for concurrent use. Errors that [api.ErrorCode] knows are
-// meant for the caller. A front end logs other errors, and does not show them.
+// Node serves the callers of one node. All methods are safe for concurrent use. Errors that
+// [api.ErrorCode] knows are meant for the caller. A front end logs other errors, and does not show
+// them.
 //
-// Each method with a [Caller] checks the caller's permissions. Such a method may return [api.ErrUnauthorized] and
-// [api.ErrForbidden] besides the errors that its comment names.
+// Each method with a [Caller] checks the caller's permissions. Such a method may return
+// [api.ErrUnauthorized] and [api.ErrForbidden] besides the errors that its comment names.
 type Node struct {
 	config  Config
 	machine *fsm.Machine
@@ -88,7 +91,8 @@ type Node struct {
 	beginShutdown context.CancelFunc
 }
 
-// New returns a node. Call it before the log applies entries and before other nodes can call this one.
+// New returns a node. Call it before the log applies entries and before other nodes can call this
+// one.
 func New(c Config) *Node {
 	n := &Node{config: c, machine: c.Machine, log: c.Log, peers: c.Peers}
 	n.shutdown, n.beginShutdown = context.WithCancel(context.Background())
@@ -122,8 +126,8 @@ func New(c Config) *Node {
 	return n
 }
 
-// Run forwards heartbeats. While this node is the leader, it expires leases and aborts restores that have stalled. It
-// returns when ctx has ended.
+// Run forwards heartbeats. While this node is the leader, it expires leases and aborts restores
+// that have stalled. It returns when ctx has ended.
 func (n *Node) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	running.Go(func() { n.leases.Run(ctx) })
@@ -157,14 +161,15 @@ func invalid(field, format string, args ...any) error {
 	return &registry.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
 }
 
-// Log is the replicated log as one node sees it. It applies committed entries to the node's state machine. All methods
-// must be safe for concurrent use.
+// Log is the replicated log as one node sees it. It applies committed entries to the node's state
+// machine. All methods must be safe for concurrent use.
 type Log interface {
-	// Propose commits a valid command through the leader. After an error the command was not applied, unless
-	// [fault.IsUnknown] reports true.
+	// Propose commits a valid command through the leader. After an error the command was not
+	// applied, unless [fault.IsUnknown] reports true.
 	Propose(ctx context.Context, command fsm.Command) (fsm.Result, error)
 
-	// ProposeAsLeader is like Propose, but returns [fault.ErrNotLeader] if this node is not the leader.
+	// ProposeAsLeader is like Propose, but returns [fault.ErrNotLeader] if this node is not the
+	// leader.
 	ProposeAsLeader(ctx context.Context, command fsm.Command) (fsm.Result, error)
 
 	// ReadIndex returns an index that includes every write that was acknowledged before the call.
@@ -179,28 +184,32 @@ type Log interface {
 	// A quorum has confirmed the index.
 	MaxCommitIndex(ctx context.Context) (uint64, error)
 
-	// Age returns how old the state may be. The age is unknown until the node has caught up after its start.
+	// Age returns how old the state may be. The age is unknown until the node has caught up after
+	// its start.
 	Age() (age time.Duration, known bool)
 
-	// FollowError returns nil if this node receives new writes. Otherwise the error gives the reason. The error is a
-	// [fault.ErrNotReady] if other nodes do receive new writes.
+	// FollowError returns nil if this node receives new writes. Otherwise the error gives the
+	// reason. The error is a [fault.ErrNotReady] if other nodes do receive new writes.
 	FollowError() error
 
-	// VoteError returns a [fault.ErrNotReady] if this node is meant to vote, and its promotion is not committed.
+	// VoteError returns a [fault.ErrNotReady] if this node is meant to vote, and its promotion is
+	// not committed.
 	VoteError() error
 
 	// Term returns the newest term that this node knows.
 	Term() uint64
 
-	// ReadyTerm returns the term in which this node is the leader and has applied all entries of earlier terms, or 0.
+	// ReadyTerm returns the term in which this node is the leader and has applied all entries of
+	// earlier terms, or 0.
 	ReadyTerm() uint64
 
-	// Elected receives a value when ReadyTerm has changed to a new term. Only one goroutine may read the channel.
+	// Elected receives a value when ReadyTerm has changed to a new term.
+	// Only one goroutine may read the channel.
 	Elected() <-chan struct{}
 }
 
-// Peers names the nodes of the cluster and carries the calls between them that are not in the log, such as heartbeats.
-// All methods must be safe for concurrent use.
+// Peers names the nodes of the cluster and carries the calls between them that are not in the log,
+// such as heartbeats. All methods must be safe for concurrent use.
 type Peers interface {
 	// ClusterID returns the ID of the cluster, or "" if this node has not joined one.
 	ClusterID() string
@@ -209,7 +218,8 @@ type Peers interface {
 	RaftID() string
 	Voters() []string
 
-	// NodeNames maps the Raft ID of each node, including this one, to a name that no other node in the map has.
+	// NodeNames maps the Raft ID of each node, including this one, to a name that no other node in
+	// the map has.
 	NodeNames() map[string]string
 
 	// LeaderURL returns the base URL of the leader's API, or "" if it is unknown.

@@ -33,8 +33,9 @@ func (v View) Policies() api.PolicyList {
 	return list
 }
 
-// ChangePolicy sets or deletes a policy, and returns the index of the change. The key, the drain and the errors
-// work as in [Node.Write]. Unless the caller is an operator, the access rules stay as they are.
+// ChangePolicy sets or deletes a policy, and returns the index of the change. The key, the drain
+// and the errors work as in [Node.Write]. Unless the caller is an operator, the access rules stay
+// as they are.
 func (n *Node) ChangePolicy(
 	ctx context.Context, caller Caller, c fsm.PolicyChange, drain time.Duration,
 ) (api.PolicyResponse, uint64, error) {
@@ -66,7 +67,8 @@ func (n *Node) ChangePolicy(
 
 	setsAccess := c.DeleteAccess || c.Policy.Access != nil
 	if setsAccess {
-		// A node that is behind may have outdated rules that equal the new ones, and would then not log the change.
+		// A node that is behind may have outdated rules that equal the new ones, and would then not
+		// log the change.
 		if err := n.waitForReadIndex(ctx); err != nil {
 			return api.PolicyResponse{}, 0, err
 		}

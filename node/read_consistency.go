@@ -16,20 +16,24 @@ const (
 	// maxWait limits how long a read waits for an index or a change. Longer waits are shortened.
 	maxWait = 10 * time.Minute
 
-	// queryTimeout is how long a request to other nodes may take, for example to confirm a read index.
+	// queryTimeout is how long a request to other nodes may take, for example to confirm a read
+	// index.
 	queryTimeout = 10 * time.Second
 
-	// leaderContactWait is how long a new leader may take to contact this node, for example after this node was paused.
+	// leaderContactWait is how long a new leader may take to contact this node, for example after
+	// this node was paused.
 	leaderContactWait = time.Second
 )
 
-// Consistency is what a read requires of the state. The zero value accepts any state after the node has caught up.
+// Consistency is what a read requires of the state.
+// The zero value accepts any state after the node has caught up.
 type Consistency struct {
-	// Linearizable requires a state that includes every write that was acknowledged before the read.
+	// Linearizable requires a state that includes every write that was acknowledged before the
+	// read.
 	Linearizable bool
 
-	// Latest asks for a state that includes what the leader has applied. The read waits at most a second for that
-	// state, and then uses the state that this node has.
+	// Latest asks for a state that includes what the leader has applied. The read waits at most a
+	// second for that state, and then uses the state that this node has.
 	Latest bool
 
 	// MaxStale is the limit for [View.Age]. Nil means no limit.
@@ -42,8 +46,9 @@ type Consistency struct {
 	allowStaleStart bool // like [Config.AllowStaleStart], for one read
 }
 
-// Read waits for a state that satisfies c and returns it. The error is one of package fault, or ctx.Err(). With
-// [fault.ErrTooStale] the view has its age, but no state. The view shows only what the caller may read.
+// Read waits for a state that satisfies c and returns it. The error is one of package fault, or
+// ctx.Err(). With [fault.ErrTooStale] the view has its age, but no state. The view shows only what
+// the caller may read.
 func (n *Node) Read(ctx context.Context, caller Caller, c Consistency) (View, error) {
 	confirmedAt, err := n.waitForConsistency(ctx, caller, c)
 	if err != nil {
@@ -52,8 +57,9 @@ func (n *Node) Read(ctx context.Context, caller Caller, c Consistency) (View, er
 	return n.view(caller, c, confirmedAt)
 }
 
-// CheckCluster returns an error if a request is meant for another cluster than this node's; "" means any. A node
-// without a cluster refuses too, because it may join a different cluster before it responds.
+// CheckCluster returns an error if a request is meant for another cluster than this node's; ""
+// means any. A node without a cluster refuses too, because it may join a different cluster before
+// it responds.
 func (n *Node) CheckCluster(expected string) error {
 	switch ours := n.ClusterID(); {
 	case expected == "" || expected == ours:
@@ -100,8 +106,8 @@ func (n *Node) view(caller Caller, c Consistency, confirmedAt time.Time) (View, 
 	return View{Age: age, state: state, node: n, caller: caller}, nil
 }
 
-// waitForConsistency waits until this node has applied what c requires. For a linearizable read, it returns the time at
-// which it has requested the read index.
+// waitForConsistency waits until this node has applied what c requires. For a linearizable read, it
+// returns the time at which it has requested the read index.
 func (n *Node) waitForConsistency(
 	ctx context.Context, caller Caller, c Consistency,
 ) (confirmedAt time.Time, err error) {
@@ -163,8 +169,8 @@ func (n *Node) waitForReadIndex(ctx context.Context) (err error) {
 		return err
 	}
 	if n.log.FollowError() != nil {
-		// There is a leader, but its writes do not reach this node. Wait only briefly for that to change, because
-		// another node can respond sooner.
+		// There is a leader, but its writes do not reach this node. Wait only briefly for that to
+		// change, because another node can respond sooner.
 		if err := n.waitForIndex(ctx, index, leaderContactWait, n.log.FollowError); err != nil {
 			return err
 		}
@@ -215,7 +221,8 @@ func (n *Node) notCaughtUp() error {
 		fault.ErrNotReady, n.whyBehind())
 }
 
-// whyBehind returns the reason why the state is old, as a suffix for an error message, or "" if no reason is known.
+// whyBehind returns the reason why the state is old, as a suffix for an error message, or "" if no
+// reason is known.
 func (n *Node) whyBehind() string {
 	if err := n.log.FollowError(); err != nil {
 		return ": " + err.Error()

@@ -7,13 +7,14 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// Ready returns nil if an orchestrator may stop the next node: this one has a valid certificate, knows a leader, has
-// received everything that it had missed at its start, and votes unless it is a read replica. Otherwise the error says
-// what is missing. Reads and writes do not wait for the vote.
+// Ready returns nil if an orchestrator may stop the next node: this one has a valid certificate,
+// knows a leader, has received everything that it had missed at its start, and votes unless it is a
+// read replica. Otherwise the error says what is missing. Reads and writes do not wait for the
+// vote.
 func (n *Node) Ready() error { return n.ready(n.log.FollowError()) }
 
-// ReadyWithoutLeader is like [Node.Ready], but a node that was ready stays so while it finds no leader.
-// It still serves reads then.
+// ReadyWithoutLeader is like [Node.Ready], but a node that was ready stays so while it finds no
+// leader. It still serves reads then.
 func (n *Node) ReadyWithoutLeader() error {
 	if _, caughtUp := n.log.Age(); !caughtUp {
 		return n.Ready()

@@ -11,22 +11,24 @@ import (
 	"github.com/musterhq/muster/cluster/rpc"
 )
 
-// Calls that only one node can handle. A load balancer may send the request to any node, so the request names the node
-// that must handle it, and any other node relays it there.
+// Calls that only one node can handle. A load balancer may send the request to any node, so the
+// request names the node that must handle it, and any other node relays it there.
 const (
 	callSelf     rpc.Method[rpc.None, api.Self]      = "node-self"
 	callDiagnose rpc.Method[rpc.None, api.Diagnosis] = "node-diagnose"
 	callWatch    rpc.Method[watchUpdate, rpc.None]   = "watch-update"
 )
 
-// These timeouts are shorter than the timeouts of clients, so that a client learns which node is unresponsive.
+// These timeouts are shorter than the timeouts of clients, so that a client learns which node is
+// unresponsive.
 const (
 	relayTimeout     = 2 * time.Second
 	diagnosisTimeout = 5 * time.Second
 )
 
 // relayTo returns a sender to the node with a Raft ID. The sender returns the error of the handler,
-// [fault.ErrNodeNotFound] if the node is not a member, or [fault.ErrTimeout] if it does not respond.
+// [fault.ErrNodeNotFound] if the node is not a member, or [fault.ErrTimeout] if it does not
+// respond.
 func (n *Node) relayTo(raftID string, timeout time.Duration) rpc.Sender {
 	return func(ctx context.Context, name string, request []byte) ([]byte, error) {
 		if raftID == n.peers.RaftID() {
@@ -44,7 +46,8 @@ func (n *Node) relayTo(raftID string, timeout time.Duration) rpc.Sender {
 			return response, err
 		}
 
-		// The error is not wrapped, because an error of the connection must not decide the code that the caller gets.
+		// The error is not wrapped, because an error of the connection must not decide the code
+		// that the caller gets.
 		reason := err.Error()
 		err = fmt.Errorf("%w: the call was relayed to %s, which does not respond: %s",
 			fault.ErrTimeout, node, reason)
@@ -52,7 +55,8 @@ func (n *Node) relayTo(raftID string, timeout time.Duration) rpc.Sender {
 	}
 }
 
-// isHandlerError reports whether an error comes from the handler of a relayed call. The handlers return no others.
+// isHandlerError reports whether an error comes from the handler of a relayed call.
+// The handlers return no others.
 func isHandlerError(err error) bool {
 	return errors.Is(err, api.ErrWatchNotFound) ||
 		errors.Is(err, api.ErrForbidden) ||

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// IssueCertificate signs a certificate for a service. It needs no leader, and writes nothing. The error is
-// [fault.ErrConflict] if this node can't sign.
+// IssueCertificate signs a certificate for a service. It needs no leader, and writes nothing. The
+// error is [fault.ErrConflict] if this node can't sign.
 func (n *Node) IssueCertificate(
 	ctx context.Context, caller Caller, r api.CertificateRequest,
 ) (issued auth.IssuedCertificate, err error) {
@@ -22,8 +22,8 @@ func (n *Node) IssueCertificate(
 			fault.ErrConflict)
 	}
 	if age, known := n.log.Age(); !known || age > maxTokenAge {
-		// The caller's token may have been revoked. The error is ignored, because certificates must also be renewed
-		// without a leader. The node then relies on the tokens that it knows.
+		// The caller's token may have been revoked. The error is ignored, because certificates must
+		// also be renewed without a leader. The node then relies on the tokens that it knows.
 		_ = n.catchUp(ctx)
 	}
 

@@ -10,11 +10,13 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// consulDefaultWeight is the weight of an instance that is registered through Consul's API without one.
+// consulDefaultWeight is the weight of an instance that is registered through Consul's API without
+// one.
 const consulDefaultWeight = 1
 
-// Summaries counts the instances of each service that match a query, in any status. It omits services without a match.
-// Do not change the tags and zones in the result. Call it within [Node.Compute].
+// Summaries counts the instances of each service that match a query, in any status. It omits
+// services without a match. Do not change the tags and zones in the result. Call it within
+// [Node.Compute].
 func (v View) Summaries(ctx context.Context, query registry.Query) ([]api.ServiceSummary, error) {
 	query.Status = "" // The status does not count as a condition.
 	unfiltered := query.IsZero()

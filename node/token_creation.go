@@ -16,8 +16,8 @@ import (
 // maxTokenLifetime keeps the time of expiry within the range of its type.
 const maxTokenLifetime = 100 * 365 * 24 * time.Hour
 
-// CreateToken creates a token, and returns it with its secret. The cluster stores only the hash of the secret. The
-// errors are those of [Node.Write], and [fault.ErrConflict] in an insecure cluster.
+// CreateToken creates a token, and returns it with its secret. The cluster stores only the hash of
+// the secret. The errors are those of [Node.Write], and [fault.ErrConflict] in an insecure cluster.
 func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateTokenRequest) (api.CreatedToken, error) {
 	if err := n.authorizeOperator(ctx, caller); err != nil {
 		return api.CreatedToken{}, err
@@ -63,8 +63,8 @@ func (n *Node) changeTokens(ctx context.Context, command fsm.Command) error {
 	return err
 }
 
-// Tokens lists the tokens by name and age, including expired ones. Without a leader, it reads the state of this node.
-// The errors are those of [Node.Read].
+// Tokens lists the tokens by name and age, including expired ones. Without a leader, it reads the
+// state of this node. The errors are those of [Node.Read].
 func (n *Node) Tokens(ctx context.Context, caller Caller) (api.TokenList, error) {
 	if err := n.authorize(caller, auth.Operator, ""); err != nil {
 		return api.TokenList{}, err

@@ -41,9 +41,9 @@ func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.T
 	return apiToken(token), nil
 }
 
-// OnRevoked calls f in a new goroutine when the token of a caller is revoked or expires, unless the returned function
-// is called before. A front end uses it to close the connection of a client that does not read. The parameter of f is
-// an [api.ErrUnauthorized].
+// OnRevoked calls f in a new goroutine when the token of a caller is revoked or expires, unless the
+// returned function is called before. A front end uses it to close the connection of a client that
+// does not read. The parameter of f is an [api.ErrUnauthorized].
 func (n *Node) OnRevoked(c Caller, f func(reason error)) (unregister func() bool) {
 	if c.token == nil {
 		return func() bool { return true }
@@ -52,8 +52,8 @@ func (n *Node) OnRevoked(c Caller, f func(reason error)) (unregister func() bool
 	return context.AfterFunc(valid, func() { f(context.Cause(valid)) })
 }
 
-// untilRevoked returns a context that also ends when the token of a caller is revoked or expires, with the reason as
-// its cause.
+// untilRevoked returns a context that also ends when the token of a caller is revoked or expires,
+// with the reason as its cause.
 func (n *Node) untilRevoked(ctx context.Context, c Caller) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	unregister := n.OnRevoked(c, cancel)
@@ -63,8 +63,8 @@ func (n *Node) untilRevoked(ctx context.Context, c Caller) (context.Context, con
 	}
 }
 
-// revocations has a context for each token that has made a long call, and ends that context when the token is revoked.
-// It is an [fsm.Observer].
+// revocations has a context for each token that has made a long call, and ends that context when
+// the token is revoked. It is an [fsm.Observer].
 type revocations struct {
 	machine *fsm.Machine
 
@@ -126,8 +126,9 @@ func (r *revocations) check() {
 // maxTokenAge is how old the state of a node may be when it lets a token change something.
 const maxTokenAge = time.Second
 
-// confirmToken must precede each change. If the state of this node is old, it catches up and checks the token again.
-// Otherwise a node that was down or cut off would pass the writes of a revoked token on to the leader.
+// confirmToken must precede each change. If the state of this node is old, it catches up and checks
+// the token again. Otherwise a node that was down or cut off would pass the writes of a revoked
+// token on to the leader.
 func (n *Node) confirmToken(ctx context.Context, c Caller) error {
 	if c.token == nil {
 		return nil

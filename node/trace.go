@@ -11,16 +11,17 @@ import (
 	"github.com/musterhq/muster/internal/span"
 )
 
-// Traces reports whether this node records spans. If not, a front end need not look for the trace of a caller.
+// Traces reports whether this node records spans.
+// If not, a front end need not look for the trace of a caller.
 func (n *Node) Traces() bool { return n.config.Tracer != nil }
 
-// StartSpan starts the span of a request after [Node.Authenticate], if the request is traced. A front end calls it only
-// if [Node.Traces] reports true. The front end passes the returned context on to the node, and ends [Caller.Span] after
-// the response.
+// StartSpan starts the span of a request after [Node.Authenticate], if the request is traced. A
+// front end calls it only if [Node.Traces] reports true. The front end passes the returned context
+// on to the node, and ends [Caller.Span] after the response.
 //
-// The traceparent is what the caller has sent, or "". Without a valid one, only a change starts a trace, because
-// applications and dashboards poll. The anonymous callers of a secure cluster are never traced: they could fill the
-// collector, whatever the sampler says.
+// The traceparent is what the caller has sent, or "". Without a valid one, only a change starts a
+// trace, because applications and dashboards poll. The anonymous callers of a secure cluster are
+// never traced: they could fill the collector, whatever the sampler says.
 func (n *Node) StartSpan(
 	ctx context.Context, c Caller, name, traceparent string, changes bool, options ...trace.SpanStartOption,
 ) (context.Context, Caller) {
@@ -35,7 +36,8 @@ func (n *Node) StartSpan(
 	return traced, c
 }
 
-// LogContext returns a context for log lines about the request. The context has only the span of the request.
+// LogContext returns a context for log lines about the request.
+// The context has only the span of the request.
 func (c Caller) LogContext() context.Context {
 	if c.Span == nil {
 		return context.Background()

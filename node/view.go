@@ -13,9 +13,10 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// View is the result of a read: one immutable state of the registry, as far as the caller may read it. Lists omit the
-// services that the caller may not read. A method that is asked for such a service returns a refusal, whether the
-// service exists or not. Methods take names from [registry.FoldName].
+// View is the result of a read: one immutable state of the registry, as far as the caller may read
+// it. Lists omit the services that the caller may not read. A method that is asked for such a
+// service returns a refusal, whether the service exists or not. Methods take names from
+// [registry.FoldName].
 type View struct {
 	Age time.Duration // how old the state may be
 
@@ -43,8 +44,8 @@ func (v View) Service(name string) (*catalog.Service, error) {
 // Unlike [View.Index], it ignores writes that watchers do not see.
 func (v View) ChangeIndex() uint64 { return max(v.state.ChangeIndex(), v.membersIndex()) }
 
-// ServiceIndex returns an index after which a service has not changed. The service need not exist. For
-// [MembersService], the index also covers the members. The error is a refusal.
+// ServiceIndex returns an index after which a service has not changed. The service need not exist.
+// For [MembersService], the index also covers the members. The error is a refusal.
 func (v View) ServiceIndex(name string) (uint64, error) {
 	index := v.state.ChangeLogFloor()
 	if service := cmp.Or(v.state.Service(name), v.state.Tombstone(name)); service != nil {
@@ -57,7 +58,8 @@ func (v View) ServiceIndex(name string) (uint64, error) {
 }
 
 // Discover returns the instances of a service that match a query, as a line of JSON in the form of
-// [api.DiscoverResponse]. The caller reserves the bytes until its request ends, and must not change them.
+// [api.DiscoverResponse]. The caller reserves the bytes until its request ends, and must not change
+// them.
 func (v View) Discover(ctx context.Context, name string, query registry.Query) ([]byte, error) {
 	service, err := v.Service(name)
 	if err != nil {
@@ -83,7 +85,8 @@ func (v View) Discover(ctx context.Context, name string, query registry.Query) (
 	return response.Data, v.caller.Reserve(response, len(response.Data))
 }
 
-// Instance returns an instance in any status, or [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
+// Instance returns an instance in any status, or [registry.ErrServiceNotFound] or
+// [registry.ErrInstanceNotFound].
 func (v View) Instance(service, id string) (*registry.Instance, error) {
 	if err := v.authorize(service); err != nil {
 		return nil, err
@@ -94,7 +97,8 @@ func (v View) Instance(service, id string) (*registry.Instance, error) {
 // Services yields the services, sorted by name.
 func (v View) Services() iter.Seq[*catalog.Service] { return v.readable(v.state.Services()) }
 
-// RemovedServices yields the services that have lost their last instance, as far as this node remembers them.
+// RemovedServices yields the services that have lost their last instance, as far as this node
+// remembers them.
 func (v View) RemovedServices() iter.Seq[*catalog.Service] { return v.readable(v.state.Tombstones()) }
 
 func (v View) readable(services iter.Seq[*catalog.Service]) iter.Seq[*catalog.Service] {

@@ -34,11 +34,12 @@ type WatchRequest struct {
 	Resume bool
 	Index  uint64 // after which to resume
 
-	// Ack is the name of an acknowledging watch, which drains wait for. It is "" for other watches. See [Node.Watch].
+	// Ack is the name of an acknowledging watch, which drains wait for.
+	// It is "" for other watches. See [Node.Watch].
 	Ack string
 
-	// Application is the name under which [Node.Watchers] lists the watch. The default is Ack, or else the application
-	// in the user agent.
+	// Application is the name under which [Node.Watchers] lists the watch. The default is Ack, or
+	// else the application in the user agent.
 	Application string
 }
 
@@ -70,8 +71,8 @@ func (r WatchRequest) size() int {
 	return bytes
 }
 
-// Watch is an open watch. It has no queue: when the caller can receive more, the watch compares the latest state with
-// what the caller has. It must not be used concurrently.
+// Watch is an open watch. It has no queue: when the caller can receive more, the watch compares the
+// latest state with what the caller has. It must not be used concurrently.
 type Watch struct {
 	Index uint64        // of the state when the watch was opened
 	Age   time.Duration // of that state
@@ -80,10 +81,12 @@ type Watch struct {
 	caller  Caller
 	request WatchRequest
 
-	// memory is reserved for the watch itself. The caller reserves memory only for the events that are being sent.
+	// memory is reserved for the watch itself. The caller reserves memory only for the events that
+	// are being sent.
 	memory quota.Reservation
 
-	// ackMemory is reserved as long as drains remember the watch, which may be longer than the watch is open.
+	// ackMemory is reserved as long as drains remember the watch, which may be longer than the
+	// watch is open.
 	ackMemory *quota.Reservation
 
 	changes *catalog.Subscription
@@ -92,10 +95,12 @@ type Watch struct {
 	unlist  func()       // removes the watch from [Node.Watchers]
 }
 
-// Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and [registry.ErrInvalid]. If the
-// caller may not read a service that it names, the error is an [operation.Error] with the position of that service.
+// Watch opens a watch, which the caller must close. It has the errors of [Node.Read], and
+// [registry.ErrInvalid]. If the caller may not read a service that it names, the error is an
+// [operation.Error] with the position of that service.
 //
-// In a secure cluster, the watch of an anonymous caller does not acknowledge: it must not delay drains.
+// In a secure cluster, the watch of an anonymous caller does not acknowledge: it must not delay
+// drains.
 func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch, error) {
 	if n.config.Access != nil && caller.isAnonymous() {
 		r.Ack = ""
@@ -139,14 +144,16 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 		return nil, err
 	}
 
-	// The subscription begins before the state for the first events is read, so that no change is missed.
+	// The subscription begins before the state for the first events is read, so that no change is
+	// missed.
 	if r.All {
 		w.changes = n.machine.Catalog().SubscribeAll()
 	} else {
 		w.changes = n.machine.Catalog().Subscribe(r.Services...)
 	}
 
-	// A plain watch of all services, such as a dashboard's, is not listed as a watcher of each service.
+	// A plain watch of all services, such as a dashboard's, is not listed as a watcher of each
+	// service.
 	if !r.All || r.Ack != "" {
 		application := cmp.Or(r.Application, r.Ack, caller.application())
 		w.unlist = n.callMonitor.AddWatch(application, r.Services)
@@ -154,8 +161,8 @@ func (n *Node) Watch(ctx context.Context, caller Caller, r WatchRequest) (*Watch
 	return w, nil
 }
 
-// reserve releases the memory of the request, and reserves the memory of the watch instead. It also registers an
-// acknowledging watch for drains.
+// reserve releases the memory of the request, and reserves the memory of the watch instead. It also
+// registers an acknowledging watch for drains.
 func (w *Watch) reserve() (err error) {
 	memory := w.node.limits.watches
 	client := w.caller.account()
@@ -189,8 +196,8 @@ func (n *Node) authorizeWatch(caller Caller, r WatchRequest) error {
 	return nil
 }
 
-// Close closes the watch. Call it once. Drains still wait for an acknowledging watch for some time; see
-// [Node.EndWatch].
+// Close closes the watch. Call it once. Drains still wait for an acknowledging watch for some time;
+// see [Node.EndWatch].
 func (w *Watch) Close() {
 	w.unlist()
 	w.changes.Close()

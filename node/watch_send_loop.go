@@ -16,19 +16,22 @@ import (
 )
 
 const (
-	// bookmarkInterval is the longest time between two events of a watch. Bookmarks come 1 to 3 s earlier, at random.
+	// bookmarkInterval is the longest time between two events of a watch.
+	// Bookmarks come 1 to 3 s earlier, at random.
 	bookmarkInterval = 15 * time.Second
 
-	// refreshesPerBookmark is how often a watch reads the state between two bookmarks even without a notification.
+	// refreshesPerBookmark is how often a watch reads the state between two bookmarks even without
+	// a notification.
 	refreshesPerBookmark = 3
 
-	// updateInterval and updateBurst limit how often a watch sends changes. Changes in between are sent together.
+	// updateInterval and updateBurst limit how often a watch sends changes.
+	// Changes in between are sent together.
 	updateInterval = 20 * time.Millisecond
 	updateBurst    = 10
 )
 
-// Send delivers events to the caller of a watch, and may block until the caller reads them. Without events, it tells
-// the caller that the watch is open.
+// Send delivers events to the caller of a watch, and may block until the caller reads them. Without
+// events, it tells the caller that the watch is open.
 type Send func(events ...watch.Event) error
 
 // bookmarkKind says which bookmark follows the next changes.
@@ -40,8 +43,8 @@ const (
 	ackBookmark // asks for an acknowledgement, because a drain waits
 )
 
-// Run sends events until send fails, ctx ends, the caller's token is revoked or expires, or the node shuts down or
-// misses writes. It returns the reason. The caller can then resume on any node.
+// Run sends events until send fails, ctx ends, the caller's token is revoked or expires, or the
+// node shuts down or misses writes. It returns the reason. The caller can then resume on any node.
 func (w *Watch) Run(ctx context.Context, send Send) error {
 	ctx, cancel := w.node.untilShutdown(ctx)
 	defer cancel()
@@ -75,7 +78,8 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 			}
 		case <-ticker.C:
 			if err := w.node.MissesWrites(); err != nil {
-				// If the watch stayed open, it would send no changes, and its caller would not look for another node.
+				// If the watch stayed open, it would send no changes, and its caller would not look
+				// for another node.
 				return err
 			}
 			ticks++
@@ -90,8 +94,8 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 	}
 }
 
-// start sends the id of an acknowledging watch. If the caller resumes after an index that this node has not applied
-// yet, start waits for it, or resets the watch if the index is not in the log.
+// start sends the id of an acknowledging watch. If the caller resumes after an index that this node
+// has not applied yet, start waits for it, or resets the watch if the index is not in the log.
 func (w *Watch) start(ctx context.Context, send Send) error {
 	if w.ack != nil {
 		id := w.ack.ID() + watchIDSeparator + w.node.peers.RaftID()
@@ -112,8 +116,8 @@ func (w *Watch) start(ctx context.Context, send Send) error {
 	return err
 }
 
-// pendingEvents returns the events up to the latest state. It waits in the queue for the CPUs unless they are cheap to
-// create. Transitions never are.
+// pendingEvents returns the events up to the latest state. It waits in the queue for the CPUs
+// unless they are cheap to create. Transitions never are.
 func (w *Watch) pendingEvents(ctx context.Context, bookmark bookmarkKind) ([]watch.Event, error) {
 	if !w.request.Transitions {
 		events, err := w.nextEvents(ctx, bookmark, w.cursor.AdvanceIfCheap)
@@ -176,8 +180,8 @@ func (w *Watch) nextEvents(ctx context.Context, bookmark bookmarkKind, advance a
 	return events, nil
 }
 
-// addTransitions adds the transitions between two indexes to a set of events. The id stays on the last event, so that a
-// client that resumes with the id has the transitions too.
+// addTransitions adds the transitions between two indexes to a set of events. The id stays on the
+// last event, so that a client that resumes with the id has the transitions too.
 func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
 	list := w.node.machine.Transitions(history.Query{
 		Services: w.request.Services,

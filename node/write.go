@@ -18,23 +18,25 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// writeTimeout is how long a write may take. It includes an election, for which a write waits up to 7 s.
+// writeTimeout is how long a write may take. It includes an election, for which a write waits up to
+// 7 s.
 const writeTimeout = 15 * time.Second
 
 // WriteRequest is a request to change instances. Either all of its operations are applied or none.
 type WriteRequest struct {
 	Operations []operation.Operation // 1 to [api.MaxOperations], each on a different instance
 
-	// Key is an idempotency key, or "". A write with a key that the caller has used before is not applied again, and
-	// gets the same result.
+	// Key is an idempotency key, or "". A write with a key that the caller has used before is not
+	// applied again, and gets the same result.
 	Key string
 
-	// Drain is how long to wait after the write until the acknowledging watches of the service, on all nodes, have the
-	// change. It needs a single operation, and is at most [api.MaxDrain]. 0 means no wait.
+	// Drain is how long to wait after the write until the acknowledging watches of the service, on
+	// all nodes, have the change. It needs a single operation, and is at most [api.MaxDrain]. 0
+	// means no wait.
 	Drain time.Duration
 
-	// fromEdit allows changes to the records of hosts, whose permissions were checked before. The node also chooses the
-	// key, so it can retry the write after an election.
+	// fromEdit allows changes to the records of hosts, whose permissions were checked before. The
+	// node also chooses the key, so it can retry the write after an election.
 	fromEdit bool
 }
 
@@ -45,13 +47,13 @@ type WriteResult struct {
 	Drain   *api.DrainResult   // if a drain was requested
 }
 
-// Write applies the defaults to a write, validates it and commits it through the leader. It returns when a majority has
-// stored the write, or after 15 s. A single report without a key that changes nothing about a TTL check is a heartbeat,
-// and is not written.
+// Write applies the defaults to a write, validates it and commits it through the leader. It returns
+// when a majority has stored the write, or after 15 s. A single report without a key that changes
+// nothing about a TTL check is a heartbeat, and is not written.
 //
-// After an error the write was not applied, unless [fault.IsUnknown] reports true. If the state has refused the write,
-// [fault.IndexOf] returns the index of that decision.
-// The error of one among several operations is an [operation.Error].
+// After an error the write was not applied, unless [fault.IsUnknown] reports true. If the state has
+// refused the write, [fault.IndexOf] returns the index of that decision. The error of one among
+// several operations is an [operation.Error].
 func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteResult, error) {
 	r.Operations = slices.Clone(r.Operations)
 	for i, op := range r.Operations {
@@ -118,7 +120,8 @@ func (n *Node) drain(ctx context.Context, services []string, index uint64, timeo
 // operationBytes is the memory of an operation in progress, without its strings.
 const operationBytes = 1 << 10
 
-// commit proposes a write. The memory for the result is reserved first, because a write can't be refused afterwards.
+// commit proposes a write. The memory for the result is reserved first, because a write can't be
+// refused afterwards.
 func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (result fsm.Result, err error) {
 	ctx, s := span.Child(ctx, "write")
 	defer func() { endWrite(s, write, result, err) }()
@@ -126,7 +129,8 @@ func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (resu
 	state := n.state()
 	var bytes, indirect int
 	for _, op := range write.Operations {
-		// The size of the instance counts, because a small operation on a large instance has a large result.
+		// The size of the instance counts, because a small operation on a large instance has a
+		// large result.
 		bytes += operationBytes + decodedSize*state.RecordSize(op.Target())
 		indirect += state.IndirectChanges(op)
 	}
@@ -136,7 +140,8 @@ func (n *Node) commit(ctx context.Context, caller Caller, write fsm.Write) (resu
 	return n.proposeFor(ctx, caller, write, bytes+indirect*operationBytes)
 }
 
-// proposeFor waits in the caller's queue for the log, and proposes a command that takes some bytes of memory.
+// proposeFor waits in the caller's queue for the log, and proposes a command that takes some bytes
+// of memory.
 func (n *Node) proposeFor(
 	ctx context.Context, caller Caller, command fsm.Command, bytes int,
 ) (result fsm.Result, err error) {
@@ -149,8 +154,8 @@ func (n *Node) proposeFor(
 	return result, err
 }
 
-// propose commits a command that may make the state larger. The leader checks the capacity for the commands of other
-// nodes in [fsm.Machine.CheckCommand], and for its own here.
+// propose commits a command that may make the state larger. The leader checks the capacity for the
+// commands of other nodes in [fsm.Machine.CheckCommand], and for its own here.
 func (n *Node) propose(ctx context.Context, command fsm.Command) (fsm.Result, error) {
 	if n.log.ReadyTerm() != 0 {
 		if err := n.machine.CheckCapacity(command); err != nil {
@@ -177,7 +182,8 @@ func (n *Node) authorizeWrite(caller Caller, r WriteRequest) error {
 	return nil
 }
 
-// authorizeChecks checks the permissions for health checks that make the nodes connect to an address.
+// authorizeChecks checks the permissions for health checks that make the nodes connect to an
+// address.
 func (n *Node) authorizeChecks(caller Caller, i *registry.Instance) error {
 	return auth.RequireForChecks(i, func(p auth.Permission, service string) error {
 		return n.authorize(caller, p, service)
@@ -221,8 +227,9 @@ func withWriteTimeout[T any](ctx context.Context, call func(context.Context) (T,
 	return result, fault.Unknown(fmt.Errorf("%w: no result after %s: %w", fault.ErrTimeout, writeTimeout, err))
 }
 
-// LeaderTerm returns the term in which this node may decide as the leader, or 0. A node with a corrupted state decides
-// nothing, even during the seconds that it may need to transfer its leadership.
+// LeaderTerm returns the term in which this node may decide as the leader, or 0. A node with a
+// corrupted state decides nothing, even during the seconds that it may need to transfer its
+// leadership.
 func (n *Node) LeaderTerm() uint64 {
 	if n.machine.Healthy() != nil {
 		return 0
@@ -230,9 +237,9 @@ func (n *Node) LeaderTerm() uint64 {
 	return n.log.ReadyTerm()
 }
 
-// Decide commits operations that this node has decided on as the leader of a term, such as the expiry of leases. They
-// take effect only in that term. The error is [fault.ErrNotLeader] if this node is not the leader. Decide is not for
-// front ends.
+// Decide commits operations that this node has decided on as the leader of a term, such as the
+// expiry of leases. They take effect only in that term. The error is [fault.ErrNotLeader] if this
+// node is not the leader. Decide is not for front ends.
 func (n *Node) Decide(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error) {
 	write := fsm.Write{Term: term, Operations: ops}
 	if err := write.Validate(); err != nil {

@@ -74,7 +74,8 @@ func (c *call) roundTrip() (response *http.Response, err error) {
 	if err == nil {
 		response, err = c.send(service, &target)
 	}
-	// It may have been forgotten during a long poll. Then nothing would remove the metrics of this call.
+	// It may have been forgotten during a long poll.
+	// Then nothing would remove the metrics of this call.
 	if service != "" {
 		c.proxy.services.markUsed(service)
 	}

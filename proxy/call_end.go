@@ -14,8 +14,9 @@ import (
 // Each direction of a call ends as its sender has ended it, and the other direction may finish.
 // net/http alone ends both at once.
 
-// passOnEndOfCaller runs if the caller cancels or closes before the response is complete. The request is still
-// delivered after a close. Then the instance sees the same end as the proxy, and decides whether to continue.
+// passOnEndOfCaller runs if the caller cancels or closes before the response is complete. The
+// request is still delivered after a close. Then the instance sees the same end as the proxy, and
+// decides whether to continue.
 func (c *call) passOnEndOfCaller() {
 	if c.isStreamCanceled() {
 		c.cancel(nil)
@@ -36,8 +37,8 @@ func (c *call) passOnEndOfCaller() {
 	<-c.ctx.Done()
 }
 
-// isStreamCanceled reports whether the request has ended although its connection is open, as after RST_STREAM in
-// HTTP/2.
+// isStreamCanceled reports whether the request has ended although its connection is open, as after
+// RST_STREAM in HTTP/2.
 func (c *call) isStreamCanceled() bool {
 	return c.in.Context().Err() != nil && !isClosed(c.caller.readEnded)
 }
@@ -76,9 +77,10 @@ func (c *call) isUploading() bool {
 	return c.upload == nil || !c.upload.ended.Load()
 }
 
-// finishUpload follows an early response. The instance gets the rest of the request body as long as it reads, and what
-// is left is discarded. A close before that would cause a reset, and many clients read a response only after their
-// upload (RFC 9112, section 9.6). response is nil after an error of the proxy.
+// finishUpload follows an early response. The instance gets the rest of the request body as long as
+// it reads, and what is left is discarded. A close before that would cause a reset, and many
+// clients read a response only after their upload (RFC 9112, section 9.6). response is nil after an
+// error of the proxy.
 func (c *call) finishUpload(response *http.Response) {
 	c.completeResponse(response)
 	go c.giveUpWhenStalled()
@@ -90,9 +92,9 @@ func (c *call) finishUpload(response *http.Response) {
 	c.caller.endRead()                    // so that the last write of net/http fails without waiting
 }
 
-// completeResponse sends the end of the last response of an HTTP/1 connection. net/http would do that only when the
-// handler returns, but the caller may wait for it before it ends its upload. net/http's own last chunk then fails on
-// the closed side.
+// completeResponse sends the end of the last response of an HTTP/1 connection. net/http would do
+// that only when the handler returns, but the caller may wait for it before it ends its upload.
+// net/http's own last chunk then fails on the closed side.
 func (c *call) completeResponse(r *http.Response) {
 	_ = c.flush()
 	if r != nil && r.ContentLength < 0 && c.in.ProtoAtLeast(1, 1) && c.in.Method != http.MethodHead {

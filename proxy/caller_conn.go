@@ -66,7 +66,8 @@ func (c *callerConn) reset() {
 	_ = c.Close()
 }
 
-// writeFields writes a line, and then headers or trailers in the form of HTTP/1. If that fails, so does the next read.
+// writeFields writes a line, and then headers or trailers in the form of HTTP/1.
+// If that fails, so does the next read.
 func (c *callerConn) writeFields(line string, fields http.Header) {
 	text := bytes.NewBufferString(line + "\r\n")
 	_ = fields.Write(text)

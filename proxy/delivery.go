@@ -43,8 +43,9 @@ func (c *call) hooks() *httptrace.ClientTrace {
 	}
 }
 
-// mustRepeat reports whether the request has only had unusable connections, so that nothing was sent. net/http does not
-// know of a half-close, and keeps the connection if the instance still responds.
+// mustRepeat reports whether the request has only had unusable connections, so that nothing was
+// sent. net/http does not know of a half-close, and keeps the connection if the instance still
+// responds.
 func (d *delivery) mustRepeat() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -94,8 +95,8 @@ func (d *delivery) wroteRequest(httptrace.WroteRequestInfo) {
 	}
 }
 
-// wait waits until the request has been written for endDelay: net/http reports it before it flushes its buffer. It
-// returns false if ctx ends first.
+// wait waits until the request has been written for endDelay: net/http reports it before it flushes
+// its buffer. It returns false if ctx ends first.
 func (d *delivery) wait(ctx context.Context) bool {
 	isWritten := func() bool {
 		d.mu.Lock()

@@ -29,9 +29,10 @@ var (
 	errRequestBody = errors.New("the body of the request can't be read")
 )
 
-// proxyError is an error type of RFC 9209, section 2.3, with the status that the proxy returns. The status is 502, 503
-// or 504, also where the RFC suggests another: a caller must not take it for a response from the service, such as 404.
-// Only a refusal by the access rules has 403, because that is the decision of the service.
+// proxyError is an error type of RFC 9209, section 2.3, with the status that the proxy returns. The
+// status is 502, 503 or 504, also where the RFC suggests another: a caller must not take it for a
+// response from the service, such as 404. Only a refusal by the access rules has 403, because that
+// is the decision of the service.
 type proxyError struct {
 	name   string
 	status int
@@ -60,7 +61,8 @@ func classify(err error) proxyError {
 	if host, ok := errors.AsType[*hostError](err); ok {
 		return classifyTry(host.err)
 	}
-	// No instance was called: none is healthy, all circuit breakers are open, or the registry does not respond.
+	// No instance was called: none is healthy, all circuit breakers are open, or the registry does
+	// not respond.
 	return proxyError{"destination_unavailable", http.StatusServiceUnavailable}
 }
 
@@ -107,7 +109,8 @@ func (e *hostError) Error() string { return fmt.Sprintf("host %s: %v", e.host, e
 
 func (e *hostError) Unwrap() error { return e.err }
 
-// recordError counts and logs an error of a call to a host. service is empty unless the host is an admitted service.
+// recordError counts and logs an error of a call to a host.
+// service is empty unless the host is an admitted service.
 func (p *Proxy) recordError(ctx context.Context, service, host string, err error) {
 	name := classify(err).name
 	p.metrics.errors.WithLabelValues(service, name).Inc()
@@ -117,7 +120,8 @@ func (p *Proxy) recordError(ctx context.Context, service, host string, err error
 // maxDetails limits the cause in a header, in bytes. Some clients refuse long headers.
 const maxDetails = 500
 
-// writeError responds with an error of the proxy. The cause is in the body and in the header Proxy-Status.
+// writeError responds with an error of the proxy.
+// The cause is in the body and in the header Proxy-Status.
 func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	e := classify(err)
 	proxyStatus := fmt.Sprintf("%s; error=%s; details=%s", proxyName, e.name, strconv.Quote(detailsOf(err)))
@@ -137,8 +141,8 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	_, _ = io.WriteString(w, body)
 }
 
-// detailsOf returns the cause for a header, without the characters that a structured one can't contain (RFC 9651,
-// section 3.3.3).
+// detailsOf returns the cause for a header, without the characters that a structured one can't
+// contain (RFC 9651, section 3.3.3).
 func detailsOf(err error) string {
 	details := strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {

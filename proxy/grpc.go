@@ -18,15 +18,17 @@ import (
 	"github.com/musterhq/muster/client/mesh"
 )
 
-// The flow control windows of an HTTP/2 stream, in bytes. They bound the memory for a stream that its receiver does not
-// read. The caller is usually on this machine, so a small window does not slow it down.
+// The flow control windows of an HTTP/2 stream, in bytes. They bound the memory for a stream that
+// its receiver does not read. The caller is usually on this machine, so a small window does not
+// slow it down.
 const (
 	requestWindow  = 128 << 10
 	responseWindow = 1 << 20
 )
 
-// http2Config returns settings like those of a gRPC channel: any number of streams, and only their own windows hold
-// data back. With a small window for the connection, one stream that is not read would stop all others.
+// http2Config returns settings like those of a gRPC channel: any number of streams, and only their
+// own windows hold data back. With a small window for the connection, one stream that is not read
+// would stop all others.
 func http2Config(streamWindow int) *http.HTTP2Config {
 	return &http.HTTP2Config{
 		MaxConcurrentStreams:          math.MaxInt32,
@@ -41,8 +43,8 @@ func isGRPC(protoMajor int, header http.Header) bool {
 	return protoMajor == 2 && ok && !strings.HasPrefix(rest, "-")
 }
 
-// grpcStatus returns the status that a client would report if it met an error itself. The codes for the reset of a
-// stream are from "gRPC over HTTP2", section "Errors".
+// grpcStatus returns the status that a client would report if it met an error itself. The codes for
+// the reset of a stream are from "gRPC over HTTP2", section "Errors".
 func grpcStatus(err error) http.Header {
 	code := codes.Unavailable
 	if errors.Is(err, mesh.ErrPolicyTimeout) {
@@ -77,8 +79,9 @@ const (
 	maxHeldMessage = 4 << 20
 )
 
-// grpcBody is the body of a response. If it breaks off, it ends with a status instead of an error. It returns only
-// whole messages, because clients report INTERNAL for a part of one, whatever the status is.
+// grpcBody is the body of a response. If it breaks off, it ends with a status instead of an error.
+// It returns only whole messages, because clients report INTERNAL for a part of one, whatever the
+// status is.
 type grpcBody struct {
 	io.ReadCloser
 	response *http.Response

@@ -41,8 +41,8 @@ func (c *call) newRequest(ctx context.Context, host string) *http.Request {
 	return out
 }
 
-// copyEndToEnd copies all headers except those that are meant for one connection (RFC 9110, section 7.6.1) or for a
-// proxy.
+// copyEndToEnd copies all headers except those that are meant for one connection (RFC 9110, section
+// 7.6.1) or for a proxy.
 func copyEndToEnd(to, from http.Header) {
 	listed := from["Connection"]
 	for name, values := range from {
@@ -57,16 +57,16 @@ func copyEndToEnd(to, from http.Header) {
 	}
 }
 
-// wantsUpgrade reports whether a request asks for an upgrade that the proxy passes on. After one to HTTP/2, all later
-// requests of the connection would go to one instance.
+// wantsUpgrade reports whether a request asks for an upgrade that the proxy passes on. After one to
+// HTTP/2, all later requests of the connection would go to one instance.
 func wantsUpgrade(r *http.Request) bool {
 	offered := r.Header["Upgrade"]
 	return len(offered) > 0 && offered[0] != "h2c" &&
 		httpguts.HeaderValuesContainsToken(r.Header["Connection"], "Upgrade")
 }
 
-// keepRawPath makes net/http send a path as it has arrived. It would encode one anew that has a character such as | or
-// {, and %2F would become a slash.
+// keepRawPath makes net/http send a path as it has arrived. It would encode one anew that has a
+// character such as | or {, and %2F would become a slash.
 func keepRawPath(r *http.Request) {
 	switch path := r.URL.RawPath; {
 	case path == "" || path == r.URL.EscapedPath():

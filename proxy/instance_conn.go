@@ -11,7 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// instanceConn is an HTTP/1 connection to an instance or another host. It knows the call that uses it.
+// instanceConn is an HTTP/1 connection to an instance or another host.
+// It knows the call that uses it.
 type instanceConn struct {
 	*socket
 	call      atomic.Pointer[call] // the latest one

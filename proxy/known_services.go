@@ -22,18 +22,18 @@ const (
 	// The mesh watches it for at least that long.
 	inUse = 5 * time.Minute
 
-	// forgetAfter is how long after its last call a service is forgotten. The mesh has freed it by then, so no later
-	// event of its balancer creates a metric again.
+	// forgetAfter is how long after its last call a service is forgotten. The mesh has freed it by
+	// then, so no later event of its balancer creates a metric again.
 	forgetAfter = 3 * inUse
 
-	// maxUnknown limits the unknown services in the call reports, so that made-up names do not take the place of real
-	// ones.
+	// maxUnknown limits the unknown services in the call reports, so that made-up names do not take
+	// the place of real ones.
 	maxUnknown = 20
 )
 
-// services are the services that the proxy has called. Each name gets a watch, a balancer and metrics, so the proxy
-// admits only names that the registry has confirmed. Otherwise callers could use up memory and watches with made-up
-// names. Its methods are safe for concurrent use.
+// services are the services that the proxy has called. Each name gets a watch, a balancer and
+// metrics, so the proxy admits only names that the registry has confirmed. Otherwise callers could
+// use up memory and watches with made-up names. Its methods are safe for concurrent use.
 type services struct {
 	client *client.Client
 
@@ -122,7 +122,8 @@ func (s *services) reportUnknown(service string) {
 	s.client.RecordCall(service, traffic.NotMeasured, true)
 }
 
-// keepCached watches a service until ctx ends, so that even its first connection does not need the registry.
+// keepCached watches a service until ctx ends, so that even its first connection does not need the
+// registry.
 func (s *services) keepCached(ctx context.Context, service string) {
 	s.mu.Lock()
 	s.admitted[service] = &usage{always: true}
@@ -131,8 +132,8 @@ func (s *services) keepCached(ctx context.Context, service string) {
 	}
 }
 
-// cacheAge returns the highest time since a node has confirmed the instances of a service that is in use, or 0 if none
-// is.
+// cacheAge returns the highest time since a node has confirmed the instances of a service that is
+// in use, or 0 if none is.
 func (s *services) cacheAge() (oldest time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -19,11 +19,11 @@ import (
 // durationBuckets are in seconds.
 var durationBuckets = []float64{0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10}
 
-// metrics are the metrics of a proxy. The label service is empty for other hosts and for names that the registry does
-// not know.
+// metrics are the metrics of a proxy. The label service is empty for other hosts and for names that
+// the registry does not know.
 //
-// The metrics of the mesh are not exported: the SDK of OpenTelemetry would add 5% to the CPU time of a call, and 2 MiB
-// of memory.
+// The metrics of the mesh are not exported: the SDK of OpenTelemetry would add 5% to the CPU time
+// of a call, and 2 MiB of memory.
 type metrics struct {
 	handler http.Handler
 

@@ -15,14 +15,16 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// closedPortInterval is how often a [Forwarder] tries the port of its application while that is closed.
+// closedPortInterval is how often a [Forwarder] tries the port of its application while that is
+// closed.
 const closedPortInterval = 100 * time.Millisecond
 
-// Forwarder accepts mutual TLS for an application on this machine, and joins each connection that the access rules
-// admit with one to the application. It parses no HTTP.
+// Forwarder accepts mutual TLS for an application on this machine, and joins each connection that
+// the access rules admit with one to the application. It parses no HTTP.
 //
-// It opens its port when the application has opened its own, and closes it when the application refuses a connection.
-// So callers without an identity are refused before they send a request, and try another instance.
+// It opens its port when the application has opened its own, and closes it when the application
+// refuses a connection. So callers without an identity are refused before they send a request, and
+// try another instance.
 type Forwarder struct {
 	client              *client.Client
 	listen, application string
@@ -35,14 +37,15 @@ type Forwarder struct {
 	running       sync.WaitGroup
 }
 
-// StartForwarder starts a forwarder between two addresses. The client must have an identity. The caller must call
-// [Forwarder.Close], unless there is an error, which is that of [net.Listen].
+// StartForwarder starts a forwarder between two addresses. The client must have an identity. The
+// caller must call [Forwarder.Close], unless there is an error, which is that of [net.Listen].
 func StartForwarder(c *client.Client, listen, application string) (*Forwarder, error) {
 	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", listen)
 	if err != nil {
 		return nil, err
 	}
-	// The port is free. From now on, the client follows the rules, and registers its instance with an identity.
+	// The port is free. From now on, the client follows the rules, and registers its instance with
+	// an identity.
 	_ = c.Listener(l).Close()
 	f := &Forwarder{
 		client:      c,
@@ -56,8 +59,8 @@ func StartForwarder(c *client.Client, listen, application string) (*Forwarder, e
 	return f, nil
 }
 
-// Close refuses new connections, and waits while callers still receive what the application has sent.
-// Then it resets those that are left.
+// Close refuses new connections, and waits while callers still receive what the application has
+// sent. Then it resets those that are left.
 func (f *Forwarder) Close() {
 	f.stopListening()
 	for start, last := time.Now(), int64(-1); f.connections.progress() != last && time.Since(start) < stallTimeout; {

@@ -25,9 +25,10 @@ func withDestination(ctx context.Context, service string) context.Context {
 	return ctx
 }
 
-// refuseOwnAddress is the [net.Dialer.ControlContext] of all connections, so it sees each address after its name was
-// resolved. A TCP listener often has the usual port of its service. If an instance has that port on this machine, the
-// proxy would connect to itself without end. The mesh takes the error for a failed dial, and tries another instance.
+// refuseOwnAddress is the [net.Dialer.ControlContext] of all connections, so it sees each address
+// after its name was resolved. A TCP listener often has the usual port of its service. If an
+// instance has that port on this machine, the proxy would connect to itself without end. The mesh
+// takes the error for a failed dial, and tries another instance.
 func (p *Proxy) refuseOwnAddress(ctx context.Context, _, address string, _ syscall.RawConn) error {
 	target, err := net.ResolveTCPAddr("tcp", address)
 	if err != nil {

@@ -26,17 +26,19 @@ const (
 	// connectTimeout limits the time to connect to an instance or to another host.
 	connectTimeout = 10 * time.Second
 
-	// headerTimeout limits how long a caller on another machine may take to send the headers of a request. Idle
-	// connections have no limit: if the proxy closed one, a request in flight would fail.
+	// headerTimeout limits how long a caller on another machine may take to send the headers of a
+	// request. Idle connections have no limit: if the proxy closed one, a request in flight would
+	// fail.
 	headerTimeout = time.Minute
 )
 
-// Config configures a [Proxy]. Client and HTTP are required. The proxy closes the listeners, but not the client.
+// Config configures a [Proxy]. Client and HTTP are required.
+// The proxy closes the listeners, but not the client.
 type Config struct {
 	Client *client.Client
 
-	// HTTP accepts HTTP/1 and cleartext HTTP/2. Only if it has a loopback address, the proxy also serves hosts that are
-	// not services, and its own metrics.
+	// HTTP accepts HTTP/1 and cleartext HTTP/2. Only if it has a loopback address, the proxy also
+	// serves hosts that are not services, and its own metrics.
 	HTTP *net.TCPListener
 
 	// TCP maps listeners to the services that their connections go to.
@@ -45,10 +47,12 @@ type Config struct {
 	// Metrics serves /metrics, unless it is nil.
 	Metrics *net.TCPListener
 
-	// AllowedHosts are the domain names under which the metrics are served; see [allowedhost.Check].
+	// AllowedHosts are the domain names under which the metrics are served; see
+	// [allowedhost.Check].
 	AllowedHosts []string
 
-	// Strategy is one of [lb.Strategies], for HTTP requests. If it is empty, the default of the mesh applies.
+	// Strategy is one of [lb.Strategies], for HTTP requests.
+	// If it is empty, the default of the mesh applies.
 	Strategy string
 
 	// Zone is the zone whose instances are preferred, if it is not empty.
@@ -61,7 +65,8 @@ type Config struct {
 	// Tracers records spans. If it is nil, the trace headers of a request pass unchanged.
 	Tracers trace.TracerProvider
 
-	// Logger receives failed calls and the changes of circuit breakers. If it is nil, nothing is logged.
+	// Logger receives failed calls and the changes of circuit breakers.
+	// If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
@@ -118,7 +123,8 @@ func Start(c Config) (*Proxy, error) {
 	p.server.Protocols.SetHTTP1(true)
 	p.server.Protocols.SetUnencryptedHTTP2(true)
 
-	// Serve returns only when its listener is closed. It waits by itself if the process has no file descriptors left.
+	// Serve returns only when its listener is closed.
+	// It waits by itself if the process has no file descriptors left.
 	p.running.Go(func() { _ = p.server.Serve(p.connections.track(c.HTTP)) })
 	p.running.Go(func() { _ = p.server.Serve(p.tunnels) })
 	for listener, service := range c.TCP {

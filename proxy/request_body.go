@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	// maxKeptBody is the length in bytes up to which a request body is kept in memory, so that the request can be
-	// retried.
+	// maxKeptBody is the length in bytes up to which a request body is kept in memory, so that the
+	// request can be retried.
 	maxKeptBody = 64 << 10
 
-	// bodyWait is how long the proxy waits for the end of a body of unknown length. Many clients send small bodies in
-	// that form, and gRPC always does. A stream begins that much later.
+	// bodyWait is how long the proxy waits for the end of a body of unknown length. Many clients
+	// send small bodies in that form, and gRPC always does. A stream begins that much later.
 	bodyWait = 10 * time.Millisecond
 )
 
-// prepareBody keeps the body of a request if it is small. Otherwise the body is streamed, and the mesh can try another
-// instance only as long as it has sent nothing.
+// prepareBody keeps the body of a request if it is small. Otherwise the body is streamed, and the
+// mesh can try another instance only as long as it has sent nothing.
 func prepareBody(r *http.Request) (err error) {
 	var head []byte
 	var rest io.Reader // nil if head is the whole body
@@ -75,8 +75,8 @@ func readAvailable(body io.Reader) (head []byte, rest io.Reader, err error) {
 	return head, body, nil
 }
 
-// pendingRead is one Read that runs in the background, because a Read of a body can't be interrupted. It ends at the
-// latest with the caller's connection or stream.
+// pendingRead is one Read that runs in the background, because a Read of a body can't be
+// interrupted. It ends at the latest with the caller's connection or stream.
 type pendingRead struct {
 	done chan struct{} // closed when data and err are set
 	data []byte
@@ -127,8 +127,9 @@ func (b *streamedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// callerBody is the body of a request. It does not read a canceled stream: net/http has already given its bytes back to
-// the window of the connection, would do so again, and panics when the window overflows.
+// callerBody is the body of a request. It does not read a canceled stream: net/http has already
+// given its bytes back to the window of the connection, would do so again, and panics when the
+// window overflows.
 type callerBody struct {
 	io.ReadCloser
 	call *call
@@ -141,8 +142,8 @@ func (b callerBody) Read(p []byte) (int, error) {
 	return b.ReadCloser.Read(p)
 }
 
-// Close ends a pending Read over HTTP/2, where the transport waits for that before it reports a lost instance. Over
-// HTTP/1 it does nothing, because an upload may outlast its response.
+// Close ends a pending Read over HTTP/2, where the transport waits for that before it reports a
+// lost instance. Over HTTP/1 it does nothing, because an upload may outlast its response.
 func (b callerBody) Close() error {
 	if b.call.in.ProtoMajor == 2 {
 		return b.ReadCloser.Close()

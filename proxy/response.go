@@ -15,18 +15,18 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// headerWait is how long the headers of a response with a Content-Length wait for its body, so that both fit into one
-// packet.
+// headerWait is how long the headers of a response with a Content-Length wait for its body, so that
+// both fit into one packet.
 const headerWait = 20 * time.Millisecond
 
-// bufferSize is a compromise: a larger buffer needs fewer system calls for a large body, but each open response holds
-// one. It fits into one segment on loopback, which has just under 64 KiB.
+// bufferSize is a compromise: a larger buffer needs fewer system calls for a large body, but each
+// open response holds one. It fits into one segment on loopback, which has just under 64 KiB.
 const bufferSize = 62 << 10
 
 var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
-// gotContinue passes on status 100, before the transport reads the body. The server sends its own at the first read,
-// unless one has passed. After two, some clients upload twice.
+// gotContinue passes on status 100, before the transport reads the body. The server sends its own
+// at the first read, unless one has passed. After two, some clients upload twice.
 func (c *call) gotContinue() {
 	if c.upload != nil && !c.upload.begun.Load() {
 		c.writeInterimResponse(http.StatusContinue, nil)
@@ -50,7 +50,8 @@ func (c *call) writeInterimResponse(status int, header http.Header) {
 	}
 }
 
-// endInterimResponses must precede the final response. A try that has lost can still receive a status 1xx.
+// endInterimResponses must precede the final response.
+// A try that has lost can still receive a status 1xx.
 func (c *call) endInterimResponses() {
 	c.interim.Lock()
 	defer c.interim.Unlock()
@@ -108,8 +109,8 @@ func (c *call) copyBody(body io.Reader, length int64) error {
 	}
 }
 
-// readFirst reads the first part of a body, and flushes the headers if that may take long. It does not flush those of
-// an empty body: gRPC sends an error as headers that end the stream.
+// readFirst reads the first part of a body, and flushes the headers if that may take long. It does
+// not flush those of an empty body: gRPC sends an error as headers that end the stream.
 func (c *call) readFirst(body io.Reader, length int64, buffer []byte) (int, error) {
 	if length < 0 {
 		_ = c.flush() // The next write has the error too.

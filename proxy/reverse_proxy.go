@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// idleTimeout is how long an idle connection stays open. gunicorn closes its own after 2 s, and Node.js, uvicorn
-	// and Apache after 5 s. A request that is sent at that moment is lost. HTTP/2 announces a close, so its connections
-	// can stay longer.
+	// idleTimeout is how long an idle connection stays open. gunicorn closes its own after 2 s, and
+	// Node.js, uvicorn and Apache after 5 s. A request that is sent at that moment is lost. HTTP/2
+	// announces a close, so its connections can stay longer.
 	idleTimeout      = time.Second
 	idleTimeoutHTTP2 = 90 * time.Second
 )
 
-// reverseProxy proxies the requests of one version of HTTP. An instance gets the version that the caller has used, as
-// it would without the proxy.
+// reverseProxy proxies the requests of one version of HTTP. An instance gets the version that the
+// caller has used, as it would without the proxy.
 type reverseProxy struct {
 	proxy     *Proxy
 	transport *mesh.Transport

@@ -15,8 +15,8 @@ import (
 // proxyName is the name of the proxy in the headers Via and Proxy-Status.
 const proxyName = "muster"
 
-// maxHops limits how often a request may pass a proxy of Muster. Once is no sign of a loop: a gateway copies the header
-// Via, and then calls the next service through its proxy.
+// maxHops limits how often a request may pass a proxy of Muster. Once is no sign of a loop: a
+// gateway copies the header Via, and then calls the next service through its proxy.
 const maxHops = 10
 
 // route passes a request to the handler for its kind.
@@ -33,8 +33,9 @@ func (p *Proxy) route(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// isForProxy reports whether a request is addressed to the proxy itself: it has the proxy's port, and names no service.
-// With http_proxy, a request has a whole URL, and can also mean that port of another machine.
+// isForProxy reports whether a request is addressed to the proxy itself: it has the proxy's port,
+// and names no service. With http_proxy, a request has a whole URL, and can also mean that port of
+// another machine.
 func (p *Proxy) isForProxy(r *http.Request) bool {
 	target := url.URL{Host: r.Host}
 	if _, isService := mesh.ServiceOf(target.Hostname()); isService || callerOf(r).tunnel != "" {
@@ -55,8 +56,8 @@ func (p *Proxy) serveOwnPage(w http.ResponseWriter, r *http.Request) {
 	writeError(w, r, fmt.Errorf("%w: %s", errNoService, advice))
 }
 
-// destination returns the service that a host without a port names, or "" for another host. It returns an error if the
-// proxy must not call the host.
+// destination returns the service that a host without a port names, or "" for another host. It
+// returns an error if the proxy must not call the host.
 func (p *Proxy) destination(ctx context.Context, host string, header http.Header) (service string, err error) {
 	hops := 0
 	for _, via := range header["Via"] {

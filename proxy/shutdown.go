@@ -11,8 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// Close refuses new connections, and waits until all requests are served and all tunnels are closed. When ctx ends, it
-// resets those that are left, and returns an error with their number. It must be called only once.
+// Close refuses new connections, and waits until all requests are served and all tunnels are
+// closed. When ctx ends, it resets those that are left, and returns an error with their number. It
+// must be called only once.
 func (p *Proxy) Close(ctx context.Context) error {
 	for _, l := range p.listeners {
 		_ = l.Close()

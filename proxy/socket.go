@@ -14,25 +14,29 @@ import (
 )
 
 const (
-	// endDelay is the time between the last write to a connection and an end that could overtake its data.
+	// endDelay is the time between the last write to a connection and an end that could overtake
+	// its data.
 	endDelay = 50 * time.Millisecond
 
-	// brokenTimeout limits how long the proxy tries to pass on what it has received on a connection that is broken.
+	// brokenTimeout limits how long the proxy tries to pass on what it has received on a connection
+	// that is broken.
 	brokenTimeout = 3 * time.Second
 )
 
-// tcpConn has the methods of a [net.TCPConn] that the proxy uses. A connection with mutual TLS has them too.
+// tcpConn has the methods of a [net.TCPConn] that the proxy uses.
+// A connection with mutual TLS has them too.
 type tcpConn interface {
 	net.Conn
 	CloseWrite() error
 	SetLinger(seconds int) error
 }
 
-// socket is a TCP connection whose reader gets all that the peer has sent, and then learns how the peer has ended.
+// socket is a TCP connection whose reader gets all that the peer has sent, and then learns how the
+// peer has ended.
 //
-// With a plain connection, a concurrent writer spoils both. Its error comes first, and makes it close the connection
-// before the last data are read. And the kernel reports a reset only once: if the writer gets it, the reader sees an
-// orderly end.
+// With a plain connection, a concurrent writer spoils both. Its error comes first, and makes it
+// close the connection before the last data are read. And the kernel reports a reset only once: if
+// the writer gets it, the reader sees an orderly end.
 type socket struct {
 	tcpConn
 	raw    syscall.Conn // beneath TLS, if there is any
@@ -96,8 +100,8 @@ func (s *socket) Close() error {
 	return s.tcpConn.Close()
 }
 
-// reset closes the connection so that the peer sees an error. That discards what the kernel has not sent, so it first
-// waits as long as the peer accepts data.
+// reset closes the connection so that the peer sees an error. That discards what the kernel has not
+// sent, so it first waits as long as the peer accepts data.
 func (s *socket) reset() {
 	s.broken.Store(true)
 	queued, err := s.queued()
@@ -121,7 +125,8 @@ func (s *socket) progress() int64 {
 	return s.written.Load() - int64(queued)
 }
 
-// queued returns how many written bytes the peer has not acknowledged. Only Linux tells that in this way.
+// queued returns how many written bytes the peer has not acknowledged.
+// Only Linux tells that in this way.
 func (s *socket) queued() (n int, err error) {
 	raw, err := s.raw.SyscallConn()
 	if err == nil {
@@ -130,8 +135,8 @@ func (s *socket) queued() (n int, err error) {
 	return n, err
 }
 
-// record notes an error of the kernel. EPIPE is a write after an orderly close, or follows an error that was already
-// reported.
+// record notes an error of the kernel. EPIPE is a write after an orderly close, or follows an error
+// that was already reported.
 func (s *socket) record(err error) {
 	if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.EPIPE {
 		s.broken.Store(true)

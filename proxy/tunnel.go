@@ -14,10 +14,12 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// acceptPause is the pause after a listener has failed to accept, for example for lack of file descriptors.
+// acceptPause is the pause after a listener has failed to accept, for example for lack of file
+// descriptors.
 const acceptPause = 100 * time.Millisecond
 
-// serveTCP connects each connection of a listener to an instance of a service, until the listener is closed.
+// serveTCP connects each connection of a listener to an instance of a service, until the listener
+// is closed.
 func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 	for {
 		conn, err := l.Accept()
@@ -39,10 +41,10 @@ func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, service string) {
 	}
 }
 
-// connect handles a CONNECT request. Many clients send one even for plain HTTP if http_proxy is set, among them those
-// of gRPC and WebSockets, and fetch of Node.js. So the proxy itself serves a tunnel to port 80 of a service, and
-// balances each request in it. It accepts that tunnel even if the service is unknown, because clients show the cause
-// only for the error of a request.
+// connect handles a CONNECT request. Many clients send one even for plain HTTP if http_proxy is
+// set, among them those of gRPC and WebSockets, and fetch of Node.js. So the proxy itself serves a
+// tunnel to port 80 of a service, and balances each request in it. It accepts that tunnel even if
+// the service is unknown, because clients show the cause only for the error of a request.
 func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {
 	target := url.URL{Host: r.Host}
 	_, isService := mesh.ServiceOf(target.Hostname())
@@ -99,15 +101,15 @@ func acceptTunnel(w http.ResponseWriter) (*callerConn, error) {
 	return caller, err
 }
 
-// refuseTunnel also ends the connection. Otherwise a request that was sent ahead for the tunnel would go wherever its
-// Host says.
+// refuseTunnel also ends the connection. Otherwise a request that was sent ahead for the tunnel
+// would go wherever its Host says.
 func refuseTunnel(w http.ResponseWriter, r *http.Request, err error) {
 	w.Header().Set("Connection", "close")
 	writeError(w, r, err)
 }
 
-// dial opens and counts the connection of a tunnel. target is that of CONNECT, or empty for a TCP listener. service is
-// empty if the target is another host.
+// dial opens and counts the connection of a tunnel. target is that of CONNECT, or empty for a TCP
+// listener. service is empty if the target is another host.
 func (p *Proxy) dial(ctx context.Context, service, target string) (_ *socket, err error) {
 	dialing, cancel := context.WithTimeout(withDestination(ctx, service), connectTimeout)
 	defer cancel()

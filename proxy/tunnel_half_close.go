@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// stallTimeout limits how long the proxy waits for the next byte after a caller has closed. It can't tell a caller
-// that has left from one that has closed only its sending side.
+// stallTimeout limits how long the proxy waits for the next byte after a caller has closed. It
+// can't tell a caller that has left from one that has closed only its sending side.
 const stallTimeout = time.Minute
 
 // joinAndClose calls [join], and then closes both connections. If one has failed, it resets both.
@@ -29,9 +29,9 @@ type duplexConn interface {
 	CloseWrite() error
 }
 
-// join copies in both directions until both have ended. It returns an error if one fails, if ctx ends, or if there is
-// no progress for stallTimeout after the caller has closed, unless progress is nil. The copying then ends when the
-// connections are closed.
+// join copies in both directions until both have ended. It returns an error if one fails, if ctx
+// ends, or if there is no progress for stallTimeout after the caller has closed, unless progress is
+// nil. The copying then ends when the connections are closed.
 func join(ctx context.Context, caller, instance duplexConn, progress func() int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Difference describes the fields in which two instances or policies differ, such as `port: 80 -> 8080`.
-// For a field with a long value, it gives only the name.
+// Difference describes the fields in which two instances or policies differ, such as `port: 80 ->
+// 8080`. For a field with a long value, it gives only the name.
 func Difference[T registry.Instance | registry.Policy](old, next T) string {
 	const maxValueBytes = 60
 	fieldsOf := func(document T) (fields map[string]json.RawMessage) {

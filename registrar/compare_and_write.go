@@ -29,14 +29,14 @@ type Owner struct {
 	Client *apiclient.Client
 	DryRun bool // see [Caller]
 
-	// services lists the services in which the owner may have instances. The search for them reads all instances of the
-	// registry, so it is done once.
+	// services lists the services in which the owner may have instances. The search for them reads
+	// all instances of the registry, so it is done once.
 	services []string
 	searched bool
 }
 
-// Compare returns the difference between a complete list and the registry. It writes nothing. A [Deregister] has an
-// error if the token does not allow it.
+// Compare returns the difference between a complete list and the registry. It writes nothing. A
+// [Deregister] has an error if the token does not allow it.
 func (o *Owner) Compare(ctx context.Context, entries []Entry) (Plan, error) {
 	me, err := Caller(ctx, o.Client, o.DryRun)
 	if err != nil {
@@ -70,8 +70,9 @@ func (o *Owner) Compare(ctx context.Context, entries []Entry) (Plan, error) {
 	return plan, nil
 }
 
-// Caller returns the permissions of a client. In a dry run, a token that may write nothing counts as one that may write
-// what it reads. So the job for a pull request needs no token that can change the registry.
+// Caller returns the permissions of a client. In a dry run, a token that may write nothing counts
+// as one that may write what it reads. So the job for a pull request needs no token that can change
+// the registry.
 func Caller(ctx context.Context, client *apiclient.Client, dryRun bool) (api.Me, error) {
 	response, err := apiclient.Do(ctx, client, apiclient.GetMe())
 	p := &response.Body.Permissions
@@ -121,8 +122,9 @@ func (o *Owner) read(ctx context.Context, services []string) (map[string][]*regi
 	return instances, reads.Wait()
 }
 
-// Write applies changes in their order. Each change must be for a different instance, and have an action that writes. A
-// batch of up to 512 changes is applied as a whole or not at all. After an error, earlier batches stay applied.
+// Write applies changes in their order. Each change must be for a different instance, and have an
+// action that writes. A batch of up to 512 changes is applied as a whole or not at all. After an
+// error, earlier batches stay applied.
 func Write(ctx context.Context, client *apiclient.Client, changes Plan) error {
 	var batch []api.BatchOperation
 	size := 0

@@ -1,14 +1,18 @@
-// Package registrar registers what does not register itself. It makes the registry match a list of instances from a
-// source, such as a file or a container engine, and is a client of the API. muster apply calls [Owner.Compare] and
-// [Write] once. For muster sync, a [Loop] calls them after each change of the list.
+// Package registrar registers what does not register itself. It makes the registry match a list of
+// instances from a source, such as a file or a container engine, and is a client of the API. muster
+// apply calls [Owner.Compare] and [Write] once. For muster sync, a [Loop] calls them after each
+// change of the list.
 //
-// The rules are the same for all sources. In plan.go, a pure function turns a list into changes that follow them.
-// Rules 3 and 4 are in ownership.go.
+// The rules are the same for all sources. In plan.go, a pure function turns a list into changes
+// that follow them. Rules 3 and 4 are in ownership.go.
 //
-//  1. A source gives complete lists. The comparison is always with the registry, so a restart needs no state.
-//  2. An error is not an empty list. Nothing is deregistered before the first list, or while the source fails.
+//  1. A source gives complete lists. The comparison is always with the registry, so a restart needs
+//     no state.
+//  2. An error is not an empty list. Nothing is deregistered before the first list, or while the
+//     source fails.
 //  3. An owner changes only the instances that have its name in the metadata [OwnerKey].
-//  4. An application that registers itself wins: an entry with its service, address and port is skipped.
+//  4. An application that registers itself wins: an entry with its service, address and port is
+//     skipped.
 //  5. Registrations come before deregistrations, and an unchanged list writes nothing.
 //  6. The end of the loop deregisters nothing.
 package registrar

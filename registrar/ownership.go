@@ -34,13 +34,15 @@ func (e *ConflictError) Error() string {
 
 // conflict returns an error if somebody else has the ID of an instance, or its address and port.
 func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error {
-	// wins reports whether another instance with the same address and port keeps the wanted one out.
+	// wins reports whether another instance with the same address and port keeps the wanted one
+	// out.
 	wins := func(other *registry.Instance) bool {
 		if other.Metadata[OwnerKey] == "" {
 			return true // An application always wins.
 		}
-		// Another owner does not win if its lease has expired, for example because its host has a new name. Nor does it
-		// win if both owners have registered at the same time, because then both would deregister.
+		// Another owner does not win if its lease has expired, for example because its host has a
+		// new name. Nor does it win if both owners have registered at the same time, because then
+		// both would deregister.
 		return !other.Expired && !isRegistered
 	}
 
@@ -59,8 +61,8 @@ func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error
 	return err
 }
 
-// authorize checks the permissions in advance, because the nodes refuse a whole batch if one instance in it is not
-// allowed.
+// authorize checks the permissions in advance, because the nodes refuse a whole batch if one
+// instance in it is not allowed.
 func (c comparison) authorize(i *registry.Instance) error {
 	if err := c.me.Require(auth.Write, i.Service); err != nil {
 		return err

@@ -28,7 +28,8 @@ type Entry struct {
 // Its instance stays as it is.
 var ErrUnreadable = errors.New("its state is unknown")
 
-// Prepare returns a normalized copy of an instance that belongs to an owner. The error is a [registry.InvalidError].
+// Prepare returns a normalized copy of an instance that belongs to an owner. The error is a
+// [registry.InvalidError].
 func Prepare(owner string, i registry.Instance) (registry.Instance, error) {
 	i = i.Normalize()
 	if i.Metadata == nil {
@@ -42,8 +43,9 @@ func Prepare(owner string, i registry.Instance) (registry.Instance, error) {
 	return i, i.Validate()
 }
 
-// Hash returns eight hexadecimal digits for an owner. They are the registration ID of its instances. So the nodes
-// refuse a write if another owner or the SDK has taken the instance since the comparison.
+// Hash returns eight hexadecimal digits for an owner. They are the registration ID of its
+// instances. So the nodes refuse a write if another owner or the SDK has taken the instance since
+// the comparison.
 func Hash(owner string) string {
 	return fmt.Sprintf("%.4x", sha256.Sum256([]byte(owner)))
 }
@@ -78,8 +80,9 @@ func (p Plan) Only(actions ...Action) Plan {
 	return slices.DeleteFunc(slices.Clone(p), func(c Change) bool { return !slices.Contains(actions, c.Action) })
 }
 
-// WithMoves is for the joined plans of several owners. If one owner deregisters an instance, and another owner skips
-// its entry because of that instance, the returned plan moves the instance directly to the second owner.
+// WithMoves is for the joined plans of several owners. If one owner deregisters an instance, and
+// another owner skips its entry because of that instance, the returned plan moves the instance
+// directly to the second owner.
 func (p Plan) WithMoves() Plan {
 	leaves := map[api.InstanceName]bool{}
 	for _, c := range p.Only(Deregister) {
@@ -107,7 +110,8 @@ func (p Plan) WithMoves() Plan {
 	})
 }
 
-// comparison is the state of the registry that a list is compared with, and the permissions of the owner's token.
+// comparison is the state of the registry that a list is compared with, and the permissions of the
+// owner's token.
 type comparison struct {
 	owner      string
 	me         api.Me
@@ -149,7 +153,8 @@ func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 	}
 
 	if old != nil {
-		// An instance that has moved from another owner still has the registration ID of that owner.
+		// An instance that has moved from another owner still has the registration ID of that
+		// owner.
 		e.Instance.RegistrationID = cmp.Or(old.RegistrationID, e.Instance.RegistrationID)
 	}
 	isRegistered := old != nil && sameEndpoint(old, &e.Instance)
@@ -158,7 +163,8 @@ func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 		return Plan{{Action: Skip, Entry: e, Detail: e.Err.Error()}}, false
 	}
 
-	// A registration can make an instance healthy, so an unhealthy entry is neither registered nor updated.
+	// A registration can make an instance healthy, so an unhealthy entry is neither registered nor
+	// updated.
 	healthy := e.Health.Status != registry.Unhealthy
 	switch {
 	case !healthy && !isRegistered:

@@ -38,11 +38,13 @@ const (
 	// heartbeatInterval leaves at least 20 s of the lease for a restart of the sync.
 	heartbeatInterval = leaseTTL / 3
 
-	// compareInterval is how often an unchanged list is compared with the registry, to find what others have changed.
+	// compareInterval is how often an unchanged list is compared with the registry, to find what
+	// others have changed.
 	compareInterval = 30 * time.Second
 
 	// stepTimeout limits a comparison, a write or the heartbeats.
-	// It is so short that the heartbeats still arrive within the lease after a slow comparison and two slow writes.
+	// It is so short that the heartbeats still arrive within the lease after a slow comparison and
+	// two slow writes.
 	stepTimeout = 6 * time.Second
 
 	// The delays after a failed request.
@@ -54,7 +56,8 @@ const (
 // It returns when ctx ends.
 type Source func(ctx context.Context, update func([]Entry, error))
 
-// Loop keeps the instances of an owner equal to the newest list of a source, and sends their heartbeats.
+// Loop keeps the instances of an owner equal to the newest list of a source, and sends their
+// heartbeats.
 type Loop struct {
 	log  *slog.Logger
 	wake chan struct{} // has a value if the list has changed
@@ -101,7 +104,8 @@ func (l list) writable(plan Plan, compared list) Plan {
 	})
 }
 
-// entryState is the part of an entry whose change can require a write. Unlike an entry, it is comparable.
+// entryState is the part of an entry whose change can require a write.
+// Unlike an entry, it is comparable.
 type entryState struct {
 	document string // the instance as JSON
 	err      string
@@ -109,7 +113,8 @@ type entryState struct {
 }
 
 func stateOf(e Entry) entryState {
-	// Equal documents must give equal JSON, so remove the differences that [registry.Instance.SameDocument] ignores.
+	// Equal documents must give equal JSON, so remove the differences that
+	// [registry.Instance.SameDocument] ignores.
 	instance := e.Instance.Clone()
 	instance.RegistrationID = ""
 	instance.DisplayName = ""
@@ -215,8 +220,8 @@ func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 	// The list may have changed during the comparison, which can wait for the election of a leader.
 	plan = l.newest().writable(plan, compared)
 
-	// The second write runs even if the first fails: a registry that is full must still learn of instances that have
-	// stopped.
+	// The second write runs even if the first fails: a registry that is full must still learn of
+	// instances that have stopped.
 	registerErr := l.write(ctx, owner, plan.Only(Register, Update))
 	reportOrDeregisterErr := l.write(ctx, owner, plan.Only(Report, Deregister))
 	l.instances.Store(int64(len(l.confirmed)))
@@ -257,9 +262,10 @@ func (l *Loop) confirm(changes Plan) {
 	}
 }
 
-// sendHeartbeats renews the lease of each instance in the newest list, if the registry is known to have the instance in
-// that state. So after an outage of the registry, no heartbeat brings back an instance that has stopped meanwhile. It
-// reports whether somebody else has deregistered or taken an instance.
+// sendHeartbeats renews the lease of each instance in the newest list, if the registry is known to
+// have the instance in that state. So after an outage of the registry, no heartbeat brings back an
+// instance that has stopped meanwhile. It reports whether somebody else has deregistered or taken
+// an instance.
 func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool, err error) {
 	var heartbeats []api.Heartbeat
 	for name, state := range l.newest().states {

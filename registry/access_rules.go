@@ -14,8 +14,8 @@ const (
 	maxAllowedBytes = 4 << 10 // of all names together
 )
 
-// Access has the rules that say who may call a service. The listeners of the service apply them; see
-// docs/guides/mutual-tls.md. A nil *Access behaves like the zero value, which has no rules.
+// Access has the rules that say who may call a service. The listeners of the service apply them;
+// see docs/guides/mutual-tls.md. A nil *Access behaves like the zero value, which has no rules.
 type Access struct {
 	// Allow has names of services, and prefixes of names followed by *.
 	// A caller without an identity matches none of them.
@@ -25,8 +25,8 @@ type Access struct {
 	Enforce bool `json:"enforce"`
 }
 
-// Allows reports whether an entry of Allow matches the identity of a caller. The identity must be in lower case, or
-// empty for a caller that has none.
+// Allows reports whether an entry of Allow matches the identity of a caller. The identity must be
+// in lower case, or empty for a caller that has none.
 func (a *Access) Allows(identity string) bool {
 	if a == nil || identity == "" {
 		return false
@@ -50,7 +50,8 @@ func (a *Access) IsEmpty() bool {
 // Enforced reports whether Enforce is set.
 func (a *Access) Enforced() bool { return a != nil && a.Enforce }
 
-// Refuses reports whether listeners refuse a caller: the rules are enforced, and do not allow its identity.
+// Refuses reports whether listeners refuse a caller: the rules are enforced, and do not allow its
+// identity.
 func (a *Access) Refuses(identity string) bool { return a.Enforced() && !a.Allows(identity) }
 
 // String returns a text such as "enforced: billing*, shop", or "" for no rules.
@@ -74,9 +75,9 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable returns the instances of a service as callers must see them. If the rules are enforced, an instance without
-// an identity appears to be in maintenance, because nothing proves that it belongs to the service. Callable does not
-// change its argument.
+// Callable returns the instances of a service as callers must see them. If the rules are enforced,
+// an instance without an identity appears to be in maintenance, because nothing proves that it
+// belongs to the service. Callable does not change its argument.
 func (a *Access) Callable(instances []Instance) []Instance {
 	if !a.Enforced() {
 		return instances
@@ -122,9 +123,9 @@ func (a *Access) validate() error {
 	return validateLength("access.allow", strings.Join(a.Allow, ""), maxAllowedBytes)
 }
 
-// ValidateIdentity returns an [InvalidError] with the given field unless the name of a service can be an identity in a
-// certificate. The name must be in lower case. It must not contain ":" or "/": the registry allows these characters,
-// but a segment of a SPIFFE ID does not.
+// ValidateIdentity returns an [InvalidError] with the given field unless the name of a service can
+// be an identity in a certificate. The name must be in lower case. It must not contain ":" or "/":
+// the registry allows these characters, but a segment of a SPIFFE ID does not.
 func ValidateIdentity(field, service string) error {
 	isStoredName := ValidName(service) && service == FoldName(service)
 	fitsSPIFFE := !strings.ContainsAny(service, ":/")
@@ -135,8 +136,9 @@ func ValidateIdentity(field, service string) error {
 		"use the name of a service that has only letters, digits, dots, dashes and underscores", service)
 }
 
-// validateIdentity applies the additional rules for an instance with an identity. Its listener admits the health
-// checks of the nodes whatever the access rules say, so a check must not be able to change anything.
+// validateIdentity applies the additional rules for an instance with an identity. Its listener
+// admits the health checks of the nodes whatever the access rules say, so a check must not be able
+// to change anything.
 func (i *Instance) validateIdentity() error {
 	if !i.Identity {
 		return nil

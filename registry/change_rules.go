@@ -6,11 +6,13 @@ import (
 	"slices"
 )
 
-// Revision is the index and the time of a change. Applications that only use a registry do not need it. A [Registry]
-// and the Muster server both change instances with its methods, so that they follow the same rules.
+// Revision is the index and the time of a change. Applications that only use a registry do not need
+// it. A [Registry] and the Muster server both change instances with its methods, so that they
+// follow the same rules.
 //
-// Each method returns the next version of an instance, or old itself if nothing changes. It neither modifies old nor
-// validates its arguments. [Instance.ModifyIndex] changes only if watchers must see the change.
+// Each method returns the next version of an instance, or old itself if nothing changes. It neither
+// modifies old nor validates its arguments. [Instance.ModifyIndex] changes only if watchers must
+// see the change.
 type Revision struct {
 	Index uint64
 	Time  Time
@@ -24,8 +26,8 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 	return r.Index
 }
 
-// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also sets [Check.Preserved], and restarts
-// the TTL. The error is [ErrCheckNotFound].
+// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also sets
+// [Check.Preserved], and restarts the TTL. The error is [ErrCheckNotFound].
 func (r Revision) ReportHealth(old *Instance, check string, report Report, preserved bool) (*Instance, error) {
 	if check != "" {
 		result := checkResult{status: report.Status, output: report.Output, preserved: preserved}
@@ -70,7 +72,8 @@ func (r Revision) setCheckResult(old *Instance, check string, result checkResult
 	return &next, nil
 }
 
-// SetMaintenance starts or ends the instance's own maintenance. It ignores the reason unless m is enabled.
+// SetMaintenance starts or ends the instance's own maintenance.
+// It ignores the reason unless m is enabled.
 func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	m.Host = ""
 	if !m.Enabled {
@@ -88,7 +91,8 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	return &next
 }
 
-// SetExpired lets the lease expire, or starts a new one. Watchers see a new lease only if the old one had expired.
+// SetExpired lets the lease expire, or starts a new one.
+// Watchers see a new lease only if the old one had expired.
 func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	alreadyExpired := old.Expired && expired
 	if old.Lease == nil || alreadyExpired {
@@ -113,7 +117,8 @@ func (r Revision) MarkModified(old, next *Instance) {
 	next.updateTimes(old, r.Time)
 }
 
-// updateTimes sets the times of a new version of an instance. The old version is nil if the instance was created.
+// updateTimes sets the times of a new version of an instance.
+// The old version is nil if the instance was created.
 func (i *Instance) updateTimes(old *Instance, now Time) {
 	i.StatusSince = now
 	sameStatus := old != nil && old.Status == i.Status

@@ -32,12 +32,13 @@ const (
 	defaultCheckMethod   = "GET"
 )
 
-// Check is a health check with its latest result. The registry runs it against the address of an instance, unless it is
-// a TTL check. A client reports the status of a TTL check, and the check becomes unhealthy if no report arrives for the
-// TTL. Only a Muster server measures TTL and DeregisterAfter.
+// Check is a health check with its latest result. The registry runs it against the address of an
+// instance, unless it is a TTL check. A client reports the status of a TTL check, and the check
+// becomes unhealthy if no report arrives for the TTL. Only a Muster server measures TTL and
+// DeregisterAfter.
 //
-// The defaults are an Interval of 10 s, a Timeout of 2 s but at most the Interval, a Rise of 1 and a Fall of 3. An HTTP
-// check sends GET /health by default.
+// The defaults are an Interval of 10 s, a Timeout of 2 s but at most the Interval, a Rise of 1 and
+// a Fall of 3. An HTTP check sends GET /health by default.
 type Check struct {
 	Name     string    `json:"name,omitempty" bexpr:"name"` // unique within the instance; the default is the type
 	Type     CheckType `json:"type" bexpr:"type"`
@@ -47,7 +48,8 @@ type Check struct {
 	Rise     int       `json:"rise,omitempty" bexpr:"rise"` // successes in a row that make the check healthy
 	Fall     int       `json:"fall,omitempty" bexpr:"fall"` // failures in a row that make the check unhealthy
 
-	// DeregisterAfter deregisters the instance when the check has been unhealthy for this long. 0 means never.
+	// DeregisterAfter deregisters the instance when the check has been unhealthy for this long.
+	// 0 means never.
 	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"`
 
 	// TTL is only for checks of type ttl. They must not set Port, Interval, Timeout, Rise or Fall.
@@ -67,28 +69,31 @@ type Check struct {
 	TLS           bool `json:"tls,omitempty" bexpr:"tls"`
 	TLSSkipVerify bool `json:"tls_skip_verify,omitempty" bexpr:"tls_skip_verify"`
 
-	// Status and Output are the latest result, which the registry sets. Status is [Unknown] until there is a result.
+	// Status and Output are the latest result, which the registry sets.
+	// Status is [Unknown] until there is a result.
 	Status Status `json:"status" bexpr:"status"`
 	Output string `json:"output,omitempty" bexpr:"output"`
 
-	// Preserved means that no checking node gets a response, but self-preservation keeps the check at [Warning]: too
-	// many instances of the service stopped responding at the same time.
+	// Preserved means that no checking node gets a response, but self-preservation keeps the check
+	// at [Warning]: too many instances of the service stopped responding at the same time.
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
 
 	// ChangedAt is when Status or Preserved last changed, or when the check began.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 
-	// LeaseIndex is the index at which the timer for TTL or DeregisterAfter last started, and so identifies that timer.
-	// It is 0 if the check has neither a TTL nor DeregisterAfter.
+	// LeaseIndex is the index at which the timer for TTL or DeregisterAfter last started, and so
+	// identifies that timer. It is 0 if the check has neither a TTL nor DeregisterAfter.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
 	Consul *ConsulCheck `json:"-" bexpr:"-"` // nil unless the check was registered through Consul's API
 }
 
-// IsProbe reports whether the registry runs the check itself, instead of waiting for the reports of a client.
+// IsProbe reports whether the registry runs the check itself, instead of waiting for the reports of
+// a client.
 func (c Check) IsProbe() bool { return c.Type != CheckTTL }
 
-// isStatic reports whether only a client changes the status of the check. Consul's catalog has such checks.
+// isStatic reports whether only a client changes the status of the check.
+// Consul's catalog has such checks.
 func (c *Check) isStatic() bool { return c.Type == CheckTTL && c.TTL == 0 }
 
 // AwaitsReport reports whether the TTL of the check is running.
@@ -97,11 +102,12 @@ func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy 
 // AwaitsDeregistration reports whether the timer for DeregisterAfter is running.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// PartlyReachable is the prefix of [Check.Output] if only some nodes of a cluster get a response to the check.
+// PartlyReachable is the prefix of [Check.Output] if only some nodes of a cluster get a response to
+// the check.
 const PartlyReachable = "partly reachable: "
 
-// Warns reports whether the check has a warning about the instance itself. It is false for warnings about the network:
-// if the check is preserved, or if the instance is [PartlyReachable].
+// Warns reports whether the check has a warning about the instance itself. It is false for warnings
+// about the network: if the check is preserved, or if the instance is [PartlyReachable].
 func (c *Check) Warns() bool {
 	if c.Status != Warning || c.Preserved {
 		return false
@@ -144,8 +150,9 @@ func (c *Check) setResult(r checkResult) {
 	c.LeaseIndex = r.leaseIndex
 }
 
-// normalize sets the defaults and removes the result. A check of Consul's API keeps its status and its output, because
-// a registration can set the first result there. It also keeps its LeaseIndex; see [Check.keepsTimer].
+// normalize sets the defaults and removes the result. A check of Consul's API keeps its status and
+// its output, because a registration can set the first result there. It also keeps its LeaseIndex;
+// see [Check.keepsTimer].
 func (c *Check) normalize() {
 	var kept checkResult
 	if c.Consul != nil {
@@ -172,8 +179,9 @@ func (c *Check) normalize() {
 	}
 }
 
-// keepsTimer reports whether a check in a registration is a copy of the stored one, so its TTL must not restart.
-// Consul's API changes one check by registering the whole instance. Only the copied checks have a LeaseIndex.
+// keepsTimer reports whether a check in a registration is a copy of the stored one, so its TTL must
+// not restart. Consul's API changes one check by registering the whole instance. Only the copied
+// checks have a LeaseIndex.
 func (c *Check) keepsTimer() bool { return c.Consul != nil && c.LeaseIndex != 0 }
 
 // Check returns the check with a name, or nil. The result points into [Instance.Checks].

@@ -7,19 +7,21 @@ import (
 	"unicode"
 )
 
-// HostService is a service name that clients can't use. A Muster server stores the hosts of Consul's API as instances
-// of this service, and leaves it out of all lists.
+// HostService is a service name that clients can't use. A Muster server stores the hosts of
+// Consul's API as instances of this service, and leaves it out of all lists.
 const HostService = "_hosts"
 
-// The limits for what clients of Consul's API may send, where they differ from the limits of the native API.
+// The limits for what clients of Consul's API may send, where they differ from the limits of the
+// native API.
 const (
 	maxConsulIDBytes   = 256
 	maxConsulTags      = 512
 	maxConsulTagBytes  = 4_096
 	maxConsulTextBytes = 16 << 10 // of notes and details
 
-	// maxConsulBytes limits the total size of the long strings of an instance, which must fit into one record of a
-	// snapshot. The limit for a request is not enough, because Consul's API can add checks one request at a time.
+	// maxConsulBytes limits the total size of the long strings of an instance, which must fit into
+	// one record of a snapshot. The limit for a request is not enough, because Consul's API can add
+	// checks one request at a time.
 	maxConsulBytes = 128 << 10
 
 	maxServerNameBytes = 255 // the limit of a name in DNS
@@ -30,9 +32,9 @@ const (
 // Consul is what a Muster server keeps about an instance that was registered through Consul's API.
 // Other applications do not need it.
 //
-// Such an instance follows Consul's rules where they differ: its port may be 0, its tags are a list, a registration can
-// set the first result of a check, a check keeps its result as long as it keeps its name, and a deregistration ends the
-// maintenance.
+// Such an instance follows Consul's rules where they differ: its port may be 0, its tags are a
+// list, a registration can set the first result of a check, a check keeps its result as long as it
+// keeps its name, and a deregistration ends the maintenance.
 type Consul struct {
 	Host          string // an IP address, or a name in lower case; Consul calls a host a node
 	ID            string // unique on the host
@@ -42,26 +44,28 @@ type Consul struct {
 	Details       string // JSON with the fields that the server only returns
 }
 
-// ConsulCheck is what a Muster server keeps about a check that was registered through Consul's API. The ID that
-// Consul's clients use for the check is in [Check.Name].
+// ConsulCheck is what a Muster server keeps about a check that was registered through Consul's API.
+// The ID that Consul's clients use for the check is in [Check.Name].
 type ConsulCheck struct {
 	Name, Notes string
 
-	// Address is the address of the host, if the check connects to the host and the instance has another address.
+	// Address is the address of the host, if the check connects to the host and the instance has
+	// another address.
 	Address string
 
 	// Details is JSON with the fields that the server does not use, but only returns.
 	Details string
 
-	// ServerName is the name in the TLS handshake, and the authority of gRPC. It does not change where the check
-	// connects.
+	// ServerName is the name in the TLS handshake, and the authority of gRPC. It does not change
+	// where the check connects.
 	ServerName string
 
 	DisableRedirects bool // a redirect fails the check
 }
 
-// sameConsulDocument is the part of [Instance.SameDocument] for instances of Consul's API. The order of their tags
-// matters. So does the result of a static check, because Consul's catalog sets that result with each registration.
+// sameConsulDocument is the part of [Instance.SameDocument] for instances of Consul's API. The
+// order of their tags matters. So does the result of a static check, because Consul's catalog sets
+// that result with each registration.
 func (i *Instance) sameConsulDocument(other *Instance) bool {
 	if i.Consul == nil || other.Consul == nil {
 		return i.Consul == other.Consul
@@ -83,8 +87,8 @@ func (i *Instance) sameConsulDocument(other *Instance) bool {
 	return true
 }
 
-// validateConsul checks the fields of an instance of Consul's API. For any other instance, it refuses what is reserved
-// for that API.
+// validateConsul checks the fields of an instance of Consul's API. For any other instance, it
+// refuses what is reserved for that API.
 func (i *Instance) validateConsul() error {
 	c := i.Consul
 	switch {
@@ -132,7 +136,8 @@ func (i *Instance) longTextBytes() (bytes int) {
 	return bytes
 }
 
-// validate checks the fields that only a check of Consul's API has, and the first result that its registration sets.
+// validate checks the fields that only a check of Consul's API has, and the first result that its
+// registration sets.
 func (c *ConsulCheck) validate(prefix string, check *Check) error {
 	if c == nil {
 		return nil

@@ -10,9 +10,9 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// Registry is a service registry for one process. All methods are safe for concurrent use. Methods that only read
-// take no lock. The instances that they return share their tags, maps, leases and checks with all readers, so do not
-// change these parts.
+// Registry is a service registry for one process. All methods are safe for concurrent use. Methods
+// that only read take no lock. The instances that they return share their tags, maps, leases and
+// checks with all readers, so do not change these parts.
 type Registry struct {
 	services atomic.Pointer[registryVersion]
 
@@ -73,15 +73,17 @@ func New() *Registry {
 	return r
 }
 
-// Register adds an instance, or replaces the one with the same service and ID. Missing fields get defaults; see
-// [Instance.Normalize]. It returns the [Instance.ModifyIndex], which stays the same if nothing changes. The error is
-// [ErrInvalid] or [ErrSuperseded].
+// Register adds an instance, or replaces the one with the same service and ID. Missing fields get
+// defaults; see [Instance.Normalize]. It returns the [Instance.ModifyIndex], which stays the same
+// if nothing changes. The error is [ErrInvalid] or [ErrSuperseded].
 //
-// Registering an instance again with the same fields changes nothing that watchers see. If fields differ, the instance
-// keeps its maintenance, its last report, and the results of checks whose definition is the same. But it loses the
-// report and the results if its address or port has changed, because they describe another process.
+// Registering an instance again with the same fields changes nothing that watchers see. If fields
+// differ, the instance keeps its maintenance, its last report, and the results of checks whose
+// definition is the same. But it loses the report and the results if its address or port has
+// changed, because they describe another process.
 //
-// A new [Instance.RegistrationID] counts as a change. If it is empty, the instance keeps its current ID.
+// A new [Instance.RegistrationID] counts as a change.
+// If it is empty, the instance keeps its current ID.
 func (r *Registry) Register(i Instance) (index uint64, err error) {
 	i = i.Normalize()
 	if err := i.Validate(); err != nil {
@@ -97,7 +99,8 @@ func (r *Registry) Register(i Instance) (index uint64, err error) {
 		}
 		index = next.ModifyIndex
 
-		// The default check stops when an instance gets checks of its own, so its last result must not stay.
+		// The default check stops when an instance gets checks of its own, so its last result must
+		// not stay.
 		gotFirstChecks := old != nil && len(old.Checks) == 0 && len(next.Checks) > 0
 		if gotFirstChecks && r.hasDefaultCheckResult(next) {
 			return at.ReportHealth(next, "", Report{Status: Healthy}, false)
@@ -107,8 +110,8 @@ func (r *Registry) Register(i Instance) (index uint64, err error) {
 	return index, err
 }
 
-// hasDefaultCheckResult reports whether [Instance.Reported] comes from [Registry.ReportDefaultCheck].
-// The caller must hold r.mu.
+// hasDefaultCheckResult reports whether [Instance.Reported] comes from
+// [Registry.ReportDefaultCheck]. The caller must hold r.mu.
 func (r *Registry) hasDefaultCheckResult(i *Instance) bool {
 	return i.Reported.Status != "" && !r.manual[instanceKey{i.Service, i.ID}]
 }
@@ -131,11 +134,13 @@ func (r *Registry) Deregister(service, id string) error {
 	})
 }
 
-// ReportHealth reports the health of an instance, or the result of the named check if check is not empty. Watchers do
-// not see a change of the output alone. The error is [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
+// ReportHealth reports the health of an instance, or the result of the named check if check is not
+// empty. Watchers do not see a change of the output alone. The error is [ErrInstanceNotFound],
+// [ErrCheckNotFound] or [ErrInvalid].
 //
-// An instance that is reported as unhealthy or unknown stays out of discovery until it is reported as healthy, whatever
-// its checks say. A report about a check applies until the results of the check contradict it.
+// An instance that is reported as unhealthy or unknown stays out of discovery until it is reported
+// as healthy, whatever its checks say. A report about a check applies until the results of the
+// check contradict it.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	service = FoldName(service)
 	report = report.Normalize()
@@ -156,10 +161,10 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 	})
 }
 
-// ReportDefaultCheck sets [Instance.Reported] to the result of the check that package health runs for an instance
-// without checks. As with other checks, the worse status counts: the result replaces a report of
-// [Registry.ReportHealth] only if the report is healthy and the result is not. The error is [ErrInstanceNotFound] or
-// [ErrInvalid].
+// ReportDefaultCheck sets [Instance.Reported] to the result of the check that package health runs
+// for an instance without checks. As with other checks, the worse status counts: the result
+// replaces a report of [Registry.ReportHealth] only if the report is healthy and the result is not.
+// The error is [ErrInstanceNotFound] or [ErrInvalid].
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
 	result = result.Normalize()
@@ -183,9 +188,9 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	})
 }
 
-// SetMaintenance takes an instance out of discovery without deregistering it, or puts it back. The error is
-// [ErrInstanceNotFound] or [ErrInvalid]. A maintenance outlasts a deregistration by [MaintenanceRetention], and can
-// be ended in this time.
+// SetMaintenance takes an instance out of discovery without deregistering it, or puts it back. The
+// error is [ErrInstanceNotFound] or [ErrInvalid]. A maintenance outlasts a deregistration by
+// [MaintenanceRetention], and can be ended in this time.
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
 	service = FoldName(service)
 	if err := ValidateNames(service, id); err != nil {
@@ -249,8 +254,8 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 	return nil
 }
 
-// SetPolicy sets or replaces the policy of p.Service. Watchers get it while the service has instances.
-// The error is [ErrInvalid].
+// SetPolicy sets or replaces the policy of p.Service. Watchers get it while the service has
+// instances. The error is [ErrInvalid].
 func (r *Registry) SetPolicy(p Policy) error {
 	p = p.Normalize()
 	if err := p.Validate(); err != nil {
@@ -265,7 +270,8 @@ func (r *Registry) DeletePolicy(service string) {
 	r.updatePolicy(FoldName(service), func(*Policy, Revision) *Policy { return nil })
 }
 
-// updatePolicy replaces a policy by the result of change, at the next index. Nil stands for no policy.
+// updatePolicy replaces a policy by the result of change, at the next index.
+// Nil stands for no policy.
 func (r *Registry) updatePolicy(name string, change func(old *Policy, at Revision) *Policy) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -289,8 +295,9 @@ func (r *Registry) updatePolicy(name string, change func(old *Policy, at Revisio
 	r.services.Store(&services)
 }
 
-// Discover returns the instances of a service that are healthy and not in maintenance, sorted by ID. The error is
-// [ErrServiceNotFound], or [ErrNoHealthyInstances] if none of its instances qualifies.
+// Discover returns the instances of a service that are healthy and not in maintenance, sorted by
+// ID. The error is [ErrServiceNotFound], or [ErrNoHealthyInstances] if none of its instances
+// qualifies.
 func (r *Registry) Discover(service string) ([]Instance, error) {
 	s := r.services.Load().get(FoldName(service))
 	if s == nil {
@@ -304,12 +311,14 @@ func (r *Registry) Discover(service string) ([]Instance, error) {
 	return instances, nil
 }
 
-// Select returns the instances of a service that match a query, sorted by ID. An unknown service has none.
+// Select returns the instances of a service that match a query, sorted by ID.
+// An unknown service has none.
 func (r *Registry) Select(service string, q Query) []Instance {
 	return q.selectFrom(r.services.Load().get(FoldName(service)))
 }
 
-// Instance returns one instance with any status. The error is [ErrServiceNotFound] or [ErrInstanceNotFound].
+// Instance returns one instance with any status. The error is [ErrServiceNotFound] or
+// [ErrInstanceNotFound].
 func (r *Registry) Instance(service, id string) (Instance, error) {
 	s := r.services.Load().get(FoldName(service))
 	if s == nil {
@@ -331,5 +340,6 @@ func (r *Registry) Services() []string {
 	return names
 }
 
-// Index returns the index of the last change of any instance or policy. The first change has the index 1.
+// Index returns the index of the last change of any instance or policy.
+// The first change has the index 1.
 func (r *Registry) Index() uint64 { return r.services.Load().index }

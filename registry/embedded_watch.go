@@ -12,8 +12,9 @@ import (
 type Snapshot struct {
 	Service string // in lower case
 
-	// Index is the index of the last change of the service. If the service has disappeared, Index is an index at which
-	// it was gone. If the watch has never seen the service, Index is 0. It never decreases within a watch.
+	// Index is the index of the last change of the service. If the service has disappeared, Index
+	// is an index at which it was gone. If the watch has never seen the service, Index is 0. It
+	// never decreases within a watch.
 	Index uint64
 
 	Instances []Instance // with any status, sorted by ID
@@ -33,12 +34,13 @@ func (c *Change) announce() {
 	close(c.done)
 }
 
-// Happened reports whether the change has happened. It is true by the time that the method which makes the change
-// returns. It is false for a nil Change.
+// Happened reports whether the change has happened. It is true by the time that the method which
+// makes the change returns. It is false for a nil Change.
 func (c *Change) Happened() bool { return c != nil && c.happened.Load() }
 
-// Snapshot returns the current version of a service, even if the service does not exist, and its next change that
-// watchers see. While the service does not exist, any new service counts as such a change.
+// Snapshot returns the current version of a service, even if the service does not exist, and its
+// next change that watchers see. While the service does not exist, any new service counts as such a
+// change.
 func (r *Registry) Snapshot(service string) (snapshot Snapshot, next *Change) {
 	return r.services.Load().snapshot(service)
 }
@@ -55,10 +57,12 @@ func (v *registryVersion) snapshot(service string) (snapshot Snapshot, next *Cha
 	return snapshot, s.next
 }
 
-// Watch yields the current version of a service, even if the service does not exist, and then newer versions until ctx
-// ends. A slow consumer skips versions but always gets the newest one, and never blocks a writer.
+// Watch yields the current version of a service, even if the service does not exist, and then newer
+// versions until ctx ends. A slow consumer skips versions but always gets the newest one, and never
+// blocks a writer.
 //
-// The errors are always nil. They exist because the watch of the Go SDK, which has the same form, can fail.
+// The errors are always nil. They exist because the watch of the Go SDK, which has the same form,
+// can fail.
 func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		existed := false
@@ -83,8 +87,9 @@ func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot
 	}
 }
 
-// WatchAll is like [Registry.Watch] for the instances of all services, sorted by service and ID. Do not change them.
-// Each version is a new list of all instances, so the consumer of a large registry should pause between versions.
+// WatchAll is like [Registry.Watch] for the instances of all services, sorted by service and ID. Do
+// not change them. Each version is a new list of all instances, so the consumer of a large registry
+// should pause between versions.
 func (r *Registry) WatchAll(ctx context.Context) iter.Seq[[]*Instance] {
 	return func(yield func([]*Instance) bool) {
 		for ctx.Err() == nil {

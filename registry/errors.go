@@ -36,8 +36,9 @@ func serviceNotFound(name string) error {
 	return fmt.Errorf("%w: %q", ErrServiceNotFound, name)
 }
 
-// NoHealthyInstances returns the error of a discovery that finds only instances which are not discoverable. It matches
-// [ErrNoHealthyInstances]. Its message has the number of instances, and says why the example is not discoverable.
+// NoHealthyInstances returns the error of a discovery that finds only instances which are not
+// discoverable. It matches [ErrNoHealthyInstances]. Its message has the number of instances, and
+// says why the example is not discoverable.
 func NoHealthyInstances(service string, instances int, example *Instance) error {
 	const maxProblemBytes = 256
 	return fmt.Errorf("%w: service %q, %d registered, for example %q: %s",

@@ -8,27 +8,30 @@ import (
 	"github.com/hashicorp/go-bexpr/grammar"
 )
 
-// Filter is a compiled expression over the fields of an instance, in the language of hashicorp/go-bexpr:
+// Filter is a compiled expression over the fields of an instance, in the language of
+// hashicorp/go-bexpr:
 //
 //	zone == "eu-1a" and "v2" in tags and metadata.version matches "^2\\."
 //	lease is nil or any checks as c { c.status == "unhealthy" and c.interval == "10s" }
 //
-// Fields have their JSON names. Durations are strings in the form of [Duration.String]. A missing metadata key, or a
-// field of a missing lease, is not equal to any value. A Filter is safe for concurrent use, but evaluates one instance
-// at a time.
+// Fields have their JSON names. Durations are strings in the form of [Duration.String]. A missing
+// metadata key, or a field of a missing lease, is not equal to any value. A Filter is safe for
+// concurrent use, but evaluates one instance at a time.
 type Filter struct {
 	mu        sync.Mutex // go-bexpr caches regular expressions without a lock.
 	evaluator *bexpr.Evaluator
 	size      int
 }
 
-// CompileFilter compiles an expression. It returns an [InvalidError] for bad syntax, unknown fields, comparisons
-// that do not fit the type of the field, and expressions that could take too long.
+// CompileFilter compiles an expression. It returns an [InvalidError] for bad syntax, unknown
+// fields, comparisons that do not fit the type of the field, and expressions that could take too
+// long.
 func CompileFilter(expression string) (*Filter, error) {
 	if n := len(expression); n > maxFilterBytes {
 		return nil, tooLong("filter", n, maxFilterBytes)
 	}
-	// go-bexpr finds wrong fields and types only when it evaluates them, and does not return what it has parsed.
+	// go-bexpr finds wrong fields and types only when it evaluates them, and does not return what
+	// it has parsed.
 	parsed, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))
 	var cost filterCost
 	if err == nil {
@@ -60,8 +63,8 @@ func (f *Filter) Size() int { return f.size }
 // String returns the expression.
 func (f *Filter) String() string { return f.evaluator.Expression() }
 
-// Match reports whether the expression is true for an instance. It is false if the expression can't be evaluated, for
-// example because it refers to the second check of an instance with one check.
+// Match reports whether the expression is true for an instance. It is false if the expression can't
+// be evaluated, for example because it refers to the second check of an instance with one check.
 func (f *Filter) Match(i *Instance) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -69,8 +72,9 @@ func (f *Filter) Match(i *Instance) bool {
 	return err == nil && matches
 }
 
-// filterValue converts values for go-bexpr: a duration to a string, and a missing lease to an empty map. The map
-// lets an expression refer to a field of a missing lease, because go-bexpr does not treat a missing key as an error.
+// filterValue converts values for go-bexpr: a duration to a string, and a missing lease to an empty
+// map. The map lets an expression refer to a field of a missing lease, because go-bexpr does not
+// treat a missing key as an error.
 func filterValue(v reflect.Value) reflect.Value {
 	switch v.Type() {
 	case reflect.TypeFor[Duration]():

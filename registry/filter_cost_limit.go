@@ -8,14 +8,14 @@ import (
 	"github.com/hashicorp/go-bexpr/grammar"
 )
 
-// maxFilterSteps limits the work to parse an expression, which grows exponentially with nested parentheses. It allows
-// five levels, or 200 terms in a row.
+// maxFilterSteps limits the work to parse an expression, which grows exponentially with nested
+// parentheses. It allows five levels, or 200 terms in a row.
 const maxFilterSteps = 200_000
 
-// The cost of an expression is an upper bound for the work to match one instance that has the highest allowed number of
-// tags, metadata and checks. Each comparison costs comparisonCost. A regular expression also costs the number of its
-// instructions. maxFilterCost allows a regular expression of 50 characters for each tag, but not two nested loops over
-// the tags.
+// The cost of an expression is an upper bound for the work to match one instance that has the
+// highest allowed number of tags, metadata and checks. Each comparison costs comparisonCost. A
+// regular expression also costs the number of its instructions. maxFilterCost allows a regular
+// expression of 50 characters for each tag, but not two nested loops over the tags.
 const (
 	maxFilterCost  = 4_096
 	comparisonCost = 4

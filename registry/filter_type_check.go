@@ -12,10 +12,12 @@ import (
 	"github.com/hashicorp/go-bexpr/grammar"
 )
 
-// filterScope holds the types of the variables that the enclosing "any" and "all" expressions define.
+// filterScope holds the types of the variables that the enclosing "any" and "all" expressions
+// define.
 type filterScope map[string]reflect.Type
 
-// check returns an error if an expression uses unknown fields or operators that do not fit their types.
+// check returns an error if an expression uses unknown fields or operators that do not fit their
+// types.
 func (s filterScope) check(e any) error {
 	switch e := e.(type) {
 	case *grammar.UnaryExpression:

@@ -14,9 +14,9 @@ const DefaultWeight = 100
 
 // Instance is one running copy of a service.
 //
-// The client sets the fields up to RegistrationID. The registry sets the others and ignores them in a registration, so
-// that a client can register what it has read. All readers share the instances that the registry returns, so do
-// not change them. Change a copy from [Instance.Clone] instead.
+// The client sets the fields up to RegistrationID. The registry sets the others and ignores them in
+// a registration, so that a client can register what it has read. All readers share the instances
+// that the registry returns, so do not change them. Change a copy from [Instance.Clone] instead.
 //
 // In Go, the zero value of a field means that it is not set, so it gets its default.
 // In a JSON request, an explicit zero is refused.
@@ -27,8 +27,8 @@ type Instance struct {
 	Port    int    `json:"port" bexpr:"port"`
 	Zone    string `json:"zone,omitempty" bexpr:"zone"`
 
-	// Weight sets the instance's share of the calls, relative to the other instances. It is 1 to 65,535, and the
-	// default is [DefaultWeight].
+	// Weight sets the instance's share of the calls, relative to the other instances. It is 1 to
+	// 65,535, and the default is [DefaultWeight].
 	Weight int `json:"weight,omitempty" bexpr:"weight"`
 
 	Tags     []string          `json:"tags,omitempty" bexpr:"tags"` // a set: the order does not matter
@@ -36,52 +36,58 @@ type Instance struct {
 	Lease    *Lease            `json:"lease,omitempty" bexpr:"lease"`
 	Checks   []Check           `json:"checks,omitempty" bexpr:"checks"`
 
-	// Identity means that the instance accepts mutual TLS at its port, with a certificate of its service.
-	// The Go SDK sets it for a listener.
+	// Identity means that the instance accepts mutual TLS at its port, with a certificate of its
+	// service. The Go SDK sets it for a listener.
 	Identity bool `json:"identity,omitempty" bexpr:"identity"`
 
 	// DisplayName is Service as it was registered, if that had capital letters.
 	// It is only for display; see [Instance.Spelling].
 	DisplayName string `json:"display_name,omitempty" bexpr:"-"`
 
-	// RegistrationID is a random string that identifies the process which has registered the instance. It is optional.
-	// A registration with a new one supersedes the previous process, whose operations then fail with [ErrSuperseded].
-	// The Go SDK sets it by itself.
+	// RegistrationID is a random string that identifies the process which has registered the
+	// instance. It is optional. A registration with a new one supersedes the previous process,
+	// whose operations then fail with [ErrSuperseded]. The Go SDK sets it by itself.
 	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`
 
-	// Status is the worst status among Reported, the lease, the checks and the host. Unhealthy is worse than unknown,
-	// and unknown is worse than healthy.
+	// Status is the worst status among Reported, the lease, the checks and the host. Unhealthy is
+	// worse than unknown, and unknown is worse than healthy.
 	Status      Status      `json:"status" bexpr:"status"`
 	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease has expired and was not revived
 	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the last report about the instance itself
 	Maintenance Maintenance `json:"maintenance" bexpr:"maintenance"`
 
-	// HostFailure says which check of its host makes the instance unhealthy. Only hosts of Consul's API have checks.
+	// HostFailure says which check of its host makes the instance unhealthy.
+	// Only hosts of Consul's API have checks.
 	HostFailure string `json:"host_failure,omitempty" bexpr:"host_failure"`
 
-	// StatusSince is when Status last changed, a maintenance began or ended, or the instance was created.
+	// StatusSince is when Status last changed, a maintenance began or ended, or the instance was
+	// created.
 	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
 
-	// CreateIndex is the index of the first registration, and ModifyIndex the index of the last change that watchers
-	// see. Incarnation is the index of the last registration that changed the instance.
+	// CreateIndex is the index of the first registration, and ModifyIndex the index of the last
+	// change that watchers see. Incarnation is the index of the last registration that changed the
+	// instance.
 	CreateIndex uint64 `json:"create_index" bexpr:"create_index"`
 	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"`
 	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`
 
-	// LeaseIndex identifies the current lease: the index of the last registration or revival. It is 0 without a lease.
+	// LeaseIndex identifies the current lease: the index of the last registration or revival.
+	// It is 0 without a lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
-	// MaintenanceBy is the client that began the maintenance. If a server retains too many maintenances of
-	// deregistered instances, it ends one of the client that has the most.
+	// MaintenanceBy is the client that began the maintenance. If a server retains too many
+	// maintenances of deregistered instances, it ends one of the client that has the most.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
-	// Superseded has the registration IDs of the last processes before the current one, the newest first.
+	// Superseded has the registration IDs of the last processes before the current one, the newest
+	// first.
 	Superseded []string `json:"-" bexpr:"-"`
 
 	Consul *Consul `json:"-" bexpr:"-"` // nil unless the instance was registered through Consul's API
 }
 
-// Spelling returns the name of the service as this instance has registered it. Use Service to compare names.
+// Spelling returns the name of the service as this instance has registered it.
+// Use Service to compare names.
 func (i *Instance) Spelling() string { return cmp.Or(i.DisplayName, i.Service) }
 
 // Clone returns a deep copy.
@@ -107,9 +113,10 @@ func (i *Instance) Clone() *Instance {
 	return &c
 }
 
-// Normalize returns a deep copy in the form in which instances are compared and stored: with defaults for missing
-// fields, the service and the address in their canonical forms, each tag once, nil for empty lists and maps, and
-// without the fields that the registry sets. Call [Instance.Validate] on the result.
+// Normalize returns a deep copy in the form in which instances are compared and stored: with
+// defaults for missing fields, the service and the address in their canonical forms, each tag once,
+// nil for empty lists and maps, and without the fields that the registry sets. Call
+// [Instance.Validate] on the result.
 func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
 	n.clearRegistryFields()
@@ -121,7 +128,8 @@ func (i *Instance) Normalize() Instance {
 		n.DisplayName = "" // The client has copied an instance of another service.
 	}
 	n.Address = canonicalAddress(n.Address)
-	// Without an address, the ID stays empty: Validate must complain about the address and not about the ID.
+	// Without an address, the ID stays empty: Validate must complain about the address and not
+	// about the ID.
 	if n.ID == "" && n.Address != "" {
 		n.ID = n.Address + ":" + strconv.Itoa(n.Port)
 	}
@@ -145,7 +153,8 @@ func (i *Instance) Normalize() Instance {
 	return n
 }
 
-// clearRegistryFields resets the fields that the registry sets. [Check.normalize] does the same for a check.
+// clearRegistryFields resets the fields that the registry sets.
+// [Check.normalize] does the same for a check.
 func (i *Instance) clearRegistryFields() {
 	i.Status = ""
 	i.Expired = false
@@ -164,8 +173,8 @@ func (i *Instance) clearRegistryFields() {
 	}
 }
 
-// canonicalAddress returns the spelling under which an address is stored. For example, "2001:DB8:0::7" becomes
-// "2001:db8::7", and "Payments.internal." becomes "payments.internal".
+// canonicalAddress returns the spelling under which an address is stored. For example,
+// "2001:DB8:0::7" becomes "2001:db8::7", and "Payments.internal." becomes "payments.internal".
 func canonicalAddress(s string) string {
 	s = strings.TrimSuffix(s, ".")
 	if ip, err := netip.ParseAddr(s); err == nil {
@@ -191,9 +200,10 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// SameDocument reports whether two normalized or stored instances have the same values in the fields that a client
-// sets. It ignores the registration ID, the display name, and the order of tags and checks. For instances of Consul's
-// API, the order of tags counts, and so do the results of checks that only a registration sets.
+// SameDocument reports whether two normalized or stored instances have the same values in the
+// fields that a client sets. It ignores the registration ID, the display name, and the order of
+// tags and checks. For instances of Consul's API, the order of tags counts, and so do the results
+// of checks that only a registration sets.
 func (i *Instance) SameDocument(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&
@@ -209,22 +219,24 @@ func (i *Instance) SameDocument(other *Instance) bool {
 		i.sameConsulDocument(other)
 }
 
-// Lease requires a client to send heartbeats for its instance. If none arrives for the TTL, the lease expires and the
-// instance becomes unhealthy.
+// Lease requires a client to send heartbeats for its instance. If none arrives for the TTL, the
+// lease expires and the instance becomes unhealthy.
 //
 // Only a Muster server measures the TTL. A [Registry] stores the lease, but never lets it expire.
 type Lease struct {
 	TTL Duration `json:"ttl" bexpr:"ttl"`
 
-	// DeregisterAfter deregisters the instance when the lease has been expired for this long. 0 means never.
+	// DeregisterAfter deregisters the instance when the lease has been expired for this long.
+	// 0 means never.
 	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"`
 
-	// ExpiredAt is when the registry recorded the expiry. It is 0 unless [Instance.Expired] is true.
-	// The registry sets it.
+	// ExpiredAt is when the registry recorded the expiry. It is 0 unless [Instance.Expired] is
+	// true. The registry sets it.
 	ExpiredAt Time `json:"expired_at,omitempty" bexpr:"-"`
 }
 
-// sameDefinition reports whether two leases are equal in the fields that a client sets. Both may be nil.
+// sameDefinition reports whether two leases are equal in the fields that a client sets.
+// Both may be nil.
 func (l *Lease) sameDefinition(other *Lease) bool {
 	if l == nil || other == nil {
 		return l == other

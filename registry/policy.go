@@ -10,9 +10,10 @@ import (
 	"strings"
 )
 
-// Policy says how callers call a service: which versions get the calls, how long a call may take, and what is retried.
-// All fields are optional. A policy may exist before its service, and outlasts it. All readers share the policy
-// that a registry returns, so do not change it. Change a copy from [Policy.Clone] instead.
+// Policy says how callers call a service: which versions get the calls, how long a call may take,
+// and what is retried. All fields are optional. A policy may exist before its service, and outlasts
+// it. All readers share the policy that a registry returns, so do not change it. Change a copy from
+// [Policy.Clone] instead.
 type Policy struct {
 	Service string `json:"service,omitempty"` // in lower case
 
@@ -22,19 +23,21 @@ type Policy struct {
 	// PinHeader is the request header with which a call can ask for a version.
 	PinHeader string `json:"pin_header,omitempty"`
 
-	// Timeout limits a call with all its tries, and TryTimeout limits one try. Both end when the response headers
-	// arrive.
+	// Timeout limits a call with all its tries, and TryTimeout limits one try. Both end when the
+	// response headers arrive.
 	Timeout    Duration `json:"timeout,omitempty"`
 	TryTimeout Duration `json:"try_timeout,omitempty"`
 
-	// Retries is how many tries may follow the first one. If it is nil, each caller uses its own default.
+	// Retries is how many tries may follow the first one.
+	// If it is nil, each caller uses its own default.
 	Retries *int `json:"retries,omitempty"`
 
 	// Routes override the timeouts and the retries for some paths; see [Policy.RouteFor].
 	Routes []Route `json:"routes,omitempty"`
 
 	// Access says who may call. Only an operator can change it.
-	// When a policy is set, nil keeps the current rules, and a pointer to the zero value removes them.
+	// When a policy is set, nil keeps the current rules, and a pointer to the zero value removes
+	// them.
 	Access *Access `json:"access,omitempty"`
 
 	// The registry sets these fields, and ignores the values that a client sends.
@@ -42,7 +45,8 @@ type Policy struct {
 	SplitSince  Time   `json:"split_since,omitempty"` // when the split was last changed; 0 without one
 }
 
-// Sticky names the header or the cookie that identifies a user. Calls with the same value go to the same version.
+// Sticky names the header or the cookie that identifies a user.
+// Calls with the same value go to the same version.
 type Sticky struct {
 	Header string `json:"header,omitempty"`
 	Cookie string `json:"cookie,omitempty"`
@@ -53,7 +57,8 @@ type Sticky struct {
 type Route struct {
 	Prefix string `json:"prefix"`
 
-	// Idempotent allows callers to repeat a call whatever its method is. That includes POST and gRPC.
+	// Idempotent allows callers to repeat a call whatever its method is.
+	// That includes POST and gRPC.
 	Idempotent bool `json:"idempotent,omitempty"`
 
 	Timeout    Duration `json:"timeout,omitempty"`
@@ -61,8 +66,8 @@ type Route struct {
 	Retries    *int     `json:"retries,omitempty"`
 }
 
-// RouteFor returns the settings for a path. It takes the route with the longest matching prefix, if there is one, and
-// fills the missing settings from the policy.
+// RouteFor returns the settings for a path. It takes the route with the longest matching prefix, if
+// there is one, and fills the missing settings from the policy.
 func (p *Policy) RouteFor(path string) Route {
 	var best Route
 	for _, r := range p.Routes {
@@ -76,7 +81,8 @@ func (p *Policy) RouteFor(path string) Route {
 	return best
 }
 
-// Version returns the metadata "version", by which a [Split] divides the instances. It is empty if there is none.
+// Version returns the metadata "version", by which a [Split] divides the instances.
+// It is empty if there is none.
 func (i *Instance) Version() string { return i.Metadata["version"] }
 
 // Split gives versions their shares of the calls, in percent and in steps of 0.01.
@@ -92,7 +98,8 @@ func (s Split) Rest() float64 {
 	return hundredths / 100
 }
 
-// Share returns the share of a version in percent. For a version that is not listed, it returns [Split.Rest].
+// Share returns the share of a version in percent.
+// For a version that is not listed, it returns [Split.Rest].
 func (s Split) Share(version string) float64 {
 	if share, listed := s[version]; listed {
 		return share
@@ -100,7 +107,8 @@ func (s Split) Share(version string) float64 {
 	return s.Rest()
 }
 
-// String returns a text such as "2.3=0% 2.4=5%". The history stores it, so the format must not change.
+// String returns a text such as "2.3=0% 2.4=5%".
+// The history stores it, so the format must not change.
 func (s Split) String() string {
 	var parts []string
 	for _, version := range slices.Sorted(maps.Keys(s)) {
@@ -129,7 +137,8 @@ func (p *Policy) Clone() *Policy {
 	return &c
 }
 
-// Normalize returns a copy with the service in lower case, and without the fields that the registry sets.
+// Normalize returns a copy with the service in lower case, and without the fields that the registry
+// sets.
 func (p *Policy) Normalize() Policy {
 	c := p.Clone()
 	c.Service = FoldName(p.Service)
@@ -147,8 +156,8 @@ func (p *Policy) document() string {
 	return string(encoded)
 }
 
-// SetPolicy returns the policy that replaces old, which can be nil. It returns old if nothing changes.
-// The new policy must be normalized.
+// SetPolicy returns the policy that replaces old, which can be nil. It returns old if nothing
+// changes. The new policy must be normalized.
 func (r Revision) SetPolicy(old *Policy, next Policy) *Policy {
 	next.Access = cmp.Or(next.Access, old.AccessRules())
 	if next.Access.IsEmpty() {

@@ -8,8 +8,8 @@ import (
 // StatusAny in a [Query] selects instances with any status, including those in maintenance.
 const StatusAny Status = "any"
 
-// Query selects instances of a service that match all of its fields. The zero Query is a plain discovery: it selects
-// the instances that are healthy and not in maintenance.
+// Query selects instances of a service that match all of its fields. The zero Query is a plain
+// discovery: it selects the instances that are healthy and not in maintenance.
 type Query struct {
 	Status   Status // empty means [Healthy]; only [StatusAny] selects instances in maintenance
 	Tags     []string
@@ -18,8 +18,8 @@ type Query struct {
 	Filter   *Filter
 }
 
-// Validate returns an [InvalidError] if the status is not valid, or if the query asks for more tags or metadata than an
-// instance can have.
+// Validate returns an [InvalidError] if the status is not valid, or if the query asks for more tags
+// or metadata than an instance can have.
 func (q Query) Validate() error {
 	switch q.Status {
 	case "", Healthy, Unhealthy, Unknown, StatusAny:

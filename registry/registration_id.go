@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// maxSuperseded limits [Instance.Superseded]. A few are enough, because a process notices its successor with its next
-// heartbeat.
+// maxSuperseded limits [Instance.Superseded]. A few are enough, because a process notices its
+// successor with its next heartbeat.
 const maxSuperseded = 4
 
-// Supersedes reports whether the instance belongs to another process than the one with the given registration ID. It
-// returns false if that ID is empty, or if the instance has no registration ID.
+// Supersedes reports whether the instance belongs to another process than the one with the given
+// registration ID. It returns false if that ID is empty, or if the instance has no registration ID.
 func (i *Instance) Supersedes(registrationID string) bool {
 	if registrationID == "" || i.RegistrationID == "" {
 		return false
@@ -20,7 +20,8 @@ func (i *Instance) Supersedes(registrationID string) bool {
 	return registrationID != i.RegistrationID
 }
 
-// VerifyProcess returns an [ErrSuperseded] that names the newer process if [Instance.Supersedes] is true.
+// VerifyProcess returns an [ErrSuperseded] that names the newer process if [Instance.Supersedes] is
+// true.
 func (i *Instance) VerifyProcess(registrationID string) error {
 	if i.Supersedes(registrationID) {
 		return superseded(i)
@@ -42,7 +43,8 @@ func (i *Instance) setRegistrationIDs(old *Instance) error {
 		i.RegistrationID = cmp.Or(i.RegistrationID, old.RegistrationID)
 		i.Superseded = old.Superseded
 	}
-	// A decoded string shares its memory with the whole registration, which later versions must not keep alive.
+	// A decoded string shares its memory with the whole registration, which later versions must not
+	// keep alive.
 	i.RegistrationID = strings.Clone(i.RegistrationID)
 	return nil
 }

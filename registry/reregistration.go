@@ -4,11 +4,11 @@ import (
 	"slices"
 )
 
-// Register applies the rules of [Registry.Register] to a normalized instance. Old is nil if the instance is new.
-// The error is [ErrSuperseded].
+// Register applies the rules of [Registry.Register] to a normalized instance. Old is nil if the
+// instance is new. The error is [ErrSuperseded].
 //
-// Every registration starts a new lease, and restarts the TTLs of checks. If the old lease has expired, the report
-// and the results of checks are dropped.
+// Every registration starts a new lease, and restarts the TTLs of checks. If the old lease has
+// expired, the report and the results of checks are dropped.
 func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err
@@ -17,8 +17,8 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	isLive := old != nil && !old.Expired
 	sameProcess := isLive && old.RegistrationID == i.RegistrationID
 	if sameProcess && old.SameDocument(&i) {
-		// The new spelling is stored, although watchers do not see it. Otherwise a tool that compares what it reads
-		// with what it wants would register again and again.
+		// The new spelling is stored, although watchers do not see it. Otherwise a tool that
+		// compares what it reads with what it wants would register again and again.
 		if old.DisplayName != i.DisplayName {
 			old = new(*old)
 			old.DisplayName = i.DisplayName
@@ -58,8 +58,8 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	return &i, nil
 }
 
-// registerCheck sets the result and the timer of a check in a registration. Before is the stored check with the same
-// name, or nil.
+// registerCheck sets the result and the timer of a check in a registration. Before is the stored
+// check with the same name, or nil.
 func (r Revision) registerCheck(c, before *Check, sameEndpoint bool) {
 	keepsTimer := c.keepsTimer() // It depends on the LeaseIndex of the registration, which setResult replaces.
 	switch {
@@ -78,7 +78,8 @@ func (r Revision) registerCheck(c, before *Check, sameEndpoint bool) {
 	}
 }
 
-// inheritsResult reports whether a check in a registration takes the result of the stored check, which may be nil.
+// inheritsResult reports whether a check in a registration takes the result of the stored check,
+// which may be nil.
 func (c *Check) inheritsResult(before *Check, sameEndpoint bool) bool {
 	switch {
 	case before == nil:
@@ -90,7 +91,8 @@ func (c *Check) inheritsResult(before *Check, sameEndpoint bool) bool {
 	}
 }
 
-// restartTTLs restarts the running TTLs of the checks that a repeated registration has. Watchers do not see that.
+// restartTTLs restarts the running TTLs of the checks that a repeated registration has.
+// Watchers do not see that.
 func (r Revision) restartTTLs(old, registration *Instance) *Instance {
 	restarts := func(c Check) bool { return c.AwaitsReport() && !registration.Check(c.Name).keepsTimer() }
 	if !slices.ContainsFunc(old.Checks, restarts) {

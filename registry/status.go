@@ -20,7 +20,8 @@ const (
 	Warning   Status = "warning" // only for checks; the instance stays healthy
 )
 
-// updateStatus sets Status to the worst of what is known about the instance. A check without a result is unknown.
+// updateStatus sets Status to the worst of what is known about the instance.
+// A check without a result is unknown.
 func (i *Instance) updateStatus() {
 	i.Status = cmp.Or(i.Reported.Status, Healthy)
 	if i.Expired || i.HostFailure != "" {
@@ -38,10 +39,12 @@ func (i *Instance) updateStatus() {
 	}
 }
 
-// Discoverable reports whether a plain discovery returns the instance: it is healthy and not in maintenance.
+// Discoverable reports whether a plain discovery returns the instance: it is healthy and not in
+// maintenance.
 func (i *Instance) Discoverable() bool { return i.Status == Healthy && !i.Maintenance.Enabled }
 
-// OnlyExpired reports whether the expired lease is the only reason why the instance is not discoverable.
+// OnlyExpired reports whether the expired lease is the only reason why the instance is not
+// discoverable.
 func (i *Instance) OnlyExpired() bool {
 	revived := *i
 	revived.Expired = false
@@ -49,12 +52,14 @@ func (i *Instance) OnlyExpired() bool {
 	return i.Expired && revived.Discoverable()
 }
 
-// Preserved reports whether self-preservation keeps the instance in discovery; see [Check.Preserved].
+// Preserved reports whether self-preservation keeps the instance in discovery; see
+// [Check.Preserved].
 func (i *Instance) Preserved() bool {
 	return i.Discoverable() && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Preserved })
 }
 
-// Problem explains why an instance is not discoverable, in one line. It returns "" if the instance is discoverable.
+// Problem explains why an instance is not discoverable, in one line.
+// It returns "" if the instance is discoverable.
 func (i *Instance) Problem() string {
 	withOutput := func(problem, output string) string {
 		if output == "" {
@@ -88,14 +93,15 @@ type Report struct {
 	Output string `json:"output,omitempty" bexpr:"output"`
 }
 
-// Normalize shortens the output to [MaxOutputBytes] and makes it valid UTF-8, so that no output makes a report invalid.
+// Normalize shortens the output to [MaxOutputBytes] and makes it valid UTF-8, so that no output
+// makes a report invalid.
 func (r Report) Normalize() Report {
 	r.Output = truncate(strings.ToValidUTF8(r.Output, string(utf8.RuneError)), MaxOutputBytes)
 	return r
 }
 
-// Validate checks a normalized report about the named check, or about the instance itself if check is empty.
-// The error is an [InvalidError].
+// Validate checks a normalized report about the named check, or about the instance itself if check
+// is empty. The error is an [InvalidError].
 func (r Report) Validate(check string) error {
 	statuses := []Status{Healthy, Unhealthy, Unknown}
 	if check != "" {

@@ -25,7 +25,8 @@ func (d Duration) String() string {
 // MarshalJSON returns the string in quotes.
 func (d Duration) MarshalJSON() ([]byte, error) { return json.Marshal(d.String()) }
 
-// UnmarshalJSON accepts strings that [time.ParseDuration] accepts. It rejects numbers, because they have no unit.
+// UnmarshalJSON accepts strings that [time.ParseDuration] accepts.
+// It rejects numbers, because they have no unit.
 func (d *Duration) UnmarshalJSON(b []byte) error {
 	if string(b) == "null" {
 		return nil // like the standard types
@@ -42,9 +43,9 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// Time is a point in time in milliseconds since 1970, which needs a third of the memory of a [time.Time]. Zero means
-// that it is not set. In JSON it is a string in the format of RFC 3339. In a cluster, all times are by the clock of the
-// leader.
+// Time is a point in time in milliseconds since 1970, which needs a third of the memory of a
+// [time.Time]. Zero means that it is not set. In JSON it is a string in the format of RFC 3339. In
+// a cluster, all times are by the clock of the leader.
 type Time int64
 
 // TimeOf converts a [time.Time]. The zero time becomes 0.

@@ -16,7 +16,8 @@ const (
 	maxHTTPStatus = 599
 )
 
-// validate checks the definition of a check. Errors name their field with the prefix, such as "checks[0].".
+// validate checks the definition of a check. Errors name their field with the prefix, such as
+// "checks[0].".
 func (c *Check) validate(prefix string) error {
 	nameBytes := maxCheckNameBytes
 	if c.Consul != nil {
@@ -64,8 +65,8 @@ func describeCheckTypes() string {
 	return strings.Join(quoted[:last], ", ") + " or " + quoted[last]
 }
 
-// hasNoEffect returns the error for a field that the type of the check does not use. If such a field were accepted, it
-// would look as if it had an effect.
+// hasNoEffect returns the error for a field that the type of the check does not use. If such a
+// field were accepted, it would look as if it had an effect.
 func (c *Check) hasNoEffect(field string) error {
 	return invalid(field, "has no effect on checks of type %q", c.Type)
 }
@@ -192,7 +193,8 @@ func (c *Check) validateHTTP(prefix string) error {
 	return validateHeaders(prefix+"headers", c.Headers)
 }
 
-// isRequestPath reports whether s is a percent-encoded path with an optional query, but without a host or a fragment.
+// isRequestPath reports whether s is a percent-encoded path with an optional query, but without a
+// host or a fragment.
 func isRequestPath(s string) bool {
 	if !strings.HasPrefix(s, "/") || strings.ContainsAny(s, " #") {
 		return false

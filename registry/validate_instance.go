@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of names, strings and checks. Other fields have limits too, which an [InvalidError] names when they are
-// exceeded.
+// Limits of names, strings and checks. Other fields have limits too, which an [InvalidError] names
+// when they are exceeded.
 const (
 	MaxNameBytes          = 128   // of a service, and of an instance ID
 	MaxOutputBytes        = 4_096 // of a report; [Report.Normalize] removes the rest
@@ -22,8 +22,8 @@ const (
 	MaxCheckTimeout       = 30 * time.Second
 )
 
-// The limits for what clients may send. They apply to requests and not to the log: a stricter limit in a later version
-// must not change the result of an old log entry.
+// The limits for what clients may send. They apply to requests and not to the log: a stricter limit
+// in a later version must not change the result of an old log entry.
 const (
 	maxRegistrationIDBytes = 64
 
@@ -63,8 +63,8 @@ const (
 	maxLabelBytes    = 63
 )
 
-// Validate checks what a client may register. The instance must have gone through [Instance.Normalize]. The error is an
-// [InvalidError] for the first invalid field.
+// Validate checks what a client may register. The instance must have gone through
+// [Instance.Normalize]. The error is an [InvalidError] for the first invalid field.
 func (i *Instance) Validate() error {
 	if FoldName(i.Spelling()) != i.Service {
 		return invalid("service", "is not normalized: %.130q must be %.130q in lower case", i.Service, i.Spelling())
@@ -175,7 +175,8 @@ func (i *Instance) validateChecks() error {
 // ValidateAddress returns an [InvalidError] unless an instance can have the address.
 func ValidateAddress(address string) error { return validateAddress("address", address) }
 
-// validateAddress accepts an IP address of a single machine, or a host name; see RFC 1123, section 2.1.
+// validateAddress accepts an IP address of a single machine, or a host name; see RFC 1123, section
+// 2.1.
 func validateAddress(field, s string) error {
 	if s == "" {
 		return invalid(field, "must be the IP address or host name at which clients reach the instance")
@@ -218,9 +219,9 @@ func isAlphanumeric(r rune) bool {
 	return isLower || isUpper || isDigit
 }
 
-// validateText checks a string that is shown in terminals, logs and web pages. It rejects control characters, format
-// characters such as those for the text direction, and all others that are not visible: they could manipulate the
-// output around them.
+// validateText checks a string that is shown in terminals, logs and web pages. It rejects control
+// characters, format characters such as those for the text direction, and all others that are not
+// visible: they could manipulate the output around them.
 func validateText(field, s string, minBytes, maxBytes int) error {
 	switch {
 	case len(s) < minBytes:

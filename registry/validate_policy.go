@@ -50,7 +50,8 @@ func (p *Policy) Validate() error {
 		return err
 	}
 
-	// The access rules and the rest of the policy can come from different changes, so each part has its own limit.
+	// The access rules and the rest of the policy can come from different changes, so each part has
+	// its own limit.
 	withoutAccess := *p
 	withoutAccess.Access = nil
 	if size := len(withoutAccess.document()); size > MaxPolicyBytes {
@@ -78,7 +79,8 @@ func (s Split) validate() error {
 	return nil
 }
 
-// validShare reports whether a share is 0 to 100 percent in steps of 0.01. It is false for NaN and for -0.
+// validShare reports whether a share is 0 to 100 percent in steps of 0.01.
+// It is false for NaN and for -0.
 func validShare(share float64) bool {
 	const allCalls = 100 // percent
 	inRange := !math.Signbit(share) && share <= allCalls

@@ -7,8 +7,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// admin implements [node.Admin]. The embedded member makes all changes to the cluster. Only the description of the
-// cluster needs facts from the server: whether writes can succeed, and the result of the last state check.
+// admin implements [node.Admin]. The embedded member makes all changes to the cluster. Only the
+// description of the cluster needs facts from the server: whether writes can succeed, and the
+// result of the last state check.
 type admin struct {
 	*cluster.Member
 	server *Server
@@ -22,8 +23,8 @@ func (a admin) Cluster(ctx context.Context) api.Cluster {
 	return c
 }
 
-// writeError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do.
-// Writes that fail return the same reason.
+// writeError returns nil if a write through this node can succeed now. Otherwise it says why not,
+// and what to do. Writes that fail return the same reason.
 func (s *Server) writeError() error {
 	if err := s.member.Removed(); err != nil {
 		return err

@@ -32,8 +32,8 @@ func openDataDir(c Config) (*datadir.Dir, error) {
 	return dir, nil
 }
 
-// openCheckpoint opens and loads the checkpoint. It replaces a corrupted one with an empty one, because Raft's snapshot
-// and log have the same data.
+// openCheckpoint opens and loads the checkpoint. It replaces a corrupted one with an empty one,
+// because Raft's snapshot and log have the same data.
 func openCheckpoint(c Config, stalls *diskstall.Monitor) (*checkpoint.File, store.State, error) {
 	path := filepath.Join(c.DataDir, checkpointName)
 	file, state, err := loadCheckpoint(path, stalls)

@@ -12,13 +12,15 @@ import (
 	"github.com/musterhq/muster/cluster/membership"
 )
 
-// The largest values of --dns-ttl and --raft-multiplier. The messages of [Config.Validate] repeat them.
+// The largest values of --dns-ttl and --raft-multiplier.
+// The messages of [Config.Validate] repeat them.
 const (
 	maxDNSTTL         = 24 * time.Hour
 	maxRaftMultiplier = 20
 )
 
-// Validate returns an error if the configuration is invalid. The error names the flag of the command line.
+// Validate returns an error if the configuration is invalid.
+// The error names the flag of the command line.
 func (c Config) Validate() error {
 	if c.ID == "" {
 		return errors.New("--node-id is missing")

@@ -16,21 +16,23 @@ import (
 )
 
 const (
-	// corruptedName is the mark that a node with a corrupted state leaves in its data directory. The next start
-	// replaces the node's files and renames the mark to replacedName.
+	// corruptedName is the mark that a node with a corrupted state leaves in its data directory.
+	// The next start replaces the node's files and renames the mark to replacedName.
 	corruptedName = "state-corrupted.json"
 	replacedName  = "state-replaced.json"
 
-	// corruptionLimit is the time after a corruption in which a second one prevents the start. Two corruptions so close
-	// together mean that the memory or the disk of the machine is probably broken.
+	// corruptionLimit is the time after a corruption in which a second one prevents the start. Two
+	// corruptions so close together mean that the memory or the disk of the machine is probably
+	// broken.
 	corruptionLimit = time.Hour
 
-	// transferTimeout limits how long a leader with a corrupted state waits for its successor before it stops.
+	// transferTimeout limits how long a leader with a corrupted state waits for its successor
+	// before it stops.
 	transferTimeout = 10 * time.Second
 )
 
-// ErrStateCorrupted is the error of [Server.Failed] if a majority of the voters has another state than the node. The
-// next start replaces the node's files.
+// ErrStateCorrupted is the error of [Server.Failed] if a majority of the voters has another state
+// than the node. The next start replaces the node's files.
 var ErrStateCorrupted = errors.New("the state is corrupted")
 
 // corruption is the content of the mark.
@@ -40,14 +42,15 @@ type corruption struct {
 	StateHash   string    `json:"state_hash"`
 	OtherHashes string    `json:"other_hashes"`
 
-	// The node must join this cluster again. The mark has the addresses, because the node's configuration might name no
-	// other node.
+	// The node must join this cluster again. The mark has the addresses, because the node's
+	// configuration might name no other node.
 	ClusterID string   `json:"cluster_id"`
 	Gossip    []string `json:"gossip"` // addresses of the other nodes
 }
 
-// checkState checks the state until ctx ends. If the state is corrupted, checkState stops the state machine, leaves a
-// mark for the next start, transfers leadership, and returns the error with which the node must stop.
+// checkState checks the state until ctx ends. If the state is corrupted, checkState stops the state
+// machine, leaves a mark for the next start, transfers leadership, and returns the error with which
+// the node must stop.
 func (s *Server) checkState(ctx context.Context) error {
 	check := s.stateChecker.run(ctx)
 	if check == nil {
@@ -66,8 +69,8 @@ func (s *Server) checkState(ctx context.Context) error {
 		ErrStateCorrupted, check.index, check.own, check.others()), err)
 }
 
-// awaitTransfer waits until this node does not lead any more. The cluster transfers leadership, because
-// [Server.checkCanLead] returns an error.
+// awaitTransfer waits until this node does not lead any more. The cluster transfers leadership,
+// because [Server.checkCanLead] returns an error.
 func (s *Server) awaitTransfer(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
@@ -103,8 +106,9 @@ func (s *Server) markCorrupted(check *stateCheck) error {
 	return nil
 }
 
-// replaceCorrupted sets the files of a node aside if its state was corrupted. The node then joins its cluster again
-// with a new Raft ID, like a node that lost its disk. An interrupted replacement continues at the next start.
+// replaceCorrupted sets the files of a node aside if its state was corrupted. The node then joins
+// its cluster again with a new Raft ID, like a node that lost its disk. An interrupted replacement
+// continues at the next start.
 func (s *Server) replaceCorrupted() (rejoin membership.Rejoin, err error) {
 	dir := s.config.DataDir
 	last, err := readCorruption(dir, replacedName)

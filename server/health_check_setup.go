@@ -57,8 +57,9 @@ func (s *Server) createEvaluator() {
 	check.CallReport.Handle(s.member, s.evaluator.HandleReport)
 }
 
-// onlyLocal reports whether this node listens on loopback addresses only. Its clients run on the same machine then, so
-// checks of loopback addresses give them no access that they do not have already.
+// onlyLocal reports whether this node listens on loopback addresses only. Its clients run on the
+// same machine then, so checks of loopback addresses give them no access that they do not have
+// already.
 func (s *Server) onlyLocal() bool {
 	apiIsLocal := IsLoopback(s.listener.Addr().String())
 	clusterIsLocal := IsLoopback(s.config.PeerAddr) && IsLoopback(s.config.GossipAddr)
@@ -73,8 +74,9 @@ const (
 	resolveTimeout = 2 * time.Second
 )
 
-// ownEndpoints are the addresses on which the nodes of this cluster listen. Health checks must not connect to them.
-// The API also refuses checks by their header, but that covers neither tcp checks nor the peer and gossip ports.
+// ownEndpoints are the addresses on which the nodes of this cluster listen. Health checks must not
+// connect to them. The API also refuses checks by their header, but that covers neither tcp checks
+// nor the peer and gossip ports.
 type ownEndpoints struct {
 	local    []string // addresses of this node
 	resolved atomic.Pointer[[]netip.AddrPort]

@@ -100,7 +100,8 @@ func (s *Server) registerMetrics() error {
 	return errors.Join(errs...)
 }
 
-// writesCollector tells whether writes can succeed. The label has the code of the reason, so that an alarm shows it.
+// writesCollector tells whether writes can succeed.
+// The label has the code of the reason, so that an alarm shows it.
 type writesCollector struct{ server *Server }
 
 var writesDesc = prometheus.NewDesc("muster_writes_available",

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/store/datadir"
 )
 
-// Recovery turns a stopped node into a new cluster, after the old cluster has permanently lost its majority. The data
-// directory is locked until [Recovery.Close]. It is not safe for concurrent use.
+// Recovery turns a stopped node into a new cluster, after the old cluster has permanently lost its
+// majority. The data directory is locked until [Recovery.Close]. It is not safe for concurrent use.
 type Recovery struct {
 	*membership.Recovery
 	dir  string
@@ -54,8 +54,8 @@ func (r *Recovery) Recover() (clusterID string, err error) {
 		return "", err
 	}
 
-	// The checkpoint belongs to the old cluster, and so does a mark of a corrupted state. The next start loads
-	// the state from the new snapshot.
+	// The checkpoint belongs to the old cluster, and so does a mark of a corrupted state. The next
+	// start loads the state from the new snapshot.
 	for _, path := range []string{path, filepath.Join(r.dir, corruptedName)} {
 		if _, err := datadir.Quarantine(r.dir, path); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return "", err

@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// minServiceCertTTL leaves time for a renewal, although the times in a certificate are whole seconds.
+// minServiceCertTTL leaves time for a renewal, although the times in a certificate are whole
+// seconds.
 const minServiceCertTTL = 2 * time.Second
 
-// validateAccess returns an error unless the node is secure, listens only on the loopback interface, or is insecure on
-// purpose.
+// validateAccess returns an error unless the node is secure, listens only on the loopback
+// interface, or is insecure on purpose.
 func (c Config) validateAccess() error {
 	switch {
 	case c.TLSDir != "" && c.Insecure:

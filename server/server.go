@@ -54,9 +54,9 @@ type Server struct {
 	evaluator    *check.Evaluator
 	http         *http.Server
 
-	// stopStorage stops the goroutines that write checkpoints and watch the disk and failures. They run until all other
-	// goroutines have stopped, so that the last checkpoint has the latest state.
-	// stopWorkers stops those other goroutines.
+	// stopStorage stops the goroutines that write checkpoints and watch the disk and failures. They
+	// run until all other goroutines have stopped, so that the last checkpoint has the latest
+	// state. stopWorkers stops those other goroutines.
 	stopStorage func()
 	stopWorkers func()
 
@@ -67,8 +67,8 @@ type Server struct {
 	closeErr  error
 }
 
-// Start starts a node and returns when it serves the API. Use [Server.Ready] to learn when the node knows a leader and
-// has received what it has missed. The context limits only Start.
+// Start starts a node and returns when it serves the API. Use [Server.Ready] to learn when the node
+// knows a leader and has received what it has missed. The context limits only Start.
 func Start(ctx context.Context, c Config) (*Server, error) {
 	return start(ctx, c, sockets{listenHTTP: listenHTTP})
 }
@@ -137,7 +137,8 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		return err
 	}
 
-	// Create the parts that respond to other nodes and follow the state. They must be ready before Raft starts.
+	// Create the parts that respond to other nodes and follow the state.
+	// They must be ready before Raft starts.
 	s.stateChecker = &stateChecker{cluster: s.member, machine: s.machine, log: s.config.Logger}
 	callStateHash.Handle(s.member, s.stateChecker.handleHashRequest)
 	s.createChecker()
@@ -184,9 +185,10 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	return nil
 }
 
-// maxUnsentBytes limits what the kernel keeps for one connection to the API before it has sent it. By default, the
-// kernel keeps megabytes for each client that does not read, and that memory counts in the node's cgroup. The limit
-// does not apply to bytes in transit, so it does not slow down a distant client.
+// maxUnsentBytes limits what the kernel keeps for one connection to the API before it has sent it.
+// By default, the kernel keeps megabytes for each client that does not read, and that memory counts
+// in the node's cgroup. The limit does not apply to bytes in transit, so it does not slow down a
+// distant client.
 const maxUnsentBytes = 64 << 10
 
 // listenHTTP opens the port of the API, with the limit [maxUnsentBytes] for its connections.
@@ -201,8 +203,9 @@ func listenHTTP(ctx context.Context, network, address string) (net.Listener, err
 	return config.Listen(ctx, network, address)
 }
 
-// maxConnections leaves a quarter of the files that the process may open for everything but the API. A node that has
-// used up its files can't connect to other nodes, and the cluster can't elect a leader.
+// maxConnections leaves a quarter of the files that the process may open for everything but the
+// API. A node that has used up its files can't connect to other nodes, and the cluster can't elect
+// a leader.
 func maxConnections() int {
 	files := unix.Rlimit{Cur: unix.RLIM_INFINITY}
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &files) // can't fail with these arguments

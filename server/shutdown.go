@@ -10,9 +10,10 @@ import (
 	"github.com/musterhq/muster/store/diskstall"
 )
 
-// Close transfers leadership, finishes the requests that are running, writes the state and closes the files. The node
-// stays a member of its cluster. The context limits how long Close waits for other nodes and for clients. Only the
-// first call has an effect. If the disk hangs, Close gives up with a [diskstall.ErrStalled], and the process must exit.
+// Close transfers leadership, finishes the requests that are running, writes the state and closes
+// the files. The node stays a member of its cluster. The context limits how long Close waits for
+// other nodes and for clients. Only the first call has an effect. If the disk hangs, Close gives up
+// with a [diskstall.ErrStalled], and the process must exit.
 func (s *Server) Close(ctx context.Context) error {
 	s.closeOnce.Do(func() {
 		s.member.AnnounceStop(ctx)
@@ -38,7 +39,8 @@ func (s *Server) closeUnlessStalled(ctx context.Context) error {
 	}
 }
 
-// close stops all parts in the reverse order of their start. A failed start leaves the later parts nil.
+// close stops all parts in the reverse order of their start.
+// A failed start leaves the later parts nil.
 func (s *Server) close(ctx context.Context) error {
 	var errs []error
 	check := func(action string, err error) {
@@ -74,8 +76,8 @@ func (s *Server) close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Failed receives the error after which the node can't continue. Exit the process then, without calling [Server.Close]:
-// the node may have a wrong state.
+// Failed receives the error after which the node can't continue. Exit the process then, without
+// calling [Server.Close]: the node may have a wrong state.
 func (s *Server) Failed() <-chan error { return s.failed }
 
 // fail makes the node fail if err is not nil. Only the first error counts.

@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// saveUpload copies an uploaded snapshot to a file before it is restored, because the upload may be slow or invalid.
-// The file has no name, so that it disappears when it is closed or the process exits.
+// saveUpload copies an uploaded snapshot to a file before it is restored, because the upload may be
+// slow or invalid. The file has no name, so that it disappears when it is closed or the process
+// exits.
 func (s *Server) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
 	file, err := os.CreateTemp(s.config.DataDir, "restore-*.tmp")
 	if err != nil {

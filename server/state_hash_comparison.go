@@ -30,12 +30,13 @@ const (
 	stateHashWait    = time.Second     // for this node to apply the index that another node asks about
 )
 
-// callStateHash asks another node for the hash of its state at an index. The name must change with the encoding of the
-// state. Otherwise nodes of two versions would find each other's state corrupted during a rolling upgrade.
+// callStateHash asks another node for the hash of its state at an index. The name must change with
+// the encoding of the state. Otherwise nodes of two versions would find each other's state
+// corrupted during a rolling upgrade.
 const callStateHash rpc.Method[uint64, codec.Hash] = "state-hash-1"
 
-// stateChecker compares the hash of this node's state with the hashes of the voters. All nodes apply the same log, so
-// at the same index they must have the same hash.
+// stateChecker compares the hash of this node's state with the hashes of the voters. All nodes
+// apply the same log, so at the same index they must have the same hash.
 type stateChecker struct {
 	cluster interface {
 		RaftID() string
@@ -68,7 +69,8 @@ func (c *stateChecker) run(ctx context.Context) *stateCheck {
 	return nil
 }
 
-// check asks all voters for their hash at this node's newest index. It returns nil if this node has no hash to compare.
+// check asks all voters for their hash at this node's newest index.
+// It returns nil if this node has no hash to compare.
 func (c *stateChecker) check(ctx context.Context) *stateCheck {
 	index := c.machine.Applied()
 	own, ok := c.machine.HashAt(index)
@@ -133,8 +135,8 @@ type stateCheck struct {
 	nodes  map[codec.Hash][]string // the voters that have each hash
 }
 
-// corrupted reports whether a majority of all voters agrees on another hash than this node's. At most one of three
-// voters can find its state corrupted.
+// corrupted reports whether a majority of all voters agrees on another hash than this node's. At
+// most one of three voters can find its state corrupted.
 func (c *stateCheck) corrupted() bool {
 	for hash, nodes := range c.nodes {
 		if hash != c.own && len(nodes) > c.voters/2 {

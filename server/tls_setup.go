@@ -18,8 +18,9 @@ func (s *Server) openTLS() (err error) {
 	return err
 }
 
-// OpenTLS reads and checks the TLS directory, and logs warnings about who has access. It returns nil for an insecure
-// node. It changes no files, so it also works while the node runs. The configuration needs a logger.
+// OpenTLS reads and checks the TLS directory, and logs warnings about who has access. It returns
+// nil for an insecure node. It changes no files, so it also works while the node runs. The
+// configuration needs a logger.
 func (c Config) OpenTLS() (*auth.NodeDir, error) {
 	if c.Insecure {
 		c.Logger.Warn("this node runs with --insecure: " +

@@ -7,9 +7,9 @@ import (
 	"net/netip"
 )
 
-// CheckAddresses finds addresses that can't work between several machines, such as the default ones on the loopback
-// interface. It returns an error if the other nodes could never reach this one, and otherwise warnings. Both name the
-// flag to correct. The configuration must be valid.
+// CheckAddresses finds addresses that can't work between several machines, such as the default ones
+// on the loopback interface. It returns an error if the other nodes could never reach this one, and
+// otherwise warnings. Both name the flag to correct. The configuration must be valid.
 func (c Config) CheckAddresses() (warnings []string, err error) {
 	nodes := []nodeAddress{
 		{
@@ -27,7 +27,8 @@ func (c Config) CheckAddresses() (warnings []string, err error) {
 		},
 	}
 
-	// Look for an address which shows that the cluster has other machines. remote gets its flag and its value.
+	// Look for an address which shows that the cluster has other machines.
+	// remote gets its flag and its value.
 	remote := ""
 	for _, a := range nodes {
 		if ip, ok := a.ip(); ok && !ip.IsLoopback() {
@@ -72,8 +73,8 @@ func (c Config) CheckAddresses() (warnings []string, err error) {
 	return append(warnings, c.checkJoinPorts()...), nil
 }
 
-// checkJoinPorts warns about join addresses that have this node's HTTP port or peer port. All nodes usually have the
-// same ports, so such an address is probably not a gossip address.
+// checkJoinPorts warns about join addresses that have this node's HTTP port or peer port. All nodes
+// usually have the same ports, so such an address is probably not a gossip address.
 func (c Config) checkJoinPorts() (warnings []string) {
 	gossip := portOf(cmp.Or(c.AdvertiseGossip, c.GossipAddr))
 	for _, address := range c.Join {
@@ -97,7 +98,8 @@ func portOf(address string) string {
 	return port
 }
 
-// nodeAddress is an address on which a node listens, and the address that it advertises instead, if any.
+// nodeAddress is an address on which a node listens, and the address that it advertises instead, if
+// any.
 type nodeAddress struct {
 	flag, advertiseFlag string
 	bound, advertised   string
@@ -116,8 +118,9 @@ func (a nodeAddress) changeFlag() string {
 	return a.flag
 }
 
-// ip returns the IP address that the other nodes use. It returns false for a name that they resolve themselves.
-// Resolving that name here could mislead, because many machines resolve their own name to a loopback address.
+// ip returns the IP address that the other nodes use. It returns false for a name that they resolve
+// themselves. Resolving that name here could mislead, because many machines resolve their own name
+// to a loopback address.
 func (a nodeAddress) ip() (netip.Addr, bool) {
 	if a.advertised == "" {
 		return ipOf(a.bound)
@@ -130,8 +133,8 @@ func (a nodeAddress) ip() (netip.Addr, bool) {
 	return ip, err == nil
 }
 
-// ipOf returns the first IP address of a host:port. It returns false if the host can't be resolved. The node reports
-// that error later, when it uses the address.
+// ipOf returns the first IP address of a host:port. It returns false if the host can't be resolved.
+// The node reports that error later, when it uses the address.
 func ipOf(address string) (netip.Addr, bool) {
 	endpoints := resolve(address)
 	if len(endpoints) == 0 {

@@ -1,6 +1,6 @@
-// Package store holds the replicated state of a node: a [State] is a fixed list of tables. Hashes, snapshots, backups,
-// restores and checkpoints are loops over that list. To add a table, write a type that implements [Loadable], and add a
-// line to the list in tables.go.
+// Package store holds the replicated state of a node: a [State] is a fixed list of tables. Hashes,
+// snapshots, backups, restores and checkpoints are loops over that list. To add a table, write a
+// type that implements [Loadable], and add a line to the list in tables.go.
 //
 // This package and the following ones use no files:
 //

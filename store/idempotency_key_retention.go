@@ -12,15 +12,15 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// idempotencyBytes estimates the memory of a record. It includes the record's entry in the index of the state machine,
-// but not its key and its effects.
+// idempotencyBytes estimates the memory of a record. It includes the record's entry in the index of
+// the state machine, but not its key and its effects.
 const idempotencyBytes = 160
 
-// IdempotencyRecords holds the results of writes with an idempotency key. Records do not expire by time, because a
-// leader whose clock is ahead would delete them on all nodes.
+// IdempotencyRecords holds the results of writes with an idempotency key. Records do not expire by
+// time, because a leader whose clock is ahead would delete them on all nodes.
 //
-// A value is immutable: its methods return a changed copy, which shares memory with the original. It can be read by any
-// number of goroutines, but only one at a time may call Add.
+// A value is immutable: its methods return a changed copy, which shares memory with the original.
+// It can be read by any number of goroutines, but only one at a time may call Add.
 type IdempotencyRecords struct {
 	table.Ring[IdempotencyRecord]
 	hash  codec.Hash
@@ -41,8 +41,8 @@ func (r IdempotencyRecords) Add(added *IdempotencyRecord) IdempotencyRecords {
 	return r
 }
 
-// Trim removes the oldest records that exceed the size limit of a registry with a number of instances, and returns
-// them.
+// Trim removes the oldest records that exceed the size limit of a registry with a number of
+// instances, and returns them.
 func (r IdempotencyRecords) Trim(instances int) (_ IdempotencyRecords, removed []*IdempotencyRecord) {
 	for r.bytes > memlimit.Idempotency.Bytes(instances) && r.Len() > 1 {
 		first := r.First()
@@ -80,9 +80,9 @@ func idempotencyHash(number uint64, r *IdempotencyRecord) codec.Hash {
 	return sha256.Sum256(appendIdempotencyRecord(table.AppendNumber(b, number), r))
 }
 
-// IdempotencyRecord has the result of a write with an idempotency key, so that the same write can get the same result
-// again. It has codes instead of error messages, because two versions of Muster may use different messages, and the
-// hash of the state covers the record.
+// IdempotencyRecord has the result of a write with an idempotency key, so that the same write can
+// get the same result again. It has codes instead of error messages, because two versions of Muster
+// may use different messages, and the hash of the state covers the record.
 type IdempotencyRecord struct {
 	Key     string
 	Request RequestHash // of the operations
@@ -102,7 +102,8 @@ type RequestHash [16]byte
 // Effect is the result of an operation without the instance.
 type Effect struct{ Created, Changed bool }
 
-// ErrorCode identifies an error of package registry. The numbers are stored, so they must not change.
+// ErrorCode identifies an error of package registry.
+// The numbers are stored, so they must not change.
 type ErrorCode uint64
 
 const codeInvalid ErrorCode = 1
@@ -117,7 +118,8 @@ var codedErrors = [...]error{
 	7:           registry.ErrPolicyNotFound,
 }
 
-// ErrorCodeOf returns the code of an error, or the code of [registry.ErrInvalid] for an unknown error.
+// ErrorCodeOf returns the code of an error, or the code of [registry.ErrInvalid] for an unknown
+// error.
 func ErrorCodeOf(err error) ErrorCode {
 	for code, coded := range codedErrors {
 		if coded != nil && errors.Is(err, coded) {

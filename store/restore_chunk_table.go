@@ -20,9 +20,9 @@ const (
 	MaxStagedChunks = 4096
 )
 
-// RestoreStaging holds the chunks of a backup that an operator is restoring. Chunks arrive through the Raft log, and
-// the last step replaces the state. It also holds the result of the last restore, for operators who did not receive the
-// response.
+// RestoreStaging holds the chunks of a backup that an operator is restoring. Chunks arrive through
+// the Raft log, and the last step replaces the state. It also holds the result of the last restore,
+// for operators who did not receive the response.
 //
 // A value is immutable: its methods return a changed copy. Do not modify the bytes of a chunk.
 type RestoreStaging struct {
@@ -85,7 +85,8 @@ func (RestoreStaging) Finish(r RestoreResult) RestoreStaging {
 	return s
 }
 
-// Settle marks the last restore as no longer recent. It keeps the chunks that a later restore has staged.
+// Settle marks the last restore as no longer recent.
+// It keeps the chunks that a later restore has staged.
 func (s RestoreStaging) Settle() RestoreStaging {
 	s.last.Recent = false
 	s.lastHash = s.Finish(s.last).lastHash
@@ -108,7 +109,8 @@ const lastResultKey = "last"
 
 func chunkKey(number int, id string) string { return fmt.Sprintf("staged/%04d/%s", number, id) }
 
-// Segments implements [table.Content]. Each chunk is a segment, because a restore can have hundreds of megabytes.
+// Segments implements [table.Content]. Each chunk is a segment, because a restore can have hundreds
+// of megabytes.
 func (s RestoreStaging) Segments() iter.Seq[table.Segment] {
 	var segments []table.Segment
 	if s.last != (RestoreResult{}) {

@@ -13,20 +13,21 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// maxTables limits the number of tables. A [State] holds their contents in an array instead of a slice, so that a copy
-// of a state is independent of the original.
+// maxTables limits the number of tables. A [State] holds their contents in an array instead of a
+// slice, so that a copy of a state is independent of the original.
 const maxTables = 12
 
-// State is the replicated state after an entry of the Raft log. It is the same on all nodes. All that it points to is
-// immutable, so a copy can be changed while other goroutines read the original. Create it with [NewState].
+// State is the replicated state after an entry of the Raft log. It is the same on all nodes. All
+// that it points to is immutable, so a copy can be changed while other goroutines read the
+// original. Create it with [NewState].
 type State struct {
 	ClusterID string
 	Index     uint64 // of the last log entry that the state includes
 	Term      uint64 // of this entry
 	Commands  int    // the highest version of the commands that led to this state
 
-	// Registry holds the tables of instances, services, maintenances, policies and hosts in maintenance, which one
-	// transaction changes together.
+	// Registry holds the tables of instances, services, maintenances, policies and hosts in
+	// maintenance, which one transaction changes together.
 	Registry *catalog.State
 
 	tables   []Table
@@ -134,7 +135,8 @@ func (s State) Header() Header {
 	}
 }
 
-// Loader checks records and builds a state from them. It must not be used concurrently, or after an error.
+// Loader checks records and builds a state from them.
+// It must not be used concurrently, or after an error.
 type Loader struct {
 	Registry *catalog.Loader
 
@@ -146,8 +148,8 @@ type Loader struct {
 // Loader returns a loader for another state with the same tables.
 func (s State) Loader() *Loader { return &Loader{Registry: catalog.NewLoader(), state: s.empty()} }
 
-// Add adds a record. The records must be sorted by table and key. An unknown kind is an error: a node that skipped the
-// record would have another state than the others.
+// Add adds a record. The records must be sorted by table and key. An unknown kind is an error: a
+// node that skipped the record would have another state than the others.
 func (l *Loader) Add(kind byte, key, value []byte) error {
 	tables := l.state.tables
 	n := slices.IndexFunc(tables, func(t Table) bool { return t.Kind == kind })

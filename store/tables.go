@@ -6,8 +6,8 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// tables lists all tables of the state. The kinds, the names and the order are stored, so they must not change.
-// Snapshots use the kinds 'H' and 'T' themselves, and checkpoints the name "meta".
+// tables lists all tables of the state. The kinds, the names and the order are stored, so they must
+// not change. Snapshots use the kinds 'H' and 'T' themselves, and checkpoints the name "meta".
 func tables() []Table {
 	return []Table{
 		registryTable('I', "instances", catalog.InstanceTable, (*catalog.Loader).AddInstance),
@@ -47,7 +47,8 @@ type Table struct {
 	Schema
 	load func(l *Loader, key, value []byte) error
 
-	// A table in [State.Registry] has inRegistry, which returns its content. Any other table has its empty content.
+	// A table in [State.Registry] has inRegistry, which returns its content.
+	// Any other table has its empty content.
 	empty      table.Content
 	inRegistry func(*catalog.State) table.Content
 }
@@ -56,12 +57,14 @@ type Table struct {
 type Loadable[T any] interface {
 	table.Content
 
-	// Load checks a record and returns the content with it. Records come in the order of their keys, but may have any
-	// bytes. Load must limit the size of the table, and must keep no part of key and value.
+	// Load checks a record and returns the content with it. Records come in the order of their
+	// keys, but may have any bytes. Load must limit the size of the table, and must keep no part of
+	// key and value.
 	Load(key, value []byte) (T, error)
 }
 
-// NewTable returns a table whose content has the type T. No other table may have this type; see [Get] and [Set].
+// NewTable returns a table whose content has the type T.
+// No other table may have this type; see [Get] and [Set].
 func NewTable[T Loadable[T]](schema Schema) Table {
 	load := func(l *Loader, key, value []byte) error {
 		content, err := Get[T](&l.state).Load(key, value)

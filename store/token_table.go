@@ -14,7 +14,8 @@ import (
 // MaxTokens limits the number of tokens. Each change copies their list.
 const MaxTokens = 10_000
 
-// Tokens holds the tokens that were not revoked. A value is immutable: its methods return a changed copy.
+// Tokens holds the tokens that were not revoked.
+// A value is immutable: its methods return a changed copy.
 type Tokens struct {
 	sorted []storedToken // by ID
 	hash   codec.Hash
@@ -107,7 +108,8 @@ func (t Tokens) Load(key, value []byte) (Tokens, error) {
 		return t, fmt.Errorf("%w: the token %q has another ID, or is one too many", codec.ErrCorrupt, key)
 	}
 
-	// Add would copy the list for each record. Appending keeps the order, because the records are sorted.
+	// Add would copy the list for each record. Appending keeps the order, because the records are
+	// sorted.
 	t.sorted = append(t.sorted, storedToken{id: token.ID(), token: token})
 	t.hash.AddAll(tokenHash(token))
 	return t, nil

@@ -11,7 +11,8 @@ import (
 // NumBuckets is the number of latency buckets.
 const NumBuckets = 73
 
-// bounds are the upper bounds of the latency buckets, from 100 µs to 100 s. Each is at most 25% above the one before.
+// bounds are the upper bounds of the latency buckets, from 100 µs to 100 s.
+// Each is at most 25% above the one before.
 var bounds = func() (b [NumBuckets]time.Duration) {
 	decade := []int{100, 120, 150, 180, 220, 270, 330, 390, 470, 560, 680, 820}
 	for n := range b {

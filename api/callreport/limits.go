@@ -1,6 +1,6 @@
-// Package callreport has the rules for the reports in which clients tell the nodes about their calls to services:
-// intervals, limits, validation and the buckets of latencies. Package client/traffic writes the reports, and package
-// node/calls keeps and merges them.
+// Package callreport has the rules for the reports in which clients tell the nodes about their
+// calls to services: intervals, limits, validation and the buckets of latencies. Package
+// client/traffic writes the reports, and package node/calls keeps and merges them.
 package callreport
 
 import "time"
@@ -12,7 +12,8 @@ const (
 	// RecentWindow is the time whose calls tell whether a service fails now.
 	RecentWindow = time.Minute
 
-	// ReportInterval is the time between two reports of a client, unless the node asks for a shorter one.
+	// ReportInterval is the time between two reports of a client, unless the node asks for a
+	// shorter one.
 	ReportInterval = time.Minute
 
 	// MinReportInterval is the shortest interval that a node asks for.

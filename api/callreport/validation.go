@@ -78,7 +78,8 @@ func validateInstance(i api.InstanceFailures) *registry.InvalidError {
 	return nil
 }
 
-// ValidateListener returns a [registry.InvalidError] if a report breaks a rule. The report may be nil.
+// ValidateListener returns a [registry.InvalidError] if a report breaks a rule.
+// The report may be nil.
 func ValidateListener(r *api.ListenerReport) error {
 	if r == nil {
 		return nil

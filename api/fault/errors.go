@@ -1,5 +1,6 @@
-// Package fault defines the errors of a cluster that cannot respond. Server and clients use the same values: package
-// api translates them to HTTP responses and back, so [errors.Is] also works in a client.
+// Package fault defines the errors of a cluster that cannot respond. Server and clients use the
+// same values: package api translates them to HTTP responses and back, so [errors.Is] also works in
+// a client.
 //
 // Errors about invalid requests are in package registry.
 package fault
@@ -17,21 +18,24 @@ var (
 	ErrOverloaded = errors.New("overloaded")
 	ErrTimeout    = errors.New("timed out")
 
-	// ErrIndexNotReached means that the node did not reach the index that the client asked for in time.
+	// ErrIndexNotReached means that the node did not reach the index that the client asked for in
+	// time.
 	ErrIndexNotReached = errors.New("index not reached")
 
 	ErrConflict     = errors.New("conflict")
 	ErrNodeNotFound = errors.New("node not found")
 	ErrDiskFull     = errors.New("disk full")
 
-	// ErrNodeTooOld means that a write needs a command version which a node of the cluster does not support.
+	// ErrNodeTooOld means that a write needs a command version which a node of the cluster does not
+	// support.
 	ErrNodeTooOld = errors.New("node too old")
 
 	// ErrOutcomeUnknown matches the errors that were marked with [Unknown].
 	ErrOutcomeUnknown = errors.New("it is unknown whether the write was applied")
 
-	// ErrNotLeader means that a node got a request for the leader and is not the leader. Nothing was done. Clients
-	// never see this error, because the node that forwarded the request sends it again to the next leader.
+	// ErrNotLeader means that a node got a request for the leader and is not the leader. Nothing
+	// was done. Clients never see this error, because the node that forwarded the request sends it
+	// again to the next leader.
 	ErrNotLeader = errors.New("this node is not the leader")
 )
 
@@ -42,7 +46,8 @@ func Unknown(err error) error { return fmt.Errorf("%w (%w)", err, ErrOutcomeUnkn
 // IsUnknown reports whether err or an error that it wraps was marked with [Unknown].
 func IsUnknown(err error) bool { return errors.Is(err, ErrOutcomeUnknown) }
 
-// AtIndex marks the error with which the state machine rejected a write, with the index of the write's log entry.
+// AtIndex marks the error with which the state machine rejected a write, with the index of the
+// write's log entry.
 func AtIndex(err error, index uint64) error { return &atIndex{error: err, index: index} }
 
 // IndexOf returns the index from [AtIndex], or 0 if err has none.
@@ -60,7 +65,8 @@ type atIndex struct {
 
 func (a *atIndex) Unwrap() error { return a.error }
 
-// Conflictf returns an [ErrConflict] with a message of its own. It takes the arguments of [fmt.Errorf].
+// Conflictf returns an [ErrConflict] with a message of its own.
+// It takes the arguments of [fmt.Errorf].
 func Conflictf(format string, args ...any) error { return conflict{fmt.Errorf(format, args...)} }
 
 type conflict struct{ error }

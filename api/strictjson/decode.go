@@ -21,9 +21,9 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// Decode decodes one JSON object into v. It refuses unknown and duplicate fields, and a zero that would stand for a
-// missing field. The error is or wraps a [registry.InvalidError]. The caller must have checked that the body is valid
-// UTF-8.
+// Decode decodes one JSON object into v. It refuses unknown and duplicate fields, and a zero that
+// would stand for a missing field. The error is or wraps a [registry.InvalidError]. The caller must
+// have checked that the body is valid UTF-8.
 func Decode(body []byte, v any) error {
 	decoder := jsontext.NewDecoder(bytes.NewBuffer(body), options)
 	if decoder.PeekKind() != '{' {
@@ -57,8 +57,9 @@ var options = json.JoinOptions(
 	)),
 )
 
-// limitElements stops the decoding at the first element of an array that exceeds the limit. The validation would be too
-// late: the three bytes "{}," become a whole struct, so one body could take hundreds of megabytes.
+// limitElements stops the decoding at the first element of an array that exceeds the limit. The
+// validation would be too late: the three bytes "{}," become a whole struct, so one body could take
+// hundreds of megabytes.
 func limitElements[T any](limit int64) *json.Unmarshalers {
 	return json.UnmarshalFromFunc(func(decoder *jsontext.Decoder, _ *T) error {
 		if kind, decoded := decoder.StackIndex(decoder.StackDepth()); kind == '[' && decoded >= limit {
@@ -73,8 +74,8 @@ func limitElements[T any](limit int64) *json.Unmarshalers {
 // Clients that use UTF-16 send such an escape if they cut an output in the middle of a character.
 var allowLoneSurrogates = jsontext.AllowInvalidUTF8(true)
 
-// refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a map. A field
-// that is null is the same as a missing one.
+// refuseZero decodes a value. It refuses a zero where it stands for a missing field, and null in a
+// map. A field that is null is the same as a missing one.
 func refuseZero[T comparable](decoder *jsontext.Decoder, v *T) error {
 	value, err := decoder.ReadValue()
 	if err != nil {
@@ -113,7 +114,8 @@ func isMap(field string) bool {
 
 const omitForDefault = "omit it to get the default"
 
-// zeroHints has the fields whose zero value stands for a missing field, and tells what to send instead.
+// zeroHints has the fields whose zero value stands for a missing field, and tells what to send
+// instead.
 var zeroHints = map[string]string{
 	"id":               "only registrations can omit it, to get the default",
 	"port":             "use 1 to 65535",

@@ -1,4 +1,5 @@
-// Package audit logs the changes of tokens, access rules and the membership, whatever the level of the logger is.
+// Package audit logs the changes of tokens, access rules and the membership, whatever the level of
+// the logger is.
 package audit
 
 import (
@@ -10,9 +11,9 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// Log logs a change that has ended with err, unless the change has certainly failed. A change with an unknown outcome
-// is logged, because a caller could otherwise hide it by closing its connection early. The logger must have no rate
-// limit.
+// Log logs a change that has ended with err, unless the change has certainly failed. A change with
+// an unknown outcome is logged, because a caller could otherwise hide it by closing its connection
+// early. The logger must have no rate limit.
 func Log(log *slog.Logger, level slog.Level, err error, message string, args ...any) {
 	if fault.IsUnknown(err) {
 		args = append(args, "outcome", "unknown", "error", err)

@@ -25,8 +25,8 @@ import (
 	"github.com/musterhq/muster/internal/span"
 )
 
-// Client sends calls to the nodes of one cluster. It sends writes to the leader first and asks nodes that failed
-// last. It is safe for concurrent use.
+// Client sends calls to the nodes of one cluster. It sends writes to the leader first and asks
+// nodes that failed last. It is safe for concurrent use.
 type Client struct {
 	endpoints   endpoints
 	refresher   refresher
@@ -62,11 +62,13 @@ type Options struct {
 	Logger      *slog.Logger // gets refusals of the credentials, and changes of their files; may be nil
 }
 
-// New returns a client for the nodes at these addresses, which it asks in this order. An address is a base URL such as
-// http://127.0.0.1:7300, or a host and a port for HTTP. It may be that of a load balancer, and end with a path prefix.
+// New returns a client for the nodes at these addresses, which it asks in this order. An address is
+// a base URL such as http://127.0.0.1:7300, or a host and a port for HTTP. It may be that of a load
+// balancer, and end with a path prefix.
 func New(addresses ...string) (*Client, error) { return NewWith(Options{Addresses: addresses}) }
 
-// NewWith returns a client with options. If they name a CA, an address without a scheme is for HTTPS.
+// NewWith returns a client with options. If they name a CA, an address without a scheme is for
+// HTTPS.
 func NewWith(o Options) (*Client, error) {
 	credentials, err := loadCredentials(o.Credentials, cmp.Or(o.Logger, slog.New(slog.DiscardHandler)))
 	if err != nil {
@@ -75,14 +77,15 @@ func NewWith(o Options) (*Client, error) {
 	return newClient(o, credentials, nil)
 }
 
-// Pin returns a client for requests about the node at one address, with the [Credentials] of c. Other clients fail over
-// to the leader if their nodes fail. The address counts as a discovered one unless c was configured with it.
+// Pin returns a client for requests about the node at one address, with the [Credentials] of c.
+// Other clients fail over to the leader if their nodes fail. The address counts as a discovered one
+// unless c was configured with it.
 func (c *Client) Pin(address string) (*Client, error) {
 	return newClient(Options{Addresses: []string{address}, Pinned: true}, c.credentials, c.endpoints.configuredURLs())
 }
 
-// newClient returns a client. The addresses that the user has configured are those of the options, unless others are
-// given.
+// newClient returns a client. The addresses that the user has configured are those of the options,
+// unless others are given.
 func newClient(o Options, credentials *credentials, configured []*url.URL) (*Client, error) {
 	c := &Client{
 		endpoints:   endpoints{pinned: o.Pinned, check: credentials.checkAddress},
@@ -94,7 +97,8 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		timeout:     cmp.Or(o.Timeout, defaultTimeout),
 		http: &http.Client{
 			Transport: o.Transport,
-			// Nodes never redirect. A redirect comes from a proxy, and following it would turn a write into a read.
+			// Nodes never redirect. A redirect comes from a proxy, and following it would turn a
+			// write into a read.
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
@@ -148,8 +152,8 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 	return c, nil
 }
 
-// userAgent names the application, its user and the host, such as "muster (anna@bastion)". The registry shows it in the
-// history of the instances that the client changes.
+// userAgent names the application, its user and the host, such as "muster (anna@bastion)". The
+// registry shows it in the history of the instances that the client changes.
 func userAgent() string {
 	host, _ := os.Hostname()
 	host, _, _ = strings.Cut(host, ".")
@@ -168,7 +172,8 @@ func (c *Client) Close() {
 	c.http.CloseIdleConnections()
 }
 
-// bracketedIPv4 matches a host that URLs do not allow. Manifests for both IP versions write [$(POD_IP)]:7300.
+// bracketedIPv4 matches a host that URLs do not allow.
+// Manifests for both IP versions write [$(POD_IP)]:7300.
 var bracketedIPv4 = regexp.MustCompile(`\[([0-9.]+)\]`)
 
 // ParseAddress returns the base URL of a node, or an error if [New] would not accept the address.
@@ -195,8 +200,8 @@ func parseAddress(address, defaultScheme string) (*url.URL, error) {
 	return u, nil
 }
 
-// roundTrip sends a request to a node and calls read with a successful response. It returns the headers of the
-// response unless another cluster sent it.
+// roundTrip sends a request to a node and calls read with a successful response. It returns the
+// headers of the response unless another cluster sent it.
 func (c *Client) roundTrip(
 	ctx context.Context, node *url.URL, call request, read func(*http.Response) error,
 ) (header http.Header, err error) {
@@ -237,8 +242,8 @@ func (c *Client) roundTripWith(
 	}
 	defer func() {
 		_ = response.Body.Close()
-		// If no node of the client's cluster has responded, the name must be resolved again: it may have another
-		// address by now.
+		// If no node of the client's cluster has responded, the name must be resolved again: it may
+		// have another address by now.
 		if cluster, _ := c.LastSeen(); c.open.Err() != nil || response.Header.Get(api.HeaderCluster) != cluster {
 			c.http.CloseIdleConnections()
 		}

@@ -21,21 +21,23 @@ func getAddresses() Call[api.ClusterAddresses] {
 	return Call[api.ClusterAddresses]{r}
 }
 
-// GetSelf describes the node with a name or Raft id. If node is empty, it describes the node that responds.
+// GetSelf describes the node with a name or Raft id.
+// If node is empty, it describes the node that responds.
 func GetSelf(node string) Call[api.Self] {
 	query := queryOf(map[string]string{api.ParamNode: node})
 	return Call[api.Self]{request{method: http.MethodGet, path: api.PathSelf, query: query, timeout: localTimeout}}
 }
 
-// GetDiagnosis makes a node measure its disk and contact the other nodes. The node is given as for [GetSelf].
+// GetDiagnosis makes a node measure its disk and contact the other nodes.
+// The node is given as for [GetSelf].
 func GetDiagnosis(node string) Call[api.Diagnosis] {
 	query := queryOf(map[string]string{api.ParamNode: node})
 	r := request{method: http.MethodGet, path: api.PathDiagnosis, query: query, timeout: 2 * localTimeout}
 	return Call[api.Diagnosis]{r}
 }
 
-// GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and until are times in
-// RFC 3339 or durations before now. Zero values set no limit.
+// GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and
+// until are times in RFC 3339 or durations before now. Zero values set no limit.
 func GetClusterEvents(since, until string, limit uint) Call[api.ClusterEventList] {
 	query := queryOf(map[string]string{api.ParamSince: since, api.ParamUntil: until})
 	if limit > 0 {
@@ -52,13 +54,14 @@ func InitCluster(force bool) Call[api.InitClusterResponse] {
 	return Call[api.InitClusterResponse]{r}
 }
 
-// TransferLeadership makes a node the leader, given by its name or Raft id. If to is empty, the cluster chooses one.
+// TransferLeadership makes a node the leader, given by its name or Raft id.
+// If to is empty, the cluster chooses one.
 func TransferLeadership(to string) Call[api.TransferResponse] {
 	return Call[api.TransferResponse]{writeWithoutKey(http.MethodPost, api.PathLeadership, api.TransferRequest{To: to})}
 }
 
-// RemoveNode removes a node from the cluster, given by its name or Raft id. With force, it does so even if the
-// cluster loses its majority.
+// RemoveNode removes a node from the cluster, given by its name or Raft id. With force, it does so
+// even if the cluster loses its majority.
 func RemoveNode(node string, force bool) Call[api.RemoveNodeResponse] {
 	call := writeWithoutKey(http.MethodDelete, api.PathNode(node), nil)
 	if force {
@@ -73,7 +76,8 @@ func GetMe() Call[api.Me] {
 	return Call[api.Me]{r}
 }
 
-// CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is lost.
+// CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is
+// lost.
 func CreateToken(r api.CreateTokenRequest) Call[api.CreatedToken] {
 	call := writeWithoutKey(http.MethodPost, api.PathTokens, r)
 	return validated(call, func(t api.CreatedToken) bool { return t.Secret != "" })

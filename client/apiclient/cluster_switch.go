@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/api"
 )
 
-// replacedAfter is how long another cluster must respond at a configured address before the client takes it for the
-// replacement of its own. A name may still have the address of a node that is gone, and another cluster may have got
-// that address.
+// replacedAfter is how long another cluster must respond at a configured address before the client
+// takes it for the replacement of its own. A name may still have the address of a node that is
+// gone, and another cluster may have got that address.
 const replacedAfter = 30 * time.Second
 
 // otherCluster is a cluster that has responded to a client at a configured address.
@@ -20,9 +20,9 @@ type otherCluster struct {
 	endpoint *endpoint
 }
 
-// chooseCluster decides whether the client switches to one of the other clusters, which have responded while all nodes
-// have failed. It returns the endpoint of that cluster, or nil. The client does not wait for a cluster that was
-// recovered from its own, because its leases run there.
+// chooseCluster decides whether the client switches to one of the other clusters, which have
+// responded while all nodes have failed. It returns the endpoint of that cluster, or nil. The
+// client does not wait for a cluster that was recovered from its own, because its leases run there.
 func (s *session) chooseCluster(others []otherCluster) *endpoint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,15 +56,16 @@ func (s *session) switchTo(other otherCluster) *endpoint {
 	return other.endpoint
 }
 
-// ReplacedAt returns when the client has last switched to a cluster that does not have the data of the one before. It
-// is the zero time if that has not happened.
+// ReplacedAt returns when the client has last switched to a cluster that does not have the data of
+// the one before. It is the zero time if that has not happened.
 func (c *Client) ReplacedAt() time.Time {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
 	return c.session.replacedAt
 }
 
-// ErrClusterMismatch is returned if a node belongs to another cluster than the one that the client uses.
+// ErrClusterMismatch is returned if a node belongs to another cluster than the one that the client
+// uses.
 var ErrClusterMismatch = errors.New("cluster mismatch")
 
 type clusterMismatchError struct{ node, actual, expected string }

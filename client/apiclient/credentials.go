@@ -25,8 +25,8 @@ const (
 	EnvTLSDir    = "MUSTER_TLS_DIR"
 )
 
-// Credentials say who a client is, and which nodes it trusts. The zero value is for an insecure cluster. A client reads
-// the files again when they change.
+// Credentials say who a client is, and which nodes it trusts. The zero value is for an insecure
+// cluster. A client reads the files again when they change.
 type Credentials struct {
 	Token     auth.Secret
 	TokenFile string // takes precedence over Token
@@ -55,7 +55,8 @@ type credentials struct {
 	caPool    *auth.Files[x509.CertPool]
 	keyPair   *auth.Files[tls.Certificate]
 
-	// clusterName is the name in the certificate of the last node that has responded at a configured address.
+	// clusterName is the name in the certificate of the last node that has responded at a
+	// configured address.
 	clusterName atomic.Pointer[string]
 
 	reloading, warning rate.Sometimes
@@ -95,7 +96,8 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 	return c, nil
 }
 
-// credentialsVersion is the content of the files at one time. Two versions are equal unless a file has changed.
+// credentialsVersion is the content of the files at one time.
+// Two versions are equal unless a file has changed.
 type credentialsVersion struct {
 	token auth.Secret // "" if there is none
 	tlsFiles
@@ -106,7 +108,8 @@ type tlsFiles struct {
 	keyPair *tls.Certificate
 }
 
-// current returns the credentials for a request. It reads the files again if they have not been read for a second.
+// current returns the credentials for a request.
+// It reads the files again if they have not been read for a second.
 func (c *credentials) current() credentialsVersion {
 	c.reloading.Do(c.reload)
 	v := credentialsVersion{c.source.Token, tlsFiles{c.caPool.Get(), c.keyPair.Get()}}
@@ -122,8 +125,9 @@ func (c *credentials) reload() {
 	c.keyPair.Reload(c.log)
 }
 
-// changedAfterRefusal reports whether the files have other credentials than those that a node has refused. So an old
-// token can be revoked as soon as the file has the new one. Otherwise it logs the refusal.
+// changedAfterRefusal reports whether the files have other credentials than those that a node has
+// refused. So an old token can be revoked as soon as the file has the new one. Otherwise it logs
+// the refusal.
 func (c *credentials) changedAfterRefusal(refused credentialsVersion, refusal error) bool {
 	if c.reload(); c.current() != refused {
 		return true
@@ -153,7 +157,8 @@ func (c *credentials) checkAddress(node *url.URL) error {
 		"use https://, or no token if the cluster is insecure", node)
 }
 
-// CertificateExpiry returns when the client's own certificate expires, or the zero time if it has none.
+// CertificateExpiry returns when the client's own certificate expires, or the zero time if it has
+// none.
 func (c *Client) CertificateExpiry() time.Time {
 	if pair := c.credentials.keyPair.Get(); pair != nil {
 		return pair.Leaf.NotAfter

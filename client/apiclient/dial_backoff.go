@@ -18,11 +18,12 @@ import (
 )
 
 const (
-	// sharedDialTimeout is longer than dialTimeout, because a client that hedges does not wait for an unresponsive
-	// node.
+	// sharedDialTimeout is longer than dialTimeout, because a client that hedges does not wait for
+	// an unresponsive node.
 	sharedDialTimeout = 5 * time.Second
 
-	// The limit of a node's backoff is low, because a node that has started expects heartbeats within a TTL.
+	// The limit of a node's backoff is low, because a node that has started expects heartbeats
+	// within a TTL.
 	minDialBackoff = 25 * time.Millisecond
 	maxDialBackoff = time.Second
 
@@ -31,16 +32,18 @@ const (
 	balancerSpacing  = 400 * time.Millisecond // A load balancer leads the next connection to another node.
 )
 
-// dialer makes the connections of all calls of a client. net/http alone starts a dial for each request that finds no
-// idle connection. When many clients do that, handshakes wait until the nodes give up on them, and the cluster never
-// recovers. So there are four rules:
+// dialer makes the connections of all calls of a client. net/http alone starts a dial for each
+// request that finds no idle connection. When many clients do that, handshakes wait until the nodes
+// give up on them, and the cluster never recovers. So there are four rules:
 //
-//  1. A node has one dial at a time, including its handshake. A load balancer gets a second one if the first hangs.
-//  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new connection fail immediately.
-//  3. Without a recent quick response, a client has two TLS dials at a time, for a try and its first hedged try.
-//     After an outage it has one.
-//  4. After a slow handshake, the dials to all nodes are about three such times apart, until a dial or a response is
-//     quick again.
+//  1. A node has one dial at a time, including its handshake.
+//     A load balancer gets a second one if the first hangs.
+//  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new
+//     connection fail immediately.
+//  3. Without a recent quick response, a client has two TLS dials at a time, for a try and its
+//     first hedged try. After an outage it has one.
+//  4. After a slow handshake, the dials to all nodes are about three such times apart, until a dial
+//     or a response is quick again.
 //
 // A request that waits can get a connection that becomes free.
 // If it ends during its dial, net/http keeps the new connection.
@@ -150,7 +153,8 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 	return nil, errors.New("the request no longer needs a connection")
 }
 
-// spacingFor returns how long after the client's last dial a dial to a node may begin. The caller must hold d.mu.
+// spacingFor returns how long after the client's last dial a dial to a node may begin.
+// The caller must hold d.mu.
 func (d *dialer) spacingFor(node *nodeDials, secure bool) time.Duration {
 	switch busy := d.running >= 2 || (d.handshakes.Load() > 0 && node.err != nil); {
 	case node.running && !d.balancer:
@@ -207,9 +211,9 @@ type connRequest struct {
 
 type connRequestKey struct{}
 
-// followConnection returns the context for the HTTP request of a try. It ends with ctx, unless the request was sent and
-// another try has overtaken it. To cancel it would close its connection, and a new one costs a slow node much more than
-// the response.
+// followConnection returns the context for the HTTP request of a try. It ends with ctx, unless the
+// request was sent and another try has overtaken it. To cancel it would close its connection, and a
+// new one costs a slow node much more than the response.
 func (c *Client) followConnection(ctx context.Context) (_ context.Context, request *connRequest, release func()) {
 	request = new(connRequest)
 	withRequest := context.WithValue(context.WithoutCancel(ctx), connRequestKey{}, request)

@@ -1,13 +1,14 @@
 // Package apiclient calls the HTTP API of a cluster, and fails over between its nodes.
 // The SDK and the command line share it.
 //
-// Functions such as [Register] and [Discover] return a [Call]. [Do] sends the call to one node after the other until
-// one responds, and [Retry] repeats this until a deadline. Writes go to the leader first and carry an idempotency key,
-// so a retried write is applied only once. [Watch] and [Watcher] read the event stream and continue it on another
-// node.
+// Functions such as [Register] and [Discover] return a [Call]. [Do] sends the call to one node
+// after the other until one responds, and [Retry] repeats this until a deadline. Writes go to the
+// leader first and carry an idempotency key, so a retried write is applied only once. [Watch] and
+// [Watcher] read the event stream and continue it on another node.
 //
-// A client with a session never reads older data than it has already seen, on any node. The client caches nothing, and
-// only dials and overtaken tries outlive their call. The caller runs [KeepEndpointsFresh] to update the list of nodes.
+// A client with a session never reads older data than it has already seen, on any node. The client
+// caches nothing, and only dials and overtaken tries outlive their call. The caller runs
+// [KeepEndpointsFresh] to update the list of nodes.
 //
 // The SDK is public, so this package must not import Raft, bbolt or memberlist.
 package apiclient

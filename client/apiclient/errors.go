@@ -52,8 +52,8 @@ func (e *notSentError) Error() string { return e.err.Error() }
 
 func (e *notSentError) Unwrap() error { return e.err }
 
-// mostSpecific returns the most useful error of several tries: the last problem that a node returned, or else the
-// last error after the request was sent.
+// mostSpecific returns the most useful error of several tries: the last problem that a node
+// returned, or else the last error after the request was sent.
 func mostSpecific(failedTries []FailedTry) error {
 	for _, failedTry := range slices.Backward(failedTries) {
 		if is[*api.Problem](failedTry.Err) {
@@ -68,7 +68,8 @@ func mostSpecific(failedTries []FailedTry) error {
 	return &UnreachableError{Tries: failedTries}
 }
 
-// errorOfCall returns the error of a call whose tries have all failed. The last one has ended the call.
+// errorOfCall returns the error of a call whose tries have all failed.
+// The last one has ended the call.
 func errorOfCall(failedTries []FailedTry) error {
 	err, last := mostSpecific(failedTries), failedTries[len(failedTries)-1]
 	unknown := func(t FailedTry) bool { return fault.IsUnknown(t.Err) }

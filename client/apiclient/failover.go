@@ -13,16 +13,18 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// slowAfter is the minimum time that a try must have run for an expired deadline to count as a node failure.
+// slowAfter is the minimum time that a try must have run for an expired deadline to count as a node
+// failure.
 const slowAfter = 500 * time.Millisecond
 
-// Do tries the nodes in order until one responds. All reads, and writes that have an idempotency key, fail over after
-// any node failure. Other calls fail over only if the failed node definitely did not apply them. With [Options.Hedge],
-// Do tries the next node without waiting for an unresponsive node to time out.
+// Do tries the nodes in order until one responds. All reads, and writes that have an idempotency
+// key, fail over after any node failure. Other calls fail over only if the failed node definitely
+// did not apply them. With [Options.Hedge], Do tries the next node without waiting for an
+// unresponsive node to time out.
 //
-// The error is a [*api.Problem] if a node returned one, or an [*UnreachableError] if no node was reached. It is marked
-// with [fault.Unknown] if a write may have been applied. Index, Cluster and Age of the response are also set after a
-// [*api.Problem].
+// The error is a [*api.Problem] if a node returned one, or an [*UnreachableError] if no node was
+// reached. It is marked with [fault.Unknown] if a write may have been applied. Index, Cluster and
+// Age of the response are also set after a [*api.Problem].
 func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
 	response, _, err := sendToNodes[T](ctx, c, call.request, c.nodesFor(call.request))
 	if err == nil || is[*api.Problem](err) {
@@ -31,7 +33,8 @@ func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error
 	return response, err
 }
 
-// nodesFor returns all nodes in the order in which a call tries them. A write without a preference goes to the leader.
+// nodesFor returns all nodes in the order in which a call tries them.
+// A write without a preference goes to the leader.
 func (c *Client) nodesFor(call request) []*endpoint {
 	if call.prefer == preferNone && !call.isRead() {
 		call.prefer = preferLeader
@@ -48,9 +51,9 @@ func sendToNodes[T any](
 	})
 }
 
-// failover is one call with its tries. This file runs the tries, and records what each says about its node.
-// node_order.go decides which node is tried next, hedge.go when to hedge, and retryable_errors.go which errors allow
-// another try.
+// failover is one call with its tries. This file runs the tries, and records what each says about
+// its node. node_order.go decides which node is tried next, hedge.go when to hedge, and
+// retryable_errors.go which errors allow another try.
 type failover[T any] struct {
 	client *Client
 	call   request
@@ -76,7 +79,8 @@ var errOvertaken = fmt.Errorf("another node was faster: %w", context.Canceled)
 
 type tryFunc[T any] func(context.Context, *endpoint) (T, error)
 
-// tryNodes calls try for one node after the other, until one responds or the error rules out a failover.
+// tryNodes calls try for one node after the other, until one responds or the error rules out a
+// failover.
 func tryNodes[T any](
 	ctx context.Context, c *Client, call request, nodes []*endpoint, try tryFunc[T],
 ) (T, *endpoint, error) {
@@ -98,8 +102,9 @@ func tryNodes[T any](
 	return last.response, last.node, nil
 }
 
-// run starts tries until one decides the call, and returns that one. Earlier tries keep running until then, because the
-// whole cluster may be slow. If ctx ends first, run waits for one try, so that it has an error to report.
+// run starts tries until one decides the call, and returns that one. Earlier tries keep running
+// until then, because the whole cluster may be slow. If ctx ends first, run waits for one try, so
+// that it has an error to report.
 func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 	tries, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -194,8 +199,8 @@ func wasSlow(ctx context.Context, start time.Time) bool {
 	return errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= slowAfter
 }
 
-// nodeFailed records that a node failed or belongs to another cluster. If the client switches to another cluster,
-// nodeFailed returns a node of the new cluster.
+// nodeFailed records that a node failed or belongs to another cluster. If the client switches to
+// another cluster, nodeFailed returns a node of the new cluster.
 func (c *Client) nodeFailed(node *endpoint, err error) (switched *endpoint) {
 	return c.session.chooseCluster(c.endpoints.failed(node, err))
 }

@@ -6,11 +6,13 @@ import (
 	"time"
 )
 
-// One unresponsive node and a slow cluster look the same at first, but need opposite reactions. A hedged try gets
-// around the node, and only adds to the load of the cluster. So a client hedges quickly until it has seen that this
-// does not help. From then on it waits twice as long as the last response took.
+// One unresponsive node and a slow cluster look the same at first, but need opposite reactions. A
+// hedged try gets around the node, and only adds to the load of the cluster. So a client hedges
+// quickly until it has seen that this does not help. From then on it waits twice as long as the
+// last response took.
 
-// callKind separates calls that can be slow for different reasons. For example, a slow disk delays only writes.
+// callKind separates calls that can be slow for different reasons.
+// For example, a slow disk delays only writes.
 type callKind int
 
 const (
@@ -27,11 +29,13 @@ const (
 	leaderHedgeDelay = time.Second // Each try adds to the leader's load.
 	minHedgeDelay    = 10 * time.Millisecond
 
-	// slowClusterTimeout is the least time limit of a try if the client hedges. A try that is given up closes its
-	// connection, and the next one costs a slow node a handshake and the same work again.
+	// slowClusterTimeout is the least time limit of a try if the client hedges. A try that is given
+	// up closes its connection, and the next one costs a slow node a handshake and the same work
+	// again.
 	slowClusterTimeout = 10 * time.Second
 
-	// overloadLatency is the time of a response or a handshake above which the client saves connections.
+	// overloadLatency is the time of a response or a handshake above which the client saves
+	// connections.
 	overloadLatency = time.Second
 
 	// latencyLifetime is how long a latency says something about the next call of its kind.
@@ -115,8 +119,9 @@ func (l *latencies) responded(kind callKind, took time.Duration, hedgedInVain bo
 	l.byKind[kind] = latency{took, time.Now()}
 }
 
-// timedOut records that no node has responded to a call in this time. Unless a response has shown that the cluster is
-// slow, the network may have failed. Then the next such call still gets one hedged try, after half of its time.
+// timedOut records that no node has responded to a call in this time. Unless a response has shown
+// that the cluster is slow, the network may have failed. Then the next such call still gets one
+// hedged try, after half of its time.
 func (l *latencies) timedOut(kind callKind, waited time.Duration) {
 	expected := l.expected(kind)
 	l.mu.Lock()

@@ -40,7 +40,8 @@ func ReportListener(report api.ListenerReport) Call[api.HeartbeatResponse] {
 	return call
 }
 
-// GetAccess returns the access rules of a service, and who has connected to it. Only Linearizable in the query applies.
+// GetAccess returns the access rules of a service, and who has connected to it.
+// Only Linearizable in the query applies.
 func GetAccess(service string, q Query) Call[api.ServiceAccess] {
 	return Call[api.ServiceAccess]{Query{Linearizable: q.Linearizable}.read(api.PathService(service) + "/access")}
 }

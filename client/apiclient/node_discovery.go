@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// A client that is in use updates its endpoints every refreshInterval on average, and sooner after a failure. The
-// delay after a failure starts at minRefreshDelay and doubles while nodes keep failing, so that clients do not
-// overload busy nodes.
+// A client that is in use updates its endpoints every refreshInterval on average, and sooner after
+// a failure. The delay after a failure starts at minRefreshDelay and doubles while nodes keep
+// failing, so that clients do not overload busy nodes.
 const (
 	refreshInterval = 90 * time.Second
 	minRefreshDelay = 500 * time.Millisecond
@@ -26,8 +26,8 @@ type refresher struct {
 	failed chan struct{} // has an element if a node failed and another one responded
 }
 
-// refreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the client. It
-// removes former members, but never a configured address.
+// refreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the
+// client. It removes former members, but never a configured address.
 func refreshEndpoints(ctx context.Context, c *Client) error {
 	call := getAddresses().request
 	result, _, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(preferWatched, call.timeout))
@@ -45,8 +45,8 @@ func refreshEndpoints(ctx context.Context, c *Client) error {
 	return nil
 }
 
-// KeepEndpointsFresh calls [refreshEndpoints] at the first use of the client, regularly and after the failure of a
-// node, until ctx ends. It makes no calls while the client is not used.
+// KeepEndpointsFresh calls [refreshEndpoints] at the first use of the client, regularly and after
+// the failure of a node, until ctx ends. It makes no calls while the client is not used.
 func KeepEndpointsFresh(ctx context.Context, c *Client) {
 	delay, afterFailure := rand.N(minRefreshDelay), backoff.New(minRefreshDelay, maxRefreshDelay)
 	for refreshed := false; concurrent.Sleep(ctx, delay) && c.awaitQuickResponse(ctx); {

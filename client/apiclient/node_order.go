@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/backoff"
 )
 
-// A node that failed is asked after the others for a random time, which doubles with each failure. Without the
-// randomness, all clients would return to it at the same moment.
+// A node that failed is asked after the others for a random time, which doubles with each failure.
+// Without the randomness, all clients would return to it at the same moment.
 const (
 	minPenalty = time.Second
 	maxPenalty = time.Minute
@@ -54,19 +54,20 @@ const (
 	preferNone preference = iota
 	preferLeader
 
-	// preferWatched is for calls that a client repeats all the time. They share a connection with the acknowledgements
-	// of its watch. So the connections of all clients spread over the nodes, and a new leader does not get a handshake
-	// from each client.
+	// preferWatched is for calls that a client repeats all the time. They share a connection with
+	// the acknowledgements of its watch. So the connections of all clients spread over the nodes,
+	// and a new leader does not get a handshake from each client.
 	preferWatched
 )
 
-// all returns all endpoints in the order in which they are asked by default. The caller must hold e.mu.
+// all returns all endpoints in the order in which they are asked by default.
+// The caller must hold e.mu.
 func (e *endpoints) all() []*endpoint { return slices.Concat(e.configured, e.discovered) }
 
-// order returns all endpoints in the order in which to ask them. Failed nodes come last until their penalty ends.
-// After that, only one caller tries such a node first; the others wait for its result, which can take up to timeout.
-// A discovered address that has only failed stays behind those that work: a client behind a load balancer may never
-// reach it.
+// order returns all endpoints in the order in which to ask them. Failed nodes come last until their
+// penalty ends. After that, only one caller tries such a node first; the others wait for its
+// result, which can take up to timeout. A discovered address that has only failed stays behind
+// those that work: a client behind a load balancer may never reach it.
 func (e *endpoints) order(prefer preference, timeout time.Duration) []*endpoint {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -107,8 +108,8 @@ func (e *endpoints) setWatched(n *endpoint) {
 	e.watched = n
 }
 
-// stayAt sends all calls to the node of the last response, if that was slow. The client has a connection to it, and an
-// overloaded cluster can't afford more handshakes.
+// stayAt sends all calls to the node of the last response, if that was slow. The client has a
+// connection to it, and an overloaded cluster can't afford more handshakes.
 func (e *endpoints) stayAt(n *endpoint, slow bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -118,9 +119,10 @@ func (e *endpoints) stayAt(n *endpoint, slow bool) {
 	}
 }
 
-// failed records a failure of a node. If all nodes have failed since one has named a leader, it returns the other
-// clusters that have responded at configured addresses. It leaves out the discovered addresses: the user has not
-// chosen them, and an unrelated cluster may have taken one over since the client learned it.
+// failed records a failure of a node. If all nodes have failed since one has named a leader, it
+// returns the other clusters that have responded at configured addresses. It leaves out the
+// discovered addresses: the user has not chosen them, and an unrelated cluster may have taken one
+// over since the client learned it.
 func (e *endpoints) failed(n *endpoint, err error) (others []otherCluster) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -166,9 +168,9 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 	}
 }
 
-// add returns the endpoint at an address and adds it if it is new. It returns nil if the address is invalid, or if
-// its scheme differs from all configured addresses: a client that was configured with HTTPS must not send its token
-// over HTTP. The caller must hold e.mu.
+// add returns the endpoint at an address and adds it if it is new. It returns nil if the address is
+// invalid, or if its scheme differs from all configured addresses: a client that was configured
+// with HTTPS must not send its token over HTTP. The caller must hold e.mu.
 func (e *endpoints) add(address string) *endpoint {
 	u, err := ParseAddress(address)
 	sameScheme := func(n *endpoint) bool { return n.url.Scheme == u.Scheme }
@@ -201,8 +203,8 @@ func (e *endpoints) setDiscovered(addresses []string) {
 	e.discovered = slices.DeleteFunc(e.discovered, func(n *endpoint) bool { return !slices.Contains(current, n) })
 }
 
-// mayBeBalancer reports whether the client may reach all nodes through one address, so that only a new connection leads
-// to another node.
+// mayBeBalancer reports whether the client may reach all nodes through one address, so that only a
+// new connection leads to another node.
 func (e *endpoints) mayBeBalancer() bool { return len(e.configured) == 1 }
 
 func (e *endpoints) configuredURLs() (urls []*url.URL) {
@@ -218,7 +220,8 @@ func (e *endpoints) count() int {
 	return len(e.configured) + len(e.discovered)
 }
 
-// Leader returns the base URL of the leader according to the latest responses, or "" if it is unknown.
+// Leader returns the base URL of the leader according to the latest responses, or "" if it is
+// unknown.
 func (c *Client) Leader() string {
 	c.endpoints.mu.Lock()
 	defer c.endpoints.mu.Unlock()

@@ -21,8 +21,8 @@ func GetPolicy(service string, q Query) Call[registry.Policy] {
 	return validated(r, func(p registry.Policy) bool { return p.ModifyIndex > 0 })
 }
 
-// SetPolicy replaces the policy that has p.ModifyIndex. If that is 0, the service must have no policy. The node waits
-// for a drain as for [Deregister].
+// SetPolicy replaces the policy that has p.ModifyIndex. If that is 0, the service must have no
+// policy. The node waits for a drain as for [Deregister].
 func SetPolicy(p registry.Policy, drain time.Duration) Call[api.PolicyResponse] {
 	return ReplacePolicy(p, p.Normalize(), drain)
 }

@@ -11,12 +11,13 @@ import (
 	"github.com/musterhq/muster/api"
 )
 
-// sessionWait is how long a node may wait until it has reached the index that the session has seen. It is shorter than
-// localTimeout, so that a node that is behind can say so.
+// sessionWait is how long a node may wait until it has reached the index that the session has seen.
+// It is shorter than localTimeout, so that a node that is behind can say so.
 const sessionWait = time.Second
 
-// session keeps all calls of a client in one cluster: the first that responds, until [session.chooseCluster] changes
-// it. If ordered is set, it also ensures that reads never show older data than the client has already seen.
+// session keeps all calls of a client in one cluster: the first that responds, until
+// [session.chooseCluster] changes it. If ordered is set, it also ensures that reads never show
+// older data than the client has already seen.
 type session struct {
 	ordered bool
 
@@ -37,14 +38,16 @@ type requirement struct {
 	index   uint64
 }
 
-// LastWrite returns the id of the client's cluster, and the highest index of the client's own writes to it.
+// LastWrite returns the id of the client's cluster, and the highest index of the client's own
+// writes to it.
 func (c *Client) LastWrite() (cluster string, index uint64) {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
 	return c.session.cluster, c.session.written
 }
 
-// LastSeen returns the id of the client's cluster, and the highest index that the client has seen of it.
+// LastSeen returns the id of the client's cluster, and the highest index that the client has seen
+// of it.
 func (c *Client) LastSeen() (cluster string, index uint64) {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
@@ -77,8 +80,9 @@ func (c *Client) Reset(index uint64) {
 	c.session.written = 0
 }
 
-// prepare adds the requirements of the session to a request: a minimum index to reads, the cluster to writes.
-// Linearizable reads need no minimum index, and discover if the cluster was restored from older data.
+// prepare adds the requirements of the session to a request: a minimum index to reads, the cluster
+// to writes. Linearizable reads need no minimum index, and discover if the cluster was restored
+// from older data.
 func (s *session) prepare(r *http.Request, call request) requirement {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +104,8 @@ func (s *session) prepare(r *http.Request, call request) requirement {
 	return required
 }
 
-// check returns an error if another cluster sent the response. A write has only failed if that cluster has refused it.
+// check returns an error if another cluster sent the response. A write has only failed if that
+// cluster has refused it.
 func (s *session) check(node *url.URL, call request, required requirement, response *http.Response) error {
 	actual := response.Header.Get(api.HeaderCluster)
 	if actual == "" {

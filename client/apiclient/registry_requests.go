@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Query selects instances and the consistency of a read. The zero Query selects the healthy instances that are not in
-// maintenance.
+// Query selects instances and the consistency of a read. The zero Query selects the healthy
+// instances that are not in maintenance.
 type Query struct {
 	Status       registry.Status   // empty for healthy instances that are not in maintenance
 	Tags         []string          // all must match
@@ -70,7 +70,8 @@ func Discover(service string, q Query) Call[api.DiscoverResponse] {
 	})
 }
 
-// Discovered is an [api.DiscoverResponse] whose policy is still encoded, so that the SDK notices unknown fields.
+// Discovered is an [api.DiscoverResponse] whose policy is still encoded, so that the SDK notices
+// unknown fields.
 type Discovered struct {
 	api.DiscoverResponse
 	Policy json.RawMessage `json:"policy,omitempty"`
@@ -121,13 +122,15 @@ func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
 	return Call[api.TransitionList]{r}
 }
 
-// ListCalls returns the reported calls from and to a service within a window, or all calls if the name is empty.
+// ListCalls returns the reported calls from and to a service within a window, or all calls if the
+// name is empty.
 func ListCalls(service string, window time.Duration) Call[api.CallList] {
 	query := queryOf(map[string]string{api.ParamService: service, api.ParamWindow: window.String()})
 	return Call[api.CallList]{request{method: http.MethodGet, path: api.PathCalls, query: query, timeout: localTimeout}}
 }
 
-// ReportCalls sends call reports without heartbeats. It is not idempotent: a retried report would count twice.
+// ReportCalls sends call reports without heartbeats.
+// It is not idempotent: a retried report would count twice.
 func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Calls: reports})
 	r.timeout = localTimeout
@@ -135,8 +138,8 @@ func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 	return Call[api.HeartbeatResponse]{r}
 }
 
-// Register registers or replaces an instance. If the instance has no id, the server chooses it. Fields that the
-// server owns, such as the status, are not sent.
+// Register registers or replaces an instance. If the instance has no id, the server chooses it.
+// Fields that the server owns, such as the status, are not sent.
 func Register(i registry.Instance) Call[registry.Instance] {
 	if i.ID == "" {
 		r := write(http.MethodPost, api.PathInstances(i.Spelling()), registrationOf(i))
@@ -146,7 +149,8 @@ func Register(i registry.Instance) Call[registry.Instance] {
 	return validated(r, isInstance(i.Service, i.ID))
 }
 
-// RegisterAll registers or replaces up to [api.MaxOperations] instances. Either all are registered or none.
+// RegisterAll registers or replaces up to [api.MaxOperations] instances.
+// Either all are registered or none.
 func RegisterAll(instances ...registry.Instance) Call[api.BatchResponse] {
 	type namedRegistration struct {
 		Service string `json:"service"`
@@ -167,27 +171,29 @@ func RegisterAll(instances ...registry.Instance) Call[api.BatchResponse] {
 	})
 }
 
-// BatchOwn applies up to [api.MaxOperations] operations, either all or none. It fails with [api.CodeSuperseded] if an
-// instance has another registration ID than its operation.
+// BatchOwn applies up to [api.MaxOperations] operations, either all or none. It fails with
+// [api.CodeSuperseded] if an instance has another registration ID than its operation.
 func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
 	r := write(http.MethodPost, api.PathBatch, api.BatchRequest{Operations: operations})
 	return validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }).Again(true, false)
 }
 
-// Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging watches have applied
-// the change, or after this time.
+// Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging
+// watches have applied the change, or after this time.
 func Deregister(service, id string, drain time.Duration) Call[api.DeregisterResponse] {
 	return DeregisterOwn(service, id, "", drain)
 }
 
-// DeregisterOwn is like [Deregister], but fails with [api.CodeSuperseded] if the instance has another registration ID.
+// DeregisterOwn is like [Deregister], but fails with [api.CodeSuperseded] if the instance has
+// another registration ID.
 func DeregisterOwn(service, id, registrationID string, drain time.Duration) Call[api.DeregisterResponse] {
 	call := write(http.MethodDelete, api.PathInstance(service, id), nil).withDrain(drain)
 	maps.Copy(call.query, queryOf(map[string]string{api.ParamRegistrationID: registrationID}))
 	return validated(call, func(d api.DeregisterResponse) bool { return d.Index > 0 })
 }
 
-// withDrain makes the node wait up to a time until the watches have acknowledged a write. It replaces the query.
+// withDrain makes the node wait up to a time until the watches have acknowledged a write.
+// It replaces the query.
 func (r request) withDrain(drain time.Duration) request {
 	r.query = url.Values{}
 	if drain != 0 {
@@ -198,7 +204,8 @@ func (r request) withDrain(drain time.Duration) request {
 	return r
 }
 
-// DeregisterUnchanged deregisters an instance of any process, unless it has changed since it was read.
+// DeregisterUnchanged deregisters an instance of any process, unless it has changed since it was
+// read.
 func DeregisterUnchanged(i registry.Instance) Call[api.DeregisterResponse] {
 	call := Deregister(i.Service, i.ID, 0)
 	call.ifMatch = i.ModifyIndex
@@ -233,15 +240,16 @@ func ListMaintenance() Call[api.MaintenanceList] {
 	return Call[api.MaintenanceList]{Query{}.read(api.PathMaintenances)}
 }
 
-// isInstance returns a function that checks the service and id of an instance. An empty id accepts any.
+// isInstance returns a function that checks the service and id of an instance.
+// An empty id accepts any.
 func isInstance(service, id string) func(registry.Instance) bool {
 	return func(i registry.Instance) bool {
 		return i.Service == registry.FoldName(service) && i.ID != "" && (id == "" || i.ID == id)
 	}
 }
 
-// registration is the body of a registration. Unlike [registry.Instance], it omits default values and the fields that
-// the server owns. Service and id are in the path.
+// registration is the body of a registration. Unlike [registry.Instance], it omits default values
+// and the fields that the server owns. Service and id are in the path.
 type registration struct {
 	Address  string              `json:"address"`
 	Port     int                 `json:"port"`
@@ -275,8 +283,8 @@ func registrationOf(i registry.Instance) registration {
 	return r
 }
 
-// SendHeartbeats renews the leases of up to [api.MaxHeartbeats] instances. The timeout should be shorter than the
-// shortest lease.
+// SendHeartbeats renews the leases of up to [api.MaxHeartbeats] instances. The timeout should be
+// shorter than the shortest lease.
 func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.HeartbeatResponse] {
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Instances: instances})
 	r.idempotent = true

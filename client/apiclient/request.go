@@ -25,8 +25,8 @@ import (
 	"github.com/musterhq/muster/internal/span"
 )
 
-// Time limits for a single node. Those for the leader and for writes are longer than the node's own, so that the node
-// can report the reason of a timeout. See also [Client.tryTimeout].
+// Time limits for a single node. Those for the leader and for writes are longer than the node's
+// own, so that the node can report the reason of a timeout. See also [Client.tryTimeout].
 const (
 	localTimeout   = 3 * time.Second  // reads that a node serves from memory
 	leaderTimeout  = 12 * time.Second // reads for which a node asks the leader
@@ -46,15 +46,16 @@ func (c Call[T]) WithTimeout(timeout time.Duration) Call[T] {
 // Key returns the idempotency key of a write, or an empty string if the call has none.
 func (c Call[T]) Key() string { return c.key }
 
-// WithKey returns the write with the idempotency key of an earlier one, which it retries. The write is applied once.
-// Only the drain time may differ.
+// WithKey returns the write with the idempotency key of an earlier one, which it retries. The write
+// is applied once. Only the drain time may differ.
 func (c Call[T]) WithKey(key string) Call[T] {
 	c.key = key
 	return c
 }
 
-// Again returns a registration with [api.ParamAgain], if again is true. If a node has just said that the instance is
-// missing, the call is not hedged: that node responds, and all other clients may be registering again, too.
+// Again returns a registration with [api.ParamAgain], if again is true. If a node has just said
+// that the instance is missing, the call is not hedged: that node responds, and all other clients
+// may be registering again, too.
 func (c Call[T]) Again(again, missing bool) Call[T] {
 	if again {
 		c.query = url.Values{api.ParamAgain: {"true"}}
@@ -167,8 +168,8 @@ func queryOf(parameters map[string]string) url.Values {
 	return query
 }
 
-// write returns a write to the replicated state. Its idempotency key ensures that it is applied once, even if several
-// nodes receive it.
+// write returns a write to the replicated state. Its idempotency key ensures that it is applied
+// once, even if several nodes receive it.
 func write(method, path string, body any) request {
 	w := writeWithoutKey(method, path, body)
 	w.key = rand.Text()
@@ -181,14 +182,16 @@ func writeWithoutKey(method, path string, body any) request {
 	return request{method: method, path: path, body: body, timeout: writeTimeout, kind: leaderCall}
 }
 
-// validated returns a call that checks the body of successful responses. A proxy may send an error with status 200.
-// Without the check, the client would take it for an empty service or for renewed leases.
+// validated returns a call that checks the body of successful responses. A proxy may send an error
+// with status 200. Without the check, the client would take it for an empty service or for renewed
+// leases.
 func validated[T any](r request, valid func(T) bool) Call[T] {
 	r.validate = func(body any) bool { return valid(body.(T)) }
 	return Call[T]{r}
 }
 
-// maxResponseSize is the limit for a response in bytes. The state of a large cluster is much smaller.
+// maxResponseSize is the limit for a response in bytes.
+// The state of a large cluster is much smaller.
 const maxResponseSize = 256 << 20
 
 // Response is the response of a node to a [Call].
@@ -334,7 +337,8 @@ func Failure(err error) string {
 	return api.Failure(err)
 }
 
-// startTry starts the span of a request to one node, if ctx belongs to a trace. So heartbeats and watches have none.
+// startTry starts the span of a request to one node, if ctx belongs to a trace.
+// So heartbeats and watches have none.
 func startTry(ctx context.Context, node *url.URL, call request) (context.Context, trace.Span) {
 	parent := trace.SpanFromContext(ctx)
 	if !parent.SpanContext().IsValid() {
@@ -352,7 +356,8 @@ func startTry(ctx context.Context, node *url.URL, call request) (context.Context
 	return ctx, try
 }
 
-// setTraceparent also names a span that is not sampled. Otherwise the node would start a trace of its own for a write.
+// setTraceparent also names a span that is not sampled.
+// Otherwise the node would start a trace of its own for a write.
 func setTraceparent(ctx context.Context, header http.Header) {
 	if try := trace.SpanFromContext(ctx); try.SpanContext().IsValid() {
 		header.Set(span.Header, span.Traceparent(try))

@@ -20,11 +20,12 @@ const (
 	maxRetryDelay = time.Second
 )
 
-// Retry calls [Do] until it succeeds, another try is useless or unsafe, or the context reaches its deadline. If
-// the context has no deadline, the timeout of the client applies.
+// Retry calls [Do] until it succeeds, another try is useless or unsafe, or the context reaches its
+// deadline. If the context has no deadline, the timeout of the client applies.
 //
-// If no node has reached the index that the session has seen, Retry switches to a linearizable read. If that read is
-// also behind, the cluster was restored from older data, and the session resets to the lower index.
+// If no node has reached the index that the session has seen, Retry switches to a linearizable
+// read. If that read is also behind, the cluster was restored from older data, and the session
+// resets to the lower index.
 func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -48,8 +49,8 @@ func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], er
 	return response, err
 }
 
-// Repeat calls try with growing delays until it succeeds or wants no retry, the credentials are refused, or ctx ends.
-// The outcome of the error is unknown if that of any try was.
+// Repeat calls try with growing delays until it succeeds or wants no retry, the credentials are
+// refused, or ctx ends. The outcome of the error is unknown if that of any try was.
 func Repeat(ctx context.Context, try func() (retry bool, err error)) error {
 	delays := backoff.New(minRetryDelay, maxRetryDelay)
 	var last error

@@ -12,10 +12,12 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// SaveSnapshot requests a snapshot of the whole state and calls save to read it. It tries another node only if the
-// first one does not respond at all. It fails if a read waits for idleTimeout. For stale, see [api.ParamStale].
+// SaveSnapshot requests a snapshot of the whole state and calls save to read it. It tries another
+// node only if the first one does not respond at all. It fails if a read waits for idleTimeout. For
+// stale, see [api.ParamStale].
 //
-// The caller must verify the checksums of the snapshot, because the connection can end early without an error.
+// The caller must verify the checksums of the snapshot, because the connection can end early
+// without an error.
 func SaveSnapshot(
 	ctx context.Context, c *Client, stale bool, idleTimeout time.Duration, save func(snapshot io.Reader) error,
 ) error {
@@ -52,8 +54,8 @@ func saveRequest(stale bool) request {
 	return call
 }
 
-// RestoreSnapshot replaces the state of the cluster with a snapshot of the given size. An upload without progress for
-// idleTimeout fails. For tokens, see [api.ParamTokens]; it may be empty.
+// RestoreSnapshot replaces the state of the cluster with a snapshot of the given size. An upload
+// without progress for idleTimeout fails. For tokens, see [api.ParamTokens]; it may be empty.
 func RestoreSnapshot(
 	ctx context.Context, c *Client, tokens string, idleTimeout time.Duration, snapshot io.ReaderAt, size int64,
 ) (Response[api.RestoreResponse], error) {

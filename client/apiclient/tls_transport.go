@@ -21,7 +21,8 @@ import (
 const (
 	dialTimeout = 2 * time.Second
 
-	// handshakeTimeout is long, because many clients may connect at the same time. Each call has its own limit.
+	// handshakeTimeout is long, because many clients may connect at the same time.
+	// Each call has its own limit.
 	handshakeTimeout = 10 * time.Second
 
 	continueTimeout = 2 * time.Second // for the response to Expect: 100-continue
@@ -29,8 +30,8 @@ const (
 	maxIdleConns    = 8 // for each node, so that concurrent calls do not need new handshakes all the time
 )
 
-// newTransport returns a transport that uses only HTTP/1, where a request that times out closes its connection.
-// So it needs no pings.
+// newTransport returns a transport that uses only HTTP/1, where a request that times out closes its
+// connection. So it needs no pings.
 func newTransport(secure *tls.Config) *http.Transport {
 	return &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
@@ -45,9 +46,10 @@ func newTransport(secure *tls.Config) *http.Transport {
 
 // tlsTransport sends the requests of a client that has HTTPS addresses.
 //
-// It verifies a configured address by its name, as usual. It verifies a discovered address by the identity in the
-// certificate: a node of the same cluster as those at the configured addresses. The certificate of a node need not
-// contain the address that it advertises, and another cluster with the same CA may have got that address.
+// It verifies a configured address by its name, as usual. It verifies a discovered address by the
+// identity in the certificate: a node of the same cluster as those at the configured addresses. The
+// certificate of a node need not contain the address that it advertises, and another cluster with
+// the same CA may have got that address.
 type tlsTransport struct {
 	base        *http.Transport
 	credentials *credentials
@@ -91,7 +93,8 @@ func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 	config.NextProtos = nil
 	config.RootCAs = cmp.Or(files.caPool, config.RootCAs)
 	if files.keyPair != nil {
-		// With Certificates, Go would send none if the node has another CA, and the node's refusal would not say why.
+		// With Certificates, Go would send none if the node has another CA, and the node's refusal
+		// would not say why.
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return files.keyPair, nil
 		}
@@ -101,7 +104,8 @@ func (t *tlsTransport) transports() (byName, byIdentity *http.Transport) {
 	return t.dialer.attach(t.byName), t.dialer.attach(t.byIdentity)
 }
 
-// verifyingIdentity returns a configuration that compares the identity of a server instead of its name.
+// verifyingIdentity returns a configuration that compares the identity of a server instead of its
+// name.
 func (t *tlsTransport) verifyingIdentity(byName *tls.Config) *tls.Config {
 	if byName.InsecureSkipVerify { // The user does the verification.
 		return byName
@@ -176,8 +180,9 @@ func explainTLS(err error) error {
 	}
 }
 
-// nameProxy adds the proxy of a request to its error, unless a node has sent the error. The proxy usually comes from
-// the environment, so the user may not know of it and would look for the fault at the node.
+// nameProxy adds the proxy of a request to its error, unless a node has sent the error. The proxy
+// usually comes from the environment, so the user may not know of it and would look for the fault
+// at the node.
 func (c *Client) nameProxy(r *http.Request, err error) error {
 	problem, _ := errors.AsType[*api.Problem](err)
 	sentByNode := problem != nil && problem.Code != ""

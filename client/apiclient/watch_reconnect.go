@@ -23,24 +23,28 @@ import (
 )
 
 const (
-	// watchIdleTimeout is how long a node may send nothing before the client tries another one. Nodes send a bookmark
-	// every 15 s. Of a large event, each progressSize bytes reset the timeout.
+	// watchIdleTimeout is how long a node may send nothing before the client tries another one.
+	// Nodes send a bookmark every 15 s. Of a large event, each progressSize bytes reset the
+	// timeout.
 	watchIdleTimeout = 20 * time.Second
 	progressSize     = 64 << 10
 
-	// maxEventSize is the limit for an event in bytes. An event can contain all instances of a service.
+	// maxEventSize is the limit for an event in bytes.
+	// An event can contain all instances of a service.
 	maxEventSize = 64 << 20
 
-	// The delay before another node is tried is random, up to a limit that starts at minWatchDelay and doubles with
-	// each pass over all nodes. Many clients lose their watches at the same moment.
+	// The delay before another node is tried is random, up to a limit that starts at minWatchDelay
+	// and doubles with each pass over all nodes. Many clients lose their watches at the same
+	// moment.
 	minWatchDelay = 100 * time.Millisecond
 	maxWatchDelay = 5 * time.Second
 
-	// The delay starts at minWatchDelay again if the ends of two streams are more than stableAfter apart. Opening a
-	// stream is not enough: a proxy may accept each one and close it immediately.
+	// The delay starts at minWatchDelay again if the ends of two streams are more than stableAfter
+	// apart. Opening a stream is not enough: a proxy may accept each one and close it immediately.
 	stableAfter = maxWatchDelay
 
-	// MaxWatchAge is how old the state of the watch's node may be before the client looks for a better node.
+	// MaxWatchAge is how old the state of the watch's node may be before the client looks for a
+	// better node.
 	MaxWatchAge = 10 * time.Second
 )
 
@@ -87,7 +91,8 @@ func (w WatchRequest) request(after Position) request {
 	}
 }
 
-// probe returns a read that shows whether a node can serve the watch. A maxStale of 0 accepts a state of any age.
+// probe returns a read that shows whether a node can serve the watch.
+// A maxStale of 0 accepts a state of any age.
 func (w WatchRequest) probe(maxStale time.Duration) Call[struct{}] {
 	query := Query{Status: registry.StatusAny, MaxStale: maxStale}
 	if w.All {
@@ -96,8 +101,8 @@ func (w WatchRequest) probe(maxStale time.Duration) Call[struct{}] {
 	return Call[struct{}]{query.read(api.PathService(w.Services[0]))}
 }
 
-// Watcher reads the event stream of one node after the other. It is the reconnect loop of the SDK and of the command
-// line. It is not safe for concurrent use.
+// Watcher reads the event stream of one node after the other. It is the reconnect loop of the SDK
+// and of the command line. It is not safe for concurrent use.
 type Watcher struct {
 	Client  *Client
 	Request WatchRequest
@@ -123,7 +128,8 @@ type Interruption struct {
 // Node returns the base URL of the last node.
 func (w *Watcher) Node() string { return w.node.url.String() }
 
-// Run reads events until ctx ends, or until Prepare or Interrupted return an error. It returns the reason.
+// Run reads events until ctx ends, or until Prepare or Interrupted return an error.
+// It returns the reason.
 func (w *Watcher) Run(ctx context.Context) error {
 	var delays watchDelays
 	w.node = w.Client.endpoints.order(preferNone, localTimeout)[0]
@@ -186,11 +192,13 @@ func (w *Watcher) otherNodes() []*endpoint {
 // errStopped ends a watch whose consumer has stopped the iteration.
 var errStopped = errors.New("the consumer stopped")
 
-// Watch yields events until ctx ends. If a node fails, it calls interrupted and continues on another node after the
-// last event with an id. Events without an id may be repeated; applying them again does no harm. If the client switches
-// to another cluster, the events start again after an [api.EventReset].
+// Watch yields events until ctx ends. If a node fails, it calls interrupted and continues on
+// another node after the last event with an id. Events without an id may be repeated; applying them
+// again does no harm. If the client switches to another cluster, the events start again after an
+// [api.EventReset].
 //
-// The last element has an error if the watch would fail on every node, or if no node responded at the start.
+// The last element has an error if the watch would fail on every node, or if no node responded at
+// the start.
 func Watch(
 	ctx context.Context, c *Client, request WatchRequest, interrupted func(Interruption),
 ) iter.Seq2[api.Event, error] {
@@ -240,7 +248,8 @@ func (w *Watcher) restartInNewCluster() error {
 	return w.Handle(api.Event{Event: api.EventReset, Data: json.RawMessage(`{"index":0}`)})
 }
 
-// Acknowledge tells a node, given by its base URL, that the client has applied all events of a watch up to an index.
+// Acknowledge tells a node, given by its base URL, that the client has applied all events of a
+// watch up to an index.
 func Acknowledge(ctx context.Context, c *Client, node, watch string, index uint64) error {
 	body := api.AckRequest{Index: &index}
 	return c.callWatchNode(ctx, node, request{method: http.MethodPost, path: api.PathWatchAck(watch), body: body})
@@ -262,8 +271,9 @@ func (c *Client) callWatchNode(ctx context.Context, node string, call request) e
 	return err
 }
 
-// readPastUnresponsiveNode is like read, but changes to another node if that responds before w.node does. It asks the
-// others with a read: a second stream would be one more watch for drains to wait for.
+// readPastUnresponsiveNode is like read, but changes to another node if that responds before w.node
+// does. It asks the others with a read: a second stream would be one more watch for drains to wait
+// for.
 func (w *Watcher) readPastUnresponsiveNode(ctx context.Context) (opened bool, err error) {
 	first, leave := context.WithCancel(ctx)
 	defer leave()
@@ -283,8 +293,8 @@ func (w *Watcher) readPastUnresponsiveNode(ctx context.Context) (opened bool, er
 	return w.read(ctx, func() {})
 }
 
-// findFasterNode waits for the hedge delay, and then returns the first node besides w.node that responds to a read, or
-// nil.
+// findFasterNode waits for the hedge delay, and then returns the first node besides w.node that
+// responds to a read, or nil.
 func (w *Watcher) findFasterNode(ctx context.Context) *endpoint {
 	call := w.Request.probe(0).WithTimeout(slowClusterTimeout).request
 	delay := w.Client.planHedges(ctx, call, []*endpoint{w.node}).delay
@@ -305,7 +315,8 @@ func (w *Watcher) findFasterNode(ctx context.Context) *endpoint {
 	return node
 }
 
-// read reads events from w.node and updates w.At. It calls onOpen when the node has accepted the watch.
+// read reads events from w.node and updates w.At.
+// It calls onOpen when the node has accepted the watch.
 func (w *Watcher) read(ctx context.Context, onOpen func()) (opened bool, err error) {
 	node, call := w.node.url, w.Request.request(w.At)
 	timeout := w.Client.tryTimeout(call)
@@ -364,8 +375,8 @@ func (w *Watcher) handleLine(ctx context.Context, line []byte) error {
 	return w.checkAge(ctx, e)
 }
 
-// splitLines returns a [bufio.SplitFunc] that drops an incomplete last line. It calls progress for every progressSize
-// bytes of a long line.
+// splitLines returns a [bufio.SplitFunc] that drops an incomplete last line. It calls progress for
+// every progressSize bytes of a long line.
 func splitLines(progress func()) bufio.SplitFunc {
 	searched, reported := 0, 0
 	return func(data []byte, atEOF bool) (advance int, line []byte, err error) {
@@ -388,8 +399,9 @@ func splitLines(progress func()) bufio.SplitFunc {
 	}
 }
 
-// checkAge returns an error if an event says that the state of the node is old, and another node has a recent one.
-// Without such a node the watch stays where it is, because all nodes have lost the leader.
+// checkAge returns an error if an event says that the state of the node is old, and another node
+// has a recent one. Without such a node the watch stays where it is, because all nodes have lost
+// the leader.
 func (w *Watcher) checkAge(ctx context.Context, e api.Event) error {
 	var bookmark api.Bookmark
 	if e.Event == api.EventBookmark {

@@ -12,12 +12,13 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// maxConnectWait is how long calls wait for a connection to their version, before they go to another one.
+// maxConnectWait is how long calls wait for a connection to their version, before they go to
+// another one.
 const maxConnectWait = time.Second
 
-// awaitedInstances returns the IDs of the instances that get calls although their connections are not ready. Those
-// calls wait or fail. Otherwise the version that connects first would get all calls, even with a share of 0. The caller
-// must hold b.mu.
+// awaitedInstances returns the IDs of the instances that get calls although their connections are
+// not ready. Those calls wait or fail. Otherwise the version that connects first would get all
+// calls, even with a share of 0. The caller must hold b.mu.
 func (b *clientBalancer) awaitedInstances() map[string]bool {
 	if b.policy == nil || (len(b.policy.Split) == 0 && b.policy.PinHeader == "") {
 		return nil

@@ -19,8 +19,8 @@ import (
 // balancerName is the name of the balancer in a gRPC service config. The resolver selects it.
 const balancerName = "muster"
 
-// gRPC allows registering a balancer only during initialization. Clients with other targets than muster:/// are not
-// affected.
+// gRPC allows registering a balancer only during initialization. Clients with other targets than
+// muster:/// are not affected.
 var _ = func() bool { balancer.Register(balancerBuilder{}); return true }()
 
 type balancerBuilder struct{}
@@ -40,17 +40,19 @@ func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions)
 }
 
 const (
-	// batchDelay is how long a new connection may wait for others before gRPC gets a new picker. Creating a picker
-	// takes time in proportion to the number of instances, so one for each of a thousand new connections would use much
-	// CPU time.
+	// batchDelay is how long a new connection may wait for others before gRPC gets a new picker.
+	// Creating a picker takes time in proportion to the number of instances, so one for each of a
+	// thousand new connections would use much CPU time.
 	batchDelay = 10 * time.Millisecond
 
-	// smallService is the number of ready connections up to which each change is published immediately.
+	// smallService is the number of ready connections up to which each change is published
+	// immediately.
 	smallService = 16
 )
 
-// clientBalancer is the balancer of one gRPC client. It stands between gRPC and the balancers of the connections: it
-// passes on the resolver's updates, and creates pickers for the ready connections.
+// clientBalancer is the balancer of one gRPC client. It stands between gRPC and the balancers of
+// the connections: it passes on the resolver's updates, and creates pickers for the ready
+// connections.
 type clientBalancer struct {
 	balancer.ClientConn // for the balancers of the connections, except for UpdateState and NewSubConn
 	balancer.Balancer   // of the connections
@@ -79,7 +81,8 @@ type connState struct {
 	ready    int
 }
 
-// UpdateClientConnState implements [balancer.Balancer]. During the call, the connections call UpdateState.
+// UpdateClientConnState implements [balancer.Balancer].
+// During the call, the connections call UpdateState.
 func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
 	state, ok := s.ResolverState.Attributes.Value(stateKey{}).(*resolverState)
 	if !ok {
@@ -172,8 +175,8 @@ func (b *clientBalancer) publish() {
 	b.publishedLen = b.state.ready
 }
 
-// publishAfter publishes the state again after a delay, unless that is already scheduled. It takes no lock, because
-// pickers call it.
+// publishAfter publishes the state again after a delay, unless that is already scheduled. It takes
+// no lock, because pickers call it.
 func (b *clientBalancer) publishAfter(delay time.Duration) {
 	if !b.updatePending.CompareAndSwap(false, true) {
 		return
@@ -188,8 +191,8 @@ func (b *clientBalancer) publishAfter(delay time.Duration) {
 	})
 }
 
-// updateInstances passes the instances to the [lb.Balancer]. Those without a ready connection are unhealthy.
-// The caller must hold b.mu.
+// updateInstances passes the instances to the [lb.Balancer]. Those without a ready connection are
+// unhealthy. The caller must hold b.mu.
 func (b *clientBalancer) updateInstances() {
 	instances, awaited := make([]registry.Instance, len(b.state.children)), b.awaitedInstances()
 	for n, c := range b.state.children {

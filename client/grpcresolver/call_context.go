@@ -35,9 +35,9 @@ func withCallOption(ctx context.Context, set func(*callOptions)) context.Context
 	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
-// WithKey returns a context whose calls have a key, for example a user ID. With the strategy "rendezvous", calls with
-// the same key go to the same instance. If the policy of the service has a split, they go to the same version with any
-// strategy.
+// WithKey returns a context whose calls have a key, for example a user ID. With the strategy
+// "rendezvous", calls with the same key go to the same instance. If the policy of the service has a
+// split, they go to the same version with any strategy.
 func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }
@@ -48,22 +48,23 @@ func WithZone(ctx context.Context, zone string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.zone = zone })
 }
 
-// WithFilter returns a context whose calls go only to instances that match an expression, such as `"canary" in tags`.
-// It replaces the filter of ctx, and applies in addition to [lb.WithFilter]. Calls fail with the code Unavailable if no
-// healthy instance matches, and with Internal if the expression is invalid. The balancer keeps state for each
-// expression, so use only a few.
+// WithFilter returns a context whose calls go only to instances that match an expression, such as
+// `"canary" in tags`. It replaces the filter of ctx, and applies in addition to [lb.WithFilter].
+// Calls fail with the code Unavailable if no healthy instance matches, and with Internal if the
+// expression is invalid. The balancer keeps state for each expression, so use only a few.
 func WithFilter(ctx context.Context, expression string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.filter = expression })
 }
 
-// WithStream returns a context whose calls wait for events, such as long polls. Like streams, they are not measured,
-// and they are no load for other calls.
+// WithStream returns a context whose calls wait for events, such as long polls. Like streams, they
+// are not measured, and they are no load for other calls.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
 
-// Instance returns a call option that stores the instance of the last try in i. Read i after the call has ended, as
-// with [grpc.Peer], and do not change its tags and metadata. The option needs the interceptors of this package.
+// Instance returns a call option that stores the instance of the last try in i. Read i after the
+// call has ended, as with [grpc.Peer], and do not change its tags and metadata. The option needs
+// the interceptors of this package.
 func Instance(i *registry.Instance) grpc.CallOption { return instanceOption{instance: i} }
 
 type instanceOption struct {
@@ -88,8 +89,9 @@ func forCall(ctx context.Context, stream bool, report *callReport, opts []grpc.C
 	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
-// UnaryInterceptor lets the retries of a call use other instances, if there are any. gRPC does not tell balancers which
-// tries belong to the same call. Use it with [google.golang.org/grpc.WithChainUnaryInterceptor].
+// UnaryInterceptor lets the retries of a call use other instances, if there are any. gRPC does not
+// tell balancers which tries belong to the same call. Use it with
+// [google.golang.org/grpc.WithChainUnaryInterceptor].
 func UnaryInterceptor(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
 	opts ...grpc.CallOption,

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/client/traffic"
 )
 
-// callReport collects the tries of a unary call, so that the call counts once in the reports to the registry.
-// It is safe for concurrent use.
+// callReport collects the tries of a unary call, so that the call counts once in the reports to the
+// registry. It is safe for concurrent use.
 type callReport struct {
 	mu       sync.Mutex
 	resolver *serviceResolver // nil until the first try
@@ -59,8 +59,8 @@ func (c *callReport) end(latency time.Duration, err error) {
 	r.options.counter.AddCall(r.service, latency, err != nil && c.last.Result.Failed())
 }
 
-// isUnreachable tells a call that got no connection from one that gRPC has refused to send, for example because it is
-// too large.
+// isUnreachable tells a call that got no connection from one that gRPC has refused to send, for
+// example because it is too large.
 func isUnreachable(err error) bool {
 	return status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded
 }

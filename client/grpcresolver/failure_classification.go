@@ -13,7 +13,8 @@ import (
 // pushbackTrailer holds the time after which a server that is overloaded accepts a retry.
 const pushbackTrailer = "grpc-retry-pushback-ms"
 
-// resultOf returns what the end of a call says about the instance. The deadline is that of the caller, or zero.
+// resultOf returns what the end of a call says about the instance.
+// The deadline is that of the caller, or zero.
 func resultOf(info *balancer.DoneInfo, deadline time.Time) lb.Result {
 	if !info.BytesSent { // For example, the caller has no credentials, or the connection broke and gRPC picks again.
 		return lb.Neutral

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// CallerOf returns the service that has made a call, in the handler of a server that uses client.Client.Listener. It
-// returns "" for a caller without an identity, and for a health check.
+// CallerOf returns the service that has made a call, in the handler of a server that uses
+// client.Client.Listener. It returns "" for a caller without an identity, and for a health check.
 func CallerOf(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
 		return mtls.CallerAt(p.LocalAddr)
@@ -23,13 +23,14 @@ func CallerOf(ctx context.Context) string {
 
 type mutualTLSKey struct{}
 
-// mutualTLS is an attribute of the address of an instance with an identity. If it changes, gRPC moves to a new
-// connection, and lets the calls on the old one finish.
+// mutualTLS is an attribute of the address of an instance with an identity. If it changes, gRPC
+// moves to a new connection, and lets the calls on the old one finish.
 type mutualTLS struct {
 	id         *mtls.Identity
 	service    string
 	generation int
-	// Without it, a caller that is allowed again would wait for gRPC's backoff, which grows to two minutes.
+	// Without it, a caller that is allowed again would wait for gRPC's backoff, which grows to two
+	// minutes.
 	refused bool
 }
 
@@ -55,8 +56,9 @@ func (r *serviceResolver) followIdentity(ctx context.Context) {
 	}
 }
 
-// NewSubConn puts mutual TLS beneath the credentials of the application. A dial option could do that too, but an
-// application that leaves it out or has a dialer of its own would then send plain text.
+// NewSubConn puts mutual TLS beneath the credentials of the application. A dial option could do
+// that too, but an application that leaves it out or has a dialer of its own would then send plain
+// text.
 //
 //nolint:staticcheck // CredsBundle is deprecated, but its replacement needs special credentials in the application.
 func (b *clientBalancer) NewSubConn(

@@ -22,8 +22,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// breakerRetryDelay is how long after a rejected call gRPC gets a new picker. Calls with [grpc.WaitForReady] are tried
-// again only then, and a circuit breaker may admit them by that time.
+// breakerRetryDelay is how long after a rejected call gRPC gets a new picker. Calls with
+// [grpc.WaitForReady] are tried again only then, and a circuit breaker may admit them by that time.
 const breakerRetryDelay = 50 * time.Millisecond
 
 // picker chooses the connection of each call.
@@ -150,7 +150,8 @@ func isStream(info balancer.PickInfo) bool {
 	return ok && (m.IsStreamingClient() || m.IsStreamingServer())
 }
 
-// reportingPicker records the calls for which no instance can be called, and adds the error of an outdated cache.
+// reportingPicker records the calls for which no instance can be called, and adds the error of an
+// outdated cache.
 type reportingPicker struct {
 	balancer.Picker
 	*serviceResolver

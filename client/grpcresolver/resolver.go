@@ -57,26 +57,30 @@ func (o *options) newBalancer() (*lb.Balancer, error) {
 	return lb.New(o.strategy, nil, append(opts, o.balancing...)...)
 }
 
-// WithStrategy sets the load balancing strategy, one of [lb.Strategies]. The default is adaptive. If nearly all calls
-// are streams, use least-connections: the duration of streams is not measured.
+// WithStrategy sets the load balancing strategy, one of [lb.Strategies]. The default is adaptive.
+// If nearly all calls are streams, use least-connections: the duration of streams is not measured.
 func WithStrategy(name string) Option { return func(o *options) { o.strategy = name } }
 
-// WithServiceConfig sets the gRPC service config as JSON, for example with timeouts and a retryPolicy. It must not
-// contain loadBalancingConfig. gRPC ignores [google.golang.org/grpc.WithDefaultServiceConfig] with this resolver.
+// WithServiceConfig sets the gRPC service config as JSON, for example with timeouts and a
+// retryPolicy. It must not contain loadBalancingConfig. gRPC ignores
+// [google.golang.org/grpc.WithDefaultServiceConfig] with this resolver.
 func WithServiceConfig(json string) Option { return func(o *options) { o.serviceConfig = json } }
 
-// WithBalancer adds options of [lb.New], for example for filters or zones. By default each instance has a circuit
-// breaker with [breaker.DefaultConfig]. [lb.WithSubset] limits which connections are used, but not how many are opened.
+// WithBalancer adds options of [lb.New], for example for filters or zones. By default each instance
+// has a circuit breaker with [breaker.DefaultConfig]. [lb.WithSubset] limits which connections are
+// used, but not how many are opened.
 func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
 
-// DialOptions returns the options for [grpc.NewClient], except for credentials: the resolver of [New], both
-// interceptors, and keepalive. Its errors are those of New. Of these, only keepalive affects targets with other
-// schemes. Put your own options last: these replace an earlier [grpc.WithDefaultServiceConfig].
+// DialOptions returns the options for [grpc.NewClient], except for credentials: the resolver of
+// [New], both interceptors, and keepalive. Its errors are those of New. Of these, only keepalive
+// affects targets with other schemes. Put your own options last: these replace an earlier
+// [grpc.WithDefaultServiceConfig].
 //
-// On Linux, keepalive closes a connection whose data is not acknowledged within 15 s. Pings are sent only every 5 min,
-// because gRPC servers by default disconnect clients that send more. Append [grpc.WithKeepaliveParams] to change that.
+// On Linux, keepalive closes a connection whose data is not acknowledged within 15 s. Pings are
+// sent only every 5 min, because gRPC servers by default disconnect clients that send more. Append
+// [grpc.WithKeepaliveParams] to change that.
 func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 	r, err := New(source, opts...)
 	if err != nil {
@@ -94,7 +98,8 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 	}, nil
 }
 
-// explainDeadline adds the error of an outdated cache to a call that has timed out. Its instance may be long gone.
+// explainDeadline adds the error of an outdated cache to a call that has timed out.
+// Its instance may be long gone.
 func (b *builder) explainDeadline(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
 	opts ...grpc.CallOption,
@@ -106,8 +111,8 @@ func (b *builder) explainDeadline(
 	return err
 }
 
-// New returns a resolver for [google.golang.org/grpc.WithResolvers]. Invalid options return an error that matches
-// [lb.ErrInvalid]. Do not close the source before the connections.
+// New returns a resolver for [google.golang.org/grpc.WithResolvers]. Invalid options return an
+// error that matches [lb.ErrInvalid]. Do not close the source before the connections.
 //
 // Connections to instances do not use the proxy of HTTPS_PROXY.
 // With [grpc.WithDisableServiceConfig], all calls fail: use [DialOptions] then.
@@ -180,7 +185,8 @@ func (b *builder) Build(
 	return r, nil
 }
 
-// withoutPort removes the port from a target such as payments:8080, because the registry knows the ports.
+// withoutPort removes the port from a target such as payments:8080, because the registry knows the
+// ports.
 func withoutPort(endpoint string) string {
 	colon := strings.LastIndexByte(endpoint, ':')
 	if colon < 0 {
@@ -240,8 +246,8 @@ func (r *serviceResolver) run(ctx context.Context) {
 	}
 }
 
-// setUnreachable records which instances can't be reached, and drops those of them whose lease has expired.
-// The balancer calls it.
+// setUnreachable records which instances can't be reached, and drops those of them whose lease has
+// expired. The balancer calls it.
 func (r *serviceResolver) setUnreachable(instances []*registry.Instance) {
 	r.unreachable.Store(&instances)
 	if slices.ContainsFunc(instances, func(i *registry.Instance) bool { return i.Expired }) {
@@ -254,7 +260,8 @@ func (r *serviceResolver) isUnreachable(id string) bool {
 	return instances != nil && slices.ContainsFunc(*instances, func(i *registry.Instance) bool { return i.ID == id })
 }
 
-// healthy returns the instances that can be called, or why there are none. The caller must hold r.mu.
+// healthy returns the instances that can be called, or why there are none.
+// The caller must hold r.mu.
 func (r *serviceResolver) healthy() ([]registry.Instance, error) {
 	all := r.policy.AccessRules().Callable(r.keeper.Apply(r.instances, r.isUnreachable))
 	healthy := slices.DeleteFunc(slices.Clone(all), func(i registry.Instance) bool { return !i.Discoverable() })
@@ -285,8 +292,8 @@ type (
 	processKey  struct{}
 )
 
-// update passes the instances to gRPC. When it returns, the balancer uses them. UpdateState returns an error only if
-// the balancer rejects the instances, and then calls fail with that error, too.
+// update passes the instances to gRPC. When it returns, the balancer uses them. UpdateState returns
+// an error only if the balancer rejects the instances, and then calls fail with that error, too.
 func (r *serviceResolver) update() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -297,8 +304,8 @@ func (r *serviceResolver) update() {
 	})
 }
 
-// endpoints returns gRPC's endpoints with the instances as attributes. Of several instances with the same address, only
-// the newest one is used: gRPC would merge them into one endpoint.
+// endpoints returns gRPC's endpoints with the instances as attributes. Of several instances with
+// the same address, only the newest one is used: gRPC would merge them into one endpoint.
 func endpoints(instances []registry.Instance, m mutualTLS) []resolver.Endpoint {
 	list := make([]resolver.Endpoint, 0, len(instances)) // not nil: gRPC would use State.Addresses then
 	seen := make(map[string]bool, len(instances))
@@ -310,7 +317,8 @@ func endpoints(instances []registry.Instance, m mutualTLS) []resolver.Endpoint {
 		}
 		seen[address] = true
 		i.ID = cmp.Or(i.ID, address) // Custom sources may omit the ID.
-		// If this attribute changes, gRPC connects again, without the backoff that the previous process has caused.
+		// If this attribute changes, gRPC connects again, without the backoff that the previous
+		// process has caused.
 		process := attributes.New(processKey{}, cmp.Or(i.RegistrationID, strconv.FormatUint(i.Incarnation, 10)))
 		if m.id != nil && i.Identity {
 			process = process.WithValue(mutualTLSKey{}, m)

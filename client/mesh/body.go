@@ -16,8 +16,9 @@ import (
 // errBodyReturned is what a try reads if another try has the body.
 var errBodyReturned = errors.New("mesh: another try uses the request body")
 
-// requestBody gives each try of a call its own request body. With GetBody, the first try gets the original, and later
-// tries a new one. Without it, all tries borrow the original, and the first that reads it keeps it.
+// requestBody gives each try of a call its own request body. With GetBody, the first try gets the
+// original, and later tries a new one. Without it, all tries borrow the original, and the first
+// that reads it keeps it.
 type requestBody struct {
 	original io.ReadCloser                 // can be nil
 	getBody  func() (io.ReadCloser, error) // can be nil
@@ -54,7 +55,8 @@ func (b *requestBody) next() (io.ReadCloser, error) {
 	return b.original, nil
 }
 
-// takeBack reports whether another try can have a body. If so, earlier tries can no longer begin to read the original.
+// takeBack reports whether another try can have a body.
+// If so, earlier tries can no longer begin to read the original.
 func (b *requestBody) takeBack() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -62,7 +64,8 @@ func (b *requestBody) takeBack() bool {
 	return b.repeatable() || !b.taken
 }
 
-// close closes the original body, or leaves that to the last try that borrows it. The call must start no more tries.
+// close closes the original body, or leaves that to the last try that borrows it.
+// The call must start no more tries.
 func (b *requestBody) close() {
 	b.mu.Lock()
 	b.done = true
@@ -118,11 +121,12 @@ func (l *borrowedBody) Close() error {
 	return nil
 }
 
-// maxSmallBody is the length up to which a body with GetBody is not wrapped. net/http recognizes a body in memory by
-// its type, and then sends it in one packet with the headers.
+// maxSmallBody is the length up to which a body with GetBody is not wrapped. net/http recognizes a
+// body in memory by its type, and then sends it in one packet with the headers.
 const maxSmallBody = 4 << 10
 
-// setBody sets the body of the request of a try. If GetBody has failed, reading the body returns that error.
+// setBody sets the body of the request of a try.
+// If GetBody has failed, reading the body returns that error.
 func (t *try) setBody(body io.ReadCloser, err error) {
 	r, getBody := t.request, t.request.GetBody
 	small := getBody != nil && r.ContentLength > 0 && r.ContentLength <= maxSmallBody
@@ -146,8 +150,9 @@ func (t *try) setBody(body io.ReadCloser, err error) {
 	}
 }
 
-// tryBody watches how net/http reads a request body, and closes it when the context of its try ends. Over HTTP/1,
-// net/http waits for a pending Read even if the context has ended, and Close unblocks the Read.
+// tryBody watches how net/http reads a request body, and closes it when the context of its try
+// ends. Over HTTP/1, net/http waits for a pending Read even if the context has ended, and Close
+// unblocks the Read.
 type tryBody struct {
 	io.ReadCloser
 	timer   *tryTimer
@@ -196,7 +201,8 @@ func (b *tryBody) failed() bool { return b != nil && b.broken.Load() }
 // blocked reports whether the try was waiting for the caller's data when its context ended.
 func (b *tryBody) blocked() bool { return b != nil && (b.cut.Load() || b.reading.Load()) }
 
-// responseBody ends its try when it has been read or closed. The context of the try must not be canceled before.
+// responseBody ends its try when it has been read or closed.
+// The context of the try must not be canceled before.
 type responseBody struct {
 	io.ReadCloser
 	try *try
@@ -231,7 +237,8 @@ type upgradedBody struct {
 	try *try
 }
 
-// CloseWrite closes the sending side. A reverse proxy that does not find this method closes both sides.
+// CloseWrite closes the sending side. A reverse proxy that does not find this method closes both
+// sides.
 func (b *upgradedBody) CloseWrite() error { return closeWrite(b.ReadWriteCloser) }
 
 func (b *upgradedBody) Close() error {
@@ -243,8 +250,9 @@ func (b *upgradedBody) Close() error {
 // maxPrefetch is how many bytes of a response body prefetch reads.
 const maxPrefetch = 64 << 10
 
-// prefetch reads the body of a response in the background, while its call waits for a better one. So the connection can
-// be reused, and the caller can still read the body if the deadline passes in the meantime.
+// prefetch reads the body of a response in the background, while its call waits for a better one.
+// So the connection can be reused, and the caller can still read the body if the deadline passes in
+// the meantime.
 func prefetch(r *http.Response) {
 	if _, started := r.Body.(*prefetchedBody); started || r.Body == http.NoBody {
 		return

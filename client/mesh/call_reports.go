@@ -15,8 +15,8 @@ import (
 )
 
 // This file counts calls and tries for the reports to the registry. The rules differ from those in
-// failure_classification.go. A circuit breaker asks whether the instance is at fault, and a report whether the caller
-// got what it asked for.
+// failure_classification.go. A circuit breaker asks whether the instance is at fault, and a report
+// whether the caller got what it asked for.
 
 // callReport is what the reports need to know about a call.
 type callReport struct {
@@ -33,8 +33,9 @@ type tryReport struct {
 	retry           bool
 	counted, failed bool // by the response headers
 
-	// waitsForBody means that the response began well, so the try counts at the end of its body. The body can still
-	// break off, and gRPC has its status there. A known stream counts when it begins; see also [call.mayBeStream].
+	// waitsForBody means that the response began well, so the try counts at the end of its body.
+	// The body can still break off, and gRPC has its status there. A known stream counts when it
+	// begins; see also [call.mayBeStream].
 	waitsForBody bool
 	endsCall     bool // whether the caller gets that response, so that the call counts then too
 
@@ -62,7 +63,8 @@ func (c *call) latencySince(start time.Time) time.Duration {
 	return time.Since(start)
 }
 
-// recordHeaders is called when a try has its response headers, or else an error and what [try.resultOf] says about it.
+// recordHeaders is called when a try has its response headers, or else an error and what
+// [try.resultOf] says about it.
 func (t *try) recordHeaders(err error, judged lb.Result) {
 	c, r := t.call, &t.report
 	if c.transport.counter == nil || r.decided.Swap(true) {
@@ -97,14 +99,15 @@ func (t *try) recordHeaders(err error, judged lb.Result) {
 	}
 }
 
-// minCallerTimeout is a little less than the shortest common timeout of HTTP clients. A caller that leaves earlier has
-// probably canceled its call, or closed only its sending side.
+// minCallerTimeout is a little less than the shortest common timeout of HTTP clients. A caller that
+// leaves earlier has probably canceled its call, or closed only its sending side.
 const minCallerTimeout = 400 * time.Millisecond
 
 var callerTimeout = traffic.Outcome{Result: api.ResultTimeout, Cause: "the caller stopped waiting"}
 
-// isCallerTimeout reports whether a caller that leaves now counts as a timeout. Only gRPC tells a proxy the deadline of
-// its caller. Without this rule, a service that hangs would seem to get no calls.
+// isCallerTimeout reports whether a caller that leaves now counts as a timeout. Only gRPC tells a
+// proxy the deadline of its caller. Without this rule, a service that hangs would seem to get no
+// calls.
 func (t *try) isCallerTimeout() bool {
 	c := t.call
 	return c.options.abandoned != nil && !c.isGRPC && c.latencySince(t.start) >= minCallerTimeout && !t.body.blocked()
@@ -130,8 +133,9 @@ func (c *call) grpcDeadlineIsOver() bool {
 	return c.grpcTimeout > 0 && time.Since(c.start) >= c.grpcTimeout/4*3
 }
 
-// mayBeStream reports whether nothing limits a response. It then counts as a success after [lb.FairTime]. Otherwise an
-// open stream would be missing from the reports, and each restart of its server would be a failure.
+// mayBeStream reports whether nothing limits a response. It then counts as a success after
+// [lb.FairTime]. Otherwise an open stream would be missing from the reports, and each restart of
+// its server would be a failure.
 func (c *call) mayBeStream(r *http.Response) bool {
 	if r.ContentLength >= 0 || c.grpcTimeout > 0 {
 		return false
@@ -140,8 +144,8 @@ func (c *call) mayBeStream(r *http.Response) bool {
 	return !hasDeadline
 }
 
-// recordAbandoned counts a timeout as soon as the caller leaves, because the try can wait much longer.
-// Any goroutine may call it.
+// recordAbandoned counts a timeout as soon as the caller leaves, because the try can wait much
+// longer. Any goroutine may call it.
 func (t *try) recordAbandoned() {
 	c, counter := t.call, t.call.transport.counter
 	if counter == nil || t.report.decided.Load() || !t.isCallerTimeout() || t.report.decided.Swap(true) {
@@ -153,7 +157,8 @@ func (t *try) recordAbandoned() {
 	}
 }
 
-// withGRPCStatus replaces a success by the status of gRPC in the headers or trailers, if they have one.
+// withGRPCStatus replaces a success by the status of gRPC in the headers or trailers, if they have
+// one.
 func withGRPCStatus(o traffic.Outcome, h http.Header) traffic.Outcome {
 	if code := h[grpcStatusHeader]; len(code) > 0 && o.Result == api.ResultSuccess {
 		return traffic.OutcomeOfGRPC(code[0])
@@ -161,8 +166,8 @@ func withGRPCStatus(o traffic.Outcome, h http.Header) traffic.Outcome {
 	return o
 }
 
-// recordBody is called with the error that has ended the response body: io.EOF if it is complete, and nil if it was
-// closed. Only the first call has an effect.
+// recordBody is called with the error that has ended the response body: io.EOF if it is complete,
+// and nil if it was closed. Only the first call has an effect.
 func (t *try) recordBody(err error) {
 	c, r := t.call, &t.report
 	if !r.waitsForBody || r.bodyEnded.Swap(true) {

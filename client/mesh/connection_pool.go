@@ -26,8 +26,8 @@ type endpoint struct {
 
 func endpointOf(i *registry.Instance) endpoint { return endpoint{i.Address, i.Port, i.Identity} }
 
-// pool holds the connections to one instance. Its transport dials the instance for every host. So the URL, the Host
-// header and the TLS server name can be those of the service.
+// pool holds the connections to one instance. Its transport dials the instance for every host. So
+// the URL, the Host header and the TLS server name can be those of the service.
 type pool struct {
 	endpoint   endpoint
 	address    string // host:port
@@ -68,8 +68,8 @@ func newPool(base *http.Transport, id *mtls.Identity, service string, e endpoint
 	return p
 }
 
-// close closes all connections. [http.Transport] can't do that: an HTTP/2 connection whose last request was canceled is
-// not idle yet, nor is a connection that is still being dialed.
+// close closes all connections. [http.Transport] can't do that: an HTTP/2 connection whose last
+// request was canceled is not idle yet, nor is a connection that is still being dialed.
 func (p *pool) close() {
 	p.transport.CloseIdleConnections() // This closes HTTP/2 connections gracefully.
 	p.closeAll()
@@ -85,7 +85,8 @@ type pools struct {
 	services map[string]map[endpoint]*pool // the instances that can be called; a pool is nil until it is needed
 }
 
-// acquire returns the pool of an instance for a try, which must release it. It returns nil if the instance was removed.
+// acquire returns the pool of an instance for a try, which must release it.
+// It returns nil if the instance was removed.
 func (p *pools) acquire(service string, e endpoint) *pool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -108,7 +109,8 @@ func (p *pools) acquire(service string, e endpoint) *pool {
 	return c
 }
 
-// update sets the instances of a service, and removes the pools of those that can no longer be called.
+// update sets the instances of a service, and removes the pools of those that can no longer be
+// called.
 func (p *pools) update(service string, instances []registry.Instance) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -168,7 +170,8 @@ func (c *pooledConn) Close() error {
 	return c.Conn.Close()
 }
 
-// NetConn returns the connection that the base transport has dialed, for the hooks of package httptrace.
+// NetConn returns the connection that the base transport has dialed, for the hooks of package
+// httptrace.
 func (c *pooledConn) NetConn() net.Conn { return c.Conn }
 
 func (c *pooledConn) CloseWrite() error { return closeWrite(c.Conn) }
@@ -183,7 +186,8 @@ func closeWrite(conn io.Writer) error {
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// dialFuncs returns the functions that a transport dials with. dialTLS is nil if net/http does the TLS handshake.
+// dialFuncs returns the functions that a transport dials with.
+// dialTLS is nil if net/http does the TLS handshake.
 //
 //nolint:staticcheck // Dial and DialTLS are deprecated, but net/http still uses them.
 func dialFuncs(t *http.Transport) (dial, dialTLS dialFunc) {
@@ -210,8 +214,9 @@ func detach(t *http.Transport) {
 	if t.TLSNextProto == nil {
 		t.ForceAttemptHTTP2 = true // By default, net/http does not use HTTP/2 with custom dial functions.
 	}
-	// These functions add connections to the HTTP/2 pool of the original, for example after http2.ConfigureTransports.
-	// That pool keeps one connection for each host, so all calls to a service would go to one instance.
+	// These functions add connections to the HTTP/2 pool of the original, for example after
+	// http2.ConfigureTransports. That pool keeps one connection for each host, so all calls to a
+	// service would go to one instance.
 	if t.TLSNextProto["h2"] != nil {
 		delete(t.TLSNextProto, "h2")
 		delete(t.TLSNextProto, "unencrypted_http2")
@@ -223,8 +228,8 @@ func detach(t *http.Transport) {
 	}
 }
 
-// defaultBase returns a transport like [http.DefaultTransport], but with more idle connections for each host: all calls
-// to a service share a few instances.
+// defaultBase returns a transport like [http.DefaultTransport], but with more idle connections for
+// each host: all calls to a service share a few instances.
 func defaultBase() *http.Transport {
 	return &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,

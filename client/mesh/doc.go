@@ -1,25 +1,30 @@
-// Package mesh makes HTTP calls by service name. A request to http://payments/charge goes to a healthy instance of the
-// service payments.
+// Package mesh makes HTTP calls by service name. A request to http://payments/charge goes to a
+// healthy instance of the service payments.
 //
-// [Transport] is an [net/http.RoundTripper]. It chooses an instance with package lb, retries on other instances, and
-// records traces and metrics. [Handler] is the server side: it records traces and metrics, too. [Dialer] opens TCP
-// connections for other protocols. If the source has an identity, calls to instances with an identity use mutual TLS.
+// [Transport] is an [net/http.RoundTripper]. It chooses an instance with package lb, retries on
+// other instances, and records traces and metrics. [Handler] is the server side: it records traces
+// and metrics, too. [Dialer] opens TCP connections for other protocols. If the source has an
+// identity, calls to instances with an identity use mutual TLS.
 //
-// The URL keeps the name of the service, and only the connection goes to the address of the instance. So the Host
-// header, the TLS server name, cookies and telemetry do not depend on the instance.
+// The URL keeps the name of the service, and only the connection goes to the address of the
+// instance. So the Host header, the TLS server name, cookies and telemetry do not depend on the
+// instance.
 //
 // # Guarantees
 //
-//   - With the default options, a call that net/http alone would complete against a working instance gets the same
-//     response. The exception is the open circuit breaker of an instance that fails every call.
-//   - A request that an instance may have received is sent again only if its method is idempotent, or if the caller or
-//     the policy of the service allows it. A request that was not sent can go to another instance, whatever its method.
+//   - With the default options, a call that net/http alone would complete against a working
+//     instance gets the same response. The exception is the open circuit breaker of an instance
+//     that fails every call.
+//   - A request that an instance may have received is sent again only if its method is idempotent,
+//     or if the caller or the policy of the service allows it. A request that was not sent can go
+//     to another instance, whatever its method.
 //   - A retry goes to an instance that the call has not tried yet, if there is one.
-//   - The retries and hedges of a service stay within its budget, except for what net/http itself sends again.
-//   - If a retry is not possible or has no response, the caller gets the last response. It gets an error only if
-//     there was no response at all.
-//   - A call is a load for its instance until the response headers arrive. The instance also counts as failing if the
-//     body breaks off.
+//   - The retries and hedges of a service stay within its budget, except for what net/http itself
+//     sends again.
+//   - If a retry is not possible or has no response, the caller gets the last response. It gets an
+//     error only if there was no response at all.
+//   - A call is a load for its instance until the response headers arrive. The instance also counts
+//     as failing if the body breaks off.
 //
 // The package does not follow redirects or keep cookies; that is the task of [net/http.Client].
 package mesh

@@ -7,15 +7,16 @@ import (
 	"github.com/musterhq/muster/lb"
 )
 
-// maxDrainTime limits how long the acknowledgement of a removal waits for running requests. It is long enough for a
-// busy server to read a request that was sent before the removal. A slow response must not delay the drain of the
-// instance for longer.
+// maxDrainTime limits how long the acknowledgement of a removal waits for running requests. It is
+// long enough for a busy server to read a request that was sent before the removal. A slow response
+// must not delay the drain of the instance for longer.
 const maxDrainTime = 5 * time.Second
 
 // remove closes the idle connections now, and the others when the last try has ended.
 //
-// If there is a cache, it acknowledges the removal only when no try waits for a response. Otherwise a server that shuts
-// down after its drain could close a connection that looks idle, although a request is in flight.
+// If there is a cache, it acknowledges the removal only when no try waits for a response. Otherwise
+// a server that shuts down after its drain could close a connection that looks idle, although a
+// request is in flight.
 func (p *pool) remove(cache lb.Cache, service string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

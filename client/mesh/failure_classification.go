@@ -18,7 +18,8 @@ type statusError string
 
 func (e statusError) Error() string { return "response with status " + escape.Line(string(e)) }
 
-// isUnavailable reports whether a status says that the instance can't handle a request now. Another instance may.
+// isUnavailable reports whether a status says that the instance can't handle a request now.
+// Another instance may.
 func isUnavailable(status int) bool {
 	return status == http.StatusBadGateway ||
 		status == http.StatusServiceUnavailable ||
@@ -54,8 +55,9 @@ func (t *try) resultOf(err error) lb.Result {
 	}
 }
 
-// isInvalid reports whether a try has failed because of its request. The errors of net/http have no types for that. But
-// it either rejects such a request before it asks for a connection, or fails to write it although the connection works.
+// isInvalid reports whether a try has failed because of its request. The errors of net/http have no
+// types for that. But it either rejects such a request before it asks for a connection, or fails to
+// write it although the connection works.
 func (t *try) isInvalid(err error) bool {
 	if t.request.Context().Err() != nil || t.call.ended() != nil {
 		return false
@@ -75,8 +77,8 @@ func isReadError(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// isLocal reports whether a dial has failed because of this machine or the caller, for example for lack of file
-// descriptors.
+// isLocal reports whether a dial has failed because of this machine or the caller, for example for
+// lack of file descriptors.
 func isLocal(err error) bool {
 	_, wrongNetwork := errors.AsType[*net.AddrError](err)
 	return wrongNetwork || isIdentityError(err) ||
@@ -108,8 +110,8 @@ func (t *try) outcomeOf(r *http.Response) lb.Outcome {
 	return o
 }
 
-// resultOfBody returns what the end of a response body says about the instance. All streams of a server break when it
-// restarts. That says nothing about new ones.
+// resultOfBody returns what the end of a response body says about the instance. All streams of a
+// server break when it restarts. That says nothing about new ones.
 func (t *try) resultOfBody() lb.Result {
 	stalled := t.response.ContentLength > 0 && errors.Is(t.call.ended(), context.DeadlineExceeded)
 	if stalled || (t.request.Context().Err() == nil && !t.call.isAbandoned() && time.Since(t.start) < lb.FairTime) {
@@ -118,11 +120,13 @@ func (t *try) resultOfBody() lb.Result {
 	return lb.Neutral
 }
 
-// grpcStatusHeader is in the trailers of a response of gRPC, or in its headers if the response has no messages.
+// grpcStatusHeader is in the trailers of a response of gRPC, or in its headers if the response has
+// no messages.
 const grpcStatusHeader = "Grpc-Status"
 
-// statusOf returns the status by which a response is judged. gRPC has the status 200 even for errors. If only that
-// counted, an instance that fails immediately would look like the fastest one, and get all calls.
+// statusOf returns the status by which a response is judged. gRPC has the status 200 even for
+// errors. If only that counted, an instance that fails immediately would look like the fastest one,
+// and get all calls.
 func statusOf(r *http.Response) int {
 	if r.StatusCode != http.StatusOK {
 		return r.StatusCode
@@ -130,8 +134,8 @@ func statusOf(r *http.Response) int {
 	return grpcStatus(r.Header)
 }
 
-// grpcStatus translates the codes of gRPC that say something about the instance, as package grpcresolver judges them.
-// It returns 200 for all others.
+// grpcStatus translates the codes of gRPC that say something about the instance, as package
+// grpcresolver judges them. It returns 200 for all others.
 func grpcStatus(h http.Header) int {
 	switch h.Get(grpcStatusHeader) {
 	case "14": // UNAVAILABLE

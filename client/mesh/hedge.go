@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// Hedging sends a call to another instance if the first one is slow, and uses the first response with a status
-// below 400. A call is hedged only if it is idempotent, has no trailer, and has either an empty body or GetBody. Hedged
-// tries count against the retry budget.
+// Hedging sends a call to another instance if the first one is slow, and uses the first response
+// with a status below 400. A call is hedged only if it is idempotent, has no trailer, and has
+// either an empty body or GetBody. Hedged tries count against the retry budget.
 type Hedging struct {
 	// After is the time to wait for a response before each additional try.
 	After time.Duration
@@ -20,7 +20,8 @@ type Hedging struct {
 	Max int
 }
 
-// A try is slow if it has used half of the time until the deadline of its call, or has reached one of these limits.
+// A try is slow if it has used half of the time until the deadline of its call, or has reached one
+// of these limits.
 const (
 	slowConnection = time.Second
 	slowResponse   = 15 * time.Second
@@ -43,12 +44,12 @@ func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.D
 
 func halfTime(start, end time.Time) time.Duration { return max(end.Sub(start)/2, time.Millisecond) }
 
-// tryGroup is a try together with the hedged tries that start because it is slow. A slow try keeps running, because the
-// other instances may be just as slow.
+// tryGroup is a try together with the hedged tries that start because it is slow. A slow try keeps
+// running, because the other instances may be just as slow.
 //
-// A try needs a permit to send its request, and takes it when it gets a connection. A group begins with one permit. So
-// if several tries are connecting, only the first to connect sends its request. A hedged try for a slow response adds a
-// permit.
+// A try needs a permit to send its request, and takes it when it gets a connection. A group begins
+// with one permit. So if several tries are connecting, only the first to connect sends its request.
+// A hedged try for a slow response adds a permit.
 type tryGroup struct {
 	call               *call
 	first              result         // valid after firstDone
@@ -66,7 +67,8 @@ type tryGroup struct {
 	full    bool // true once no more tries may start
 }
 
-// tryWithHedges makes the next try. It runs in the caller's goroutine, so a fast call needs no extra goroutine.
+// tryWithHedges makes the next try. It runs in the caller's goroutine, so a fast call needs no
+// extra goroutine.
 func (c *call) tryWithHedges() result {
 	g := &tryGroup{call: c, free: 1}
 	first, err := c.startTry(g, c.pick)
@@ -115,8 +117,8 @@ func (g *tryGroup) hasFreePermit() bool {
 	return g.free > 0
 }
 
-// canHedge reports whether a request may be sent to several instances at the same time. The caller sets the values of a
-// trailer while the body is read, so only one try at a time can read them.
+// canHedge reports whether a request may be sent to several instances at the same time. The caller
+// sets the values of a trailer while the body is read, so only one try at a time can read them.
 func (c *call) canHedge() bool { return c.idempotent && c.body.repeatable() && c.req.Trailer == nil }
 
 // The next three delays are measured from the start of the latest try.
@@ -186,9 +188,9 @@ func isGood(r result) bool {
 	return r.response != nil && r.try.call.statusOf(r.response) < http.StatusBadRequest
 }
 
-// decides reports whether the best result so far is final. After an error status, the group waits for earlier tries,
-// which may have caused the error. For example, an earlier try may have deleted the resource, or may hold the
-// idempotency key.
+// decides reports whether the best result so far is final. After an error status, the group waits
+// for earlier tries, which may have caused the error. For example, an earlier try may have deleted
+// the resource, or may hold the idempotency key.
 func (g *tryGroup) decides(best result) bool {
 	if isGood(best) {
 		return true
@@ -250,7 +252,8 @@ func (g *tryGroup) start() bool {
 	return true
 }
 
-// startWithPermit starts a try that is sent in addition to the earlier ones, if the retry budget allows it.
+// startWithPermit starts a try that is sent in addition to the earlier ones, if the retry budget
+// allows it.
 func (g *tryGroup) startWithPermit() bool {
 	if !g.call.spendBudget() {
 		g.full = true
@@ -265,8 +268,8 @@ func (g *tryGroup) startWithPermit() bool {
 	return true
 }
 
-// cancelOthers cancels the losing tries. A loser counts as a failure of its instance only if it was slow and the winner
-// was not.
+// cancelOthers cancels the losing tries. A loser counts as a failure of its instance only if it was
+// slow and the winner was not.
 func (g *tryGroup) cancelOthers(winner result) {
 	for _, t := range g.running {
 		if t.slow && winner.response != nil && !winner.try.slow {

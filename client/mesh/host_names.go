@@ -10,9 +10,9 @@ import (
 // serviceDomain follows the name of a service in a host.
 const serviceDomain = ".service.muster"
 
-// ServiceOf returns the service that a host without a port names by default; see [WithServices]. Only the host decides.
-// If the registry were asked, calls to other hosts would depend on it, and a service named api.example.com would get
-// the calls to that host. The result is in lower case.
+// ServiceOf returns the service that a host without a port names by default; see [WithServices].
+// Only the host decides. If the registry were asked, calls to other hosts would depend on it, and a
+// service named api.example.com would get the calls to that host. The result is in lower case.
 func ServiceOf(host string) (service string, ok bool) {
 	host = registry.FoldName(host)
 	if _, service := splitDomainName(host); service != "" {
@@ -28,7 +28,8 @@ func TagOf(host string) string {
 	return tag
 }
 
-// splitDomainName splits [TAG.]NAME.service.muster. It returns no service for a host of another form.
+// splitDomainName splits [TAG.]NAME.service.muster.
+// It returns no service for a host of another form.
 func splitDomainName(host string) (tag, service string) {
 	host = strings.TrimSuffix(host, ".")
 	end := len(host) - len(serviceDomain)
@@ -41,8 +42,8 @@ func splitDomainName(host string) (tag, service string) {
 	return "", host[:end]
 }
 
-// HostOf returns the shortest host that names a service. It is the inverse of [ServiceOf]. It returns "" for a name
-// with a dot, which no host names by default.
+// HostOf returns the shortest host that names a service. It is the inverse of [ServiceOf]. It
+// returns "" for a name with a dot, which no host names by default.
 func HostOf(service string) string {
 	if strings.Contains(service, ".") {
 		return ""

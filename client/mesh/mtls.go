@@ -17,7 +17,8 @@ var ErrRefused = mtls.ErrRefused
 // One instance may have older rules, but each try costs a handshake.
 const maxRefusedTries = 3
 
-// isIdentityError reports whether a dial has failed because of who the caller is. That says nothing about the instance.
+// isIdentityError reports whether a dial has failed because of who the caller is.
+// That says nothing about the instance.
 func isIdentityError(err error) bool {
 	return errors.Is(err, ErrRefused) || errors.Is(err, mtls.ErrNoCertificate)
 }
@@ -47,8 +48,8 @@ func (p *pool) secure(id *mtls.Identity, service string, dial dialFunc) dialFunc
 	}
 }
 
-// refuseIfPlain returns an [ErrRefused] if a request would go in plain text to a service that accepts none. The
-// listener would only close the connection, which tells the caller nothing.
+// refuseIfPlain returns an [ErrRefused] if a request would go in plain text to a service that
+// accepts none. The listener would only close the connection, which tells the caller nothing.
 func (c *call) refuseIfPlain(picked *lb.Call) error {
 	if c.transport.pools.identity == nil && c.req.URL.Scheme == "http" && picked.Policy().AccessRules().Enforced() {
 		picked.Done(lb.Outcome{Result: lb.Neutral})

@@ -76,38 +76,39 @@ func (o *options) validate() error {
 // WithStrategy sets the load balancing strategy, one of lb.Strategies. The default is "adaptive".
 func WithStrategy(name string) Option { return func(o *options) { o.strategy = name } }
 
-// WithBalancer adds options of package lb, for example for filters, zones, subsets, ejection or another circuit
-// breaker. By default, each instance has a circuit breaker with breaker.DefaultConfig. lb.WithOnInstances has no
-// effect.
+// WithBalancer adds options of package lb, for example for filters, zones, subsets, ejection or
+// another circuit breaker. By default, each instance has a circuit breaker with
+// breaker.DefaultConfig. lb.WithOnInstances has no effect.
 func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
 
-// WithOnChange sets a function that receives the events of the balancer. Do not use lb.WithOnChange instead: it would
-// disable the metrics about these events.
+// WithOnChange sets a function that receives the events of the balancer. Do not use lb.WithOnChange
+// instead: it would disable the metrics about these events.
 func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChange = f } }
 
 // WithServices sets the function that returns the service of a URL.
 // If ok is false, the call goes to the base transport.
 //
-// By default, a service is a host without a dot, such as payments, except for localhost and IP addresses; or a host of
-// the form NAME.service.muster. The port has no effect. A service with a dot in its name needs this option, because
-// TAG.NAME.service.muster means the instances of NAME that have a tag, as in DNS. The tag also applies if the function
-// returns NAME.
+// By default, a service is a host without a dot, such as payments, except for localhost and IP
+// addresses; or a host of the form NAME.service.muster. The port has no effect. A service with a
+// dot in its name needs this option, because TAG.NAME.service.muster means the instances of NAME
+// that have a tag, as in DNS. The tag also applies if the function returns NAME.
 func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 	return func(o *options) { o.serviceOf = serviceOf }
 }
 
-// WithTryTimeout limits how long each try waits for the response headers. 0 means no limit. The default is that of the
-// service's policy, or else 0.
+// WithTryTimeout limits how long each try waits for the response headers. 0 means no limit. The
+// default is that of the service's policy, or else 0.
 //
-// The time counts from the end of the request body. Before that, it limits how long the instance may take to accept the
-// connection or more of the body. Only the context of the call limits the wait for the caller's own data.
+// The time counts from the end of the request body. Before that, it limits how long the instance
+// may take to accept the connection or more of the body. Only the context of the call limits the
+// wait for the caller's own data.
 func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = &d } }
 
-// WithRetries limits how often a call is sent again. The default is 3 times, but only once because of an error status:
-// in a chain of services, the retries of each multiply. Tries that were not sent do not count. With 0, a call has only
-// one try. The option wins over the policy of a service.
+// WithRetries limits how often a call is sent again. The default is 3 times, but only once because
+// of an error status: in a chain of services, the retries of each multiply. Tries that were not
+// sent do not count. With 0, a call has only one try. The option wins over the policy of a service.
 func WithRetries(n int) Option { return func(o *options) { o.retries = new(max(0, n)) } }
 
 // WithBudget limits the retries and hedges of each service.
@@ -116,29 +117,34 @@ func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }
 // WithHedging sends slow calls to a second instance, if they may be sent more than once.
 func WithHedging(h Hedging) Option { return func(o *options) { o.hedging = &h } }
 
-// WithBase sets the transport for hosts that are not services. Each instance gets a copy of it without the proxy, so
-// its connection limits apply to each instance.
+// WithBase sets the transport for hosts that are not services. Each instance gets a copy of it
+// without the proxy, so its connection limits apply to each instance.
 //
-// Configure HTTP/2 with base.HTTP2. The settings of a transport of golang.org/x/net/http2 can't be copied.
+// Configure HTTP/2 with base.HTTP2. The settings of a transport of golang.org/x/net/http2 can't be
+// copied.
 func WithBase(base *http.Transport) Option { return func(o *options) { o.base = base } }
 
-// WithTLSConfig sets the TLS configuration for all https URLs, in place of that of the base transport. The certificate
-// of an instance must be valid for the name of its service, unless ServerName is set.
+// WithTLSConfig sets the TLS configuration for all https URLs, in place of that of the base
+// transport. The certificate of an instance must be valid for the name of its service, unless
+// ServerName is set.
 func WithTLSConfig(c *tls.Config) Option { return func(o *options) { o.tls = c } }
 
-// WithTracerProvider sets the provider for spans. The default is the global provider of OpenTelemetry.
+// WithTracerProvider sets the provider for spans.
+// The default is the global provider of OpenTelemetry.
 func WithTracerProvider(p trace.TracerProvider) Option { return func(o *options) { o.tracers = p } }
 
-// WithMeterProvider sets the provider for metrics. The default is the global provider of OpenTelemetry.
+// WithMeterProvider sets the provider for metrics.
+// The default is the global provider of OpenTelemetry.
 func WithMeterProvider(p metric.MeterProvider) Option { return func(o *options) { o.meters = p } }
 
-// WithPropagator sets how trace contexts are passed to servers. The default is the global propagator of
-// OpenTelemetry, or W3C trace context and baggage if there is none.
+// WithPropagator sets how trace contexts are passed to servers. The default is the global
+// propagator of OpenTelemetry, or W3C trace context and baggage if there is none.
 func WithPropagator(p propagation.TextMapPropagator) Option {
 	return func(o *options) { o.propagator = p }
 }
 
-// WithVisibleQuery names the query parameters whose values may appear in spans. The values of all others are redacted.
+// WithVisibleQuery names the query parameters whose values may appear in spans.
+// The values of all others are redacted.
 func WithVisibleQuery(names ...string) Option {
 	return func(o *options) { o.visibleQuery = append(o.visibleQuery, names...) }
 }
@@ -168,15 +174,16 @@ func withCallOption(ctx context.Context, set func(*callOptions)) context.Context
 	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
-// WithKey returns a context whose calls have a key, for example a user ID. With the strategy "rendezvous", calls with
-// the same key go to the same instance. If the policy of the service has a split, they go to the same version with any
-// strategy.
+// WithKey returns a context whose calls have a key, for example a user ID. With the strategy
+// "rendezvous", calls with the same key go to the same instance. If the policy of the service has a
+// split, they go to the same version with any strategy.
 func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }
 
-// WithStream returns a context whose calls wait for events, such as long polls. They are not measured, and they are no
-// load for other calls. Server-sent events and upgraded connections need no option.
+// WithStream returns a context whose calls wait for events, such as long polls. They are not
+// measured, and they are no load for other calls. Server-sent events and upgraded connections need
+// no option.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
@@ -186,19 +193,19 @@ func Retryable(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.idempotent = true })
 }
 
-// NoRetry returns a context whose calls have only one try: they are neither retried nor hedged. As in net/http, a GET
-// is still sent once more if its connection turns out to be closed.
+// NoRetry returns a context whose calls have only one try: they are neither retried nor hedged. As
+// in net/http, a GET is still sent once more if its connection turns out to be closed.
 func NoRetry(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.noRetry = true })
 }
 
-// WithAbandon returns a context whose calls can be abandoned, from any goroutine. An abandoned call still returns the
-// result of its running tries. Otherwise it is like a canceled one: it starts no further try, and its result does not
-// count for the instance. A proxy needs that when it passes on a half-close of its caller, which many servers take for
-// a cancellation.
+// WithAbandon returns a context whose calls can be abandoned, from any goroutine. An abandoned call
+// still returns the result of its running tries. Otherwise it is like a canceled one: it starts no
+// further try, and its result does not count for the instance. A proxy needs that when it passes on
+// a half-close of its caller, which many servers take for a cancellation.
 //
-// In the reports to the registry, such a call is a timeout if it is abandoned or canceled after 400 ms without a
-// response. A call of gRPC is judged by its own deadline instead.
+// In the reports to the registry, such a call is a timeout if it is abandoned or canceled after 400
+// ms without a response. A call of gRPC is judged by its own deadline instead.
 func WithAbandon(ctx context.Context) (_ context.Context, abandon func()) {
 	a := &abandonment{}
 	return withCallOption(ctx, func(o *callOptions) { o.abandoned = a }), func() {
@@ -215,20 +222,21 @@ type abandonment struct {
 	latest atomic.Pointer[try]
 }
 
-// TryTimeout returns a context whose calls use d in place of [WithTryTimeout]. 0 or less means no limit.
+// TryTimeout returns a context whose calls use d in place of [WithTryTimeout].
+// 0 or less means no limit.
 func TryTimeout(ctx context.Context, d time.Duration) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.tryTimeout = &d })
 }
 
-// WithZone returns a context whose calls and dials prefer a zone, in place of that of [lb.WithZone]. To exclude the
-// other zones, use [WithFilter].
+// WithZone returns a context whose calls and dials prefer a zone, in place of that of
+// [lb.WithZone]. To exclude the other zones, use [WithFilter].
 func WithZone(ctx context.Context, zone string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.zone = zone })
 }
 
-// WithFilter returns a context whose calls and dials go only to instances that match an expression, such as
-// `"canary" in tags`. It replaces the filter of ctx, and applies in addition to [lb.WithFilter]. If no healthy instance
-// matches, calls fail with registry.ErrNoHealthyInstances.
+// WithFilter returns a context whose calls and dials go only to instances that match an expression,
+// such as `"canary" in tags`. It replaces the filter of ctx, and applies in addition to
+// [lb.WithFilter]. If no healthy instance matches, calls fail with registry.ErrNoHealthyInstances.
 // The balancer keeps state for each expression, so use only a few.
 func WithFilter(ctx context.Context, expression string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.filter = expression })

@@ -11,18 +11,20 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// This file applies the timeouts, retries and routes of a [registry.Policy]. Package lb applies its split.
+// This file applies the timeouts, retries and routes of a [registry.Policy].
+// Package lb applies its split.
 
-// ErrPolicyTimeout means that a call had no response within the timeout in the policy of its service. It matches
-// [context.DeadlineExceeded].
+// ErrPolicyTimeout means that a call had no response within the timeout in the policy of its
+// service. It matches [context.DeadlineExceeded].
 var ErrPolicyTimeout = fmt.Errorf("no response within the timeout of the service's policy: %w",
 	context.DeadlineExceeded)
 
 // The defaults of [WithRetries].
 const defaultRetries, defaultStatusRetries = 3, 1
 
-// configure sets the limits of a call when it has its first instance. The policy can be nil. A setting of the call wins
-// over an option of the transport, that over the policy, and that over the default.
+// configure sets the limits of a call when it has its first instance. The policy can be nil. A
+// setting of the call wins over an option of the transport, that over the policy, and that over the
+// default.
 func (c *call) configure(policy *registry.Policy) {
 	var route registry.Route
 	if policy != nil {
@@ -62,7 +64,8 @@ func (c *call) slowAfter(start time.Time, limit time.Duration) time.Duration {
 	return slowAfter(c.ctx, start, limit)
 }
 
-// statusOf returns the status that decides about a retry. That of gRPC counts only on an idempotent route.
+// statusOf returns the status that decides about a retry.
+// That of gRPC counts only on an idempotent route.
 func (c *call) statusOf(r *http.Response) int {
 	if c.idempotentRoute {
 		return statusOf(r)

@@ -16,7 +16,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// repeatPause is the average pause before a call tries all instances a second time. One of them may have recovered.
+// repeatPause is the average pause before a call tries all instances a second time.
+// One of them may have recovered.
 const repeatPause = 20 * time.Millisecond
 
 // call is one RoundTrip with all its tries.
@@ -101,7 +102,8 @@ func newCall(t *Transport, s *service, req *http.Request) *call {
 	return c
 }
 
-// isIdempotent reports whether a request has an idempotent method (RFC 9110, section 9.2.2) or an idempotency key.
+// isIdempotent reports whether a request has an idempotent method (RFC 9110, section 9.2.2) or an
+// idempotency key.
 func isIdempotent(req *http.Request) bool {
 	switch req.Method {
 	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
@@ -110,7 +112,8 @@ func isIdempotent(req *http.Request) bool {
 	return len(req.Header["Idempotency-Key"]) > 0 || len(req.Header["X-Idempotency-Key"]) > 0
 }
 
-// asksForStream reports whether a request asks for a stream, such as server-sent events or a WebSocket.
+// asksForStream reports whether a request asks for a stream, such as server-sent events or a
+// WebSocket.
 func asksForStream(req *http.Request) bool {
 	return slices.Contains(req.Header["Accept"], "text/event-stream") || len(req.Header["Upgrade"]) > 0
 }
@@ -199,8 +202,8 @@ func (c *call) isAbandoned() bool {
 	return c.options.abandoned != nil && c.options.abandoned.done.Load()
 }
 
-// ended returns an error if the call was canceled or abandoned, or has expired. The timeout of an [http.Client] can
-// close Request.Cancel just before the context ends.
+// ended returns an error if the call was canceled or abandoned, or has expired. The timeout of an
+// [http.Client] can close Request.Cancel just before the context ends.
 func (c *call) ended() error {
 	if c.isAbandoned() {
 		return context.Canceled
@@ -227,7 +230,8 @@ func (c *call) spendBudget() bool {
 	return ok
 }
 
-// pick chooses an instance that the call has not tried. If all were tried, each may be tried once more after a pause.
+// pick chooses an instance that the call has not tried.
+// If all were tried, each may be tried once more after a pause.
 func (c *call) pick() (lb.Call, error) {
 	picked, err := c.pickUntried()
 	if c.noRepeat || c.tried.Len() == 0 || (!errors.Is(err, lb.ErrAllTried) && !errors.Is(err, breaker.ErrOpen)) {

@@ -8,8 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/window"
 )
 
-// Budget limits the retries and hedges of a service, so that they do not overload a service that has problems. In each
-// period of 10 s, it allows Share of the number of calls plus Floor for each second.
+// Budget limits the retries and hedges of a service, so that they do not overload a service that
+// has problems. In each period of 10 s, it allows Share of the number of calls plus Floor for each
+// second.
 type Budget struct {
 	Share float64 // default: 0.2; a negative value means 0
 	Floor float64 // default: 1; a negative value means 0

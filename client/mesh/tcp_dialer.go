@@ -20,10 +20,10 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Dialer opens TCP connections to services by name, for databases, WebSockets and everything else that is not called
-// with a [Transport]. It chooses the instance to which it has the fewest open connections. An instance that can't be
-// reached is avoided by a circuit breaker. The split of a policy divides the connections.
-// Its methods are safe for concurrent use.
+// Dialer opens TCP connections to services by name, for databases, WebSockets and everything else
+// that is not called with a [Transport]. It chooses the instance to which it has the fewest open
+// connections. An instance that can't be reached is avoided by a circuit breaker. The split of a
+// policy divides the connections. Its methods are safe for concurrent use.
 type Dialer struct {
 	// Base opens the connections. Change it only before the first dial.
 	Base net.Dialer
@@ -33,9 +33,9 @@ type Dialer struct {
 	counter  *traffic.Counter // nil unless the source reports calls
 }
 
-// NewDialer returns a dialer for the services of a source, which is usually a client.Client. The options are those of
-// package lb, for example for zones; an invalid one returns an error that matches [lb.ErrInvalid]. The dialer starts to
-// watch a service when the service is first dialed.
+// NewDialer returns a dialer for the services of a source, which is usually a client.Client. The
+// options are those of package lb, for example for zones; an invalid one returns an error that
+// matches [lb.ErrInvalid]. The dialer starts to watch a service when the service is first dialed.
 func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	opts = append([]lb.Option{lb.WithBreaker(breaker.DefaultConfig())}, opts...)
 	b, err := lb.New("least-connections", source, opts...)
@@ -45,15 +45,17 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	return &Dialer{source: source, balancer: b, counter: traffic.CounterOf(source)}, nil
 }
 
-// DialContext connects to an address, which is a host with or without a port. [WithServices] tells which hosts are
-// services by default. The port of a service has no effect, because the registry knows the port of each instance. Other
-// hosts, and other networks than TCP, are dialed like with [net.Dialer].
+// DialContext connects to an address, which is a host with or without a port. [WithServices] tells
+// which hosts are services by default. The port of a service has no effect, because the registry
+// knows the port of each instance. Other hosts, and other networks than TCP, are dialed like with
+// [net.Dialer].
 //
-// If an instance can't be reached, DialContext tries the others. If it is slow, its dial continues beside the next one.
-// The errors are those of [Transport.RoundTrip].
+// If an instance can't be reached, DialContext tries the others. If it is slow, its dial continues
+// beside the next one. The errors are those of [Transport.RoundTrip].
 //
-// The connection to a service has all methods of a [net.TCPConn]. With mutual TLS, it has CloseWrite and SetLinger. It
-// counts as open until it is closed, even if the instance is removed from the registry.
+// The connection to a service has all methods of a [net.TCPConn]. With mutual TLS, it has
+// CloseWrite and SetLinger. It counts as open until it is closed, even if the instance is removed
+// from the registry.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -197,11 +199,12 @@ func (d *Dialer) connect(ctx context.Context, network, service string, call *lb.
 
 func addressOf(i *registry.Instance) string { return net.JoinHostPort(i.Address, strconv.Itoa(i.Port)) }
 
-// Close stops watching the services. Later dials to services fail with [lb.ErrClosed]. Open connections stay open.
+// Close stops watching the services. Later dials to services fail with [lb.ErrClosed]. Open
+// connections stay open.
 func (d *Dialer) Close() error { return d.balancer.Close() }
 
-// serviceConn is a connection to an instance. It embeds a [net.TCPConn], because libraries look for methods such as
-// CloseWrite and SyscallConn.
+// serviceConn is a connection to an instance. It embeds a [net.TCPConn], because libraries look for
+// methods such as CloseWrite and SyscallConn.
 type serviceConn struct {
 	*net.TCPConn
 	done func()

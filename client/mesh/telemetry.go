@@ -29,7 +29,8 @@ import (
 
 const scope = "github.com/musterhq/muster/client/mesh"
 
-// The attributes that OpenTelemetry does not define. Metrics do not name the instance, because there can be too many.
+// The attributes that OpenTelemetry does not define. Metrics do not name the instance, because
+// there can be too many.
 const (
 	serviceKey = attribute.Key("muster.service")
 	stateKey   = attribute.Key("state")
@@ -39,10 +40,11 @@ const (
 // durationBuckets are in seconds, as recommended by the semantic conventions.
 var durationBuckets = []float64{0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10}
 
-// telemetry records the spans and metrics of a transport. Each try has a span, and so has a call without a try.
+// telemetry records the spans and metrics of a transport.
+// Each try has a span, and so has a call without a try.
 //
-// The transport of otelhttp does not fit here: it records the values of query parameters, and hides CloseWrite of an
-// upgraded connection.
+// The transport of otelhttp does not fit here: it records the values of query parameters, and hides
+// CloseWrite of an upgraded connection.
 type telemetry struct {
 	tracer       trace.Tracer
 	clientSpan   []trace.SpanStartOption
@@ -151,7 +153,8 @@ func (t *telemetry) balancerChanged(e lb.Event) {
 	}
 }
 
-// defaultPropagator is the global propagator, or W3C trace context and baggage as long as the application has set none.
+// defaultPropagator is the global propagator, or W3C trace context and baggage as long as the
+// application has set none.
 type defaultPropagator struct{ w3c propagation.TextMapPropagator }
 
 func (p defaultPropagator) current() propagation.TextMapPropagator {
@@ -176,7 +179,8 @@ func (t *telemetry) addTraceHeaders(r *http.Request) {
 	t.propagator.Inject(r.Context(), (*headerCopier)(r))
 }
 
-// headerCopier copies the headers of a request when a propagator sets one. Without tracing, none does.
+// headerCopier copies the headers of a request when a propagator sets one.
+// Without tracing, none does.
 type headerCopier http.Request
 
 func (c *headerCopier) Get(key string) string { return c.Header.Get(key) }
@@ -258,8 +262,8 @@ func resultAttributes(r *http.Response, err error) (attrs []attribute.KeyValue) 
 	return attrs
 }
 
-// errorType returns the attribute error.type of a failed request, which has a limited number of values. It returns an
-// empty string if the request did not fail or lost against another try.
+// errorType returns the attribute error.type of a failed request, which has a limited number of
+// values. It returns an empty string if the request did not fail or lost against another try.
 func errorType(status int, err error) string {
 	switch {
 	case errors.Is(err, errLost):
@@ -302,7 +306,8 @@ func portOf(u *url.URL) int {
 
 const redacted = "REDACTED"
 
-// redactURL returns a URL without credentials, fragment, and the values of query parameters that are not visible.
+// redactURL returns a URL without credentials, fragment, and the values of query parameters that
+// are not visible.
 func redactURL(u *url.URL, visible []string) string {
 	c := *u
 	c.RawQuery = redactQuery(u.RawQuery, visible)
@@ -326,8 +331,8 @@ func redactQuery(query string, visible []string) string {
 	return strings.Join(parameters, "&")
 }
 
-// Handler returns a handler that continues the trace of the client and records metrics with otelhttp. Only the options
-// about telemetry have an effect.
+// Handler returns a handler that continues the trace of the client and records metrics with
+// otelhttp. Only the options about telemetry have an effect.
 func Handler(h http.Handler, opts ...Option) http.Handler {
 	o := newOptions(opts)
 	described := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -339,8 +344,8 @@ func Handler(h http.Handler, opts ...Option) http.Handler {
 		otelhttp.WithMeterProvider(o.meters),
 		otelhttp.WithPropagators(o.propagator))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// otelhttp replaces the body. net/http must find its own there, or it waits for a body that it never asked for
-		// with 100 Continue. It must find the form, too, to remove its files.
+		// otelhttp replaces the body. net/http must find its own there, or it waits for a body that
+		// it never asked for with 100 Continue. It must find the form, too, to remove its files.
 		c := r.WithContext(r.Context())
 		defer func() { r.MultipartForm = c.MultipartForm }()
 		traced.ServeHTTP(w, c)

@@ -24,7 +24,8 @@ var (
 	ErrInvalid = errors.New("invalid mesh option")
 )
 
-// TryError is the error of a call that failed at an instance. It describes the last try that was sent, if any was.
+// TryError is the error of a call that failed at an instance.
+// It describes the last try that was sent, if any was.
 type TryError struct {
 	Service  string
 	Instance string // ID
@@ -86,8 +87,8 @@ func NewTransport(source lb.Source, opts ...Option) *Transport {
 	return t
 }
 
-// New returns a transport for the services of a source, which is usually a client.Client. The transport starts to watch
-// a service when the service is first called.
+// New returns a transport for the services of a source, which is usually a client.Client. The
+// transport starts to watch a service when the service is first called.
 func New(source lb.Source, opts ...Option) (*Transport, error) {
 	o := newOptions(opts)
 	if err := o.validate(); err != nil {
@@ -124,12 +125,14 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	return t, nil
 }
 
-// RoundTrip makes a call. It returns a [*TryError] if an instance was called. Otherwise nothing was sent, and the error
-// is [ErrClosed], [ErrRefused], or one of packages lb and registry. A response with an error status is not an error. If
-// the cache of the source may be outdated, the error also says why; see [lb.AddCacheError].
+// RoundTrip makes a call. It returns a [*TryError] if an instance was called. Otherwise nothing was
+// sent, and the error is [ErrClosed], [ErrRefused], or one of packages lb and registry. A response
+// with an error status is not an error. If the cache of the source may be outdated, the error also
+// says why; see [lb.AddCacheError].
 //
-// RoundTrip returns when the context of the request ends, even while the request body is being read: it closes the body
-// then, as documented for [http.Request]. Over HTTP/1, this works only if Close unblocks a pending Read of the body.
+// RoundTrip returns when the context of the request ends, even while the request body is being
+// read: it closes the body then, as documented for [http.Request]. Over HTTP/1, this works only if
+// Close unblocks a pending Read of the body.
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if t.closed.Load() {
 		if req.Body != nil {
@@ -178,8 +181,8 @@ func (t *Transport) CloseIdleConnections() {
 	t.direct.CloseIdleConnections()
 }
 
-// Close stops watching the services and closes the idle connections. Connections in use are closed when their calls
-// end. Later calls fail with [ErrClosed]. Close does not close the source.
+// Close stops watching the services and closes the idle connections. Connections in use are closed
+// when their calls end. Later calls fail with [ErrClosed]. Close does not close the source.
 func (t *Transport) Close() error {
 	t.closed.Store(true)
 	err := t.balancer.Close() // This removes all pools.
@@ -197,7 +200,8 @@ func (t *Transport) service(name string) *service {
 	return actual.(*service)
 }
 
-// instancesChanged closes the connections of removed instances, and frees a service that is no longer in use.
+// instancesChanged closes the connections of removed instances, and frees a service that is no
+// longer in use.
 func (t *Transport) instancesChanged(service string, instances []registry.Instance, inUse bool) {
 	t.pools.update(service, instances)
 	if !inUse {
@@ -225,8 +229,8 @@ func originOf(r *http.Response) (o *origin) {
 	return o
 }
 
-// InstanceOf returns the instance that sent a response. It returns false if the call did not go to a service. The tags
-// and metadata of the instance are shared, so do not change them.
+// InstanceOf returns the instance that sent a response. It returns false if the call did not go to
+// a service. The tags and metadata of the instance are shared, so do not change them.
 func InstanceOf(r *http.Response) (registry.Instance, bool) {
 	if o := originOf(r); o != nil {
 		return *o.instance, true

@@ -25,8 +25,9 @@ var (
 	errLost          = errors.New("another try was faster")
 )
 
-// try is one request to one instance. Its result counts when the response headers arrive, because the body can be a
-// stream that never ends. The try ends when the response body has been read or closed, or when there is no response.
+// try is one request to one instance. Its result counts when the response headers arrive, because
+// the body can be a stream that never ends. The try ends when the response body has been read or
+// closed, or when there is no response.
 type try struct {
 	call     *call
 	group    *tryGroup
@@ -48,7 +49,8 @@ type try struct {
 	responseBody responseBody // here to save an allocation
 }
 
-// startTry chooses an instance and reserves what the try needs. The caller must call send on the returned try.
+// startTry chooses an instance and reserves what the try needs.
+// The caller must call send on the returned try.
 func (c *call) startTry(g *tryGroup, pick func() (lb.Call, error)) (_ *try, err error) {
 	t := &try{call: c, group: g}
 	for t.pool == nil { // It is nil if the instance was removed after it was chosen.
@@ -126,7 +128,8 @@ func (t *try) send() result {
 	return result{try: t, response: response, sent: true}
 }
 
-// roundTrip limits the time until the response headers arrive. Only the context of the caller limits the body.
+// roundTrip limits the time until the response headers arrive.
+// Only the context of the caller limits the body.
 func (t *try) roundTrip() (*http.Response, error) {
 	if limit := t.call.tryTimeout; limit > 0 {
 		t.timer.start(limit, func() { t.cancel(errTryTimeout) })
@@ -159,11 +162,12 @@ func (t *try) roundTrip() (*http.Response, error) {
 	return response, err
 }
 
-// hiddenWriteError returns why net/http has refused to write the request, if net/http has returned another error
-// instead. Otherwise it returns nil.
+// hiddenWriteError returns why net/http has refused to write the request, if net/http has returned
+// another error instead. Otherwise it returns nil.
 //
-// Over HTTP/1, net/http closes the connection after a failed write, which makes its pending read fail too. RoundTrip
-// returns whichever of the two errors it notices first. Only the error of the write tells that the request is invalid.
+// Over HTTP/1, net/http closes the connection after a failed write, which makes its pending read
+// fail too. RoundTrip returns whichever of the two errors it notices first. Only the error of the
+// write tells that the request is invalid.
 func (t *try) hiddenWriteError(err error) error {
 	hasHTTP1Connection := t.sending.connected && !t.sending.http2
 	if !hasHTTP1Connection || !isReadError(err) {
@@ -192,13 +196,14 @@ func (t *try) end(err error, r lb.Result) {
 	})
 }
 
-// sending follows what net/http does with the request of a try. In doubt, the instance has received the request: it
-// counts as not sent only if it got no connection, or if net/http knows that the instance did not handle it.
+// sending follows what net/http does with the request of a try. In doubt, the instance has received
+// the request: it counts as not sent only if it got no connection, or if net/http knows that the
+// instance did not handle it.
 //
 // net/http can send a request again by itself, to the same instance:
 //
-//   - Over HTTP/1, if a connection that was used before breaks. It retries on each idle connection. It does so with a
-//     request that is not idempotent only if nothing of it was written.
+//   - Over HTTP/1, if a connection that was used before breaks. It retries on each idle connection.
+//     It does so with a request that is not idempotent only if nothing of it was written.
 //   - Over HTTP/2, if the instance has refused the request, for example because it shuts down.
 //
 // It calls getConn and gotConn in the goroutine of RoundTrip, so their fields need no lock.
@@ -220,8 +225,9 @@ type sending struct {
 	writeError atomic.Pointer[error] // on the last connection; nil unless net/http has failed to write the request
 }
 
-// withHooks returns a context with the hooks of the try, which call those of the caller. Package httptrace would join
-// the two by reflection, which takes 5% of the CPU time of a call through the proxy.
+// withHooks returns a context with the hooks of the try, which call those of the caller. Package
+// httptrace would join the two by reflection, which takes 5% of the CPU time of a call through the
+// proxy.
 func (t *try) withHooks(ctx context.Context) context.Context {
 	s := &t.sending
 	if s.outer = httptrace.ContextClientTrace(ctx); s.outer != nil {
@@ -287,8 +293,8 @@ func (t *try) gotConn(info httptrace.GotConnInfo) {
 	}
 }
 
-// abort ends a try that has just got a connection, before anything is sent. Over HTTP/2, net/http looks at the context
-// before it writes. Over HTTP/1 it does not, so the connection is closed.
+// abort ends a try that has just got a connection, before anything is sent. Over HTTP/2, net/http
+// looks at the context before it writes. Over HTTP/1 it does not, so the connection is closed.
 func (t *try) abort(conn net.Conn, cause error) {
 	t.cancel(cause)
 	t.sending.connected = false
@@ -311,8 +317,9 @@ func (t *try) wroteRequest(info httptrace.WroteRequestInfo) {
 	}
 }
 
-// writeFailed reports whether net/http could not write the request. Over HTTP/2, an error of a write can also be a
-// reset by the instance. So only headers count there that net/http has rejected on a connection that worked before.
+// writeFailed reports whether net/http could not write the request. Over HTTP/2, an error of a
+// write can also be a reset by the instance. So only headers count there that net/http has rejected
+// on a connection that worked before.
 func (s *sending) writeFailed() bool {
 	if s.http2 {
 		return s.connected && s.reused && !s.wrote.Load()

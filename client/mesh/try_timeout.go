@@ -10,8 +10,8 @@ import (
 // errTryTimeout ends a try that has waited too long.
 var errTryTimeout = fmt.Errorf("no response in time: %w", context.DeadlineExceeded)
 
-// tryTimer ends a try that has waited too long for its instance without progress. It is safe for concurrent use.
-// The zero value has no limit.
+// tryTimer ends a try that has waited too long for its instance without progress. It is safe for
+// concurrent use. The zero value has no limit.
 type tryTimer struct {
 	mu      sync.Mutex
 	limit   time.Duration

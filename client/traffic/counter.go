@@ -15,13 +15,14 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Counting gives a [Counter] to the type that embeds it, and adds nothing to the public API of that type.
-// The client of the SDK embeds it.
+// Counting gives a [Counter] to the type that embeds it, and adds nothing to the public API of that
+// type. The client of the SDK embeds it.
 type Counting struct{ calls Counter }
 
 func (c *Counting) counter() *Counter { return &c.calls }
 
-// CounterOf returns the counter of a source of instances, or nil unless the source embeds [Counting].
+// CounterOf returns the counter of a source of instances, or nil unless the source embeds
+// [Counting].
 func CounterOf(source any) *Counter {
 	if s, ok := source.(interface{ counter() *Counter }); ok {
 		return s.counter()
@@ -29,7 +30,8 @@ func CounterOf(source any) *Counter {
 	return nil
 }
 
-// NotMeasured is the latency of a call whose duration says nothing about the service, such as a stream.
+// NotMeasured is the latency of a call whose duration says nothing about the service, such as a
+// stream.
 const NotMeasured time.Duration = -1
 
 // Try is a request to one instance.
@@ -49,26 +51,26 @@ func NoInstance() Try {
 }
 
 const (
-	// These limit the memory of a [Counter]. Calls to further services are not counted, and further instances of a
-	// service are not named.
+	// These limit the memory of a [Counter]. Calls to further services are not counted, and further
+	// instances of a service are not named.
 	maxServices       = 1_000
 	maxTriedInstances = 10_000
 
-	// forgetUnused is the time without calls after which a service or an instance is forgotten. By default, a circuit
-	// breaker allows a try earlier.
+	// forgetUnused is the time without calls after which a service or an instance is forgotten. By
+	// default, a circuit breaker allows a try earlier.
 	forgetUnused = 10 * time.Minute
 
-	// failingAfter is how many failed tries in a row make an instance failing. It is low, because the default balancer
-	// avoids an instance for many seconds after each failure. For an instance that has never succeeded, one try is
-	// enough.
+	// failingAfter is how many failed tries in a row make an instance failing. It is low, because
+	// the default balancer avoids an instance for many seconds after each failure. For an instance
+	// that has never succeeded, one try is enough.
 	failingAfter = 2
 )
 
 // Counter counts the calls and tries of one client. The zero value is ready to use.
 // Its methods are safe for concurrent use.
 type Counter struct {
-	// ReportSoon is notified of the first call to each service, and of new callers of a listener. It can be nil.
-	// Set it before the first use.
+	// ReportSoon is notified of the first call to each service, and of new callers of a listener.
+	// It can be nil. Set it before the first use.
 	ReportSoon chan struct{}
 
 	// Identity is that of the client, or "". Set it before the first use.
@@ -299,8 +301,9 @@ func (s *serviceCounts) takeReport() api.CallReport {
 	return r
 }
 
-// takeInstances returns the instances that fail most. A failing instance is named again and again, also while it gets
-// no tries. Otherwise it would disappear from the reports as soon as its circuit breaker opens.
+// takeInstances returns the instances that fail most. A failing instance is named again and again,
+// also while it gets no tries. Otherwise it would disappear from the reports as soon as its circuit
+// breaker opens.
 func (s *serviceCounts) takeInstances() (named []api.InstanceFailures) {
 	for id, i := range s.instances {
 		if i.failed == 0 && s.since.Sub(i.triedAt) > forgetUnused {
@@ -330,7 +333,8 @@ func shorten(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), callreport.MaxText)], "")
 }
 
-// Requests divides reports into requests that stay below the size that a node accepts, which is 1 MiB.
+// Requests divides reports into requests that stay below the size that a node accepts, which is 1
+// MiB.
 func Requests(reports []api.CallReport) (requests [][]api.CallReport) {
 	const maxBytes = 512 << 10
 	bytes := maxBytes

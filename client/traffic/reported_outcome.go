@@ -13,13 +13,13 @@ import (
 	"github.com/musterhq/muster/api"
 )
 
-// Outcome says how a try has ended. The zero value means that the try says nothing about the service, for example
-// because it was canceled.
+// Outcome says how a try has ended. The zero value means that the try says nothing about the
+// service, for example because it was canceled.
 type Outcome struct {
 	Result api.Result
 
-	// Cause describes a failure. Everybody who may read the service sees it. So it is never the text of an error, which
-	// can have the address of the caller or parts of a request.
+	// Cause describes a failure. Everybody who may read the service sees it. So it is never the
+	// text of an error, which can have the address of the caller or parts of a request.
 	Cause string
 }
 
@@ -37,7 +37,8 @@ func OutcomeOfStatus(status int) Outcome {
 	}
 }
 
-// grpcOutcomes has the codes of gRPC that are no error of the client. The HTTP statuses are from google/rpc/code.proto.
+// grpcOutcomes has the codes of gRPC that are no error of the client. The HTTP statuses are from
+// google/rpc/code.proto.
 var grpcOutcomes = map[string]Outcome{
 	"0":  {Result: api.ResultSuccess},
 	"2":  {api.ResultServerError, "gRPC status UNKNOWN"},
@@ -54,7 +55,8 @@ func OutcomeOfGRPC(code string) Outcome {
 	return cmp.Or(grpcOutcomes[code], Outcome{Result: api.ResultClientError})
 }
 
-// OutcomeOfError returns the outcome of a try that has ended with an error, before or after it got a connection.
+// OutcomeOfError returns the outcome of a try that has ended with an error, before or after it got
+// a connection.
 func OutcomeOfError(err error, connected bool) Outcome {
 	netErr, _ := errors.AsType[net.Error](err)
 	timedOut := errors.Is(err, context.DeadlineExceeded) || (netErr != nil && netErr.Timeout())

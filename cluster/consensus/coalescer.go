@@ -11,8 +11,8 @@ import (
 // errStopping is the error of requests to a closed coalescer.
 var errStopping = fmt.Errorf("%w: this node is stopping", fault.ErrNoLeader)
 
-// coalescer lets concurrent requests share calls of one function. Such a call is a round, and only one runs at a time.
-// A request gets the result of a round that started after the request.
+// coalescer lets concurrent requests share calls of one function. Such a call is a round, and only
+// one runs at a time. A request gets the result of a round that started after the request.
 type coalescer[T any] struct {
 	do func(context.Context) (T, error)
 

@@ -12,10 +12,11 @@ import (
 
 // commitNotifier tells the followers immediately that an entry is committed.
 //
-// Raft tells them with the next entry, or up to 100 ms later if there is none. Until then, a client that wrote on one
-// node might not find its write on another. A shorter CommitTimeout would send empty messages all the time. The
-// notifier sends one message per commit, with the same content as Raft's: an AppendEntries request without entries. A
-// follower that does not have the entry refuses the request. The response is ignored.
+// Raft tells them with the next entry, or up to 100 ms later if there is none. Until then, a client
+// that wrote on one node might not find its write on another. A shorter CommitTimeout would send
+// empty messages all the time. The notifier sends one message per commit, with the same content as
+// Raft's: an AppendEntries request without entries. A follower that does not have the entry refuses
+// the request. The response is ignored.
 type commitNotifier struct {
 	node    *Node
 	pending chan raft.Log // the newest committed entry that was not sent yet
@@ -59,8 +60,8 @@ func (n *commitNotifier) notify(entry raft.Log) {
 		}
 		n.sending.Go(func() {
 			defer n.busy.Delete(id)
-			// The plain transport does not retry. No retry is needed, because Raft itself sends the commit index with
-			// the next entry, or within 100 ms.
+			// The plain transport does not retry. No retry is needed, because Raft itself sends the
+			// commit index with the next entry, or within 100 ms.
 			plain := n.node.transport.NetworkTransport
 			_ = plain.AppendEntries(id, m.RaftAddress(), request, new(raft.AppendEntriesResponse))
 		})
@@ -77,7 +78,8 @@ func (n *commitNotifier) request(entry raft.Log) *raft.AppendEntriesRequest {
 	}
 }
 
-// begin marks a follower as busy. It returns false if the follower has not responded to the last notification yet.
+// begin marks a follower as busy. It returns false if the follower has not responded to the last
+// notification yet.
 func (n *commitNotifier) begin(id raft.ServerID) bool {
 	_, busy := n.busy.LoadOrStore(id, true)
 	return !busy

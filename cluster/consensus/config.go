@@ -20,13 +20,14 @@ import (
 type Config struct {
 	Machine StateMachine
 
-	// Multiplier is a factor for the timeouts of Raft, 1 to 20. A low value causes needless elections if disks or the
-	// network are slow. A high value delays the detection of a failed leader.
+	// Multiplier is a factor for the timeouts of Raft, 1 to 20. A low value causes needless
+	// elections if disks or the network are slow. A high value delays the detection of a failed
+	// leader.
 	Multiplier int
 
-	// SnapshotThreshold is the number of log entries between two snapshots, and TrailingLogs the number of entries that
-	// are kept before a snapshot. A follower that is further behind gets a snapshot. Only tests need other values than
-	// the defaults.
+	// SnapshotThreshold is the number of log entries between two snapshots, and TrailingLogs the
+	// number of entries that are kept before a snapshot. A follower that is further behind gets a
+	// snapshot. Only tests need other values than the defaults.
 	SnapshotThreshold, TrailingLogs uint64
 
 	MemoryLimit memlimit.Node // of this node
@@ -35,16 +36,17 @@ type Config struct {
 	// Disk returns the space on the disk of the log. If the function is nil, the space is unknown.
 	Disk func() diskspace.Usage
 
-	// Stalls watches the disk writes of this node. While a write hangs, the node is not ready. If the other nodes can
-	// continue without this one, [Node.Run] also reports a failure.
+	// Stalls watches the disk writes of this node. While a write hangs, the node is not ready. If
+	// the other nodes can continue without this one, [Node.Run] also reports a failure.
 	Stalls *diskstall.Monitor
 
-	// CheckCanLead returns why this node should currently not be the leader, for example because its disk is full. It
-	// returns nil if the node can lead. A leader that can't lead transfers leadership. Without the function, the node
-	// can always lead.
+	// CheckCanLead returns why this node should currently not be the leader, for example because
+	// its disk is full. It returns nil if the node can lead. A leader that can't lead transfers
+	// leadership. Without the function, the node can always lead.
 	CheckCanLead func() error
 
-	// ReadIndexInterval is how often a node asks for a read index, to know the age of its state. Default: 500 ms.
+	// ReadIndexInterval is how often a node asks for a read index, to know the age of its state.
+	// Default: 500 ms.
 	ReadIndexInterval time.Duration
 
 	// TuneRaft changes the configuration of Raft, in tests.
@@ -62,8 +64,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// StateMachine applies the commands in the log. Raft calls the methods of [raft.BatchingFSM] on one goroutine. The
-// other methods are called concurrently.
+// StateMachine applies the commands in the log. Raft calls the methods of [raft.BatchingFSM] on one
+// goroutine. The other methods are called concurrently.
 type StateMachine interface {
 	raft.BatchingFSM
 	CommandCodec
@@ -78,8 +80,8 @@ type StateMachine interface {
 // Storage keeps the log, the term, the vote and the snapshots of Raft.
 // Recover, StartRaft and Close are not called concurrently.
 type Storage interface {
-	// Recover reports whether the checkpoint of the state machine, which is at index applied, includes the newest Raft
-	// snapshot. See [raftlog.Store.Recover].
+	// Recover reports whether the checkpoint of the state machine, which is at index applied,
+	// includes the newest Raft snapshot. See [raftlog.Store.Recover].
 	Recover(applied uint64) (fromCheckpoint bool, err error)
 
 	// StartRaft starts Raft with the stored state.
@@ -105,8 +107,8 @@ type Storage interface {
 	Close() error
 }
 
-// Raft keeps more entries than lie between two snapshots, because it costs more to send a follower a snapshot than to
-// send it the entries.
+// Raft keeps more entries than lie between two snapshots, because it costs more to send a follower
+// a snapshot than to send it the entries.
 const (
 	defaultSnapshotThreshold = 8192
 	defaultTrailingLogs      = 10240
@@ -132,8 +134,8 @@ func (c Config) raftConfig(raftID string, skipSnapshot bool, log *slog.Logger) *
 	config.NoSnapshotRestoreOnStart = skipSnapshot
 	config.NoLegacyTelemetry = true
 
-	// Raft has a batch of entries in memory when it replays the log or sends it to a follower. Each entry can have
-	// 1 MiB.
+	// Raft has a batch of entries in memory when it replays the log or sends it to a follower.
+	// Each entry can have 1 MiB.
 	batchMiB := c.MemoryLimit.LogBatch() >> 20
 	config.MaxAppendEntries = min(max(batchMiB, minEntriesPerBatch), maxEntriesPerBatch)
 

@@ -17,16 +17,17 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// callLeaderGone asks a voter to confirm that a leader is gone. The voter responds as soon as it agrees or is in a
-// later term, and otherwise not at all.
+// callLeaderGone asks a voter to confirm that a leader is gone. The voter responds as soon as it
+// agrees or is in a later term, and otherwise not at all.
 const callLeaderGone rpc.Method[leaderTerm, pollResponse] = "leader-gone"
 
 const (
-	// pollTimeout is how long a poll waits for voters that are unresponsive or disagree, before the multiplier.
+	// pollTimeout is how long a poll waits for voters that are unresponsive or disagree, before the
+	// multiplier.
 	pollTimeout = 100 * time.Millisecond
 
-	// probeInterval is the pause between two probes of a leader. The kernel closes the sockets of a process one by one,
-	// so the port may be open for a moment after the connections have ended.
+	// probeInterval is the pause between two probes of a leader. The kernel closes the sockets of a
+	// process one by one, so the port may be open for a moment after the connections have ended.
 	probeInterval = 5 * time.Millisecond
 )
 
@@ -43,12 +44,14 @@ type pollResponse struct {
 	LastIndex uint64 `json:"last_index"`
 }
 
-// watchLeaderProcess starts an election without waiting for Raft's timeout if the process of the leader has exited.
+// watchLeaderProcess starts an election without waiting for Raft's timeout if the process of the
+// leader has exited.
 //
-// A voter that loses its last Raft connection from the leader polls the other voters. If a majority finds the leader
-// gone, the voter with the most recent log becomes a candidate. The poll takes the place of the pre-vote, which voters
-// refuse while they have a leader. The vote itself is Raft's, so a wrong poll can only cause a needless election. If
-// the poll or the election fails, Raft's timeouts apply.
+// A voter that loses its last Raft connection from the leader polls the other voters. If a majority
+// finds the leader gone, the voter with the most recent log becomes a candidate. The poll takes the
+// place of the pre-vote, which voters refuse while they have a leader. The vote itself is Raft's,
+// so a wrong poll can only cause a needless election. If the poll or the election fails, Raft's
+// timeouts apply.
 func (n *Node) watchLeaderProcess(ctx context.Context) {
 	for concurrent.Receive(ctx, n.peers.Port.RaftDisconnected()) {
 		l := n.currentLeader()
@@ -64,8 +67,8 @@ func (n *Node) currentLeader() leaderTerm {
 	return leaderTerm{Leader: string(leader), Term: n.raft.CurrentTerm()}
 }
 
-// replaceIfGone polls the voters until a majority responds, the leader has changed or is connected, or Raft's own
-// timeout is due.
+// replaceIfGone polls the voters until a majority responds, the leader has changed or is connected,
+// or Raft's own timeout is due.
 func (n *Node) replaceIfGone(ctx context.Context, l leaderTerm) {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(workaround.HeartbeatTimeout))
 	defer cancel()
@@ -90,8 +93,8 @@ func (n *Node) isMajority(voters int) bool {
 	return voters > half
 }
 
-// poll returns the responses of the voters by Raft id. It waits for all voters and not only for a majority, so that
-// every voter that polls chooses the same candidate.
+// poll returns the responses of the voters by Raft id. It waits for all voters and not only for a
+// majority, so that every voter that polls chooses the same candidate.
 func (n *Node) poll(ctx context.Context, l leaderTerm) map[string]pollResponse {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(pollTimeout))
 	defer cancel()
@@ -101,8 +104,9 @@ func (n *Node) poll(ctx context.Context, l leaderTerm) map[string]pollResponse {
 	})
 }
 
-// chooseCandidate returns the voter with the most recent log, and of equal logs the voter with the highest Raft id. It
-// returns "" if a voter is in a later term: an election has begun, and a second candidate would split the votes.
+// chooseCandidate returns the voter with the most recent log, and of equal logs the voter with the
+// highest Raft id. It returns "" if a voter is in a later term: an election has begun, and a second
+// candidate would split the votes.
 func chooseCandidate(responses map[string]pollResponse, term uint64) (candidate string) {
 	for id, response := range responses {
 		if response.Term > term {
@@ -134,9 +138,9 @@ func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse
 	}, nil
 }
 
-// isGone reports whether the process that was the leader has exited. The leader's port alone does not show that. It
-// can seem closed because a firewall rejects the connections of this node, while the connections of the leader pass.
-// And it can be open because the process has restarted.
+// isGone reports whether the process that was the leader has exited. The leader's port alone does
+// not show that. It can seem closed because a firewall rejects the connections of this node, while
+// the connections of the leader pass. And it can be open because the process has restarted.
 func (n *Node) isGone(ctx context.Context, leader string) bool {
 	if n.peers.Port.HasRaftConnection(leader) {
 		return false
@@ -149,8 +153,8 @@ func (n *Node) isGone(ctx context.Context, leader string) bool {
 	return e.Responds() && !e.Leads()
 }
 
-// becomeCandidate makes this node start an election. Raft has no method for that, so this node sends itself the
-// TimeoutNow message, with which a leader transfers its leadership.
+// becomeCandidate makes this node start an election. Raft has no method for that, so this node
+// sends itself the TimeoutNow message, with which a leader transfers its leadership.
 func (n *Node) becomeCandidate(l leaderTerm) {
 	n.log.Info("a majority finds that the leader has stopped; this node starts an election",
 		"leader", n.peers.NameOf(l.Leader), "term", l.Term)

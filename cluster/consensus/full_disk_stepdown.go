@@ -13,14 +13,16 @@ import (
 )
 
 const (
-	// canLeadInterval is how often a leader checks whether it can lead. A refused write starts a check immediately.
+	// canLeadInterval is how often a leader checks whether it can lead.
+	// A refused write starts a check immediately.
 	canLeadInterval = time.Second
 
 	// canLeadTimeout limits how long another voter may take to report whether it can lead.
 	canLeadTimeout = 500 * time.Millisecond
 
-	// A node that is re-elected soon after stepping down backs off exponentially before it steps down again. Otherwise
-	// the voters would keep transferring leadership to each other when none of them can lead.
+	// A node that is re-elected soon after stepping down backs off exponentially before it steps
+	// down again. Otherwise the voters would keep transferring leadership to each other when none
+	// of them can lead.
 	minStepDownPause = time.Second
 	maxStepDownPause = 30 * time.Second
 )
@@ -34,8 +36,8 @@ type stepDownCluster interface {
 	transferToVoter(ctx context.Context, raftID, reason string) error
 }
 
-// stepDownMonitor transfers leadership to another voter if this node is the leader but can't lead; see
-// [Config.CheckCanLead].
+// stepDownMonitor transfers leadership to another voter if this node is the leader but can't lead;
+// see [Config.CheckCanLead].
 type stepDownMonitor struct {
 	cluster      stepDownCluster
 	checkCanLead func() error // [Config.CheckCanLead]
@@ -108,8 +110,9 @@ func (n *Node) eligibleVoters(ctx context.Context) (ids []string) {
 	return ids
 }
 
-// refusal returns the error for writes that reach this leader while it can't lead. While a transfer is still possible,
-// the error is ErrNotLeader, so writes wait for the new leader as they do during an election.
+// refusal returns the error for writes that reach this leader while it can't lead. While a transfer
+// is still possible, the error is ErrNotLeader, so writes wait for the new leader as they do during
+// an election.
 func (m *stepDownMonitor) refusal() error {
 	reason := m.checkCanLead()
 	if reason != nil && !m.stuck.Load() {

@@ -18,29 +18,32 @@ const (
 	// leaderWait limits how long a call waits for a leader.
 	leaderWait = 7 * time.Second
 
-	// leaderRetryInterval is the pause before the next try if the known leader did not accept a call.
+	// leaderRetryInterval is the pause before the next try if the known leader did not accept a
+	// call.
 	leaderRetryInterval = 20 * time.Millisecond
 
-	// lateResponseWait is how long a call waits for the response of a leader after another node has become the leader.
-	// A leader that transfers leadership responds before that.
+	// lateResponseWait is how long a call waits for the response of a leader after another node has
+	// become the leader. A leader that transfers leadership responds before that.
 	lateResponseWait = 250 * time.Millisecond
 )
 
-// CallLeader has the leader handle a request, and returns the response. If this node is the leader, its handler is
-// called directly. The handler must return [fault.ErrNotLeader] if its node is not, or no longer, the leader.
+// CallLeader has the leader handle a request, and returns the response. If this node is the leader,
+// its handler is called directly. The handler must return [fault.ErrNotLeader] if its node is not,
+// or no longer, the leader.
 //
-// CallLeader waits for a leader for up to 7 s. It tries again as long as nothing was done: the node was not the leader
-// or could not be reached. It stops waiting for a response soon after another node has become the leader, because the
-// previous leader may be paused or cut off. If only other nodes reach the leader, one of them relays the request.
+// CallLeader waits for a leader for up to 7 s. It tries again as long as nothing was done: the node
+// was not the leader or could not be reached. It stops waiting for a response soon after another
+// node has become the leader, because the previous leader may be paused or cut off. If only other
+// nodes reach the leader, one of them relays the request.
 //
-// The error comes from the handler, or is [fault.ErrNoLeader] or [fault.ErrTimeout]. If the leader may have handled the
-// request although no response came, [fault.IsUnknown] is true.
+// The error comes from the handler, or is [fault.ErrNoLeader] or [fault.ErrTimeout]. If the leader
+// may have handled the request although no response came, [fault.IsUnknown] is true.
 func (n *Node) CallLeader(ctx context.Context, name string, request []byte) ([]byte, error) {
 	return n.callLeader(ctx, name, request, false)
 }
 
-// CallLeaderIdempotent is like [Node.CallLeader], for requests that may be handled more than once: it also tries again
-// if the leader may have handled the request but did not respond.
+// CallLeaderIdempotent is like [Node.CallLeader], for requests that may be handled more than once:
+// it also tries again if the leader may have handled the request but did not respond.
 func (n *Node) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
 	return n.callLeader(ctx, name, request, true)
 }
@@ -94,8 +97,8 @@ type leaderCall struct {
 	writeError func() error
 	idempotent bool
 
-	// try calls a node that is said to be the leader. The error [fault.ErrNotLeader] means that nothing was done. If
-	// [fault.IsUnknown] is true for the error, the call may have taken effect.
+	// try calls a node that is said to be the leader. The error [fault.ErrNotLeader] means that
+	// nothing was done. If [fault.IsUnknown] is true for the error, the call may have taken effect.
 	try func(ctx context.Context, to route) error
 }
 
@@ -146,8 +149,9 @@ func (c leaderCall) explainTimeout(err error) error {
 	return err
 }
 
-// afterTries returns the error of a call, given the error of its last try. If an earlier try may have taken effect
-// (uncertain), it marks the outcome as unknown. Only a rejection by the state machine still counts as a known outcome.
+// afterTries returns the error of a call, given the error of its last try. If an earlier try may
+// have taken effect (uncertain), it marks the outcome as unknown. Only a rejection by the state
+// machine still counts as a known outcome.
 func afterTries(err error, uncertain bool) error {
 	if err == nil || !uncertain {
 		return err
@@ -159,7 +163,8 @@ func afterTries(err error, uncertain bool) error {
 	return fault.Unknown(err)
 }
 
-// untilSuccessor runs a call to a leader. It cancels the call some time after another node has become the leader.
+// untilSuccessor runs a call to a leader. It cancels the call some time after another node has
+// become the leader.
 func untilSuccessor(ctx context.Context, routes routeSource, leader string, call func(context.Context) error) error {
 	tryCtx, cancel := context.WithCancel(ctx)
 	var watch sync.WaitGroup
@@ -177,7 +182,8 @@ func untilSuccessor(ctx context.Context, routes routeSource, leader string, call
 	return err
 }
 
-// awaitSuccessor waits until another node has been the leader for a moment. It returns false if ctx ends before.
+// awaitSuccessor waits until another node has been the leader for a moment.
+// It returns false if ctx ends before.
 func awaitSuccessor(ctx context.Context, routes routeSource, leader string) bool {
 	for {
 		current, changed := routes()

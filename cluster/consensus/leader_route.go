@@ -32,19 +32,20 @@ const (
 	// routeTimeout is how long the other nodes may take to respond to that, before the multiplier.
 	routeTimeout = 500 * time.Millisecond
 
-	// faultDelay is how long a fault between this node and one leader must last before it is reported, before the
-	// multiplier. Every change of the leader looks like such a fault for a moment: this node follows nobody, although
-	// another node leads.
+	// faultDelay is how long a fault between this node and one leader must last before it is
+	// reported, before the multiplier. Every change of the leader looks like such a fault for a
+	// moment: this node follows nobody, although another node leads.
 	faultDelay = workaround.HeartbeatTimeout
 
-	// Requests to the leader must fail for routeWarningDelay before the node logs a warning. The reason may change with
-	// every node that stops, so at least routeWarningInterval lies between two warnings.
+	// Requests to the leader must fail for routeWarningDelay before the node logs a warning. The
+	// reason may change with every node that stops, so at least routeWarningInterval lies between
+	// two warnings.
 	routeWarningDelay    = 2 * time.Second
 	routeWarningInterval = 10 * time.Second
 )
 
-// routeWatcher finds out how requests reach the leader. Raft is not enough for that, because it only knows a leader
-// that reaches this node. Only one goroutine uses a routeWatcher.
+// routeWatcher finds out how requests reach the leader. Raft is not enough for that, because it
+// only knows a leader that reaches this node. Only one goroutine uses a routeWatcher.
 type routeWatcher struct {
 	*Node
 
@@ -68,7 +69,8 @@ func (w *routeWatcher) run(ctx context.Context) {
 		}
 		var retry <-chan time.Time
 		if !w.failing.IsZero() {
-			// While the leader fails, each check changes the table. Waiting for a change would make a busy loop.
+			// While the leader fails, each check changes the table.
+			// Waiting for a change would make a busy loop.
 			tableChanged = nil
 			retry = time.After(routeInterval)
 		}
@@ -81,8 +83,9 @@ func (w *routeWatcher) run(ctx context.Context) {
 	}
 }
 
-// check reads the status of the leader, or asks all nodes if the leader is failing. It returns false if it has learned
-// nothing: the leader has missed a single request, and its response may be late.
+// check reads the status of the leader, or asks all nodes if the leader is failing. It returns
+// false if it has learned nothing: the leader has missed a single request, and its response may be
+// late.
 func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderView, ok bool) {
 	if leader != w.follows {
 		w.follows = leader
@@ -97,12 +100,13 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 	if leader != "" && w.failing.IsZero() {
 		e := w.peers.Get(leader)
 		if e.AskedAt.Before(w.LeaderSince()) {
-			// The entry is older than this leadership. The table asks a new leader as soon as this node knows it as a
-			// member.
+			// The entry is older than this leadership. The table asks a new leader as soon as this
+			// node knows it as a member.
 			return view, false
 		}
 		if !e.Leads() {
-			// The failure counts from now, because the leader may have run for a while after the request was sent.
+			// The failure counts from now, because the leader may have run for a while after the
+			// request was sent.
 			w.failing = time.Now()
 		}
 		direct.noWrites = e.Status.WriteError.Decode()
@@ -132,9 +136,9 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 	return view, true
 }
 
-// chooseRoute returns the route to the leader with the highest term. A node can relay requests if it has had contact
-// with the leader after the leader began to fail for this node. Otherwise the leader may have crashed, and the other
-// node has not noticed it yet.
+// chooseRoute returns the route to the leader with the highest term. A node can relay requests if
+// it has had contact with the leader after the leader began to fail for this node. Otherwise the
+// leader may have crashed, and the other node has not noticed it yet.
 func chooseRoute(members peer.View, self string, failing time.Time) (best route) {
 	var bestTerm uint64
 	for _, e := range members.Filter(peer.Entry.Responds) {
@@ -151,8 +155,8 @@ func chooseRoute(members peer.View, self string, failing time.Time) (best route)
 			continue
 		}
 
-		// Within a term, the direct route wins, because its via is "". Among relays the lowest Raft id wins, so that
-		// the route does not change needlessly.
+		// Within a term, the direct route wins, because its via is "". Among relays the lowest Raft
+		// id wins, so that the route does not change needlessly.
 		term := e.Status.Term
 		winsTie := term == bestTerm && r.via < best.via
 		better := term > bestTerm || winsTie
@@ -164,14 +168,16 @@ func chooseRoute(members peer.View, self string, failing time.Time) (best route)
 	return best
 }
 
-// logView logs a warning if requests to the leader fail or take a detour, and a message when they work again.
+// logView logs a warning if requests to the leader fail or take a detour, and a message when they
+// work again.
 func (w *routeWatcher) logView(view leaderView) {
 	text := view.fault
 	if view.noWrites != nil {
 		text = view.noWrites.Error()
 	}
 	if w.membership.JoinedCluster() == "" {
-		// The cluster search logs why there is no cluster. The wait for the first leader begins when there is one.
+		// The cluster search logs why there is no cluster.
+		// The wait for the first leader begins when there is one.
 		w.failing = time.Now()
 		return
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// observationBuffer is how many observations Raft can queue before it drops one; see [Node.observeLeader].
+// observationBuffer is how many observations Raft can queue before it drops one; see
+// [Node.observeLeader].
 const observationBuffer = 64
 
 // leadership tracks which node is the leader.
@@ -37,9 +38,9 @@ func newLeadership() *leadership {
 	}
 }
 
-// observeLeader starts to receive observations. Raft drops observations if the channel is full, because waiting for the
-// receiver could block its shutdown. That does no harm: after each observation, updateLeader asks Raft for the current
-// leader.
+// observeLeader starts to receive observations. Raft drops observations if the channel is full,
+// because waiting for the receiver could block its shutdown. That does no harm: after each
+// observation, updateLeader asks Raft for the current leader.
 func (n *Node) observeLeader() {
 	n.raft.RegisterObserver(raft.NewObserver(n.observations, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
@@ -96,11 +97,12 @@ func (l *leadership) currentView() leaderView {
 	return l.view
 }
 
-// IsLeader reports whether Raft considers this node the leader. Another node may have been elected already.
+// IsLeader reports whether Raft considers this node the leader.
+// Another node may have been elected already.
 func (n *Node) IsLeader() bool { return n.raft.State() == raft.Leader }
 
-// ReadyTerm returns the term in which this node is the leader and has applied all entries of earlier terms, or 0.
-// Another node may have been elected already.
+// ReadyTerm returns the term in which this node is the leader and has applied all entries of
+// earlier terms, or 0. Another node may have been elected already.
 func (n *Node) ReadyTerm() uint64 {
 	term := n.readyTerm.Load()
 	if term == 0 || !n.IsLeader() {
@@ -112,20 +114,20 @@ func (n *Node) ReadyTerm() uint64 {
 	return term
 }
 
-// Elected returns a channel that gets a value whenever this node becomes a ready leader; see [Node.ReadyTerm]. Only
-// one goroutine may receive from it.
+// Elected returns a channel that gets a value whenever this node becomes a ready leader; see
+// [Node.ReadyTerm]. Only one goroutine may receive from it.
 func (l *leadership) Elected() <-chan struct{} { return l.elected }
 
-// Leader returns the Raft id of the leader that this node follows, or "" if there is none. The channel is closed when
-// the leader changes, and sometimes without a change.
+// Leader returns the Raft id of the leader that this node follows, or "" if there is none. The
+// channel is closed when the leader changes, and sometimes without a change.
 func (l *leadership) Leader() (raftID string, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.leader, l.changed
 }
 
-// LeaderSince returns when this node began to follow the current leader. Without a leader, it returns since when there
-// is none.
+// LeaderSince returns when this node began to follow the current leader. Without a leader, it
+// returns since when there is none.
 func (l *leadership) LeaderSince() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -145,8 +147,9 @@ func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }
 // RaftState returns this node's role in Raft: leader, follower, candidate or shutdown.
 func (n *Node) RaftState() string { return strings.ToLower(n.raft.State().String()) }
 
-// becomeReady sets readyTerm after each election that this node wins. It first waits for a Raft barrier, which ensures
-// that the state machine has applied all entries of earlier terms. It returns when ctx ends.
+// becomeReady sets readyTerm after each election that this node wins. It first waits for a Raft
+// barrier, which ensures that the state machine has applied all entries of earlier terms. It
+// returns when ctx ends.
 func (n *Node) becomeReady(ctx context.Context) {
 	for concurrent.Receive(ctx, n.raft.LeaderCh()) {
 		for n.IsLeader() && n.ReadyTerm() == 0 {

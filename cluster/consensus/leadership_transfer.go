@@ -35,9 +35,10 @@ func (n *Node) initTransfers() {
 	callTransfer.Handle(n.peers, n.handleTransfer)
 }
 
-// RequestTransfer transfers the leadership to the voter with a Raft id, and returns the name of the new leader. If the
-// id is "", it chooses any other voter. It can be called on any node. The error is [fault.ErrNodeNotFound],
-// [fault.ErrConflict] if the node can't become the leader, or an error of [Node.CallLeader].
+// RequestTransfer transfers the leadership to the voter with a Raft id, and returns the name of the
+// new leader. If the id is "", it chooses any other voter. It can be called on any node. The error
+// is [fault.ErrNodeNotFound], [fault.ErrConflict] if the node can't become the leader, or an error
+// of [Node.CallLeader].
 func (n *Node) RequestTransfer(ctx context.Context, to string) (leader string, err error) {
 	return callTransfer.Send(ctx, n.CallLeaderIdempotent, to)
 }
@@ -50,8 +51,9 @@ func (n *Node) handleTransfer(ctx context.Context, to string) (leader string, er
 	return n.peers.NameOf(to), n.transferToVoter(ctx, to, reason)
 }
 
-// TransferToAny transfers the leadership of this node to another voter, and returns the name of that voter. The reason
-// appears in the events of the cluster. The error is [fault.ErrNotLeader], [fault.ErrConflict] or [fault.ErrTimeout].
+// TransferToAny transfers the leadership of this node to another voter, and returns the name of
+// that voter. The reason appears in the events of the cluster. The error is [fault.ErrNotLeader],
+// [fault.ErrConflict] or [fault.ErrTimeout].
 func (n *Node) TransferToAny(ctx context.Context, reason string) (leader string, err error) {
 	return n.transferLeadership(ctx, n.transferCandidates(n.peers.View()), reason)
 }
@@ -71,8 +73,8 @@ func (n *Node) transferToVoter(ctx context.Context, raftID, reason string) error
 	return err
 }
 
-// transferCandidates returns the other voters that run. Healthy voters come first. Within each of the two groups, the
-// longest log comes first, because that voter can take over soonest.
+// transferCandidates returns the other voters that run. Healthy voters come first. Within each of
+// the two groups, the longest log comes first, because that voter can take over soonest.
 func (n *Node) transferCandidates(members peer.View) peer.View {
 	others := members.Filter(func(e peer.Entry) bool {
 		isOtherVoter := e.Voter && e.RaftID != n.id
@@ -164,9 +166,9 @@ func (n *Node) awaitLeader(ctx context.Context, id string) error {
 	}
 }
 
-// transferLock keeps new entries away from Raft during a transfer of the leadership, and lets the entries in progress
-// finish. Otherwise Raft would report an entry as lost that the next leader may commit.
-// An entry that is refused goes to the next leader.
+// transferLock keeps new entries away from Raft during a transfer of the leadership, and lets the
+// entries in progress finish. Otherwise Raft would report an entry as lost that the next leader may
+// commit. An entry that is refused goes to the next leader.
 type transferLock struct {
 	locked    atomic.Bool
 	appending *semaphore.Weighted // each entry holds 1
@@ -202,8 +204,8 @@ func (l *transferLock) lock(ctx context.Context) {
 
 func (l *transferLock) unlock() { l.locked.Store(false) }
 
-// StepDown transfers the leadership to another voter, if this node is the leader. Call it before [Node.Stop], so that
-// the cluster needs no election timeout.
+// StepDown transfers the leadership to another voter, if this node is the leader. Call it before
+// [Node.Stop], so that the cluster needs no election timeout.
 func (n *Node) StepDown(ctx context.Context) {
 	candidates := n.transferCandidates(n.peers.View())
 	if !n.IsLeader() || len(candidates) == 0 {

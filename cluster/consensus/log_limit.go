@@ -11,15 +11,17 @@ import (
 )
 
 const (
-	// The log is limited to maxLogBytes. A small disk lowers the limit, but not below minLogBytes. A large state raises
-	// the limit.
+	// The log is limited to maxLogBytes. A small disk lowers the limit, but not below minLogBytes.
+	// A large state raises the limit.
 	maxLogBytes = 64 << 20
 	minLogBytes = 8 << 20
 
-	// smallWriteBytes is the size up to which a full log still takes a command, such as an ordinary registration.
+	// smallWriteBytes is the size up to which a full log still takes a command, such as an ordinary
+	// registration.
 	smallWriteBytes = 4 << 10
 
-	// The log is checked every logCheckInterval while it grows, and otherwise every idleLogCheckInterval.
+	// The log is checked every logCheckInterval while it grows, and otherwise every
+	// idleLogCheckInterval.
 	logCheckInterval     = 100 * time.Millisecond
 	idleLogCheckInterval = 2 * time.Second
 
@@ -35,18 +37,18 @@ func (n *Node) logLimit() (bytes int64, snapshot uint64) {
 		bytes = max(minLogBytes, min(bytes, usable/2))
 	}
 
-	// A snapshot is due after half of the limit. The limit is at least twice the size of a snapshot, so that snapshots
-	// write no more bytes than the log does.
+	// A snapshot is due after half of the limit. The limit is at least twice the size of a
+	// snapshot, so that snapshots write no more bytes than the log does.
 	snapshot, size := n.storage.NewestSnapshot()
 	return max(bytes, 2*size), snapshot
 }
 
 // limitLog limits the log in bytes, until ctx ends. Raft limits it only in entries.
 //
-// Every node takes a snapshot when its log has grown by half of the limit, and deletes the oldest entries beyond the
-// limit. So a follower that receives the newest snapshot has time to install it while the log grows by the other half.
-// If the entries after the newest snapshot alone reach the limit, the leader refuses large writes. A node also takes a
-// snapshot to replace a corrupted one.
+// Every node takes a snapshot when its log has grown by half of the limit, and deletes the oldest
+// entries beyond the limit. So a follower that receives the newest snapshot has time to install it
+// while the log grows by the other half. If the entries after the newest snapshot alone reach the
+// limit, the leader refuses large writes. A node also takes a snapshot to replace a corrupted one.
 func (n *Node) limitLog(ctx context.Context) {
 	for concurrent.Sleep(ctx, logCheckInterval) {
 		limit, snapshot := n.logLimit()
@@ -68,8 +70,8 @@ func (n *Node) limitLog(ctx context.Context) {
 	}
 }
 
-// withinLogLimit returns a function for [batcher.send] that passes only the accepted commands to send. It refuses
-// commands instead of delaying them, because small writes would wait behind them.
+// withinLogLimit returns a function for [batcher.send] that passes only the accepted commands to
+// send. It refuses commands instead of delaying them, because small writes would wait behind them.
 func (n *Node) withinLogLimit(send func(context.Context, []*proposal)) func(context.Context, []*proposal) {
 	return func(ctx context.Context, batch []*proposal) {
 		accepted := make([]*proposal, 0, len(batch))

@@ -19,8 +19,9 @@ import (
 type EncodedCommand struct {
 	Data []byte // encoded; a [CommandCodec] can read it
 
-	// Keys names what the command changes. Two commands with a common key never share a log entry, because the index of
-	// the entry must identify one version of what was changed. A command without keys gets an entry of its own.
+	// Keys names what the command changes. Two commands with a common key never share a log entry,
+	// because the index of the entry must identify one version of what was changed. A command
+	// without keys gets an entry of its own.
 	Keys []string
 
 	// Version is the lowest command version that a node must support to apply the command.
@@ -32,15 +33,16 @@ type EncodedCommand struct {
 	span trace.Span // nil if the command is not traced
 }
 
-// CommandCodec is what a [Node] must know about the commands of the state machine. It is used concurrently.
+// CommandCodec is what a [Node] must know about the commands of the state machine.
+// It is used concurrently.
 type CommandCodec interface {
-	// CheckCommand validates a command that another node sent, and returns its [EncodedCommand.Keys] and
-	// [EncodedCommand.Version].
+	// CheckCommand validates a command that another node sent, and returns its
+	// [EncodedCommand.Keys] and [EncodedCommand.Version].
 	CheckCommand(data []byte) (keys []string, version int, err error)
 
 	// EncodeEntry returns a log entry with the commands. The parameter version is their highest
-	// [EncodedCommand.Version]. The state machine responds to the entry with an []any, which has a result or an error
-	// for each command.
+	// [EncodedCommand.Version]. The state machine responds to the entry with an []any, which has a
+	// result or an error for each command.
 	EncodeEntry(version int, leader string, commands [][]byte) []byte
 
 	// EncodeResult and DecodeResult carry a result to the node that has sent the command.
@@ -48,11 +50,12 @@ type CommandCodec interface {
 	DecodeResult(data []byte) (any, error)
 }
 
-// Propose has the leader apply a command, and returns the result of the state machine. It can be called on any node.
-// Like [Node.CallLeader] it waits for a leader. If the outcome is unknown, it tries again only if the command is
-// idempotent.
+// Propose has the leader apply a command, and returns the result of the state machine. It can be
+// called on any node. Like [Node.CallLeader] it waits for a leader. If the outcome is unknown, it
+// tries again only if the command is idempotent.
 //
-// The error comes from the state machine (see [fault.IndexOf]), or is one of the errors of package fault.
+// The error comes from the state machine (see [fault.IndexOf]), or is one of the errors of package
+// fault.
 func (n *Node) Propose(ctx context.Context, c EncodedCommand) (result any, err error) {
 	call := n.newCall(func(ctx context.Context, to route) (err error) {
 		if to.leader == n.id {
@@ -74,8 +77,8 @@ func (n *Node) Propose(ctx context.Context, c EncodedCommand) (result any, err e
 	return result, nil
 }
 
-// ProposeAsLeader is like [Node.Propose], for a decision that only this node as the leader can make. It returns
-// [fault.ErrNotLeader] if this node is not the leader.
+// ProposeAsLeader is like [Node.Propose], for a decision that only this node as the leader can
+// make. It returns [fault.ErrNotLeader] if this node is not the leader.
 func (n *Node) ProposeAsLeader(ctx context.Context, c EncodedCommand) (result any, err error) {
 	if err := c.checkVersion(n.SupportedCommands); err != nil {
 		return nil, err
@@ -126,15 +129,17 @@ const (
 	// enqueueTimeout is how long an entry waits for Raft to accept it if the disk is slow.
 	enqueueTimeout = 2 * time.Second
 
-	// enqueueTryTimeout is how long one try to pass an entry to Raft waits. Between two tries, the entry can be
-	// withdrawn.
+	// enqueueTryTimeout is how long one try to pass an entry to Raft waits. Between two tries, the
+	// entry can be withdrawn.
 	enqueueTryTimeout = 50 * time.Millisecond
 )
 
-// appendEntry appends an entry to the log. It returns the response of the state machine, after a majority has stored
-// the entry and this node has applied it. It returns [fault.ErrNotLeader] if this node is not the leader.
+// appendEntry appends an entry to the log. It returns the response of the state machine, after a
+// majority has stored the entry and this node has applied it. It returns [fault.ErrNotLeader] if
+// this node is not the leader.
 //
-// If [fault.IsUnknown] is true for an error, the entry may be or become committed. Otherwise it is not in the log.
+// If [fault.IsUnknown] is true for an error, the entry may be or become committed.
+// Otherwise it is not in the log.
 func (n *Node) appendEntry(ctx context.Context, entry []byte) (any, error) {
 	if err := n.leaderRefusal(); err != nil {
 		return nil, err
@@ -174,7 +179,8 @@ func (n *Node) leaderRefusal() error {
 	return fmt.Errorf("the leader %s takes no writes, and no other voter can take over: %w", n.peers.Self().Name, err)
 }
 
-// appendError converts an error of [Node.await]. Only some errors mean that the entry is not in the log.
+// appendError converts an error of [Node.await].
+// Only some errors mean that the entry is not in the log.
 func appendError(err error) error {
 	switch {
 	case err == nil:

@@ -1,6 +1,6 @@
-// Package consensus replicates a log of opaque commands with hashicorp/raft. It elects a leader, takes commands and
-// other calls to that leader, and confirms how current a read is. Package membership decides who takes part, and
-// package workaround corrects the faults of the library.
+// Package consensus replicates a log of opaque commands with hashicorp/raft. It elects a leader,
+// takes commands and other calls to that leader, and confirms how current a read is. Package
+// membership decides who takes part, and package workaround corrects the faults of the library.
 //
 // This package is part of the Muster server. It is not a stable API.
 package consensus
@@ -22,7 +22,8 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// Node is Raft on this node. Its methods can be called concurrently. Most of them need [Node.Start].
+// Node is Raft on this node. Its methods can be called concurrently.
+// Most of them need [Node.Start].
 type Node struct {
 	*leadership
 
@@ -56,7 +57,8 @@ type Node struct {
 	stopErr  error
 }
 
-// Membership tells a [Node] whether it is a member of a cluster, and if not, why. Its methods are called concurrently.
+// Membership tells a [Node] whether it is a member of a cluster, and if not, why.
+// Its methods are called concurrently.
 type Membership interface {
 	// JoinedCluster returns the id of the cluster, or "" if this node is no member yet.
 	JoinedCluster() string
@@ -68,7 +70,8 @@ type Membership interface {
 	Removed() error
 }
 
-// New returns a node, and sets the handlers for its calls. The caller closes the storage after [Node.Stop].
+// New returns a node, and sets the handlers for its calls.
+// The caller closes the storage after [Node.Stop].
 func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	c = c.withDefaults()
 	n := &Node{
@@ -87,12 +90,14 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 		Logger: RaftLogger(log),
 	})
 
-	// Each of the two batchers gets a quarter of the memory for calls. The peer port has the other half.
+	// Each of the two batchers gets a quarter of the memory for calls.
+	// The peer port has the other half.
 	queueBytes := c.MemoryLimit.PeerCalls() / 4
 	n.entries = newEntryBatcher(c.Machine, n.id, queueBytes, n.appendEntry)
 	n.entries.send = n.withinLogLimit(n.entries.send)
-	// The leader's response to a batch has each instance that was changed. A batch is limited to api.MaxOperations
-	// keys, so that its response is no larger than the response to a single write can be.
+	// The leader's response to a batch has each instance that was changed. A batch is limited to
+	// api.MaxOperations keys, so that its response is no larger than the response to a single write
+	// can be.
 	n.forwards = newBatcher(n.forward, api.MaxOperations, queueBytes, "for the leader")
 
 	n.notifier = &commitNotifier{node: n, pending: make(chan raft.Log, 1)}
@@ -112,7 +117,8 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	return n
 }
 
-// Start starts Raft, and makes its configuration known to the table of peers. Call it once, and then [Node.Run].
+// Start starts Raft, and makes its configuration known to the table of peers.
+// Call it once, and then [Node.Run].
 func (n *Node) Start(membership Membership) error {
 	n.membership = membership
 	n.started = time.Now()
@@ -139,8 +145,8 @@ func (n *Node) Start(membership Membership) error {
 	return n.electOnlyVoter()
 }
 
-// Run does the background work until ctx ends. It calls fail with a [diskstall.ErrStalled] if the disk of this node
-// hangs and the other nodes can continue.
+// Run does the background work until ctx ends. It calls fail with a [diskstall.ErrStalled] if the
+// disk of this node hangs and the other nodes can continue.
 func (n *Node) Run(ctx context.Context, fail func(error)) {
 	defer n.forwarding.Wait()
 	routes := &routeWatcher{Node: n}
@@ -180,8 +186,9 @@ func (n *Node) Bootstrap(voters []peer.Member) error {
 	return n.electOnlyVoter()
 }
 
-// ChangeMember changes the configuration, and waits for the commit. For a member that exists, [raft.AddNonvoter] only
-// changes the address. It returns the same errors as [Node.ProposeAsLeader].
+// ChangeMember changes the configuration, and waits for the commit. For a member that exists,
+// [raft.AddNonvoter] only changes the address. It returns the same errors as
+// [Node.ProposeAsLeader].
 func (n *Node) ChangeMember(ctx context.Context, change raft.ConfigurationChangeCommand, m peer.Member) error {
 	var future raft.Future
 	id := raft.ServerID(m.RaftID)
@@ -215,12 +222,14 @@ func (n *Node) rpcHeader() raft.RPCHeader {
 	}
 }
 
-// refusalWait is how long [Node.await] still waits for a future after its context has ended or the node has stopped.
+// refusalWait is how long [Node.await] still waits for a future after its context has ended or the
+// node has stopped.
 const refusalWait = 5 * time.Millisecond
 
-// await returns the result of a Raft future, or the error of ctx. It also returns when the node stops, because raft
-// v1.8.0 leaves some futures without a result after a shutdown. That happens if Raft has passed an entry to the
-// goroutine of the state machine, and that goroutine ends before it applies the entry.
+// await returns the result of a Raft future, or the error of ctx. It also returns when the node
+// stops, because raft v1.8.0 leaves some futures without a result after a shutdown. That happens if
+// Raft has passed an entry to the goroutine of the state machine, and that goroutine ends before it
+// applies the entry.
 func (n *Node) await(ctx context.Context, future raft.Future) error {
 	result := make(chan error, 1)
 	go func() { result <- future.Error() }() // This goroutine may stay until the process exits.
@@ -234,7 +243,8 @@ func (n *Node) await(ctx context.Context, future raft.Future) error {
 		gaveUp = raft.ErrRaftShutdown
 	}
 
-	// Raft may have refused the entry already. Give the goroutine time to say so, or the outcome would be unknown.
+	// Raft may have refused the entry already. Give the goroutine time to say so, or the outcome
+	// would be unknown.
 	select {
 	case err := <-result:
 		return err
@@ -243,8 +253,9 @@ func (n *Node) await(ctx context.Context, future raft.Future) error {
 	}
 }
 
-// Stop stops Raft and closes the peer port. The context limits how long it waits for running calls of other nodes. If
-// Stop is called again, it waits for the first Stop and returns the same result. Stop can be called without Start.
+// Stop stops Raft and closes the peer port. The context limits how long it waits for running calls
+// of other nodes. If Stop is called again, it waits for the first Stop and returns the same result.
+// Stop can be called without Start.
 func (n *Node) Stop(ctx context.Context) error {
 	if n.stopping.Swap(true) {
 		<-n.stopped
@@ -260,7 +271,8 @@ func (n *Node) Stop(ctx context.Context) error {
 	}
 	n.stopErr = errors.Join(n.stopErr, n.transport.Close())
 
-	// Close the port before the wait for Raft. Otherwise Raft would keep waiting for the responses of other nodes.
+	// Close the port before the wait for Raft. Otherwise Raft would keep waiting for the responses
+	// of other nodes.
 	n.peers.Port.Close()
 	if stopped != nil {
 		n.stopErr = errors.Join(n.stopErr, stopped.Error())
@@ -273,15 +285,15 @@ func (n *Node) Scaled(timeout time.Duration) time.Duration {
 	return timeout * time.Duration(n.config.Multiplier)
 }
 
-// electOnlyVoter starts an election if this node is the only voter. Otherwise it would first wait up to a second for
-// the heartbeats of a leader that can't exist.
+// electOnlyVoter starts an election if this node is the only voter. Otherwise it would first wait
+// up to a second for the heartbeats of a leader that can't exist.
 func (n *Node) electOnlyVoter() error {
 	if !slices.Equal(n.peers.Voters(), []string{n.id}) {
 		return nil
 	}
 
-	// Raft checks the heartbeats immediately when its heartbeat timeout becomes shorter. The timeout must not be
-	// shorter than the leader's lease, so raise it first, and then restore it.
+	// Raft checks the heartbeats immediately when its heartbeat timeout becomes shorter. The
+	// timeout must not be shorter than the leader's lease, so raise it first, and then restore it.
 	config := n.raft.ReloadableConfig()
 	longer := config
 	longer.HeartbeatTimeout += time.Millisecond

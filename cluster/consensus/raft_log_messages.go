@@ -31,8 +31,9 @@ func (s slogSink) Accept(_ string, level hclog.Level, message string, args ...an
 	s.to.Log(context.Background(), slogLevel(level, message), message, args...)
 }
 
-// normalRaftMessages are the beginnings of warnings and errors that Raft logs while nodes start, stop, join and elect a
-// leader, some of them several times a second. Muster logs unreachable nodes and elections once.
+// normalRaftMessages are the beginnings of warnings and errors that Raft logs while nodes start,
+// stop, join and elect a leader, some of them several times a second. Muster logs unreachable nodes
+// and elections once.
 var normalRaftMessages = []string{
 	"failed to get previous log", // The commit notifier was faster than the entry.
 	"previous log term mis-match",

@@ -10,15 +10,17 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// maxLag is how far the state of a node may lag behind while the node still counts as current, before the multiplier.
-// [Config.ReadIndexInterval] is added to it.
+// maxLag is how far the state of a node may lag behind while the node still counts as current,
+// before the multiplier. [Config.ReadIndexInterval] is added to it.
 const maxLag = 2 * time.Second
 
-// Status returns what this node reports to the others about Raft. It waits neither for the disk nor for other nodes.
+// Status returns what this node reports to the others about Raft.
+// It waits neither for the disk nor for other nodes.
 func (n *Node) Status() peer.RaftStatus {
 	age, caughtUp := n.Age()
 	s := peer.RaftStatus{
-		// Read the term before the state. Otherwise a leader that steps down could claim to lead in the next term.
+		// Read the term before the state. Otherwise a leader that steps down could claim to lead in
+		// the next term.
 		Term:  n.Term(),
 		State: n.RaftState(),
 

@@ -29,8 +29,8 @@ const (
 	defaultReadIndexInterval = 500 * time.Millisecond // see [Config.ReadIndexInterval]
 )
 
-// confirmation is the position of the leader in its log at the start of a round in which a majority confirmed its
-// leadership.
+// confirmation is the position of the leader in its log at the start of a round in which a majority
+// confirmed its leadership.
 type confirmation struct {
 	Command   uint64 `json:"command"`   // the last committed command; no node had applied a later one
 	Committed uint64 `json:"committed"` // the last committed entry of any type
@@ -59,21 +59,25 @@ func (s *reads) close() {
 	s.confirmations.close()
 }
 
-// ReadIndex returns an index that includes every write that was acknowledged before the call. A node that has applied
-// this index can serve a linearizable read. A majority of the voters has confirmed the leader since the call began, so
-// a leader that was isolated or paused can't return an old index. The index also includes every write that any node had
-// applied: what one read has shown, a later one on another node shows too. Concurrent calls share a round.
+// ReadIndex returns an index that includes every write that was acknowledged before the call. A
+// node that has applied this index can serve a linearizable read. A majority of the voters has
+// confirmed the leader since the call began, so a leader that was isolated or paused can't return
+// an old index. The index also includes every write that any node had applied: what one read has
+// shown, a later one on another node shows too. Concurrent calls share a round.
 //
-// ReadIndex waits for a leader for 2 s times the Raft multiplier. The error is [fault.ErrNoLeader] then.
+// ReadIndex waits for a leader for 2 s times the Raft multiplier.
+// The error is [fault.ErrNoLeader] then.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	c, err := n.confirmation(ctx)
 	return c.Command, err
 }
 
-// MaxCommitIndex returns an upper bound of the commit index at the time of the call: a client that has seen a later
-// index has seen the log of another cluster. See [Node.ReadIndex] for waiting and errors.
+// MaxCommitIndex returns an upper bound of the commit index at the time of the call: a client that
+// has seen a later index has seen the log of another cluster. See [Node.ReadIndex] for waiting and
+// errors.
 //
-// It is not a read index: the last committed entry may never reach a state machine, so do not wait until it is applied.
+// It is not a read index: the last committed entry may never reach a state machine, so do not wait
+// until it is applied.
 func (n *Node) MaxCommitIndex(ctx context.Context) (uint64, error) {
 	c, err := n.confirmation(ctx)
 	return c.Committed, err
@@ -106,8 +110,9 @@ func (n *Node) confirm(ctx context.Context) (confirmation, error) {
 	return c, nil
 }
 
-// LeaderIndex is like [Node.ReadIndex], but no majority confirms the leader. So it needs one call on a follower, and no
-// call on the leader. A leader that was paused or isolated can return an old index until it notices that.
+// LeaderIndex is like [Node.ReadIndex], but no majority confirms the leader. So it needs one call
+// on a follower, and no call on the leader. A leader that was paused or isolated can return an old
+// index until it notices that.
 func (n *Node) LeaderIndex(ctx context.Context) (uint64, error) {
 	if n.ReadyTerm() != 0 {
 		return n.config.Machine.Applied(), nil // A leader applies a write before it acknowledges it.
@@ -115,7 +120,8 @@ func (n *Node) LeaderIndex(ctx context.Context) (uint64, error) {
 	return n.reads.leaderRounds.ask(ctx)
 }
 
-// askLeader asks the leader for its applied index. One call serves all callers that wait in [Node.LeaderIndex].
+// askLeader asks the leader for its applied index.
+// One call serves all callers that wait in [Node.LeaderIndex].
 func (n *Node) askLeader(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
 	defer cancel()
@@ -141,18 +147,19 @@ func (n *Node) handleReadIndex(ctx context.Context, _ rpc.None) (confirmation, e
 	return c, nil
 }
 
-// ConfirmLeadership returns [fault.ErrNotLeader] unless a majority confirms after the call that this node is the
-// leader.
+// ConfirmLeadership returns [fault.ErrNotLeader] unless a majority confirms after the call that
+// this node is the leader.
 func (n *Node) ConfirmLeadership(ctx context.Context) error {
 	_, err := n.handleReadIndex(ctx, rpc.None{})
 	return err
 }
 
-// confirmAsLeader has a majority confirm that this node is the leader. One call serves all nodes that wait for a read
-// index.
+// confirmAsLeader has a majority confirm that this node is the leader. One call serves all nodes
+// that wait for a read index.
 //
-// It must read its position in the log before it asks the voters. If a later leader has acknowledged a write by then,
-// a majority is in a later term when it is asked, and the confirmation fails.
+// It must read its position in the log before it asks the voters. If a later leader has
+// acknowledged a write by then, a majority is in a later term when it is asked, and the
+// confirmation fails.
 func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	term := n.ReadyTerm()
 	if term == 0 {
@@ -175,9 +182,9 @@ func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	return confirmation{Command: command, Committed: committed}, nil
 }
 
-// lastCommand returns the index of the last command up to a committed entry. Entries of other types never reach the
-// state machine. The applied index of this leader can't be used instead: it may be lower, and a follower may already
-// have applied more.
+// lastCommand returns the index of the last command up to a committed entry. Entries of other types
+// never reach the state machine. The applied index of this leader can't be used instead: it may be
+// lower, and a follower may already have applied more.
 func (n *Node) lastCommand(committed uint64) (uint64, error) {
 	for index := committed; index > n.config.Machine.Applied(); index-- {
 		var entry raft.Log
@@ -195,11 +202,13 @@ func (n *Node) lastCommand(committed uint64) (uint64, error) {
 	return n.config.Machine.Applied(), nil
 }
 
-// confirmTerm asks all voters for their term, and returns nil when a majority is still in the given term. A voter
-// stores a higher term before it votes for another leader, so there was no other leader then.
+// confirmTerm asks all voters for their term, and returns nil when a majority is still in the given
+// term. A voter stores a higher term before it votes for another leader, so there was no other
+// leader then.
 //
-// VerifyLeader of raft v1.8.0 is not enough: it counts the responses of nonvoters, and responses to heartbeats that
-// were sent before the call. A leader that had been paused could confirm a stale read.
+// VerifyLeader of raft v1.8.0 is not enough: it counts the responses of nonvoters, and responses to
+// heartbeats that were sent before the call. A leader that had been paused could confirm a stale
+// read.
 func (n *Node) confirmTerm(ctx context.Context, term uint64) error {
 	voters := n.peers.Voters()
 	majority := len(voters)/2 + 1

@@ -8,14 +8,16 @@ import (
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 )
 
-// recoverState prepares the storage and the state machine for the start of Raft. It reports whether the state machine
-// includes the newest snapshot. Otherwise Raft must restore that snapshot.
+// recoverState prepares the storage and the state machine for the start of Raft. It reports whether
+// the state machine includes the newest snapshot. Otherwise Raft must restore that snapshot.
 //
-// The state machine has loaded its checkpoint, which is often a little older than the snapshot. Raft replays only the
-// entries after the snapshot, so it would have to restore the snapshot, which loads the whole state a second time. It
-// costs much less to apply the entries between the checkpoint and the snapshot.
+// The state machine has loaded its checkpoint, which is often a little older than the snapshot.
+// Raft replays only the entries after the snapshot, so it would have to restore the snapshot, which
+// loads the whole state a second time. It costs much less to apply the entries between the
+// checkpoint and the snapshot.
 func recoverState(storage Storage, machine StateMachine) (skipSnapshot bool, err error) {
-	// This step must come first. Only after it are the entries up to the snapshot known to be committed.
+	// This step must come first. Only after it are the entries up to the snapshot known to be
+	// committed.
 	if err := workaround.DeleteReplacedLog(storage.Log(), storage.Snapshots()); err != nil {
 		return false, err
 	}
@@ -34,7 +36,8 @@ func recoverState(storage Storage, machine StateMachine) (skipSnapshot bool, err
 	return replay(storage.Log(), machine, applied+1, snapshot)
 }
 
-// replay applies the entries from first to last. If one is missing, it applies none and returns false.
+// replay applies the entries from first to last.
+// If one is missing, it applies none and returns false.
 func replay(log raft.LogStore, machine StateMachine, first, last uint64) (ok bool, err error) {
 	for index := first; index <= last; index++ {
 		if errors.Is(log.GetLog(index, new(raft.Log)), raft.ErrLogNotFound) {

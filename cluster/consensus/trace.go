@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/internal/span"
 )
 
-// A traced command carries its span through the batchers. The call to the leader has the trace context beside each
-// command. The log entry has no trace context, so only the leader knows to which traces an entry belongs.
+// A traced command carries its span through the batchers. The call to the leader has the trace
+// context beside each command. The log entry has no trace context, so only the leader knows to
+// which traces an entry belongs.
 
 // traced returns the command with the span of ctx, if that span is recording.
 func (c EncodedCommand) traced(ctx context.Context) EncodedCommand {
@@ -23,7 +24,8 @@ func (c EncodedCommand) traced(ctx context.Context) EncodedCommand {
 	return c
 }
 
-// startSpan starts the leader's span for a command of another node. It returns nil unless both nodes trace the command.
+// startSpan starts the leader's span for a command of another node. It returns nil unless both
+// nodes trace the command.
 func (n *Node) startSpan(ctx context.Context, traceparent string) trace.Span {
 	if n.config.Tracer == nil || traceparent == "" {
 		return nil
@@ -36,11 +38,13 @@ func (n *Node) startSpan(ctx context.Context, traceparent string) trace.Span {
 	return s
 }
 
-// timedMachine is a state machine whose responses are each a [timedResponse]. Only a node with a tracer uses it.
+// timedMachine is a state machine whose responses are each a [timedResponse].
+// Only a node with a tracer uses it.
 type timedMachine struct{ StateMachine }
 
-// timedResponse is the response to a log entry, with the time in which the state machine has applied it. Raft passes
-// several entries in one batch, and readers see them together. So they have the same times.
+// timedResponse is the response to a log entry, with the time in which the state machine has
+// applied it. Raft passes several entries in one batch, and readers see them together. So they have
+// the same times.
 type timedResponse struct {
 	response   any
 	index      uint64
@@ -57,8 +61,9 @@ func (m timedMachine) ApplyBatch(entries []*raft.Log) []any {
 	return responses
 }
 
-// recordEntry adds the spans "commit" and "apply" to each traced command of a log entry. The commit lasts from start
-// until the state machine has begun to apply the entry, or until now after an error.
+// recordEntry adds the spans "commit" and "apply" to each traced command of a log entry. The commit
+// lasts from start until the state machine has begun to apply the entry, or until now after an
+// error.
 func recordEntry(batch []*proposal, start time.Time, applied timedResponse, err error) {
 	for _, p := range batch {
 		if p.span == nil {

@@ -12,12 +12,12 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// maxEntryWait is how long a log entry may wait for its commit, before the multiplier. After that, [Node.WriteError]
-// reports that writes fail.
+// maxEntryWait is how long a log entry may wait for its commit, before the multiplier. After that,
+// [Node.WriteError] reports that writes fail.
 const maxEntryWait = 5 * time.Second
 
-// WriteError returns nil if a write through this node can succeed now. Otherwise it says why not, and what to do. It
-// does not ask other nodes; what it returns may be a second old.
+// WriteError returns nil if a write through this node can succeed now. Otherwise it says why not,
+// and what to do. It does not ask other nodes; what it returns may be a second old.
 func (n *Node) WriteError() error {
 	if err := n.membership.Removed(); err != nil {
 		return err
@@ -47,9 +47,9 @@ func (n *Node) leaderWriteError() error {
 	return err
 }
 
-// noLeaderError returns the error of a request that no leader has handled. The parameter reason is the result of
-// [Node.WriteError], and is returned if it explains why there is no leader. Otherwise the error is "no leader" followed
-// by the text missing, such as "has confirmed a read".
+// noLeaderError returns the error of a request that no leader has handled. The parameter reason is
+// the result of [Node.WriteError], and is returned if it explains why there is no leader. Otherwise
+// the error is "no leader" followed by the text missing, such as "has confirmed a read".
 func noLeaderError(reason error, missing string) error {
 	if errors.Is(reason, fault.ErrNoLeader) {
 		return reason
@@ -57,18 +57,20 @@ func noLeaderError(reason error, missing string) error {
 	return fmt.Errorf("%w %s", fault.ErrNoLeader, missing)
 }
 
-// LeaderFault returns what is wrong between this node and the leader although writes can succeed, or "".
+// LeaderFault returns what is wrong between this node and the leader although writes can succeed,
+// or "".
 func (n *Node) LeaderFault() string { return n.currentView().fault }
 
-// FollowError returns nil if this node is the leader, or receives new writes from it. Otherwise it says why not.
+// FollowError returns nil if this node is the leader, or receives new writes from it.
+// Otherwise it says why not.
 func (n *Node) FollowError() error {
 	leader, _ := n.Leader()
 	if text := n.LeaderFault(); leader == "" && text != "" {
 		return fmt.Errorf("%w: %s", fault.ErrNotReady, text)
 	}
 	if err := n.config.Stalls.Err(); err != nil {
-		// This error is not a [fault.ErrNotReady], which would end the watches. If the other nodes can take writes
-		// without this node, this node exits soon anyway.
+		// This error is not a [fault.ErrNotReady], which would end the watches. If the other nodes
+		// can take writes without this node, this node exits soon anyway.
 		return fmt.Errorf("%w: check the disk of this node", err)
 	}
 	if leader != "" {
@@ -80,8 +82,8 @@ func (n *Node) FollowError() error {
 	return n.describeNoLeader("", nil)
 }
 
-// describeNoLeader returns the error of requests that find no leader. The parameter follows is the leader that this
-// node follows, if any. The members are nil if they have not been asked yet.
+// describeNoLeader returns the error of requests that find no leader. The parameter follows is the
+// leader that this node follows, if any. The members are nil if they have not been asked yet.
 func (n *Node) describeNoLeader(follows string, members peer.View) error {
 	voters := n.peers.Voters()
 	switch {

@@ -13,26 +13,27 @@ import (
 )
 
 const (
-	// maxQueued limits how many commands wait in a batcher. The callers of further commands would time out anyway.
+	// maxQueued limits how many commands wait in a batcher.
+	// The callers of further commands would time out anyway.
 	maxQueued = 16384
 
-	// Commands of more than smallCommand bytes may fill only three quarters of the queue, so that they can't lock out
-	// small commands.
+	// Commands of more than smallCommand bytes may fill only three quarters of the queue, so that
+	// they can't lock out small commands.
 	smallCommand = 16 << 10
 
 	// maxBatchSize limits the bytes of a batch with several commands.
 	maxBatchSize = 512 << 10
 
-	// A batch waits for the previous one, because each batch costs disk syncs on all nodes. After overlapAfter it
-	// starts anyway, so that a slow disk or network does not delay a write twice. At most maxInFlight batches are in
-	// progress.
+	// A batch waits for the previous one, because each batch costs disk syncs on all nodes. After
+	// overlapAfter it starts anyway, so that a slow disk or network does not delay a write twice.
+	// At most maxInFlight batches are in progress.
 	overlapAfter = 20 * time.Millisecond
 	maxInFlight  = 2
 )
 
-// batcher combines commands in batches. Commands that arrive during a batch or shortly after it share the next one. An
-// idle batcher sends a command immediately. On the leader a batch becomes a log entry, and on a follower a call to the
-// leader.
+// batcher combines commands in batches. Commands that arrive during a batch or shortly after it
+// share the next one. An idle batcher sends a command immediately. On the leader a batch becomes a
+// log entry, and on a follower a call to the leader.
 type batcher struct {
 	// send must finish each proposal of the batch. The batch is in progress until send returns.
 	send func(ctx context.Context, batch []*proposal)
@@ -85,7 +86,8 @@ func (b *batcher) propose(ctx context.Context, c EncodedCommand) (any, error) {
 	return b.await(ctx, b.enqueue(c.traced(ctx))[0])
 }
 
-// enqueue adds commands to the queue at the same time, so that they can share a batch. It returns a proposal for each.
+// enqueue adds commands to the queue at the same time, so that they can share a batch.
+// It returns a proposal for each.
 func (b *batcher) enqueue(commands ...EncodedCommand) []*proposal {
 	proposals := make([]*proposal, len(commands))
 	b.mu.Lock()
@@ -121,8 +123,8 @@ func (b *batcher) hasRoom(size int) bool {
 	return len(b.queue) == 0 || size <= room
 }
 
-// await returns the result of a proposal. If ctx ends before the command is in a batch, the command is withdrawn. If
-// ctx ends later, the outcome is unknown.
+// await returns the result of a proposal. If ctx ends before the command is in a batch, the command
+// is withdrawn. If ctx ends later, the outcome is unknown.
 func (b *batcher) await(ctx context.Context, p *proposal) (any, error) {
 	select {
 	case r := <-p.done:
@@ -179,12 +181,13 @@ func (b *batcher) run(ctx context.Context) {
 	}
 }
 
-// awaitMore waits until n more commands are queued, but no longer than limit. It returns immediately if n is 1, so that
-// a light load never waits, or if the last batch has left commands in the queue.
+// awaitMore waits until n more commands are queued, but no longer than limit. It returns
+// immediately if n is 1, so that a light load never waits, or if the last batch has left commands
+// in the queue.
 //
-// The callers of a finished batch often send their next commands immediately. Without the wait, they and the callers in
-// the queue would use alternate batches, which costs twice the disk syncs. MySQL's group commit also waits for a count
-// or a time.
+// The callers of a finished batch often send their next commands immediately. Without the wait,
+// they and the callers in the queue would use alternate batches, which costs twice the disk syncs.
+// MySQL's group commit also waits for a count or a time.
 func (b *batcher) awaitMore(n int, limit time.Duration) {
 	queued, backlog := b.queued()
 	if backlog || n == 1 {
@@ -238,7 +241,8 @@ func (b *batcher) next() []*proposal {
 			keys += len(p.Keys)
 		}
 
-		// The keys count as used even if p stays in the queue. Otherwise later commands could keep it there forever.
+		// The keys count as used even if p stays in the queue.
+		// Otherwise later commands could keep it there forever.
 		for _, key := range p.Keys {
 			used[key] = true
 		}
@@ -263,7 +267,8 @@ func (b *batcher) waiting() (longest time.Duration) {
 	return longest
 }
 
-// close refuses the commands that are still queued, and all later ones. Another node may accept them.
+// close refuses the commands that are still queued, and all later ones.
+// Another node may accept them.
 func (b *batcher) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

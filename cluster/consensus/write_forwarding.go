@@ -19,8 +19,9 @@ import (
 // callPropose asks the leader to apply commands. Each command has an outcome of its own.
 const callPropose rpc.Method[commandBatch, outcomeBatch] = "propose"
 
-// forward sends the commands of a follower to the leader. It returns when the leader has responded, or when the route
-// has changed. So a leader that is paused does not delay the commands for its successor.
+// forward sends the commands of a follower to the leader. It returns when the leader has responded,
+// or when the route has changed. So a leader that is paused does not delay the commands for its
+// successor.
 func (n *Node) forward(ctx context.Context, batch []*proposal) {
 	to, changed := n.route()
 	done := make(chan struct{})
@@ -34,7 +35,8 @@ func (n *Node) forward(ctx context.Context, batch []*proposal) {
 	}
 }
 
-// sendBatch sends the commands to the leader in one call, and finishes each proposal with its outcome.
+// sendBatch sends the commands to the leader in one call, and finishes each proposal with its
+// outcome.
 func (n *Node) sendBatch(ctx context.Context, to route, batch []*proposal) {
 	commands := make(commandBatch, len(batch))
 	for i, p := range batch {

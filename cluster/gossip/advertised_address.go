@@ -10,12 +10,14 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// resolveInterval is how often the name in [Config.Advertise] is resolved, and how long that may take.
+// resolveInterval is how often the name in [Config.Advertise] is resolved, and how long that may
+// take.
 const resolveInterval = 2 * time.Second
 
-// advertiser runs gossip with the current IP address of [Config.Advertise]. Memberlist takes no name, and can't change
-// its address while it runs. The name of a new container is often unknown at first, or still resolves to the address
-// of the previous container. An advertiser is used by one goroutine at a time.
+// advertiser runs gossip with the current IP address of [Config.Advertise]. Memberlist takes no
+// name, and can't change its address while it runs. The name of a new container is often unknown at
+// first, or still resolves to the address of the previous container. An advertiser is used by one
+// goroutine at a time.
 type advertiser struct {
 	*Gossip
 
@@ -23,8 +25,8 @@ type advertiser struct {
 	warned  bool           // the warning that the name can't be resolved was logged
 }
 
-// Start opens the gossip port, or does so later if the name in [Config.Advertise] can't be resolved yet. Errors after
-// Start has returned go to fail. Call it once.
+// Start opens the gossip port, or does so later if the name in [Config.Advertise] can't be resolved
+// yet. Errors after Start has returned go to fail. Call it once.
 func (g *Gossip) Start(ctx context.Context, membership Membership, fail func(error)) error {
 	g.membership = membership
 	if g.config.Advertise == "" {

@@ -7,11 +7,13 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// clusterAt returns the cluster of the node that responds at a gossip address, or "" if that node has none.
+// clusterAt returns the cluster of the node that responds at a gossip address, or "" if that node
+// has none.
 //
-// The list of nodes can't answer this question. It has whatever any node has sent, and the address may belong to a load
-// balancer, which no node advertises. Memberlist does not say from which node it has received a state either. So a
-// second memberlist without a port makes a single exchange with the address, and accepts no nodes from that exchange.
+// The list of nodes can't answer this question. It has whatever any node has sent, and the address
+// may belong to a load balancer, which no node advertises. Memberlist does not say from which node
+// it has received a state either. So a second memberlist without a port makes a single exchange
+// with the address, and accepts no nodes from that exchange.
 func (g *Gossip) clusterAt(address string) (string, error) {
 	query := &clusterQuery{gossipDelegate: gossipDelegate{g}}
 	config := g.memberlistConfig()

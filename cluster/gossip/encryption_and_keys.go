@@ -27,9 +27,11 @@ const (
 	encryptionVersion = 1
 )
 
-// create starts a memberlist with a [guardedTransport]. It opens the port unless the configuration has a transport.
+// create starts a memberlist with a [guardedTransport].
+// It opens the port unless the configuration has a transport.
 func (g *Gossip) create(config *memberlist.Config) (*memberlist.Memberlist, error) {
-	// As in memberlist, port 0 gets several tries: the port that the kernel chooses for TCP may be in use for UDP.
+	// As in memberlist, port 0 gets several tries: the port that the kernel chooses for TCP may be
+	// in use for UDP.
 	for try := 1; config.Transport == nil; try++ {
 		plain, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
 			BindAddrs: []string{config.BindAddr},
@@ -50,13 +52,15 @@ func (g *Gossip) create(config *memberlist.Config) (*memberlist.Memberlist, erro
 	return memberlist.Create(config)
 }
 
-// guardedTransport protects memberlist from input that it can't handle safely. It limits the number of accepted
-// connections. On an insecure node, it checks the size of messages; see [isPlainPacket].
+// guardedTransport protects memberlist from input that it can't handle safely. It limits the number
+// of accepted connections. On an insecure node, it checks the size of messages; see
+// [isPlainPacket].
 //
-// On a secure node, it uses mutual TLS on TCP, and drops UDP packets that don't have the current version of
-// memberlist's encryption. The gossip keys alone are not enough. Memberlist v0.7.0 does not authenticate the version,
-// and panics if one of its own messages comes back with the old version. An attacker can get such a message, because
-// memberlist sends an encrypted message to every unauthenticated client that connects.
+// On a secure node, it uses mutual TLS on TCP, and drops UDP packets that don't have the current
+// version of memberlist's encryption. The gossip keys alone are not enough. Memberlist v0.7.0 does
+// not authenticate the version, and panics if one of its own messages comes back with the old
+// version. An attacker can get such a message, because memberlist sends an encrypted message to
+// every unauthenticated client that connects.
 type guardedTransport struct {
 	memberlist.Transport
 	tls         *auth.NodeDir // nil if the node is insecure
@@ -112,12 +116,14 @@ func (t *guardedTransport) DialTimeout(address string, timeout time.Duration) (n
 }
 
 func (t *guardedTransport) Shutdown() error {
-	// The relays stop last, because the wrapped transport waits until its last packet and connection were taken.
+	// The relays stop last, because the wrapped transport waits until its last packet and
+	// connection were taken.
 	defer t.stop()
 	return t.Transport.Shutdown()
 }
 
-// relay returns a task that passes values on. The function convert may replace a value, or drop it by returning false.
+// relay returns a task that passes values on. The function convert may replace a value, or drop it
+// by returning false.
 func relay[T any](from <-chan T, to chan<- T, convert func(T) (T, bool)) func(context.Context) {
 	return func(ctx context.Context) {
 		for {
@@ -136,8 +142,8 @@ func relay[T any](from <-chan T, to chan<- T, convert func(T) (T, bool)) func(co
 	}
 }
 
-// UpdateKeys makes gossip use the current keys in the TLS directory. The first key encrypts. The keyring is never empty
-// during the update. UpdateKeys must not be called concurrently.
+// UpdateKeys makes gossip use the current keys in the TLS directory. The first key encrypts. The
+// keyring is never empty during the update. UpdateKeys must not be called concurrently.
 func (g *Gossip) UpdateKeys() error {
 	if g.tls == nil {
 		return nil
@@ -151,7 +157,8 @@ func (g *Gossip) UpdateKeys() error {
 	}
 	errs = append(errs, keyring.UseKey(keys[0]))
 
-	// RemoveKey moves the later keys in a list that gossip may be reading. So remove the last one first.
+	// RemoveKey moves the later keys in a list that gossip may be reading.
+	// So remove the last one first.
 	for _, old := range slices.Backward(slices.Clone(keyring.GetKeys())) {
 		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
 			errs = append(errs, keyring.RemoveKey(old))

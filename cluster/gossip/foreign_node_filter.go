@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// maxUnlisted limits the nodes in the gossip of a member that are not in its configuration. A member needs such
-	// nodes only to learn that it was removed. A low limit keeps forged nodes from filling the gossip of a node that
-	// joins.
+	// maxUnlisted limits the nodes in the gossip of a member that are not in its configuration. A
+	// member needs such nodes only to learn that it was removed. A low limit keeps forged nodes
+	// from filling the gossip of a node that joins.
 	maxUnlisted = 8
 
 	// forgetAfter is how long a node that is gone and is no member counts for the limits.
@@ -26,19 +26,20 @@ const (
 // errNotMember is why gossip ignores a node.
 var errNotMember = errors.New("the node is not a member of this cluster")
 
-// memberFilter keeps the gossip of a member to its own cluster. Otherwise two clusters would merge their lists of
-// nodes as soon as one knew an address of the other. Memberlist calls the filter with its lock held, so the filter must
-// not call memberlist.
+// memberFilter keeps the gossip of a member to its own cluster. Otherwise two clusters would merge
+// their lists of nodes as soon as one knew an address of the other. Memberlist calls the filter
+// with its lock held, so the filter must not call memberlist.
 type memberFilter struct{ g *Gossip }
 
-// NotifyAlive refuses nodes of other clusters, nodes without a cluster, and what [Gossip.accepts] refuses. While this
-// node has no cluster itself, it accepts nodes of any cluster, and nodes without one.
+// NotifyAlive refuses nodes of other clusters, nodes without a cluster, and what [Gossip.accepts]
+// refuses. While this node has no cluster itself, it accepts nodes of any cluster, and nodes
+// without one.
 func (f memberFilter) NotifyAlive(node *memberlist.Node) error {
 	info := decodeNode(node)
 	ownCluster := f.g.Self().ClusterID
 	if err := f.checkCluster(node); err != nil {
-		// The node may be known from before it had a cluster. But this node must not forget itself: after a recovery,
-		// the old nodes still spread its former cluster.
+		// The node may be known from before it had a cluster. But this node must not forget itself:
+		// after a recovery, the old nodes still spread its former cluster.
 		if node.Name != f.g.raftID {
 			f.g.forget(node.Name)
 		}
@@ -61,8 +62,8 @@ func (f memberFilter) NotifyAlive(node *memberlist.Node) error {
 	return nil
 }
 
-// NotifyMerge fails the exchange with a node that only knows members of other clusters. One such member is not enough
-// to fail it: a new node that knows two clusters must be able to talk to both.
+// NotifyMerge fails the exchange with a node that only knows members of other clusters. One such
+// member is not enough to fail it: a new node that knows two clusters must be able to talk to both.
 func (f memberFilter) NotifyMerge(nodes []*memberlist.Node) error {
 	var refusal error
 	for _, node := range nodes {
@@ -127,7 +128,8 @@ func (g *Gossip) accepts(n peer.Info) bool {
 	return true
 }
 
-// hasRoom reports whether gossip may have a node that is no member. The places of the members are reserved.
+// hasRoom reports whether gossip may have a node that is no member.
+// The places of the members are reserved.
 func (g *Gossip) hasRoom(raftID string, members []string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package gossip finds the other nodes and their addresses, with hashicorp/memberlist. What it knows is only a hint,
-// and does not show whether a node is alive. [peer.Table] shows that.
+// Package gossip finds the other nodes and their addresses, with hashicorp/memberlist. What it
+// knows is only a hint, and does not show whether a node is alive. [peer.Table] shows that.
 //
 // This package is part of the Muster server. It is not a stable API.
 package gossip
@@ -38,8 +38,8 @@ type Config struct {
 	Resolve   func(context.Context, string) ([]netip.AddrPort, error) // replaces [Resolve] for Advertise, in tests
 }
 
-// Membership decides which messages gossip accepts, because a packet does not prove its sender. Its methods are called
-// concurrently, and must not wait for other nodes.
+// Membership decides which messages gossip accepts, because a packet does not prove its sender. Its
+// methods are called concurrently, and must not wait for other nodes.
 type Membership interface {
 	// AcceptsNode reports whether a message about another node may be accepted.
 	AcceptsNode(peer.Info) bool
@@ -80,8 +80,9 @@ type knownNode struct {
 	hidden bool      // see [Gossip.forget]
 }
 
-// Gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft ids, because two
-// nodes may have the same name. Its methods can be called concurrently, unless they say otherwise.
+// Gossip finds the other nodes and spreads the metadata of this one. Nodes are named by their Raft
+// ids, because two nodes may have the same name. Its methods can be called concurrently, unless
+// they say otherwise.
 type Gossip struct {
 	Connections *peer.Limit   // limits the accepted TCP connections
 	Refusals    atomic.Uint64 // counts the refused messages about nodes that are no members
@@ -95,7 +96,8 @@ type Gossip struct {
 	keyring    *memberlist.Keyring // empty unless gossip is encrypted
 
 	// list is nil while gossip does not run; see [advertiser].
-	// Both open and SetCluster hold starting, so that a change of the metadata during a start is not lost.
+	// Both open and SetCluster hold starting, so that a change of the metadata during a start is
+	// not lost.
 	list           atomic.Pointer[memberlist.Memberlist]
 	starting       sync.Mutex
 	startedAt      atomic.Pointer[time.Time] // nil before the first start
@@ -103,7 +105,8 @@ type Gossip struct {
 
 	joinFailures atomic.Pointer[[]joinFailure] // nil until all join addresses were contacted once
 
-	// joinClusters maps each join address to the ids of the clusters that have last responded there, as a []string.
+	// joinClusters maps each join address to the ids of the clusters that have last responded
+	// there, as a []string.
 	joinClusters sync.Map
 
 	mu             sync.Mutex
@@ -112,11 +115,12 @@ type Gossip struct {
 }
 
 const (
-	// gossipTimeout limits an exchange over TCP. It can't be cancelled, so a stop may have to wait for it.
+	// gossipTimeout limits an exchange over TCP. It can't be cancelled, so a stop may have to wait
+	// for it.
 	gossipTimeout = 2 * time.Second
 
-	// pushPullInterval is how often two nodes exchange all that they know. This repeats updates that were refused, such
-	// as the new address of a node that seemed to be alive at the old one.
+	// pushPullInterval is how often two nodes exchange all that they know. This repeats updates
+	// that were refused, such as the new address of a node that seemed to be alive at the old one.
 	pushPullInterval = 5 * time.Second
 
 	// leaveTimeout limits how long a stop waits until other nodes are told of it.
@@ -125,8 +129,8 @@ const (
 
 var errGossipStopped = errors.New("gossip does not run on this node")
 
-// New returns the gossip of a node, which has not started. It is encrypted unless tls is nil. New fails if the
-// description of the node is too large.
+// New returns the gossip of a node, which has not started. It is encrypted unless tls is nil. New
+// fails if the description of the node is too large.
 func New(c Config, self peer.Info, tls *auth.NodeDir, log *slog.Logger) (*Gossip, error) {
 	joined := self
 	joined.ClusterID = strings.Repeat("0", ulid.EncodedSize)
@@ -165,8 +169,8 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	return config
 }
 
-// open opens the gossip port. Other nodes are told the advertised address. If advertised is the zero value, they are
-// told the address on which the port listens.
+// open opens the gossip port. Other nodes are told the advertised address. If advertised is the
+// zero value, they are told the address on which the port listens.
 func (g *Gossip) open(advertised netip.AddrPort) error {
 	config := g.memberlistConfig()
 	config.Transport = g.config.Transport
@@ -230,8 +234,8 @@ func (g *Gossip) RunningFor() (time.Duration, bool) {
 	return 0, false
 }
 
-// Nodes returns the nodes that memberlist lists, this one included, without members of other clusters.
-// They are sorted by their Raft ids.
+// Nodes returns the nodes that memberlist lists, this one included, without members of other
+// clusters. They are sorted by their Raft ids.
 func (g *Gossip) Nodes() []peer.Info {
 	members := []*memberlist.Node{{Name: g.raftID}}
 	if list := g.list.Load(); list != nil {
@@ -262,9 +266,9 @@ func (g *Gossip) Lists(raftID string) bool {
 	return slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.RaftID == raftID })
 }
 
-// Repair stores what a member has reported about itself, and contacts the member, if gossip lacks it or describes it
-// differently. The contact alone would not undo a forged message, because memberlist reports only what is new to
-// memberlist.
+// Repair stores what a member has reported about itself, and contacts the member, if gossip lacks
+// it or describes it differently. The contact alone would not undo a forged message, because
+// memberlist reports only what is new to memberlist.
 func (g *Gossip) Repair(member peer.Info) {
 	if known, _ := g.Node(member.RaftID); g.Lists(member.RaftID) && reflect.DeepEqual(known, member) {
 		return
@@ -275,10 +279,12 @@ func (g *Gossip) Repair(member peer.Info) {
 	_ = g.Join(member.GossipAddr) // The error is ignored, because a firewall may block gossip.
 }
 
-// udpProbes is how many pings must be lost before UDP counts as blocked. Memberlist waits 500 ms for each.
+// udpProbes is how many pings must be lost before UDP counts as blocked.
+// Memberlist waits 500 ms for each.
 const udpProbes = 4
 
-// Probe contacts the gossip port of a node over "tcp" or "udp". It takes about 2 s if there is no response.
+// Probe contacts the gossip port of a node over "tcp" or "udp".
+// It takes about 2 s if there is no response.
 func (g *Gossip) Probe(protocol, raftID, address string) error {
 	list := g.list.Load()
 	to, err := netip.ParseAddrPort(address)
@@ -288,7 +294,8 @@ func (g *Gossip) Probe(protocol, raftID, address string) error {
 	case err != nil:
 		return errors.New("gossip has not found the node")
 	case protocol == "tcp":
-		// The other node ignores the message. It would log an error for a connection without a message.
+		// The other node ignores the message. It would log an error for a connection without a
+		// message.
 		node := &memberlist.Node{Name: raftID, Addr: to.Addr().AsSlice(), Port: to.Port()}
 		return list.SendReliable(node, []byte{0})
 	}

@@ -21,17 +21,18 @@ import (
 )
 
 const (
-	// These are the pauses before the addresses in Config.Join are contacted again. The short pause applies while this
-	// node is alone or has no cluster. Otherwise the long pause applies: the contacts then find the nodes again that
-	// gossip has lost in a long partition, which memberlist does not do by itself.
+	// These are the pauses before the addresses in Config.Join are contacted again. The short pause
+	// applies while this node is alone or has no cluster. Otherwise the long pause applies: the
+	// contacts then find the nodes again that gossip has lost in a long partition, which memberlist
+	// does not do by itself.
 	shortJoinPause = 250 * time.Millisecond
 	longJoinPause  = 10 * time.Second
 
 	// joinWarningDelay is how long a node may be alone before it logs a warning.
 	joinWarningDelay = 5 * time.Second
 
-	// firstJoinWait is how long a new node waits for the responses of all join addresses before it decides which
-	// cluster to join.
+	// firstJoinWait is how long a new node waits for the responses of all join addresses before it
+	// decides which cluster to join.
 	firstJoinWait = time.Second
 )
 
@@ -95,8 +96,9 @@ func describeFailures(failures []joinFailure) string {
 	return strings.Join(texts, "; ")
 }
 
-// warnUnresolved logs each name that can't be resolved. It logs a name again only after the name could be resolved in
-// between. The map logged has the names that were logged, and warnUnresolved updates it.
+// warnUnresolved logs each name that can't be resolved. It logs a name again only after the name
+// could be resolved in between. The map logged has the names that were logged, and warnUnresolved
+// updates it.
 func (g *Gossip) warnUnresolved(failures []joinFailure, logged map[string]bool) {
 	unresolved := map[string]bool{}
 	for _, f := range failures {
@@ -114,7 +116,8 @@ func (g *Gossip) warnUnresolved(failures []joinFailure, logged map[string]bool) 
 	maps.Copy(logged, unresolved)
 }
 
-// joinGossip contacts all join addresses at the same time. It returns the failures in the order of the addresses.
+// joinGossip contacts all join addresses at the same time.
+// It returns the failures in the order of the addresses.
 func (g *Gossip) joinGossip(ctx context.Context) []joinFailure {
 	failures := make([][]joinFailure, len(g.config.Join))
 	var calls sync.WaitGroup
@@ -144,8 +147,8 @@ func (g *Gossip) joinGossip(ctx context.Context) []joinFailure {
 	return slices.Concat(failures...)
 }
 
-// contact joins the gossip of the node at an IP address, unless gossip knows it. While this node has no cluster, it
-// also returns the cluster of that node.
+// contact joins the gossip of the node at an IP address, unless gossip knows it. While this node
+// has no cluster, it also returns the cluster of that node.
 func (g *Gossip) contact(endpoint string) (clusterID string, err error) {
 	if !slices.ContainsFunc(g.Nodes(), func(n peer.Info) bool { return n.GossipAddr == endpoint }) {
 		err = g.Join(endpoint)
@@ -217,8 +220,8 @@ func Resolve(ctx context.Context, address string) ([]netip.AddrPort, error) {
 	return endpoints, nil
 }
 
-// AwaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new node must not take the
-// first cluster that it finds for the only one.
+// AwaitFirstJoin waits until all join addresses were contacted once, up to firstJoinWait. A new
+// node must not take the first cluster that it finds for the only one.
 func (g *Gossip) AwaitFirstJoin(ctx context.Context) {
 	if len(g.config.Join) == 0 {
 		return

@@ -16,8 +16,9 @@ func gossipLogger(g *Gossip) *log.Logger {
 // gossipWriter receives lines such as "[WARN] memberlist: was able to reach ...".
 type gossipWriter struct{ g *Gossip }
 
-// repeatedGossipMessages are warnings and errors that memberlist repeats while a node is down, restarts or has moved.
-// They get the level debug, because Muster itself logs unreachable nodes, blocked packets and other clusters once.
+// repeatedGossipMessages are warnings and errors that memberlist repeats while a node is down,
+// restarts or has moved. They get the level debug, because Muster itself logs unreachable nodes,
+// blocked packets and other clusters once.
 var repeatedGossipMessages = []string{
 	"Got ping for unexpected node",
 	"Failed fallback TCP ping",

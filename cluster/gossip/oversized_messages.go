@@ -11,10 +11,12 @@ import (
 )
 
 const (
-	// maxGossipMessage limits the bytes of a message over TCP. A node takes less than 1 KiB in the list of nodes.
+	// maxGossipMessage limits the bytes of a message over TCP.
+	// A node takes less than 1 KiB in the list of nodes.
 	maxGossipMessage = 256 << 10
 
-	// maxAnnounced limits the number of nodes, and the bytes of user data, that a message over TCP may announce.
+	// maxAnnounced limits the number of nodes, and the bytes of user data, that a message over TCP
+	// may announce.
 	maxAnnounced = 1024
 
 	// The first byte of a message of memberlist is its kind.
@@ -29,9 +31,9 @@ const (
 	checksumHeader = 5
 )
 
-// isPlainPacket reports whether a packet of an insecure node is not compressed, and has all the bytes that it
-// announces. Memberlist v0.7.0 allocates what a message announces, up to 4 GiB, and decompresses up to 40 MiB. A secure
-// node authenticates messages first.
+// isPlainPacket reports whether a packet of an insecure node is not compressed, and has all the
+// bytes that it announces. Memberlist v0.7.0 allocates what a message announces, up to 4 GiB, and
+// decompresses up to 40 MiB. A secure node authenticates messages first.
 func isPlainPacket(b []byte) bool {
 	switch {
 	case len(b) < minPacket || b[0] == compressedMessage:
@@ -61,8 +63,8 @@ func isPlainPacket(b []byte) bool {
 	}
 }
 
-// streamFields has all fields of the messages that memberlist sends over TCP: a ping, a list of nodes, and a message of
-// its user.
+// streamFields has all fields of the messages that memberlist sends over TCP: a ping, a list of
+// nodes, and a message of its user.
 type streamFields struct {
 	Nodes, UserStateLen, UserMsgLen             uint64
 	SeqNo, SourcePort, Port, Incarnation, State uint64

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// bootstrapPrefix starts the names of the calls whose sender may name a cluster that does not exist yet.
+	// bootstrapPrefix starts the names of the calls whose sender may name a cluster that does not
+	// exist yet.
 	bootstrapPrefix = "bootstrap/"
 
 	callCanVote rpc.Method[bootstrapVote, rpc.None]       = bootstrapPrefix + "can-vote" // fails if the node can't vote
@@ -29,15 +30,17 @@ const (
 // MaxInitialVoters is the largest number of voters that form a cluster.
 const MaxInitialVoters = 9
 
-// tryBootstrap forms a new cluster when N voters have met that were all started with --bootstrap-expect N. The voter
-// with the lowest Raft id forms the cluster, and the other voters wait. The nodes must be sorted by their Raft ids.
+// tryBootstrap forms a new cluster when N voters have met that were all started with
+// --bootstrap-expect N. The voter with the lowest Raft id forms the cluster, and the other voters
+// wait. The nodes must be sorted by their Raft ids.
 //
-// Gossip is not enough for this decision, because each side of a network partition could form a cluster. So each voter
-// must first store its vote for exactly this cluster, and a data directory votes only once. Two clusters therefore
-// never have a common voter.
+// Gossip is not enough for this decision, because each side of a network partition could form a
+// cluster. So each voter must first store its vote for exactly this cluster, and a data directory
+// votes only once. Two clusters therefore never have a common voter.
 //
-// The voters may also be nodes that have lost their disks, while other nodes still have the data of their cluster. So
-// each voter first listens for a while, and refuses its vote after it has seen a cluster.
+// The voters may also be nodes that have lost their disks, while other nodes still have the data of
+// their cluster. So each voter first listens for a while, and refuses its vote after it has seen a
+// cluster.
 func (m *Manager) tryBootstrap(ctx context.Context, nodes []peer.Info) error {
 	expect := m.gossip.Self().BootstrapExpect
 	voters := slices.DeleteFunc(slices.Clone(nodes), func(n peer.Info) bool {
@@ -65,8 +68,8 @@ func canFormCluster(n peer.Info) bool {
 	return n.ClusterID == "" && !n.NonVoter
 }
 
-// listeningLeft returns how much longer this node must listen for a cluster; see [Config.BootstrapDelay].
-// The time only starts to pass when gossip has started.
+// listeningLeft returns how much longer this node must listen for a cluster; see
+// [Config.BootstrapDelay]. The time only starts to pass when gossip has started.
 func (m *Manager) listeningLeft() time.Duration {
 	if listened, ok := m.gossip.RunningFor(); ok {
 		return m.config.BootstrapDelay - listened
@@ -74,7 +77,8 @@ func (m *Manager) listeningLeft() time.Duration {
 	return m.config.BootstrapDelay + time.Second
 }
 
-// missingVoters says which voters have met, and which nodes are no voters because of their settings.
+// missingVoters says which voters have met, and which nodes are no voters because of their
+// settings.
 func missingVoters(expected int, voters, nodes []peer.Info) error {
 	names := make([]string, len(voters))
 	for i, v := range voters {
@@ -96,7 +100,8 @@ func missingVoters(expected int, voters, nodes []peer.Info) error {
 	return errors.New(strings.Join(reasons, "; "))
 }
 
-// formCluster forms a new cluster of voters that gossip has found. This node must be the first of them.
+// formCluster forms a new cluster of voters that gossip has found.
+// This node must be the first of them.
 func (m *Manager) formCluster(ctx context.Context, voters []peer.Info, forced bool) (vote bootstrapVote, err error) {
 	members := make([]peer.Member, len(voters))
 	for i, v := range voters {
@@ -154,7 +159,8 @@ func (m *Manager) callVoters(ctx context.Context, call rpc.Method[bootstrapVote,
 		_, err := call.Call(ctx, m.peers, voter.RaftID, vote)
 		cancel()
 
-		// A node responds with ErrNotLeader while it stops, and to calls that are meant for another node.
+		// A node responds with ErrNotLeader while it stops, and to calls that are meant for another
+		// node.
 		if errors.Is(err, fault.ErrNotLeader) {
 			return fault.Conflictf("node %q can't be part of a new cluster: "+
 				"it is stopping, or another node responds at its peer address %s; "+
@@ -177,7 +183,8 @@ func (m *Manager) handleCanVote(ctx context.Context, vote bootstrapVote) (rpc.No
 	return rpc.None{}, m.checkVote(ctx, vote)
 }
 
-// checkVote returns an error if this node can't vote. It first waits until the node has listened for other clusters.
+// checkVote returns an error if this node can't vote.
+// It first waits until the node has listened for other clusters.
 func (m *Manager) checkVote(ctx context.Context, vote bootstrapVote) error {
 	if !vote.Forced && !concurrent.Sleep(ctx, m.listeningLeft()) {
 		return ctx.Err()
@@ -192,11 +199,12 @@ func (m *Manager) handleVote(_ context.Context, vote bootstrapVote) (rpc.None, e
 	return rpc.None{}, m.storeVote(vote)
 }
 
-// InitCluster forms a new cluster of the nodes that wait for one, whatever number of voters they expect. Only nodes
-// that gossip has found take part, and no read replicas. InitCluster can be called on any of them.
+// InitCluster forms a new cluster of the nodes that wait for one, whatever number of voters they
+// expect. Only nodes that gossip has found take part, and no read replicas. InitCluster can be
+// called on any of them.
 //
-// The error is a [fault.ErrConflict] if this node or another waiting node is a member of a cluster, or has seen one.
-// With force, the nodes form a new cluster even if they have seen other clusters.
+// The error is a [fault.ErrConflict] if this node or another waiting node is a member of a cluster,
+// or has seen one. With force, the nodes form a new cluster even if they have seen other clusters.
 func (m *Manager) InitCluster(ctx context.Context, force bool) (formed api.InitClusterResponse, err error) {
 	if id := m.JoinedCluster(); id != "" {
 		return formed, fault.Conflictf("this node is a member of cluster %s already", id)
@@ -233,7 +241,8 @@ func (m *Manager) handleInit(ctx context.Context, force bool) (formed api.InitCl
 		return formed, fault.Conflictf("node %q does not wait for a cluster any more", m.peers.Self().Name)
 	}
 
-	// This node must be the first voter, because the first voter continues to form the cluster after a restart.
+	// This node must be the first voter, because the first voter continues to form the cluster
+	// after a restart.
 	waiting[0], waiting[self] = waiting[self], waiting[0]
 	vote, err := m.formCluster(ctx, waiting, force)
 	if err != nil {
@@ -247,8 +256,8 @@ func (m *Manager) handleInit(ctx context.Context, force bool) (formed api.InitCl
 	return formed, nil
 }
 
-// setCluster announces the membership by gossip and then stores it, so that the other nodes know a joining node before
-// it is ready.
+// setCluster announces the membership by gossip and then stores it, so that the other nodes know a
+// joining node before it is ready.
 func (m *Manager) setCluster(clusterID string) error {
 	m.gossip.SetCluster(clusterID)
 	if err := m.storeCluster(clusterID); err != nil {

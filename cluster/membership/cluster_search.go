@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// A node logs why it has no cluster after joinWarningDelay, if the reason has been the same for reasonWarningDelay.
+	// A node logs why it has no cluster after joinWarningDelay, if the reason has been the same for
+	// reasonWarningDelay.
 	joinWarningDelay   = 5 * time.Second
 	reasonWarningDelay = 3 * time.Second
 
@@ -21,7 +22,8 @@ const (
 	joinTimeout  = 5 * time.Second        // for the response of another node
 )
 
-// findCluster joins a cluster, or forms a new one with other nodes. It returns when the node is a member.
+// findCluster joins a cluster, or forms a new one with other nodes.
+// It returns when the node is a member.
 func (m *Manager) findCluster(ctx context.Context) {
 	m.gossip.AwaitFirstJoin(ctx)
 	reasons := reasonFilter{start: time.Now()}
@@ -88,9 +90,10 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 	}
 }
 
-// joinableClusters returns the clusters of the given nodes that this node may join. It is not enough that gossip has
-// found a member of a cluster: this node may have got the address of a former member of an unrelated cluster, whose
-// nodes still send gossip there. An operator must have connected this node with the cluster, for example by --join.
+// joinableClusters returns the clusters of the given nodes that this node may join. It is not
+// enough that gossip has found a member of a cluster: this node may have got the address of a
+// former member of an unrelated cluster, whose nodes still send gossip there. An operator must have
+// connected this node with the cluster, for example by --join.
 func (m *Manager) joinableClusters(nodes []peer.Info) (clusters []string) {
 	if m.config.Rejoin.ClusterID != "" {
 		return []string{m.config.Rejoin.ClusterID}
@@ -99,7 +102,8 @@ func (m *Manager) joinableClusters(nodes []peer.Info) (clusters []string) {
 		if n.ClusterID == "" {
 			continue
 		}
-		// If more voters wait than are expected, some of them form the cluster and the rest join it.
+		// If more voters wait than are expected, some of them form the cluster and the rest join
+		// it.
 		waitedTogether := slices.ContainsFunc(m.waitedWith, func(w peer.Info) bool {
 			return w.RaftID == n.RaftID && w.ClusterID == ""
 		})
@@ -137,8 +141,8 @@ func (m *Manager) WaitsFor() string {
 	return reason
 }
 
-// waitingError is why a node has no cluster yet although nothing is wrong, for example because other nodes have not
-// started.
+// waitingError is why a node has no cluster yet although nothing is wrong, for example because
+// other nodes have not started.
 type waitingError struct{ error }
 
 // reasonFilter selects the reasons for having no cluster that are worth a warning.
@@ -149,8 +153,8 @@ type reasonFilter struct {
 	logged  string    // the last reason that was logged
 }
 
-// shouldLog returns true once for each reason. A [waitingError] must first last for a while, because a node goes
-// through several of them while a cluster forms normally.
+// shouldLog returns true once for each reason. A [waitingError] must first last for a while,
+// because a node goes through several of them while a cluster forms normally.
 func (f *reasonFilter) shouldLog(reason error, now time.Time) bool {
 	if reason.Error() != f.current {
 		f.current = reason.Error()
@@ -169,7 +173,8 @@ func (f *reasonFilter) shouldLog(reason error, now time.Time) bool {
 	return true
 }
 
-// warnLoopback warns if a member of a cluster on several machines was started again without its addresses.
+// warnLoopback warns if a member of a cluster on several machines was started again without its
+// addresses.
 func (m *Manager) warnLoopback() {
 	own, _ := netip.ParseAddrPort(m.peers.Self().PeerAddr)
 	if !own.Addr().IsLoopback() {

@@ -8,9 +8,10 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// AcceptsNode implements [gossip.Membership]. The configuration of Raft says who is a member, the [peer.Directory] says
-// where its peer port is, and the member itself says the rest in its status. A message that contradicts these
-// sources is refused. Refusing a true message does no harm, because gossip repeats its messages.
+// AcceptsNode implements [gossip.Membership]. The configuration of Raft says who is a member, the
+// [peer.Directory] says where its peer port is, and the member itself says the rest in its status.
+// A message that contradicts these sources is refused. Refusing a true message does no harm,
+// because gossip repeats its messages.
 func (m *Manager) AcceptsNode(n peer.Info) bool {
 	if m.gossip.Self().ClusterID == "" {
 		return true
@@ -24,7 +25,8 @@ func (m *Manager) AcceptsNode(n peer.Info) bool {
 		return entry.RespondedAt.IsZero() || reflect.DeepEqual(entry.Status.Info, n)
 	}
 
-	// A node that has no leader, or has not received the configuration yet, may not know all members.
+	// A node that has no leader, or has not received the configuration yet, may not know all
+	// members.
 	leader, _ := m.raft.Leader()
 	_, isListed := peer.FindMember(members, m.RaftID())
 	mayLackMembers := leader == "" || !isListed
@@ -39,8 +41,9 @@ func (m *Manager) MemberIDs() (ids []string) {
 	return ids
 }
 
-// repairGossip contacts the gossip port of each member that responds to status requests, if gossip lacks that member or
-// contradicts its status. So gossip does not depend on --join, which may name only nodes that are gone.
+// repairGossip contacts the gossip port of each member that responds to status requests, if gossip
+// lacks that member or contradicts its status. So gossip does not depend on --join, which may name
+// only nodes that are gone.
 func (m *Manager) repairGossip(ctx context.Context) {
 	for m.awaitStatuses(ctx) {
 		concurrent.ForEach(m.peers.View().Filter(peer.Entry.Responds), func(e peer.Entry) {

@@ -52,15 +52,16 @@ func (m *Manager) joinVia(ctx context.Context, members []peer.Info) error {
 	return errors.Join(errs...)
 }
 
-// handleJoin adds a node to the cluster as a nonvoter. The [planner] promotes it when it is healthy.
+// handleJoin adds a node to the cluster as a nonvoter.
+// The [planner] promotes it when it is healthy.
 func (m *Manager) handleJoin(ctx context.Context, node peer.Member) (clusterID string, err error) {
 	if err := m.lockMembers(ctx); err != nil {
 		return "", err
 	}
 	defer m.unlockMembers()
 
-	// Followers check the limit too. If the cluster is full, the gossip of the new node has no room for all members, so
-	// that node may not know the leader.
+	// Followers check the limit too. If the cluster is full, the gossip of the new node has no room
+	// for all members, so that node may not know the leader.
 	if _, err := m.peers.Member(node.RaftID); err != nil && len(m.peers.Members()) >= peer.MaxMembers {
 		m.RefusedJoins.Add(1)
 		return "", fault.Conflictf(

@@ -1,6 +1,6 @@
-// Package membership decides who is a member of the cluster. It keeps the identity of this node, forms a cluster or
-// joins one, and recovers one that has lost its quorum. On the leader it adds, promotes, demotes, replaces and removes
-// members.
+// Package membership decides who is a member of the cluster. It keeps the identity of this node,
+// forms a cluster or joins one, and recovers one that has lost its quorum. On the leader it adds,
+// promotes, demotes, replaces and removes members.
 //
 // This package is part of the Muster server. It is not a stable API.
 package membership
@@ -23,25 +23,27 @@ import (
 
 // Config is the configuration of a [Manager].
 type Config struct {
-	// BootstrapDelay is how long a node listens for members of an existing cluster after its start, before it takes
-	// part in forming a new one. The node may itself be a member of that cluster that has lost its disk. The delay is
-	// multiplied by [consensus.Config.Multiplier]. Zero is only for a process that knows all nodes.
+	// BootstrapDelay is how long a node listens for members of an existing cluster after its start,
+	// before it takes part in forming a new one. The node may itself be a member of that cluster
+	// that has lost its disk. The delay is multiplied by [consensus.Config.Multiplier]. Zero is
+	// only for a process that knows all nodes.
 	BootstrapDelay time.Duration
 
 	// Rejoin is for a node that has lost its files.
 	// Until the node is a member again, it may join only this cluster and never forms one.
 	Rejoin Rejoin
 
-	// DeadAfter is how long a voter may fail to respond to the leader before it loses its vote, as long as three voters
-	// remain. The node gets the vote back when it returns. Default: 1 hour.
+	// DeadAfter is how long a voter may fail to respond to the leader before it loses its vote, as
+	// long as three voters remain. The node gets the vote back when it returns. Default: 1 hour.
 	DeadAfter time.Duration
 
-	// AddressSettling is how long a member must have a new address before the leader stores it in the configuration.
-	// Default: 5 s.
+	// AddressSettling is how long a member must have a new address before the leader stores it in
+	// the configuration. Default: 5 s.
 	AddressSettling time.Duration
 }
 
-// Rejoin names the cluster that a node belonged to before it lost its files. The zero value names none.
+// Rejoin names the cluster that a node belonged to before it lost its files.
+// The zero value names none.
 type Rejoin struct {
 	ClusterID string
 	Gossip    []string // addresses of its nodes
@@ -102,11 +104,12 @@ func (m *Manager) Run(ctx context.Context) {
 	m.manageMembers(ctx)
 }
 
-// lockMembers blocks other changes of the configuration until [Manager.unlockMembers]. Hold the lock from the decision
-// for a change until its commit. Otherwise a promotion could add a member again that was just removed.
+// lockMembers blocks other changes of the configuration until [Manager.unlockMembers]. Hold the
+// lock from the decision for a change until its commit. Otherwise a promotion could add a member
+// again that was just removed.
 //
-// Raft can make a change conditional on the index of the configuration, but GetConfiguration of v1.8.0 always returns
-// the index 0, which disables the condition.
+// Raft can make a change conditional on the index of the configuration, but GetConfiguration of
+// v1.8.0 always returns the index 0, which disables the condition.
 func (m *Manager) lockMembers(ctx context.Context) error {
 	if m.changing.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("%w: the members of the cluster are being changed; try again", fault.ErrConflict)
@@ -116,8 +119,8 @@ func (m *Manager) lockMembers(ctx context.Context) error {
 
 func (m *Manager) unlockMembers() { m.changing.Release(1) }
 
-// awaitStatuses waits until a request for the status of some member has a result, and then a moment longer for the
-// results of the other members. It returns false if ctx ends.
+// awaitStatuses waits until a request for the status of some member has a result, and then a moment
+// longer for the results of the other members. It returns false if ctx ends.
 func (m *Manager) awaitStatuses(ctx context.Context) bool {
 	return concurrent.Receive(ctx, m.peers.Changed()) && concurrent.Sleep(ctx, peer.StatusInterval/10)
 }

@@ -22,8 +22,9 @@ import (
 	"github.com/musterhq/muster/store/diskstall"
 )
 
-// Identity is the node's identity in the file node.json. The Raft id belongs to the data directory, because the log and
-// the votes are stored there. The node's name may change. The methods can be called concurrently.
+// Identity is the node's identity in the file node.json. The Raft id belongs to the data directory,
+// because the log and the votes are stored there. The node's name may change. The methods can be
+// called concurrently.
 type Identity struct {
 	path   string
 	isNew  bool // the file does not exist yet
@@ -45,13 +46,15 @@ type identityRecord struct {
 	ClusterID string         `json:"cluster_id,omitempty"` // set when the node is a member
 	Vote      *bootstrapVote `json:"vote,omitempty"`       // set until the cluster has formed
 
-	// SeenClusters has the clusters that the node has seen while it was a member of none. The node then forms no new
-	// cluster, even if the nodes of these clusters are down: it may have lost its disk, and they may have its data.
+	// SeenClusters has the clusters that the node has seen while it was a member of none. The node
+	// then forms no new cluster, even if the nodes of these clusters are down: it may have lost its
+	// disk, and they may have its data.
 	SeenClusters []string `json:"seen_clusters,omitempty"`
 }
 
-// maxSeenClusters limits identityRecord.SeenClusters, because everyone who reaches the ports can name clusters.
-// Dropping further clusters is safe, because one entry already keeps the node from forming a cluster.
+// maxSeenClusters limits identityRecord.SeenClusters, because everyone who reaches the ports can
+// name clusters. Dropping further clusters is safe, because one entry already keeps the node from
+// forming a cluster.
 const maxSeenClusters = 8
 
 // isNews reports whether the node must store that a cluster exists.
@@ -65,7 +68,8 @@ func (r identityRecord) isNews(clusterID string) bool {
 	return len(r.SeenClusters) < maxSeenClusters && !slices.Contains(r.SeenClusters, clusterID)
 }
 
-// bootstrapVote is a node's vote to form a new cluster of these voters. A data directory votes once.
+// bootstrapVote is a node's vote to form a new cluster of these voters.
+// A data directory votes once.
 type bootstrapVote struct {
 	ClusterID string        `json:"cluster_id"`
 	Voters    []peer.Member `json:"voters"`
@@ -78,9 +82,9 @@ func (v bootstrapVote) equal(other bootstrapVote) bool {
 	return v.ClusterID == other.ClusterID && slices.Equal(v.Voters, other.Voters)
 }
 
-// OpenIdentity reads the identity in a data directory. If there is none, it returns a new one, which [Identity.Save]
-// writes. The function failed is called when a write fails, because the content of the file is unknown then. The
-// monitor may be nil.
+// OpenIdentity reads the identity in a data directory. If there is none, it returns a new one,
+// which [Identity.Save] writes. The function failed is called when a write fails, because the
+// content of the file is unknown then. The monitor may be nil.
 func OpenIdentity(dir string, stalls *diskstall.Monitor, failed func(error), log *slog.Logger) (*Identity, error) {
 	id := &Identity{path: filepath.Join(dir, "node.json"), stalls: stalls, failed: failed, log: log}
 	// An interrupted write may have left a temporary file.
@@ -106,7 +110,8 @@ func OpenIdentity(dir string, stalls *diskstall.Monitor, failed func(error), log
 // IsNew reports whether the data directory had no identity when it was opened.
 func (id *Identity) IsNew() bool { return id.isNew }
 
-// Save writes a new identity. Call it after the log was created: an identity without a log means that the log was lost.
+// Save writes a new identity. Call it after the log was created: an identity without a log means
+// that the log was lost.
 func (id *Identity) Save() error {
 	if !id.isNew {
 		return nil
@@ -126,8 +131,8 @@ func (id *Identity) RaftID() string { return id.record().RaftID }
 // JoinedCluster returns the id of the cluster, or "" if the node is no member yet.
 func (id *Identity) JoinedCluster() string { return id.record().ClusterID }
 
-// ClusterID returns the id of the cluster that the node has joined, or has voted to form. A node that has done neither
-// has applied no entry, and the id is "".
+// ClusterID returns the id of the cluster that the node has joined, or has voted to form. A node
+// that has done neither has applied no entry, and the id is "".
 func (id *Identity) ClusterID() string {
 	rec := id.record()
 	if rec.ClusterID == "" && rec.Vote != nil {
@@ -136,8 +141,8 @@ func (id *Identity) ClusterID() string {
 	return rec.ClusterID
 }
 
-// canVote returns an error if the node must not vote to form a cluster: it has another cluster or vote, or it has seen
-// another cluster.
+// canVote returns an error if the node must not vote to form a cluster: it has another cluster or
+// vote, or it has seen another cluster.
 func (r identityRecord) canVote(v bootstrapVote) error {
 	blockedBySeenCluster := r.Vote == nil && len(r.SeenClusters) > 0 && !v.Forced
 	switch {
@@ -154,7 +159,8 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 	return nil
 }
 
-// storeSeen stores that a cluster exists, if the node is a member of none. It reports whether that was news.
+// storeSeen stores that a cluster exists, if the node is a member of none.
+// It reports whether that was news.
 func (id *Identity) storeSeen(clusterID string) bool {
 	if !id.record().isNews(clusterID) {
 		return false
@@ -181,7 +187,8 @@ func (id *Identity) storeVote(v bootstrapVote) error {
 }
 
 // FormedCluster reports whether this process has voted to form its cluster.
-// If so, the cluster is newer than this process, so no earlier process of this node can have had clients.
+// If so, the cluster is newer than this process, so no earlier process of this node can have had
+// clients.
 func (id *Identity) FormedCluster() bool {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -207,7 +214,8 @@ func (id *Identity) storeCluster(clusterID string) error {
 	})
 }
 
-// change edits a copy of the record and writes it to the file. Readers see the new record only after the write.
+// change edits a copy of the record and writes it to the file.
+// Readers see the new record only after the write.
 func (id *Identity) change(edit func(*identityRecord) error) error {
 	id.writing.Lock()
 	defer id.writing.Unlock()
@@ -235,10 +243,12 @@ func (id *Identity) change(edit func(*identityRecord) error) error {
 	return nil
 }
 
-// identityFormat is the version of the file. A binary must not use a data directory with a higher version.
+// identityFormat is the version of the file. A binary must not use a data directory with a higher
+// version.
 const identityFormat = 1
 
-// identityFile is the content of the file. The checksum detects flipped bits, which could turn one node into another.
+// identityFile is the content of the file. The checksum detects flipped bits, which could turn one
+// node into another.
 type identityFile struct {
 	Format   int             `json:"format"`
 	Checksum string          `json:"checksum"` // CRC32C of the record without white space

@@ -7,13 +7,15 @@ import (
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// A node that lost its disk comes back with the same name and a new Raft id. It joins as a new member beside the old
-// one. When the new member has its vote, the old member is removed. Nothing must be stored for that, because the
-// configuration has the names. In the configuration, only a new member can share the name of a member that is gone: a
-// renamed member does not get such a name; see [updated].
+// A node that lost its disk comes back with the same name and a new Raft id. It joins as a new
+// member beside the old one. When the new member has its vote, the old member is removed. Nothing
+// must be stored for that, because the configuration has the names. In the configuration, only a
+// new member can share the name of a member that is gone: a renamed member does not get such a
+// name; see [updated].
 
-// nameTaken reports whether another reachable member has the name of the nonvoter at a position. Two voters must not
-// have the same name. Of two nonvoters, the one that joined first can get a vote.
+// nameTaken reports whether another reachable member has the name of the nonvoter at a position.
+// Two voters must not have the same name. Of two nonvoters, the one that joined first can get a
+// vote.
 func nameTaken(members peer.View, position int) bool {
 	for i, other := range members {
 		if other.Name != members[position].Name {
@@ -28,8 +30,8 @@ func nameTaken(members peer.View, position int) bool {
 	return false
 }
 
-// isReplaced reports whether an unreachable member without a vote was replaced: a voter or a read replica with the same
-// name responds.
+// isReplaced reports whether an unreachable member without a vote was replaced: a voter or a read
+// replica with the same name responds.
 func isReplaced(members peer.View, e peer.Entry) bool {
 	if e.Voter || e.FailingFor < replaceAfter {
 		return false
@@ -41,9 +43,9 @@ func isReplaced(members peer.View, e peer.Entry) bool {
 	})
 }
 
-// updated returns a member with the address, name and command version of its status. It keeps the old name while the
-// new one belongs to another member, unless that member has a new name as well, for example because two nodes swap
-// their names.
+// updated returns a member with the address, name and command version of its status. It keeps the
+// old name while the new one belongs to another member, unless that member has a new name as well,
+// for example because two nodes swap their names.
 func updated(members peer.View, e peer.Entry) peer.Member {
 	to := e.Member
 	to.PeerAddr = e.Status.PeerAddr

@@ -19,12 +19,13 @@ const (
 	// It is multiplied by the multiplier of Raft's timeouts.
 	stabilization = 2 * time.Second
 
-	// replaceAfter is how long a node must be unreachable before another node can take its name or its vote.
+	// replaceAfter is how long a node must be unreachable before another node can take its name or
+	// its vote.
 	replaceAfter = 10 * time.Second
 
-	// minVoters is how many voters must remain when a dead voter loses its vote. If one of three voters is dead, the
-	// cluster needs both live voters. A cluster of only those two would need both as well, so taking the vote away
-	// would gain nothing.
+	// minVoters is how many voters must remain when a dead voter loses its vote. If one of three
+	// voters is dead, the cluster needs both live voters. A cluster of only those two would need
+	// both as well, so taking the vote away would gain nothing.
 	minVoters = 3
 )
 
@@ -34,8 +35,8 @@ type change struct {
 	member  peer.Member
 }
 
-// manageMembers changes the configuration according to the statuses of the members while this node is the leader, until
-// ctx ends.
+// manageMembers changes the configuration according to the statuses of the members while this node
+// is the leader, until ctx ends.
 func (m *Manager) manageMembers(ctx context.Context) {
 	p := planner{
 		deadAfter:       m.config.DeadAfter,
@@ -81,9 +82,9 @@ func (m *Manager) logChange(c change, err error) {
 	}
 }
 
-// planner decides which members have a vote. A member without a vote stays in the configuration. So a node that returns
-// with its disk, after whatever time, gets its vote back. Only an operator or a replacement removes a node, and that is
-// final.
+// planner decides which members have a vote. A member without a vote stays in the configuration. So
+// a node that returns with its disk, after whatever time, gets its vote back. Only an operator or a
+// replacement removes a node, and that is final.
 type planner struct {
 	deadAfter, stabilization, addressSettling time.Duration
 
@@ -93,9 +94,9 @@ type planner struct {
 
 // next returns the next change, if one is due.
 //
-// A dead voter loses its vote before a new node gets one. In the other order, there would be four voters with a dead
-// one among them, and no quorum if the new node stopped as well. A demotion is safe at any time: a quorum then needs
-// no more of the remaining voters than before.
+// A dead voter loses its vote before a new node gets one. In the other order, there would be four
+// voters with a dead one among them, and no quorum if the new node stopped as well. A demotion is
+// safe at any time: a quorum then needs no more of the remaining voters than before.
 func (p *planner) next(members peer.View) (change, bool) {
 	promotions, updates := p.settledChanges(members)
 	voters := members.Filter(func(e peer.Entry) bool { return e.Voter })
@@ -120,8 +121,9 @@ func (p *planner) next(members peer.View) (change, bool) {
 	return change{}, false
 }
 
-// settledChanges returns the promotions and the updates of addresses whose reasons have lasted long enough. Running
-// nodes reach a member at its new address without an update, but a node that starts has only the configuration.
+// settledChanges returns the promotions and the updates of addresses whose reasons have lasted long
+// enough. Running nodes reach a member at its new address without an update, but a node that starts
+// has only the configuration.
 func (p *planner) settledChanges(members peer.View) (promotions, updates []change) {
 	health := members.Health()
 	before := p.wanted

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/store/raftlog"
 )
 
-// Recovery makes a stopped node the only voter of a new cluster, after its cluster has lost its quorum permanently. It
-// is not safe for concurrent use.
+// Recovery makes a stopped node the only voter of a new cluster, after its cluster has lost its
+// quorum permanently. It is not safe for concurrent use.
 type Recovery struct {
 	dir      string
 	identity *Identity
@@ -119,12 +119,13 @@ func (r *Recovery) ClusterID() string { return r.rec.ClusterID }
 // Last returns the index and the term of the last log entry.
 func (r *Recovery) Last() (index, term uint64) { return r.last, r.lastTerm }
 
-// Recover makes the node the only voter of a new cluster with all its data, and returns the id of that cluster. The
-// state machine must be empty; do not use it afterwards. After an error, Recover can be retried. It first checks that
-// the node could start from its checkpoint, which is at index applied.
+// Recover makes the node the only voter of a new cluster with all its data, and returns the id of
+// that cluster. The state machine must be empty; do not use it afterwards. After an error, Recover
+// can be retried. It first checks that the node could start from its checkpoint, which is at index
+// applied.
 //
-// The new id keeps the old nodes out: their logs may have other entries at the same indexes. Clients see from the id
-// that the new cluster was recovered from theirs.
+// The new id keeps the old nodes out: their logs may have other entries at the same indexes.
+// Clients see from the id that the new cluster was recovered from theirs.
 func (r *Recovery) Recover(applied uint64, machine func(clusterID string) raft.FSM) (clusterID string, err error) {
 	if _, err := r.store.Recover(applied); err != nil {
 		return "", err

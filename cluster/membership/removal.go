@@ -28,11 +28,11 @@ type removeRequest struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Remove removes the member with a Raft id permanently. It can be called on any node. If the member is the leader, it
-// first transfers its leadership. The leader logs the reason.
+// Remove removes the member with a Raft id permanently. It can be called on any node. If the member
+// is the leader, it first transfers its leadership. The leader logs the reason.
 //
-// The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if the other voters would have no quorum. The parameter
-// force skips the check of the quorum.
+// The error is [fault.ErrNodeNotFound], or [fault.ErrConflict] if the other voters would have no
+// quorum. The parameter force skips the check of the quorum.
 func (m *Manager) Remove(ctx context.Context, raftID string, force bool, reason string) error {
 	request := removeRequest{RaftID: raftID, Force: force, Reason: reason}
 	_, err := callRemove.Send(ctx, m.raft.CallLeader, request)
@@ -92,15 +92,16 @@ func (m *Manager) checkQuorumWithout(ctx context.Context, raftID string, force b
 	return nil
 }
 
-// removedError is the error of a process that takes no part in its cluster any more, a [fault.ErrNotReady].
+// removedError is the error of a process that takes no part in its cluster any more, a
+// [fault.ErrNotReady].
 type removedError string
 
 func (e removedError) Error() string { return string(e) }
 
 func (removedError) Is(target error) bool { return target == fault.ErrNotReady }
 
-// Removed returns an error, a [fault.ErrNotReady], if this node was removed from its cluster or refused as a copy.
-// That is final for this process.
+// Removed returns an error, a [fault.ErrNotReady], if this node was removed from its cluster or
+// refused as a copy. That is final for this process.
 func (m *Manager) Removed() error {
 	if e := m.removed.Load(); e != nil {
 		return *e
@@ -108,9 +109,10 @@ func (m *Manager) Removed() error {
 	return nil
 }
 
-// watchRemoval stops Raft if this node was removed from its cluster, or refused as a copy. The process keeps running
-// and reports the reason, because a process manager would restart it again and again if it exited. Leaders do not tell
-// the members that they remove, so a node without a leader asks the other nodes.
+// watchRemoval stops Raft if this node was removed from its cluster, or refused as a copy. The
+// process keeps running and reports the reason, because a process manager would restart it again
+// and again if it exited. Leaders do not tell the members that they remove, so a node without a
+// leader asks the other nodes.
 func (m *Manager) watchRemoval(ctx context.Context) {
 	for m.Removed() == nil && concurrent.Sleep(ctx, peer.StatusInterval) {
 		leader, _ := m.raft.Leader()
@@ -131,16 +133,16 @@ func (m *Manager) watchRemoval(ctx context.Context) {
 	}
 }
 
-// setRemoved records the reason and stops Raft. That also closes the peer port, so that no node mistakes a copy for the
-// member while the original restarts.
+// setRemoved records the reason and stops Raft. That also closes the peer port, so that no node
+// mistakes a copy for the member while the original restarts.
 func (m *Manager) setRemoved(ctx context.Context, reason string) {
 	m.removed.Store(new(removedError(reason)))
 	m.log.Warn(reason)
 	_ = m.raft.Stop(ctx) // The error is returned again when the process stops.
 }
 
-// askRemoved reports whether the leader says that this node is no member. It asks all known nodes in turn, until the
-// leader responds.
+// askRemoved reports whether the leader says that this node is no member. It asks all known nodes
+// in turn, until the leader responds.
 func (m *Manager) askRemoved(ctx context.Context) bool {
 	ids := m.MemberIDs()
 	for _, n := range m.gossip.Nodes() {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// clusterContact is a member of a cluster that has contacted this node while this node had no cluster.
+// clusterContact is a member of a cluster that has contacted this node while this node had no
+// cluster.
 type clusterContact struct {
 	host string
 	at   time.Time
@@ -16,15 +17,17 @@ type clusterContact struct {
 // recentContact is how long after its last contact a node is assumed to be still running.
 const recentContact = 10 * time.Second
 
-// RecordCluster stores that the node at an address has named its cluster, if this node has no cluster. From then on
-// this node forms no new cluster, because it may be a member of the named one that has lost its disk.
+// RecordCluster stores that the node at an address has named its cluster, if this node has no
+// cluster. From then on this node forms no new cluster, because it may be a member of the named one
+// that has lost its disk.
 func (id *Identity) RecordCluster(clusterID, from string) {
 	if clusterID == "" || id.JoinedCluster() != "" {
 		return
 	}
 	host, _, _ := net.SplitHostPort(from)
 	if last := id.lastSeen.Load(); last != nil && time.Since(last.at) < recentContact {
-		// Keep the earlier host, so that the reason in the log does not alternate between two nodes.
+		// Keep the earlier host, so that the reason in the log does not alternate between two
+		// nodes.
 		host = last.host
 	}
 	id.lastSeen.Store(&clusterContact{host: host, at: time.Now()})

@@ -27,8 +27,8 @@ const (
 	roleVoter    role = "voter"
 )
 
-// handleRole returns the role of a node. It reads the configuration while no change is in progress, and then lets a
-// majority confirm this leader, so that there can't be a newer configuration.
+// handleRole returns the role of a node. It reads the configuration while no change is in progress,
+// and then lets a majority confirm this leader, so that there can't be a newer configuration.
 func (m *Manager) handleRole(ctx context.Context, raftID string) (role, error) {
 	if err := m.lockMembers(ctx); err != nil {
 		return roleNone, err
@@ -47,8 +47,8 @@ func (m *Manager) handleRole(ctx context.Context, raftID string) (role, error) {
 	return roleVoter, nil
 }
 
-// VoteError returns nil if the promotion of this node to a voter is committed, or if it is a read replica. Otherwise
-// the error is a [fault.ErrNotReady].
+// VoteError returns nil if the promotion of this node to a voter is committed, or if it is a read
+// replica. Otherwise the error is a [fault.ErrNotReady].
 func (m *Manager) VoteError() error {
 	if m.gossip.Self().NonVoter {
 		return nil
@@ -63,9 +63,9 @@ func (m *Manager) VoteError() error {
 
 func (m *Manager) isVoter() bool { return slices.Contains(m.peers.Voters(), m.RaftID()) }
 
-// watchVote asks the leader until the leader confirms that this node is a voter, and again after the vote was lost. The
-// node's own configuration is not enough: it may be outdated, or not committed. watchVote returns when ctx ends, and
-// immediately on a read replica.
+// watchVote asks the leader until the leader confirms that this node is a voter, and again after
+// the vote was lost. The node's own configuration is not enough: it may be outdated, or not
+// committed. watchVote returns when ctx ends, and immediately on a read replica.
 func (m *Manager) watchVote(ctx context.Context) {
 	for !m.gossip.Self().NonVoter {
 		interval := voteInterval

@@ -31,8 +31,9 @@ func (d *Directory) admit(ctx context.Context, from Process, call string) error 
 		return d.admitMember(ctx, from, m)
 	}
 
-	// The sender is not in the configuration. It is admitted anyway if this node has no leader, or if the sender is the
-	// leader, because this node may then have missed that the sender has joined.
+	// The sender is not in the configuration. It is admitted anyway if this node has no leader, or
+	// if the sender is the leader, because this node may then have missed that the sender has
+	// joined.
 	if _, leader := d.raft.LeaderWithID(); leader != "" && string(leader) != from.RaftID {
 		return errors.New("the node is not a member of the cluster")
 	}

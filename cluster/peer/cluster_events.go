@@ -24,8 +24,9 @@ type eventLog struct {
 	members      []Member // nil until this node has caught up
 }
 
-// Events returns the latest 500 elections and changes of members that this process has seen, the oldest first. They
-// begin with the starts of the nodes that were running, and with the election of their leader.
+// Events returns the latest 500 elections and changes of members that this process has seen, the
+// oldest first. They begin with the starts of the nodes that were running, and with the election of
+// their leader.
 func (t *Table) Events() []api.ClusterEvent {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -49,7 +50,8 @@ func (l *eventLog) add(about Entry, event api.ClusterEvent) api.ClusterEvent {
 	return event
 }
 
-// recordResult adds the events that the result of a request shows. The leader also logs which members come and go.
+// recordResult adds the events that the result of a request shows.
+// The leader also logs which members come and go.
 func (l *eventLog) recordResult(before, after Entry, entries map[string]Entry) {
 	log := func(level slog.Level, message string, args ...any) {
 		if entries[l.self].Leads() && after.RaftID != l.self {
@@ -102,8 +104,8 @@ func startEvent(before Entry, started Status) api.ClusterEvent {
 	return event
 }
 
-// addElection adds the election of a leader. The transfer is the last one that the previous leader has announced, or
-// nil.
+// addElection adds the election of a leader. The transfer is the last one that the previous leader
+// has announced, or nil.
 func (l *eventLog) addElection(leader Entry, transfer *Transfer) {
 	event := api.ClusterEvent{Type: api.EventElected, Time: leader.Status.LeaderSince, Term: leader.Status.Term}
 	if l.lastElection.Term > 0 {

@@ -12,16 +12,18 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// Admission decides which process is a member. A Raft id is not enough, because a copy of a data directory has it too.
+// Admission decides which process is a member.
+// A Raft id is not enough, because a copy of a data directory has it too.
 //
-// A new process is refused while another process responds at the address of that member. Otherwise the new process is
-// the member from then on, and its address becomes the member's address. This is the only way in which the address of a
-// member changes.
+// A new process is refused while another process responds at the address of that member. Otherwise
+// the new process is the member from then on, and its address becomes the member's address. This is
+// the only way in which the address of a member changes.
 
 const callProcess rpc.Method[rpc.None, Process] = "process"
 
 const (
-	// processTimeout is how long a member may take to respond at its address before another process can take its place.
+	// processTimeout is how long a member may take to respond at its address before another process
+	// can take its place.
 	processTimeout = 3 * time.Second
 
 	processRetryInterval = 20 * time.Millisecond
@@ -32,9 +34,9 @@ type refusedCopy struct {
 	err     error // a [fault.ErrConflict]
 }
 
-// RefusedAsCopy returns the error with which a member has refused this process as a copy, or nil. Such a process must
-// take no part in the cluster. Otherwise it would replace the original during a restart, and it lacks the votes and
-// entries of the original.
+// RefusedAsCopy returns the error with which a member has refused this process as a copy, or nil.
+// Such a process must take no part in the cluster. Otherwise it would replace the original during a
+// restart, and it lacks the votes and entries of the original.
 func (d *Directory) RefusedAsCopy() error {
 	if err := d.refusedAsCopy.Load(); err != nil {
 		return *err
@@ -67,7 +69,8 @@ func (d *Directory) admitMember(ctx context.Context, p Process, m Member) error 
 	}
 }
 
-// check asks who runs at the address of a member, and records whether a process is that member or a copy.
+// check asks who runs at the address of a member, and records whether a process is that member or a
+// copy.
 func (d *Directory) check(ctx context.Context, p Process, m Member) error {
 	m = d.Locate(m)
 	running, err := d.processAt(ctx, m.address())
@@ -89,13 +92,15 @@ func (d *Directory) check(ctx context.Context, p Process, m Member) error {
 	return err
 }
 
-// processAt returns the process that runs a node at an address. It fails if another node responds there, or none.
+// processAt returns the process that runs a node at an address.
+// It fails if another node responds there, or none.
 func (d *Directory) processAt(ctx context.Context, at Address) (Process, error) {
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
 	defer cancel()
 	for {
 		p, err := d.askProcess(ctx, at)
-		// A missing response is worth another try, because the call may have used an old, dead connection.
+		// A missing response is worth another try, because the call may have used an old, dead
+		// connection.
 		if !errors.Is(err, ErrNoResponse) || !concurrent.Sleep(ctx, processRetryInterval) {
 			return p, err
 		}
@@ -127,8 +132,8 @@ func (d *Directory) Locate(m Member) Member {
 	return m
 }
 
-// AcceptsAddress reports whether gossip may accept a member at a peer address. It refuses a new address until
-// [Table.Run] has admitted the process there. It does not block.
+// AcceptsAddress reports whether gossip may accept a member at a peer address. It refuses a new
+// address until [Table.Run] has admitted the process there. It does not block.
 func (d *Directory) AcceptsAddress(member Member, address string) bool {
 	if d.Locate(member).PeerAddr == address {
 		return true

@@ -50,9 +50,9 @@ type Health struct {
 	Problem string // why the member is unhealthy
 }
 
-// Health returns the health of each member by Raft id. A healthy member reports no problem, follows the leader and
-// applies the log. It can also connect to all healthy voters, and they can connect to it. So any majority of healthy
-// voters can elect a leader and commit writes.
+// Health returns the health of each member by Raft id. A healthy member reports no problem, follows
+// the leader and applies the log. It can also connect to all healthy voters, and they can connect
+// to it. So any majority of healthy voters can elect a leader and commit writes.
 func (v View) Health() map[string]Health {
 	leader := v.leader()
 	health := map[string]Health{}
@@ -89,7 +89,8 @@ func (e Entry) ownHealth(leader Entry) Health {
 
 	switch {
 	case auth.IsTLSError(e.Err):
-		// Only a running process can fail a handshake. This case comes first, because the last status may be outdated.
+		// Only a running process can fail a handshake. This case comes first, because the last
+		// status may be outdated.
 		problem := DescribeError(e.Err) + "; check the certificates and ca.crt of the nodes"
 		return Health{State: api.NodeUnhealthy, Problem: problem}
 	case s.Stopping:
@@ -104,9 +105,9 @@ func (e Entry) ownHealth(leader Entry) Health {
 	return Health{State: api.NodeHealthy}
 }
 
-// worstConnected returns the member with the most [View.linkFaults]. A broken link does not show which end is at fault,
-// so this is the best guess. Voters are blamed before nonvoters, because the faults of a voter also count for the
-// other members. In a tie, the leader is blamed last.
+// worstConnected returns the member with the most [View.linkFaults]. A broken link does not show
+// which end is at fault, so this is the best guess. Voters are blamed before nonvoters, because the
+// faults of a voter also count for the other members. In a tie, the leader is blamed last.
 func (v View) worstConnected(leader string) (worst string, faults []string) {
 	for _, voters := range []bool{true, false} {
 		for _, e := range v.Filter(func(e Entry) bool { return e.Voter == voters }) {
@@ -126,7 +127,8 @@ func (v View) worstConnected(leader string) (worst string, faults []string) {
 
 const unknownLink = "the link has not been tried yet"
 
-// linkFaults describes each link between a member and a voter that does not work, or is an [unknownLink].
+// linkFaults describes each link between a member and a voter that does not work, or is an
+// [unknownLink].
 func (v View) linkFaults(e Entry) (faults []string) {
 	check := func(from, to Entry) {
 		if err, known := from.Status.Links[to.RaftID]; !known {
@@ -145,8 +147,8 @@ func (v View) linkFaults(e Entry) (faults []string) {
 	return faults
 }
 
-// FailureTolerance returns how many voters may fail, whichever they are, while the cluster still takes writes. It is 0
-// unless the leader is healthy and has the same voters as this node.
+// FailureTolerance returns how many voters may fail, whichever they are, while the cluster still
+// takes writes. It is 0 unless the leader is healthy and has the same voters as this node.
 func (v View) FailureTolerance() int {
 	leader := v.leader()
 	health := v.Health()

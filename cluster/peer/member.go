@@ -17,16 +17,19 @@ type Member struct {
 	PeerAddr string `json:"peer"` // host:port
 	Voter    bool   `json:"-"`
 
-	// CommandVersion is the highest version of commands that the node supports, or 0 if it is unknown.
+	// CommandVersion is the highest version of commands that the node supports, or 0 if it is
+	// unknown.
 	CommandVersion int `json:"command_version,omitempty"`
 }
 
-// RaftAddress returns the address of the member in the configuration of Raft: name/id/version@host:port.
+// RaftAddress returns the address of the member in the configuration of Raft:
+// name/id/version@host:port.
 //
-// The address carries more than host and port, because all nodes agree on the configuration, and the configuration
-// survives a restart of all nodes. The name identifies a node that is down. The Raft id is sent with each connection,
-// because a node that lost its disk may listen at its old address with a new Raft id. The command version limits the
-// commands that the cluster uses, even while the node is down.
+// The address carries more than host and port, because all nodes agree on the configuration, and
+// the configuration survives a restart of all nodes. The name identifies a node that is down. The
+// Raft id is sent with each connection, because a node that lost its disk may listen at its old
+// address with a new Raft id. The command version limits the commands that the cluster uses, even
+// while the node is down.
 func (m Member) RaftAddress() raft.ServerAddress {
 	return raft.ServerAddress(m.Name + "/" + m.RaftID + "/" + strconv.Itoa(m.CommandVersion) + "@" + m.PeerAddr)
 }

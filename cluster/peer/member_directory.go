@@ -44,8 +44,9 @@ type Directory struct {
 	claims    map[string]string      // unchecked addresses that gossip has named for members, by Raft id
 }
 
-// OpenDirectory opens a port that admits the members; it sets Admit and IsMember of the configuration. The parameter
-// self has the name and the command version of this node. The function hint returns what gossip knows of a node.
+// OpenDirectory opens a port that admits the members; it sets Admit and IsMember of the
+// configuration. The parameter self has the name and the command version of this node. The function
+// hint returns what gossip knows of a node.
 func OpenDirectory(
 	ctx context.Context, c Config, self Member, hint func(raftID string) (Info, bool),
 ) (d *Directory, err error) {
@@ -73,8 +74,8 @@ func OpenDirectory(
 	return d, nil
 }
 
-// Start sets the source of the members. Until then there are no members, and the calls of other nodes wait.
-// Call it once.
+// Start sets the source of the members. Until then there are no members, and the calls of other
+// nodes wait. Call it once.
 func (d *Directory) Start(r Raft) {
 	d.raft = r
 	close(d.started)
@@ -93,7 +94,8 @@ func (d *Directory) Started() bool {
 	}
 }
 
-// Members returns the members in the latest configuration, committed or not, in the order in which they have joined.
+// Members returns the members in the latest configuration, committed or not, in the order in which
+// they have joined.
 func (d *Directory) Members() []Member {
 	if !d.Started() {
 		return nil
@@ -130,9 +132,9 @@ func (d *Directory) find(raftID string) (m Member, isMember bool) {
 	return hint.Member(), false
 }
 
-// receiver returns where to send a request for a node. If only gossip has named the address, the node there must first
-// confirm its id. While this node has no cluster, it skips that confirmation, because its requests then only describe
-// nodes.
+// receiver returns where to send a request for a node. If only gossip has named the address, the
+// node there must first confirm its id. While this node has no cluster, it skips that confirmation,
+// because its requests then only describe nodes.
 func (d *Directory) receiver(ctx context.Context, raftID string) (Address, error) {
 	m, isMember := d.find(raftID)
 	if m.RaftID == "" {
@@ -155,7 +157,8 @@ func (d *Directory) receiver(ctx context.Context, raftID string) (Address, error
 // Handle implements [rpc.Server]; see [Port.Handle].
 func (d *Directory) Handle(name string, h Handler) { d.Port.Handle(name, h) }
 
-// Call implements [rpc.Caller]. See [Port.Call] for the errors. A call to this node needs no connection.
+// Call implements [rpc.Caller]. See [Port.Call] for the errors.
+// A call to this node needs no connection.
 func (d *Directory) Call(ctx context.Context, raftID, name string, request []byte) ([]byte, error) {
 	if raftID == d.self.RaftID {
 		return d.Port.CallLocal(ctx, name, request)
@@ -171,7 +174,8 @@ func (d *Directory) Call(ctx context.Context, raftID, name string, request []byt
 	return response, err
 }
 
-// RaftLayer returns the part of the port that Raft uses. It connects to the current address of each member.
+// RaftLayer returns the part of the port that Raft uses.
+// It connects to the current address of each member.
 func (d *Directory) RaftLayer() raft.StreamLayer {
 	return d.Port.raftLayer(func(a raft.ServerAddress) Address { return d.Locate(ParseMember(a)).address() })
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/ratelog"
 )
 
-// Config is the configuration of a [Port]. All fields but Advertise, TLS, IsMember and CallBytes are required. The
-// functions are called concurrently.
+// Config is the configuration of a [Port]. All fields but Advertise, TLS, IsMember and CallBytes
+// are required. The functions are called concurrently.
 type Config struct {
 	Network   Network
 	TLS       *auth.NodeDir // the certificates for mutual TLS; nil means no TLS
@@ -29,8 +29,8 @@ type Config struct {
 	RaftID    string        // of this node
 	ClusterID func() string // of this node; "" while it has none
 
-	// RecordCluster gets the cluster and the address of each sender while this node has no cluster. The parameter call
-	// is the name of the call, or "" for a Raft connection.
+	// RecordCluster gets the cluster and the address of each sender while this node has no cluster.
+	// The parameter call is the name of the call, or "" for a Raft connection.
 	RecordCluster func(clusterID, from, call string)
 
 	// Admit returns why a call or a Raft connection of a process is refused, or nil.
@@ -70,7 +70,8 @@ type Address struct {
 	NewConnection bool // the call gets a connection of its own
 }
 
-// Port is the peer port of a node. Its methods can be called concurrently, unless they say otherwise.
+// Port is the peer port of a node. Its methods can be called concurrently, unless they say
+// otherwise.
 type Port struct {
 	Connections *Limit        // accepted connections that no member has used yet
 	CallMemory  *Limit        // the bytes of calls that are being received or handled
@@ -98,10 +99,12 @@ type Port struct {
 
 const processIDLength = 10 // 50 bits
 
-// maxUnusedConnections is the capacity of [Port.Connections]. It is enough for all members to connect at the same time.
+// maxUnusedConnections is the capacity of [Port.Connections]. It is enough for all members to
+// connect at the same time.
 const maxUnusedConnections = 128
 
-// Open opens a port. Calls of other nodes wait for [Port.Serve]. The context is only for Open itself.
+// Open opens a port. Calls of other nodes wait for [Port.Serve].
+// The context is only for Open itself.
 func Open(ctx context.Context, c Config) (*Port, error) {
 	listener, err := c.Network.Listen(ctx, c.Listen)
 	if err != nil {
@@ -140,11 +143,12 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		},
 	}
 
-	// The transport has no IdleConnTimeout. With unencrypted HTTP/2, that timeout would make net/http replace busy
-	// connections too.
+	// The transport has no IdleConnTimeout. With unencrypted HTTP/2, that timeout would make
+	// net/http replace busy connections too.
 	transport := &http.Transport{
 		Protocols: protocols,
-		// Pings detect a node that no longer responds. Otherwise calls would queue on a dead connection.
+		// Pings detect a node that no longer responds.
+		// Otherwise calls would queue on a dead connection.
 		HTTP2: &http.HTTP2Config{
 			SendPingTimeout:  2 * time.Second,
 			PingTimeout:      2 * time.Second,
@@ -188,9 +192,10 @@ func (p *Port) Close() {
 	p.accepting.Wait()
 }
 
-// dialTimeout limits how long it takes to connect to another node. Raft's own timeout is too long: after a partition, a
-// new connection succeeds long before the old one has retransmitted its packets. Calls need the limit too, because
-// net/http does not cancel a dial when the call that has started it is cancelled.
+// dialTimeout limits how long it takes to connect to another node. Raft's own timeout is too long:
+// after a partition, a new connection succeeds long before the old one has retransmitted its
+// packets. Calls need the limit too, because net/http does not cancel a dial when the call that has
+// started it is cancelled.
 const dialTimeout = 3 * time.Second
 
 // dial connects to the port of another node. The error is an [ErrUnreachable].
@@ -215,7 +220,8 @@ func (p *Port) dial(ctx context.Context, address string) (net.Conn, error) {
 	return conn, nil
 }
 
-// track returns a connection that is closed with the port. Raft and net/http would leave some connections open.
+// track returns a connection that is closed with the port.
+// Raft and net/http would leave some connections open.
 func (p *Port) track(conn net.Conn) net.Conn {
 	stop := context.AfterFunc(p.open, func() { _ = conn.Close() })
 	return countedConn{Conn: conn, uncount: func() { stop() }}

@@ -22,11 +22,13 @@ const (
 	preambleTimeout = 3 * time.Second
 )
 
-// handshake passes a new connection on to Raft or to the server for calls. Its first byte tells them apart.
+// handshake passes a new connection on to Raft or to the server for calls.
+// Its first byte tells them apart.
 //
-// The preamble of a Raft connection names the cluster and the Raft id of the receiver. The port closes the connection
-// unless both are its own. Otherwise a node that lost its disk could vote under its former Raft id, although it has
-// lost the votes and entries of that id. The preamble also names the sender, for [Config.Admit].
+// The preamble of a Raft connection names the cluster and the Raft id of the receiver. The port
+// closes the connection unless both are its own. Otherwise a node that lost its disk could vote
+// under its former Raft id, although it has lost the votes and entries of that id. The preamble
+// also names the sender, for [Config.Admit].
 func (p *Port) handshake(conn net.Conn, uncount func()) {
 	if p.config.TLS != nil {
 		conn = p.acceptTLS(conn)
@@ -76,16 +78,17 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 	p.raft.Put(p.senders.add(parseProcess(from).RaftID, conn))
 }
 
-// HasRaftConnection reports whether a node has an open Raft connection to this one. Raft closes a connection only
-// between two messages. So if there is none, Raft has handled all entries from that node.
+// HasRaftConnection reports whether a node has an open Raft connection to this one. Raft closes a
+// connection only between two messages. So if there is none, Raft has handled all entries from that
+// node.
 func (p *Port) HasRaftConnection(raftID string) bool {
 	p.senders.mu.Lock()
 	defer p.senders.mu.Unlock()
 	return p.senders.open[raftID] > 0
 }
 
-// RaftDisconnected returns a channel that gets a value when the last Raft connection from some node has been closed.
-// It is for one receiver.
+// RaftDisconnected returns a channel that gets a value when the last Raft connection from some node
+// has been closed. It is for one receiver.
 func (p *Port) RaftDisconnected() <-chan struct{} { return p.senders.disconnected }
 
 // raftSenders counts the Raft connections that other nodes have opened.
@@ -124,7 +127,8 @@ func (c countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// preamble returns the start of a Raft connection: the cluster, the Raft id of the receiver, and the sender.
+// preamble returns the start of a Raft connection: the cluster, the Raft id of the receiver, and
+// the sender.
 func preamble(clusterID, raftID string, from Process) []byte {
 	b := []byte{raftPreamble}
 	for _, s := range []string{clusterID, raftID, from.String()} {
@@ -162,7 +166,8 @@ type replayConn struct {
 
 func (c *replayConn) Read(b []byte) (int, error) { return c.all.Read(b) }
 
-// raftLayer returns the part of the port that Raft uses. The function translates the addresses in Raft's configuration.
+// raftLayer returns the part of the port that Raft uses.
+// The function translates the addresses in Raft's configuration.
 func (p *Port) raftLayer(parse func(raft.ServerAddress) Address) raft.StreamLayer {
 	return raftStreamLayer{ConnQueue: p.raft, port: p, parse: parse}
 }
@@ -173,8 +178,8 @@ type raftStreamLayer struct {
 	parse func(raft.ServerAddress) Address
 }
 
-// OwnRaft is the address at which a node reaches its own Raft, without the network. Behind NAT, a node can't always
-// connect to the address that it advertises.
+// OwnRaft is the address at which a node reaches its own Raft, without the network. Behind NAT, a
+// node can't always connect to the address that it advertises.
 const OwnRaft raft.ServerAddress = "self"
 
 // Dial connects to the Raft of a node.

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// A Limit bounds what other hosts use of a resource, such as connections or bytes. If the limit is exceeded, it ends
-// the oldest use of the host that uses most. So idle and slow senders can't lock out other senders. Its methods can be
-// called concurrently.
+// A Limit bounds what other hosts use of a resource, such as connections or bytes. If the limit is
+// exceeded, it ends the oldest use of the host that uses most. So idle and slow senders can't lock
+// out other senders. Its methods can be called concurrently.
 type Limit struct {
 	Refusals atomic.Uint64 // uses that were ended or refused
 
@@ -39,8 +39,9 @@ type use struct {
 // NewLimit returns a limit with a capacity in the unit of its resource.
 func NewLimit(capacity int) *Limit { return &Limit{capacity: capacity, byHost: map[string]int{}} }
 
-// take adds a use of the sender at an address. The function end is called if this use is ended to make room, now
-// or when a later use does not fit. It must not block or use the limit, and is not called after keep or release.
+// take adds a use of the sender at an address. The function end is called if this use is ended to
+// make room, now or when a later use does not fit. It must not block or use the limit, and is not
+// called after keep or release.
 func (l *Limit) take(address string, size int, end func()) *use {
 	host, _, _ := net.SplitHostPort(address)
 	u := &use{host: host, size: size, end: end}
@@ -64,7 +65,8 @@ func (l *Limit) take(address string, size int, end func()) *use {
 	return u
 }
 
-// keep protects a use from being ended. It fails if the use has ended, or if the protected uses would exceed a size.
+// keep protects a use from being ended. It fails if the use has ended, or if the protected uses
+// would exceed a size.
 func (l *Limit) keep(u *use, upTo int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -111,11 +113,12 @@ func (l *Limit) Count(conn net.Conn) (counted net.Conn, uncount func()) {
 	return countedConn{Conn: conn, uncount: uncount}, uncount
 }
 
-// limitCall counts a call in [Port.CallMemory] until finish is called. The function receive reads the request.
+// limitCall counts a call in [Port.CallMemory] until finish is called.
+// The function receive reads the request.
 //
-// If memory runs short, the call of a member can be refused only while its request is incomplete. The call of any other
-// process can be ended until its response is sent, by closing the connection. Responding with a refusal would not free
-// the memory of such a call if the caller does not read.
+// If memory runs short, the call of a member can be refused only while its request is incomplete.
+// The call of any other process can be ended until its response is sent, by closing the connection.
+// Responding with a refusal would not free the memory of such a call if the caller does not read.
 func (p *Port) limitCall(
 	w http.ResponseWriter, r *http.Request, isMember bool,
 ) (receive func() ([]byte, error), finish func()) {
@@ -159,7 +162,8 @@ func (p *Port) limitCall(
 	finish = func() {
 		defer p.CallMemory.release(memory)
 		if !isMember {
-			// Flush blocks if the caller does not read, and the call must be counted until Flush returns.
+			// Flush blocks if the caller does not read, and the call must be counted until Flush
+			// returns.
 			_ = control.Flush()
 		}
 	}

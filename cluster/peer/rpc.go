@@ -22,13 +22,14 @@ var (
 	// ErrRefused means that the other node takes no calls from this process. Nothing was done.
 	ErrRefused = errors.New("refuses this node")
 
-	// ErrNoResponse means that a call was sent and no complete response came. The other node may have handled the call.
+	// ErrNoResponse means that a call was sent and no complete response came. The other node may
+	// have handled the call.
 	ErrNoResponse = errors.New("no response")
 )
 
-// Call sends a request of up to 4 MiB to a node, and returns the response of its [Handler]. After [fault.ErrNotLeader],
-// [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoResponse] the other node may have handled the call.
-// Any other error comes from the handler.
+// Call sends a request of up to 4 MiB to a node, and returns the response of its [Handler]. After
+// [fault.ErrNotLeader], [ErrUnreachable] and [ErrRefused] nothing was done. After [ErrNoResponse]
+// the other node may have handled the call. Any other error comes from the handler.
 func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
 	if len(request) > maxRequest {
 		return nil, fmt.Errorf("call node %s: the request has %d bytes, and the limit is %d",
@@ -89,27 +90,28 @@ const (
 	headerFrom    = "Muster-From"    // the caller's [Process]
 	headerTo      = "Muster-To"      // the Raft id of the receiver, if the caller knows it
 
-	// maxRequest limits the size of a request. The largest batch that the API accepts takes less than half of it.
+	// maxRequest limits the size of a request. The largest batch that the API accepts takes less
+	// than half of it.
 	maxRequest = 4 << 20
 
-	// maxResponse limits the size of a response. The response to a batch has all instances that the batch has changed:
-	// up to 512, each with up to 64 KiB and the output of its checks.
+	// maxResponse limits the size of a response. The response to a batch has all instances that the
+	// batch has changed: up to 512, each with up to 64 KiB and the output of its checks.
 	maxResponse = 64 << 20
 
 	// maxStreams limits how many calls of one node are in progress.
 	maxStreams = 4096
 
-	// callOverhead is the memory that a call takes in addition to its request: its headers, its buffers and a
-	// goroutine.
+	// callOverhead is the memory that a call takes in addition to its request: its headers, its
+	// buffers and a goroutine.
 	callOverhead = 8 << 10
 
-	// Requests above smallRequest bytes may use only half of [Port.CallMemory], so that they can't lock out small
-	// requests.
+	// Requests above smallRequest bytes may use only half of [Port.CallMemory], so that they can't
+	// lock out small requests.
 	smallRequest = 256 << 10
 
-	// A response of up to smallResponse bytes fits into the buffer of net/http, so its handler never waits for the
-	// caller. If the caller is a member, such a response gets no deadline, because setting one costs CPU time in each
-	// linearizable read.
+	// A response of up to smallResponse bytes fits into the buffer of net/http, so its handler
+	// never waits for the caller. If the caller is a member, such a response gets no deadline,
+	// because setting one costs CPU time in each linearizable read.
 	smallResponse = 2 << 10
 
 	// requestTimeout is how long a caller may take to send its request.
@@ -122,12 +124,14 @@ const (
 	stopTimeout = time.Second
 )
 
-// A Handler handles the calls of other nodes. It may run on many goroutines concurrently. The context ends when the
-// caller gives up. The caller gets an equivalent error: with the same message, and the same result of [errors.Is] for
-// [fault.ErrNotLeader] and the errors of packages fault and registry, and of [fault.IsUnknown].
+// A Handler handles the calls of other nodes. It may run on many goroutines concurrently. The
+// context ends when the caller gives up. The caller gets an equivalent error: with the same
+// message, and the same result of [errors.Is] for [fault.ErrNotLeader] and the errors of packages
+// fault and registry, and of [fault.IsUnknown].
 type Handler = func(ctx context.Context, request []byte) ([]byte, error)
 
-// Handle sets the handler for the calls with a name. Set all handlers on one goroutine, before [Port.Serve].
+// Handle sets the handler for the calls with a name.
+// Set all handlers on one goroutine, before [Port.Serve].
 func (p *Port) Handle(name string, h Handler) { p.handlers[name] = h }
 
 // Serve handles calls until [Port.StopServing], and returns nil then.
@@ -138,9 +142,9 @@ func (p *Port) Serve() error {
 	return nil
 }
 
-// StopServing refuses new calls, and waits for running handlers until ctx ends, up to 1 s. Then it closes their
-// connections, which ends their contexts, and waits for them. It does not use [http.Server.Shutdown], which would wait
-// a second for each idle connection.
+// StopServing refuses new calls, and waits for running handlers until ctx ends, up to 1 s. Then it
+// closes their connections, which ends their contexts, and waits for them. It does not use
+// [http.Server.Shutdown], which would wait a second for each idle connection.
 func (p *Port) StopServing(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
@@ -171,8 +175,9 @@ func (p *Port) startHandler() bool {
 	return !p.closed
 }
 
-// serveCall handles one call: a POST with the name of the call in the path and the request in the body. The status 421
-// (Misdirected Request) means that nothing was done; the caller gets [fault.ErrNotLeader].
+// serveCall handles one call: a POST with the name of the call in the path and the request in the
+// body. The status 421 (Misdirected Request) means that nothing was done; the caller gets
+// [fault.ErrNotLeader].
 func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 	from := parseProcess(r.Header.Get(headerFrom))
 	isMember := p.config.IsMember != nil && p.config.IsMember(from)
@@ -238,8 +243,8 @@ func writeError(w http.ResponseWriter, status int, err error) {
 	_ = json.NewEncoder(w).Encode(EncodeError(err)) // fails if the caller is gone
 }
 
-// writeWrongNode responds to a call that was meant for another node. It ends the connection after the running calls, so
-// that the caller resolves the name of that node again.
+// writeWrongNode responds to a call that was meant for another node. It ends the connection after
+// the running calls, so that the caller resolves the name of that node again.
 func writeWrongNode(w http.ResponseWriter, status int, err error) {
 	w.Header().Set("Connection", "close")
 	writeError(w, status, err)

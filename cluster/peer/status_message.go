@@ -14,7 +14,8 @@ type Info struct {
 	Name      string `json:"l"`           // must be unique among the live nodes
 	ClusterID string `json:"c,omitempty"` // the cluster of which the node is a member
 
-	// BootstrapExpect is how many voters must meet before the node forms a new cluster. With 0, the node only joins.
+	// BootstrapExpect is how many voters must meet before the node forms a new cluster.
+	// With 0, the node only joins.
 	BootstrapExpect int `json:"e,omitempty"`
 
 	NonVoter       bool `json:"r,omitempty"` // the node is a read replica, which never gets a vote
@@ -58,7 +59,8 @@ type Status struct {
 	Stopping  bool      `json:"stopping,omitempty"`
 	Problem   string    `json:"problem,omitempty"` // a fault of the node itself, and what to do about it
 
-	// AwaitsVote means that the node is meant to be a voter, and the leader has not confirmed its vote yet.
+	// AwaitsVote means that the node is meant to be a voter, and the leader has not confirmed its
+	// vote yet.
 	AwaitsVote bool `json:"awaits_vote,omitempty"`
 
 	TLS *auth.Status `json:"tls,omitempty"` // nil if the node is insecure
@@ -66,8 +68,8 @@ type Status struct {
 	StateHash      string `json:"state_hash"`
 	StateHashIndex uint64 `json:"state_hash_index"`
 
-	// Links has "" for each member to which the node can connect, and the error for each to which it can't. The keys
-	// are Raft ids. A member is missing while the node is not sure.
+	// Links has "" for each member to which the node can connect, and the error for each to which
+	// it can't. The keys are Raft ids. A member is missing while the node is not sure.
 	Links map[string]string `json:"links"`
 }
 
@@ -86,7 +88,8 @@ type RaftStatus struct {
 	AppliedIndex uint64 `json:"applied"`
 	LastIndex    uint64 `json:"last_index"` // of the log
 
-	// Current means that the node has applied all writes, except for the writes of the last seconds.
+	// Current means that the node has applied all writes, except for the writes of the last
+	// seconds.
 	Current bool `json:"current"`
 
 	// MissesWrites means that other nodes get new writes from a leader, and this node does not.

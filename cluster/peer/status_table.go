@@ -28,15 +28,18 @@ const (
 	// At the regular interval, three requests in a row must fail for that.
 	unreachableAfter = 3 * StatusInterval / 2
 
-	// connectInterval is how often a node tries to open a new connection to each member. An open connection can outlast
-	// a change of a firewall or of a name, but the next leader needs new connections.
+	// connectInterval is how often a node tries to open a new connection to each member. An open
+	// connection can outlast a change of a firewall or of a name, but the next leader needs new
+	// connections.
 	connectInterval = 30 * time.Second
 
-	// announceTimeout limits how long [Table.Announce] delays a stop or a transfer of the leadership.
+	// announceTimeout limits how long [Table.Announce] delays a stop or a transfer of the
+	// leadership.
 	announceTimeout = 100 * time.Millisecond
 )
 
-// Table has the last status of each member, this node included. Its methods can be called concurrently.
+// Table has the last status of each member, this node included.
+// Its methods can be called concurrently.
 type Table struct {
 	*Directory
 
@@ -54,8 +57,9 @@ type Entry struct {
 
 	Status Status // the last status that the member has reported; it must not be changed
 
-	// RespondedAt is when the last successful request was sent, or zero if there was none. It is the start of the
-	// request and not its end, so that the age of the status is never underestimated.
+	// RespondedAt is when the last successful request was sent, or zero if there was none. It is
+	// the start of the request and not its end, so that the age of the status is never
+	// underestimated.
 	RespondedAt time.Time
 
 	AskedAt    time.Time     // when the last request with a result was sent
@@ -77,12 +81,13 @@ func (e Entry) Leads() bool { return e.Responds() && e.Status.State == api.State
 // Unlike [Entry.Responds], it ignores one late response.
 func (e Entry) Unreachable() bool { return e.FailingFor >= unreachableAfter }
 
-// CurrentName returns the name that the member has last reported, or else its name in the configuration.
+// CurrentName returns the name that the member has last reported, or else its name in the
+// configuration.
 func (e Entry) CurrentName() string { return cmp.Or(e.Status.Name, e.Name) }
 
-// NewTable returns an empty table. The timeout limits each request. The function status returns the status of this
-// node, to which the table adds the links. It is called concurrently, and must not wait for the disk or for other
-// nodes.
+// NewTable returns an empty table. The timeout limits each request. The function status returns the
+// status of this node, to which the table adds the links. It is called concurrently, and must not
+// wait for the disk or for other nodes.
 func NewTable(d *Directory, timeout time.Duration, status func() Status) *Table {
 	t := &Table{
 		Directory: d,
@@ -127,7 +132,8 @@ func (t *Table) Run(ctx context.Context) {
 	}
 }
 
-// Wake makes [Table.Run] ask all members now, because the members or the leader have changed. It does not block.
+// Wake makes [Table.Run] ask all members now, because the members or the leader have changed.
+// It does not block.
 func (t *Table) Wake() { concurrent.Notify(t.wake) }
 
 // updateMembers returns the members, and forgets all other nodes.
@@ -143,8 +149,8 @@ func (t *Table) updateMembers() []Member {
 	return members
 }
 
-// Ask asks a node for its status now, and returns its entry. If ctx ends first, the table does not store the error,
-// because the timeout of a caller says nothing about the node.
+// Ask asks a node for its status now, and returns its entry. If ctx ends first, the table does not
+// store the error, because the timeout of a caller says nothing about the node.
 func (t *Table) Ask(ctx context.Context, raftID string) Entry {
 	asked := time.Now()
 	request, cancel := context.WithTimeout(ctx, t.timeout)
@@ -188,7 +194,8 @@ func (e Entry) withResult(asked time.Time, status Status, err error) Entry {
 	return e
 }
 
-// expireLinksAfterReload makes new connections due if a node has loaded other certificates. The caller must hold t.mu.
+// expireLinksAfterReload makes new connections due if a node has loaded other certificates. The
+// caller must hold t.mu.
 func (t *Table) expireLinksAfterReload(before, after Entry) {
 	old, loaded := before.Status.TLS, after.Status.TLS
 	if old == nil || loaded == nil {
@@ -227,7 +234,8 @@ func (t *Table) Connect(ctx context.Context, m Member) error {
 	return err
 }
 
-// Refresh asks all members now, and returns their entries. It waits up to a timeout; see [Table.Ask].
+// Refresh asks all members now, and returns their entries.
+// It waits up to a timeout; see [Table.Ask].
 func (t *Table) Refresh(ctx context.Context, timeout time.Duration) View {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -244,8 +252,8 @@ func (t *Table) Refresh(ctx context.Context, timeout time.Duration) View {
 	return view
 }
 
-// Announce makes the members ask this node for its status now, and waits a moment until they have done so.
-// Otherwise a member may mistake a stop of this node for a crash.
+// Announce makes the members ask this node for its status now, and waits a moment until they have
+// done so. Otherwise a member may mistake a stop of this node for a crash.
 func (t *Table) Announce(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()

@@ -35,9 +35,9 @@ func keepAlive() net.KeepAliveConfig {
 	return net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 }
 
-// userTimeout is how long sent data may stay unacknowledged. By default Linux keeps a connection to a vanished machine
-// for 15 minutes, and Raft would wait for a response on it.
-// Keep-alives detect a vanished machine only on idle connections.
+// userTimeout is how long sent data may stay unacknowledged. By default Linux keeps a connection to
+// a vanished machine for 15 minutes, and Raft would wait for a response on it. Keep-alives detect a
+// vanished machine only on idle connections.
 const userTimeout = 10 * time.Second
 
 func setUserTimeout(_, _ string, c syscall.RawConn) error {

@@ -24,7 +24,8 @@ type tlsConn struct {
 	untrusted    atomic.Bool // the connection will soon be closed; see [tlsConn.closeWhenUntrusted]
 }
 
-// Close sends no TLS alert, because that can block for seconds. Raft and HTTP/2 notice a truncated message themselves.
+// Close sends no TLS alert, because that can block for seconds.
+// Raft and HTTP/2 notice a truncated message themselves.
 func (c *tlsConn) Close() error {
 	c.stopWatching()
 	return c.raw.Close()
@@ -36,7 +37,8 @@ func DialTLS(ctx context.Context, raw net.Conn, dir *auth.NodeDir) (net.Conn, er
 	return startTLS(ctx, context.Background(), tls.Client, raw, dir)
 }
 
-// startTLS makes the handshake of one side, and watches both certificates until the connection is closed or watch ends.
+// startTLS makes the handshake of one side, and watches both certificates until the connection is
+// closed or watch ends.
 func startTLS(
 	ctx, watch context.Context, side func(net.Conn, *tls.Config) *tls.Conn, raw net.Conn, dir *auth.NodeDir,
 ) (net.Conn, error) {
@@ -60,8 +62,9 @@ func startTLS(
 // hello is a byte that the port sends back if a connection starts with it.
 const hello = 'H'
 
-// dialTLS is like [DialTLS], and also waits until the other node has accepted the certificate of this one. In TLS 1.3,
-// only the first read shows a refusal, and net/http would often report it as a broken connection.
+// dialTLS is like [DialTLS], and also waits until the other node has accepted the certificate of
+// this one. In TLS 1.3, only the first read shows a refusal, and net/http would often report it as
+// a broken connection.
 func (p *Port) dialTLS(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	conn, err := startTLS(ctx, p.open, tls.Client, raw, p.config.TLS)
 	if err != nil {
@@ -80,8 +83,8 @@ func (p *Port) dialTLS(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	return conn, nil
 }
 
-// acceptTLS starts TLS on a connection from another node. It returns nil, and closes the connection, if the other side
-// is not a node of this cluster.
+// acceptTLS starts TLS on a connection from another node. It returns nil, and closes the
+// connection, if the other side is not a node of this cluster.
 func (p *Port) acceptTLS(raw net.Conn) net.Conn {
 	ctx, cancel := context.WithTimeout(p.open, preambleTimeout)
 	defer cancel()
@@ -90,7 +93,8 @@ func (p *Port) acceptTLS(raw net.Conn) net.Conn {
 		return conn
 	}
 
-	// Port scans, health checks and nodes that stop just end the connection, which is not worth a warning.
+	// Port scans, health checks and nodes that stop just end the connection, which is not worth a
+	// warning.
 	_, isNetworkError := errors.AsType[*net.OpError](err)
 	disconnected := isNetworkError || errors.Is(err, io.EOF)
 	if !disconnected && ctx.Err() == nil {
@@ -100,17 +104,19 @@ func (p *Port) acceptTLS(raw net.Conn) net.Conn {
 	return nil
 }
 
-// trustInterval is the shortest time between two checks of a connection's certificate. The longest is twice as long.
+// trustInterval is the shortest time between two checks of a connection's certificate.
+// The longest is twice as long.
 const trustInterval = time.Second
 
-// closeWhenUntrusted closes the connection 1 to 4 s after the other side's certificate has expired or its CA was
-// removed. Otherwise the thief of a key could use an open connection forever. It also closes the connection if this
-// node's current certificate has expired. The handshake may have used an older certificate that lasts longer, and a
-// leader to which nobody can connect must not stay the leader.
+// closeWhenUntrusted closes the connection 1 to 4 s after the other side's certificate has expired
+// or its CA was removed. Otherwise the thief of a key could use an open connection forever. It also
+// closes the connection if this node's current certificate has expired. The handshake may have used
+// an older certificate that lasts longer, and a leader to which nobody can connect must not stay
+// the leader.
 //
-// After a rotation of certificates, legitimate nodes have untrusted connections too. The delay lets their calls finish
-// while new calls use a new connection. The delay is random, so that a leader does not lose all Raft connections at the
-// same moment.
+// After a rotation of certificates, legitimate nodes have untrusted connections too. The delay lets
+// their calls finish while new calls use a new connection. The delay is random, so that a leader
+// does not lose all Raft connections at the same moment.
 func (c *tlsConn) closeWhenUntrusted(ctx context.Context, trusted func() bool) {
 	for concurrent.Sleep(ctx, trustInterval+rand.N(trustInterval)) {
 		if c.untrusted.Load() {
@@ -124,8 +130,8 @@ func (c *tlsConn) closeWhenUntrusted(ctx context.Context, trusted func() bool) {
 // connKey is the key of the connection in the context of a call.
 type connKey struct{}
 
-// isOutdated reports whether a call has come over a connection that one side may soon close: this node no longer trusts
-// the caller's certificate, or has loaded new files since the handshake.
+// isOutdated reports whether a call has come over a connection that one side may soon close: this
+// node no longer trusts the caller's certificate, or has loaded new files since the handshake.
 func (p *Port) isOutdated(ctx context.Context) bool {
 	conn, ok := ctx.Value(connKey{}).(*replayConn).Conn.(*tlsConn)
 	if !ok {

@@ -3,8 +3,8 @@
 //
 //	const callTerm rpc.Method[rpc.None, uint64] = "term"
 //
-// Package cluster/peer carries the bytes over the network, and package node/memlog carries them in memory.
-// All functions can be called concurrently.
+// Package cluster/peer carries the bytes over the network, and package node/memlog carries them in
+// memory. All functions can be called concurrently.
 package rpc
 
 import (
@@ -23,7 +23,8 @@ type Method[Request, Response any] string
 // None is an empty request or response.
 type None = struct{}
 
-// Message is a pointer to a request or response that is sent as protobuf, because JSON would be too slow for it.
+// Message is a pointer to a request or response that is sent as protobuf, because JSON would be too
+// slow for it.
 type Message interface{ Fields(*codec.Coder) }
 
 // Server receives the calls of other nodes.
@@ -39,7 +40,8 @@ type Caller interface {
 // Sender sends a call to a node of its own choice, such as the leader.
 type Sender = func(ctx context.Context, name string, request []byte) ([]byte, error)
 
-// Handle sets the handler of the method. The handler runs concurrently, and its context ends when the caller gives up.
+// Handle sets the handler of the method. The handler runs concurrently, and its context ends when
+// the caller gives up.
 func (m Method[Request, Response]) Handle(s Server, handler func(context.Context, Request) (Response, error)) {
 	s.Handle(string(m), func(ctx context.Context, encoded []byte) ([]byte, error) {
 		var request Request
@@ -64,8 +66,8 @@ func (m Method[Request, Response]) Call(
 	return m.Send(ctx, send, request)
 }
 
-// Send calls the method through a sender. It returns the error of the sender or of the handler. If the response can't
-// be read, [fault.IsUnknown] is true for the error.
+// Send calls the method through a sender. It returns the error of the sender or of the handler. If
+// the response can't be read, [fault.IsUnknown] is true for the error.
 func (m Method[Request, Response]) Send(
 	ctx context.Context, send Sender, request Request,
 ) (response Response, err error) {

@@ -30,15 +30,16 @@ func main() {
 	root := newRoot(p, nodeadmin.StartNode)
 	status := p.Run(untilSignal(context.Background()), root, os.Args[1:])
 	if p.ChildSignal != 0 {
-		// muster run ends by the same signal as its child. For systemd, SIGTERM is a clean stop, but the exit status
-		// 143 is a failure.
+		// muster run ends by the same signal as its child. For systemd, SIGTERM is a clean stop,
+		// but the exit status 143 is a failure.
 		process.Raise(p.ChildSignal)
 	}
 	os.Exit(status)
 }
 
-// untilSignal returns a context that ends when this process should stop. A second SIGINT or SIGTERM terminates the
-// process immediately. A second SIGHUP does not, because a terminal that is closed may send several.
+// untilSignal returns a context that ends when this process should stop. A second SIGINT or SIGTERM
+// terminates the process immediately. A second SIGHUP does not, because a terminal that is closed
+// may send several.
 func untilSignal(ctx context.Context) context.Context {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	if !signal.Ignored(syscall.SIGHUP) { // Under nohup, SIGHUP must stay ignored.

@@ -14,8 +14,8 @@ import (
 // peersInterval is how often a node reads [Config.Peers].
 const peersInterval = 500 * time.Millisecond
 
-// assignment assigns each instance to a node by rendezvous hashing. Nodes may see different peers for a short time.
-// Then an instance is checked twice, or its checks pause for a few seconds.
+// assignment assigns each instance to a node by rendezvous hashing. Nodes may see different peers
+// for a short time. Then an instance is checked twice, or its checks pause for a few seconds.
 type assignment struct {
 	self string
 
@@ -40,8 +40,8 @@ func (a *assignment) setPeers(peers []string) bool {
 	return changed
 }
 
-// ranked returns all nodes, in the order in which they get an instance. The instance is assigned to the first node. If
-// that node fails, the instance moves to the second, and so on.
+// ranked returns all nodes, in the order in which they get an instance. The instance is assigned to
+// the first node. If that node fails, the instance moves to the second, and so on.
 func (a *assignment) ranked(service, id string) []string {
 	a.mu.Lock()
 	nodes := slices.Clone(a.nodes)

@@ -34,14 +34,15 @@ type Config struct {
 	Prober  Prober
 }
 
-// Checker runs the checks that are assigned to this node and reports status changes to the leader. The embedded
-// scheduler must receive all changes of the registry.
+// Checker runs the checks that are assigned to this node and reports status changes to the leader.
+// The embedded scheduler must receive all changes of the registry.
 type Checker struct {
 	*Scheduler
 	config     Config
 	assignment *assignment
 
-	// confirmLimit is separate from the scheduler's rate limit, in which waiting checks would take all tokens.
+	// confirmLimit is separate from the scheduler's rate limit, in which waiting checks would take
+	// all tokens.
 	confirmLimit rateLimit
 
 	mu          sync.Mutex

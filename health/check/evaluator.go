@@ -49,7 +49,8 @@ func NewEvaluator(c EvaluatorConfig) *Evaluator {
 
 // HandleReport handles [CallReport]. It returns after the changes were committed.
 func (e *Evaluator) HandleReport(ctx context.Context, results []Result) (none rpc.None, err error) {
-	// The size is limited because each result can need a log entry of its own, and all other reports wait meanwhile.
+	// The size is limited because each result can need a log entry of its own, and all other
+	// reports wait meanwhile.
 	if len(results) > maxBatch {
 		return none, fmt.Errorf("a report has %d check results instead of at most %d", len(results), maxBatch)
 	}
@@ -96,8 +97,8 @@ func (e *Evaluator) propose(ctx context.Context, term uint64, ops []operation.Op
 	return err
 }
 
-// evaluate returns the operations that follow from results. A log entry can contain only one operation for each
-// instance, so some results may be left for the next entry.
+// evaluate returns the operations that follow from results. A log entry can contain only one
+// operation for each instance, so some results may be left for the next entry.
 func (e *Evaluator) evaluate(
 	state *catalog.State, now time.Time, results []Result,
 ) (ops []operation.Operation, rest []Result) {
@@ -140,7 +141,8 @@ func (e *Evaluator) evaluate(
 	return ops, rest
 }
 
-// update returns the operation for a result. It has the reported status, unless the instance is preserved or damped.
+// update returns the operation for a result. It has the reported status, unless the instance is
+// preserved or damped.
 func (e *Evaluator) update(
 	state *catalog.State, now time.Time, i *registry.Instance, c *registry.Check, r *Result,
 ) operation.UpdateCheck {
@@ -191,7 +193,8 @@ func dampedReport(hold time.Duration) registry.Report {
 // Changes returns how many checks changed while this node was the leader.
 func (e *Evaluator) Changes() uint64 { return e.changes.Load() }
 
-// Preserved returns how many of the changed checks stayed in discovery because of the limit for timeouts.
+// Preserved returns how many of the changed checks stayed in discovery because of the limit for
+// timeouts.
 func (e *Evaluator) Preserved() uint64 { return e.preserved.Load() }
 
 // Damped returns how many results were rejected because the instance was flapping.

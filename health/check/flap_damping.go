@@ -7,8 +7,9 @@ import (
 )
 
 const (
-	// An instance that its checks have taken out flapThreshold times within flapWindow is damped: it returns only after
-	// it has passed its checks for minHold. The time doubles with each further failure, up to maxHold.
+	// An instance that its checks have taken out flapThreshold times within flapWindow is damped:
+	// it returns only after it has passed its checks for minHold. The time doubles with each
+	// further failure, up to maxHold.
 	flapThreshold = 3
 	flapWindow    = 5 * time.Minute
 	minHold       = 30 * time.Second
@@ -18,7 +19,8 @@ const (
 	maxDoublings = 10
 )
 
-// holdTime returns how long an instance must pass its checks before it returns, given its latest status changes.
+// holdTime returns how long an instance must pass its checks before it returns, given its latest
+// status changes.
 func holdTime(transitions []*history.Transition) time.Duration {
 	failures := 0
 	var lastFailure int64
@@ -37,8 +39,8 @@ func holdTime(transitions []*history.Transition) time.Duration {
 		case !byCheck:
 			continue
 		case failures == 0:
-			// The window ends at the latest failure, not now. So damping lasts until the instance recovers, even if
-			// that takes longer than the window.
+			// The window ends at the latest failure, not now. So damping lasts until the instance
+			// recovers, even if that takes longer than the window.
 			lastFailure = t.Time
 		}
 		if lastFailure-t.Time > int64(flapWindow) {

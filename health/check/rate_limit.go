@@ -15,10 +15,12 @@ import (
 	"github.com/musterhq/muster/health/probe"
 )
 
-// targetRate is how many checks a node sends to one address and port in a second, and how many it may send in a burst.
+// targetRate is how many checks a node sends to one address and port in a second, and how many it
+// may send in a burst.
 const targetRate = 100
 
-// rateLimit limits the checks of each address and port. The zero value is ready to use. It is safe for concurrent use.
+// rateLimit limits the checks of each address and port. The zero value is ready to use.
+// It is safe for concurrent use.
 //
 // A check that waits has no goroutine, because one client can make very many checks wait.
 type rateLimit struct {
@@ -29,16 +31,17 @@ type rateLimit struct {
 	cleaned time.Time
 }
 
-// targetQueue holds the checks that wait for one address and port. Their services are served round robin, so a service
-// with many checks does not starve the others.
+// targetQueue holds the checks that wait for one address and port. Their services are served round
+// robin, so a service with many checks does not starve the others.
 type targetQueue struct {
 	tokens  *rate.Limiter
 	order   []string              // the services in waiting; a timer is set while this is not empty
 	waiting map[string]*list.List // of func(), by service
 }
 
-// probe runs a check, unless that would exceed the limit of an address. Then it returns this address and the outcome
-// [probe.Error]. The parameter granted lists the addresses for which the check has already waited.
+// probe runs a check, unless that would exceed the limit of an address. Then it returns this
+// address and the outcome [probe.Error]. The parameter granted lists the addresses for which the
+// check has already waited.
 func (l *rateLimit) probe(
 	ctx context.Context, p Prober, t probe.Target, granted []netip.AddrPort,
 ) (probe.Result, *netip.AddrPort) {
@@ -50,7 +53,8 @@ func (l *rateLimit) probe(
 		case busy.Load() != nil:
 			// The check is delayed already, so it takes no more tokens.
 		case askedBefore:
-			// A redirect can't wait, because the timeout of its check is running. The next checks wait longer instead.
+			// A redirect can't wait, because the timeout of its check is running.
+			// The next checks wait longer instead.
 			l.tokens(to).Reserve()
 		case slices.Contains(granted, to):
 			// The check got its token while it waited.
@@ -61,8 +65,8 @@ func (l *rateLimit) probe(
 	}
 
 	result := p.Probe(ctx, t)
-	// If a name has several addresses, the prober may have skipped the busy address and failed at another address. That
-	// failure must not count, because the busy address might have passed.
+	// If a name has several addresses, the prober may have skipped the busy address and failed at
+	// another address. That failure must not count, because the busy address might have passed.
 	if to := busy.Load(); to != nil && !result.Outcome.Good() {
 		l.delayed.Add(1)
 		return probe.Result{Outcome: probe.Error, Output: "delayed by the limit check_rate"}, to
@@ -70,8 +74,8 @@ func (l *rateLimit) probe(
 	return result, nil
 }
 
-// tokens returns the token bucket of an address. While checks wait, [rateLimit.schedule] has already reserved the next
-// token, so a new check can't overtake them.
+// tokens returns the token bucket of an address. While checks wait, [rateLimit.schedule] has
+// already reserved the next token, so a new check can't overtake them.
 func (l *rateLimit) tokens(to netip.AddrPort) *rate.Limiter {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// batchDelay is how long a result waits, so that instances that fail together are reported in one batch.
+	// batchDelay is how long a result waits, so that instances that fail together are reported in
+	// one batch.
 	batchDelay = 10 * time.Millisecond
 
 	// reportTimeout limits the time to report a batch.
@@ -36,8 +37,8 @@ type Result struct {
 	SeenBy     []string        `json:"seen_by"`               // the names of the nodes that agree
 	Refresh    bool            `json:"refresh,omitempty"`     // only the output is new, not the status
 
-	// OthersRespond means that at least a third of the service's checked instances have responded since the first
-	// timeout. So the network works, and the limit for timeouts does not apply.
+	// OthersRespond means that at least a third of the service's checked instances have responded
+	// since the first timeout. So the network works, and the limit for timeouts does not apply.
 	OthersRespond bool `json:"others_respond,omitempty"`
 	firstTimeout  time.Time
 }
@@ -69,8 +70,8 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 		if r.Status != registry.Unhealthy {
 			return
 		}
-		// An instance that is unhealthy already needs no confirmation, unless this node is isolated. Then only other
-		// nodes can notice that the instance has recovered.
+		// An instance that is unhealthy already needs no confirmation, unless this node is
+		// isolated. Then only other nodes can notice that the instance has recovered.
 		if r.Check.Status == registry.Unhealthy && !c.Isolated() {
 			c.refresh(&r, result)
 			return
@@ -100,14 +101,15 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 	}
 }
 
-// reportNotRun handles a check that could not run. If the status is unknown, the output tells users why. Any other
-// status stays, unless the address is forbidden and the status would mislead.
+// reportNotRun handles a check that could not run. If the status is unknown, the output tells users
+// why. Any other status stays, unless the address is forbidden and the status would mislead.
 func (c *Checker) reportNotRun(r *Run, result Result) {
 	unknown := r.Check.Status == registry.Unknown
 	unexplained := unknown && r.Check.Output == ""
 
-	// An instance may have failed the check before its address became forbidden, for example because a new node of the
-	// registry has the address. And a check that may no longer read the body must not stay healthy.
+	// An instance may have failed the check before its address became forbidden, for example
+	// because a new node of the registry has the address. And a check that may no longer read the
+	// body must not stay healthy.
 	comparedBody := !unknown && r.Check.ExpectBody != ""
 	misleading := r.Check.Status == registry.Unhealthy || comparedBody
 
@@ -137,8 +139,8 @@ func (c *Checker) report(r Result) {
 	concurrent.Notify(c.wake)
 }
 
-// sendReports sends pending results to the leader until ctx ends. It drops results that it can't deliver, because the
-// next run of the check reports them again.
+// sendReports sends pending results to the leader until ctx ends. It drops results that it can't
+// deliver, because the next run of the check reports them again.
 func (c *Checker) sendReports(ctx context.Context) {
 	for {
 		select {

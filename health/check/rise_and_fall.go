@@ -7,8 +7,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// thresholdCounter decides when the status of a check changes. It counts the latest results that agree with each other,
-// and compares them with the thresholds [registry.Check.Rise] and [registry.Check.Fall].
+// thresholdCounter decides when the status of a check changes. It counts the latest results that
+// agree with each other, and compares them with the thresholds [registry.Check.Rise] and
+// [registry.Check.Fall].
 type thresholdCounter struct {
 	good, passed, warnings, failures int // in a row, including the last result
 	goodSince                        time.Time
@@ -36,8 +37,9 @@ func (c *thresholdCounter) add(o probe.Outcome, now time.Time) {
 	*c = next
 }
 
-// status returns the status that a check should have. The current status changes only after several results in a row,
-// as the thresholds of the check demand. But if the status is unknown, the first result decides.
+// status returns the status that a check should have. The current status changes only after several
+// results in a row, as the thresholds of the check demand. But if the status is unknown, the first
+// result decides.
 func (c *thresholdCounter) status(check *registry.Check) registry.Status {
 	next := registry.Unhealthy
 	switch {

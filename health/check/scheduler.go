@@ -23,22 +23,25 @@ const (
 	// timerGranularity groups the checks that start at the same time. Fewer wake-ups use less CPU.
 	timerGranularity = 100 * time.Millisecond
 
-	// newCheckInterval spaces out the first runs of new checks. If the regular time of a new check comes earlier than
-	// its turn, the check runs at its regular time.
+	// newCheckInterval spaces out the first runs of new checks. If the regular time of a new check
+	// comes earlier than its turn, the check runs at its regular time.
 	newCheckInterval = 10 * time.Millisecond
 
-	// maxRunning limits the checks that run at the same time. Checks that took longer than slowCheck the last time have
-	// a limit of their own, so that unreachable instances do not delay the others.
+	// maxRunning limits the checks that run at the same time. Checks that took longer than
+	// slowCheck the last time have a limit of their own, so that unreachable instances do not delay
+	// the others.
 	maxRunning = 1024
 	slowCheck  = 500 * time.Millisecond
 
 	// An HTTP check opens a new connection after runsPerConnection runs; see [probe.Target.Close].
 	runsPerConnection = 15
 
-	// refreshInterval limits how often a check writes a new output to the log while its status stays the same.
+	// refreshInterval limits how often a check writes a new output to the log while its status
+	// stays the same.
 	refreshInterval = 20 * time.Second
 
-	// workerIdleTime is how long a goroutine waits for another check before it ends; see [Scheduler.work].
+	// workerIdleTime is how long a goroutine waits for another check before it ends; see
+	// [Scheduler.work].
 	workerIdleTime = time.Second
 )
 
@@ -51,11 +54,12 @@ type Prober interface {
 type SchedulerConfig struct {
 	Prober Prober
 
-	// Report receives the result of each run. The next run of the same check starts after Report has returned.
+	// Report receives the result of each run. The next run of the same check starts after Report
+	// has returned.
 	Report func(ctx context.Context, r Run)
 
-	// Assigned reports whether this node checks an instance. It must not call the scheduler. Call [Scheduler.reassign]
-	// when its results change. Nil means that this node checks all instances.
+	// Assigned reports whether this node checks an instance. It must not call the scheduler. Call
+	// [Scheduler.reassign] when its results change. Nil means that this node checks all instances.
 	Assigned func(service, id string) bool
 
 	// Default is the check of instances that define none. It must have no name.
@@ -63,8 +67,8 @@ type SchedulerConfig struct {
 	Default *registry.Check
 }
 
-// Instance has the fields of a [registry.Instance] that checks need. A whole decoded instance would take several times
-// as much memory as its encoded form in the state.
+// Instance has the fields of a [registry.Instance] that checks need. A whole decoded instance would
+// take several times as much memory as its encoded form in the state.
 type Instance struct {
 	Service, ID string
 	Address     string
@@ -80,7 +84,8 @@ type Instance struct {
 // target returns what the prober needs to run a check.
 func (i *Instance) target(c *registry.Check) probe.Target {
 	t := probe.Target{Address: i.Address, Port: i.Port, Check: *c}
-	// The instance serves mutual TLS only at its own port, so a check of another port runs without the identity.
+	// The instance serves mutual TLS only at its own port, so a check of another port runs without
+	// the identity.
 	if i.Identity && cmp.Or(c.Port, i.Port) == i.Port {
 		t.Identity = i.Service
 	}
@@ -98,13 +103,16 @@ type Run struct {
 	Check    registry.Check // with the status and output that the registry shows
 	Result   probe.Result
 
-	// Status is the status that the check should have, after the thresholds of the check were applied.
+	// Status is the status that the check should have, after the thresholds of the check were
+	// applied.
 	Status registry.Status
 
-	// PassingFor is the time since the last failure. It is 0 if this run failed or is the first run that passed.
+	// PassingFor is the time since the last failure.
+	// It is 0 if this run failed or is the first run that passed.
 	PassingFor time.Duration
 
-	// RefreshDue is true for one run in 20 s at most. Such a run may replace the output without a change of the status.
+	// RefreshDue is true for one run in 20 s at most.
+	// Such a run may replace the output without a change of the status.
 	RefreshDue bool
 
 	task         *task
@@ -114,8 +122,9 @@ type Run struct {
 
 // Scheduler runs the checks of all instances that are assigned to this node.
 //
-// Each check runs at a fixed time within its interval, which depends only on its name. This spreads the checks evenly,
-// and a restart does not change the rate. All methods are safe for concurrent use.
+// Each check runs at a fixed time within its interval, which depends only on its name. This spreads
+// the checks evenly, and a restart does not change the rate. All methods are safe for concurrent
+// use.
 type Scheduler struct {
 	config     SchedulerConfig
 	fast, slow chan struct{} // one element for each running check
@@ -188,7 +197,8 @@ func (s *Scheduler) Run(ctx context.Context) {
 	s.running.Wait()
 }
 
-// Applied updates the checks after changes of the registry. The caller must pass every change, in order.
+// Applied updates the checks after changes of the registry.
+// The caller must pass every change, in order.
 func (s *Scheduler) Applied(changes iter.Seq[operation.Change]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -308,7 +318,8 @@ func (i *scheduledInstance) stop() {
 	i.tasks = nil
 }
 
-// updateTasks starts and stops tasks as the instance requires. Tasks whose check has not changed continue.
+// updateTasks starts and stops tasks as the instance requires.
+// Tasks whose check has not changed continue.
 func (s *Scheduler) updateTasks(owner *scheduledInstance) {
 	i := &owner.instance
 	var checks []registry.Check
@@ -362,7 +373,8 @@ func newTask(owner *scheduledInstance, c registry.Check) *task {
 	}
 }
 
-// start schedules the first run of a task. The check runs as soon as possible if it has changed or has no status.
+// start schedules the first run of a task. The check runs as soon as possible if it has changed or
+// has no status.
 func (s *Scheduler) start(t *task, changed bool) {
 	if s.execute == nil {
 		return
@@ -386,7 +398,8 @@ func (s *Scheduler) runAt(t *task, when time.Time) {
 	wait := time.Until(when)
 	switch {
 	case wait <= 0:
-		// In Go 1.26, timers that are already due can crash the race detector in tests with virtual time.
+		// In Go 1.26, timers that are already due can crash the race detector in tests with virtual
+		// time.
 		go s.dispatch(t)
 	case t.timer == nil:
 		t.timer = time.AfterFunc(wait, func() { s.dispatch(t) })
@@ -409,8 +422,8 @@ func (s *Scheduler) dispatch(t *task) {
 	execute(t)
 }
 
-// work runs a check, or passes it to a goroutine that has just finished another check. The stack of such a goroutine
-// has already grown, which saves a tenth of the CPU time of an HTTP check.
+// work runs a check, or passes it to a goroutine that has just finished another check. The stack of
+// such a goroutine has already grown, which saves a tenth of the CPU time of an HTTP check.
 func (s *Scheduler) work(ctx context.Context, t *task) {
 	select {
 	case s.due <- t:
@@ -438,8 +451,8 @@ func (s *Scheduler) run(ctx context.Context, t *task) {
 	granted := t.granted
 	t.granted = nil
 	slots := s.fast
-	// A check that the rate limit has delayed counts as slow, because thousands of delayed checks of one address may
-	// all turn out to be slow.
+	// A check that the rate limit has delayed counts as slow, because thousands of delayed checks
+	// of one address may all turn out to be slow.
 	if t.slow || granted != nil {
 		slots = s.slow
 	}

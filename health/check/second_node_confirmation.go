@@ -21,7 +21,8 @@ const (
 	// confirmDelay is how much longer a confirmation may take than the check itself.
 	confirmDelay = time.Second
 
-	// This node considers itself isolated if it can't reach isolationThreshold addresses that other nodes can reach.
+	// This node considers itself isolated if it can't reach isolationThreshold addresses that other
+	// nodes can reach.
 	isolationThreshold = 3
 )
 
@@ -31,13 +32,14 @@ type Confirmation struct {
 	Result probe.Result `json:"result"`
 }
 
-// confirm asks other nodes to check an instance that this node can't reach, and completes the result. It returns false
-// if no other node could run the check.
+// confirm asks other nodes to check an instance that this node can't reach, and completes the
+// result. It returns false if no other node could run the check.
 func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	result.TimedOut = r.Result.Outcome == probe.Timeout
 	others := c.assignment.others(r.Instance.Service, r.Instance.ID)
 	if len(others) == 0 {
-		// A single voter decides alone. In a larger cluster, a node without peers is cut off and must not decide.
+		// A single voter decides alone. In a larger cluster, a node without peers is cut off and
+		// must not decide.
 		return len(c.config.Cluster.Voters()) <= 1
 	}
 
@@ -89,8 +91,8 @@ func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) []Confi
 
 // HandleConfirm handles [CallConfirm].
 func (c *Checker) HandleConfirm(ctx context.Context, target probe.Target) (Confirmation, error) {
-	// Another node must not make this node send a request that no client could register. So the target is validated as
-	// part of an instance, whose other fields are placeholders.
+	// Another node must not make this node send a request that no client could register. So the
+	// target is validated as part of an instance, whose other fields are placeholders.
 	registered := registry.Instance{
 		Service:  cmp.Or(target.Identity, "s"),
 		Identity: target.Identity != "",
@@ -104,10 +106,12 @@ func (c *Checker) HandleConfirm(ctx context.Context, target probe.Target) (Confi
 		return Confirmation{}, fmt.Errorf("invalid request to confirm a check: %w", err)
 	}
 
-	// The next confirmation must not reuse this connection: the instance may accept no new connections by then.
+	// The next confirmation must not reuse this connection: the instance may accept no new
+	// connections by then.
 	target.Close = true
 
-	// A confirmation above the rate limit does not wait. The other node asks again after its next run.
+	// A confirmation above the rate limit does not wait.
+	// The other node asks again after its next run.
 	result, _ := c.confirmLimit.probe(ctx, c.config.Prober, target, nil)
 	return Confirmation{Node: c.config.Name, Result: result}, nil
 }
@@ -124,8 +128,8 @@ func (c *Checker) setUnreachable(address string, d time.Duration) {
 	}
 }
 
-// Isolated reports whether this node seems to have lost its network: other nodes can reach several instances that this
-// node can't reach.
+// Isolated reports whether this node seems to have lost its network: other nodes can reach several
+// instances that this node can't reach.
 func (c *Checker) Isolated() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -8,11 +8,12 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// The limit for timeouts does not apply to a service if at least 1/responderDivisor of its checked instances have
-// responded; see [Result.OthersRespond].
+// The limit for timeouts does not apply to a service if at least 1/responderDivisor of its checked
+// instances have responded; see [Result.OthersRespond].
 const responderDivisor = 3
 
-// ResponseQuery asks a node how many of the instances that it checks for a service have responded recently.
+// ResponseQuery asks a node how many of the instances that it checks for a service have responded
+// recently.
 type ResponseQuery struct {
 	Service string        `json:"service"`
 	Within  time.Duration `json:"within"` // not a point in time, because the clocks of the nodes may differ
@@ -29,14 +30,15 @@ func (s *Scheduler) recordResponse(r *Run, responded bool) {
 	case t.firstTimeout.IsZero():
 		t.owner.responded = r.ended
 	default:
-		// The first response after a timeout does not count. When a network returns, the first instances that respond
-		// would otherwise lift the limit for the instances whose last timeout is still being confirmed.
+		// The first response after a timeout does not count. When a network returns, the first
+		// instances that respond would otherwise lift the limit for the instances whose last
+		// timeout is still being confirmed.
 		t.firstTimeout = time.Time{}
 	}
 }
 
-// countResponses returns a count for each query, and how many instances of each queried service the whole cluster
-// checks.
+// countResponses returns a count for each query, and how many instances of each queried service the
+// whole cluster checks.
 func (s *Scheduler) countResponses(queries []ResponseQuery) (counts []int, checked map[string]int) {
 	checked = map[string]int{}
 	for _, q := range queries {
@@ -76,8 +78,9 @@ func (c *Checker) HandleResponses(_ context.Context, queries []ResponseQuery) ([
 	return counts, nil
 }
 
-// setOthersRespond sets [Result.OthersRespond] for the timeouts in a batch. Each node knows only the responses of its
-// own instances, so all nodes are asked. The instances of a node that can't be reached count as not responding.
+// setOthersRespond sets [Result.OthersRespond] for the timeouts in a batch. Each node knows only
+// the responses of its own instances, so all nodes are asked. The instances of a node that can't be
+// reached count as not responding.
 func (c *Checker) setOthersRespond(ctx context.Context, batch []Result) {
 	var timeouts []*Result
 	var queries []ResponseQuery

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// Within removalWindow, timeouts may take out at most one in removalDivisor of the instances that a service has in a
-// zone.
+// Within removalWindow, timeouts may take out at most one in removalDivisor of the instances that a
+// service has in a zone.
 const (
 	removalWindow  = time.Minute
 	removalDivisor = 5
@@ -36,8 +36,9 @@ func newRemovals(history func(service, id string, upTo uint64) []*history.Transi
 	return &removals{history: history, loaded: map[string]bool{}, groups: map[removalGroup]*groupRemovals{}}
 }
 
-// add records that a timeout takes an instance out of discovery, and returns 0. If that would exceed the limit, add
-// records nothing and returns the limit. With force, the limit does not apply.
+// add records that a timeout takes an instance out of discovery, and returns 0. If that would
+// exceed the limit, add records nothing and returns the limit. With force, the limit does not
+// apply.
 func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time, force bool) (limit int) {
 	r.clean(state, now)
 	r.load(state, i.Service, now)
@@ -70,7 +71,8 @@ func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time
 	return 0
 }
 
-// clean forgets services that are gone and groups without recent removals, at most once in a window.
+// clean forgets services that are gone and groups without recent removals, at most once in a
+// window.
 func (r *removals) clean(state *catalog.State, now time.Time) {
 	if now.Sub(r.cleaned) < removalWindow {
 		return
@@ -87,7 +89,8 @@ func (r *removals) clean(state *catalog.State, now time.Time) {
 	})
 }
 
-// load reads from the history which instances of a service were taken out by timeouts under earlier leaders.
+// load reads from the history which instances of a service were taken out by timeouts under earlier
+// leaders.
 func (r *removals) load(state *catalog.State, service string, now time.Time) {
 	if r.loaded[service] {
 		return

@@ -2,7 +2,8 @@ package lease
 
 import "time"
 
-// followRestore suspends all deadlines while a restore is recent. When that ends, every running lease gets a full TTL.
+// followRestore suspends all deadlines while a restore is recent. When that ends, every running
+// lease gets a full TTL.
 func (l *Lessor) followRestore(now time.Duration) {
 	recent := l.recentlyRestored()
 	if l.suspended && !recent {

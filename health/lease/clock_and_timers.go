@@ -18,8 +18,9 @@ const (
 
 // clock measures for how long this node has been leader and able to receive heartbeats.
 //
-// The leader reads the clock every tick. A longer gap between two readings means that the process was paused or starved
-// of CPU, so the clock skips it (rule 3). The clock never runs faster than real time, so no lease expires early.
+// The leader reads the clock every tick. A longer gap between two readings means that the process
+// was paused or starved of CPU, so the clock skips it (rule 3). The clock never runs faster than
+// real time, so no lease expires early.
 type clock struct {
 	monotonic func() time.Duration
 	last      time.Duration // monotonic time of the last reading
@@ -35,8 +36,9 @@ func (c *clock) advance() time.Duration {
 
 // wheel is a timer wheel with one slot per tick.
 //
-// Renewing a lease changes its deadline but does not move its timer. The timer then fires too early, and the lessor
-// schedules it again. This keeps renewals cheap, and lets a new leader extend all leases in constant time.
+// Renewing a lease changes its deadline but does not move its timer. The timer then fires too
+// early, and the lessor schedules it again. This keeps renewals cheap, and lets a new leader extend
+// all leases in constant time.
 type wheel struct {
 	tick  int64            // the next tick to fire
 	slots [wheelSize]timer // the heads of circular lists
@@ -58,8 +60,8 @@ func newWheel() *wheel {
 	return w
 }
 
-// schedule sets the timer of a lease and replaces an earlier setting. If the deadline is more than one rotation away,
-// the timer fires after one rotation.
+// schedule sets the timer of a lease and replaces an earlier setting. If the deadline is more than
+// one rotation away, the timer fires after one rotation.
 func (w *wheel) schedule(lease *record, deadline time.Duration) {
 	t := &lease.timer
 	t.stop()

@@ -8,16 +8,18 @@ import (
 )
 
 const (
-	// checksPerLock limits how many leases [Lessor.due] checks before it lets heartbeats and the Raft log use the lock.
+	// checksPerLock limits how many leases [Lessor.due] checks before it lets heartbeats and the
+	// Raft log use the lock.
 	checksPerLock = 2048
 
-	// recheckInterval is how soon a lease is checked again after an operation on it was proposed. By then, a new term
-	// may have made the operation void.
+	// recheckInterval is how soon a lease is checked again after an operation on it was proposed.
+	// By then, a new term may have made the operation void.
 	recheckInterval = time.Second
 )
 
-// due returns up to limit operations to propose in the returned term. Each expires a lease, or deregisters an instance
-// whose lease expired long ago. Fewer than limit operations mean that nothing else is due.
+// due returns up to limit operations to propose in the returned term. Each expires a lease, or
+// deregisters an instance whose lease expired long ago. Fewer than limit operations mean that
+// nothing else is due.
 //
 // Call it every [Tick], and report the result of each operation to [Lessor.proposalDone].
 func (l *Lessor) due(limit int) (term uint64, ops []operation.Operation) {
@@ -68,7 +70,8 @@ func (l *Lessor) due(limit int) (term uint64, ops []operation.Operation) {
 	return term, ops
 }
 
-// propose marks a lease as pending and returns the operation that expires it or deregisters its instance.
+// propose marks a lease as pending and returns the operation that expires it or deregisters its
+// instance.
 func (l *Lessor) propose(lease *record) operation.Operation {
 	cause := operation.Cause{Evidence: l.evidence(lease), SeenBy: l.seenBy}
 	l.setProposed(lease)
@@ -103,11 +106,13 @@ func (l *Lessor) evidence(lease *record) string {
 	}
 }
 
-// proposalDone reports the result of operations that [Lessor.due] or [Heartbeat.revival] returned in a term.
+// proposalDone reports the result of operations that [Lessor.due] or [Heartbeat.revival] returned
+// in a term.
 //
-// If rejected is true, the operations were not applied and never will be, so their leases can be renewed again.
-// Otherwise the operations were applied, or their outcome is unknown. After an unknown outcome, a lease stays pending
-// and becomes due again, until an operation on it is applied (rule 1).
+// If rejected is true, the operations were not applied and never will be, so their leases can be
+// renewed again. Otherwise the operations were applied, or their outcome is unknown. After an
+// unknown outcome, a lease stays pending and becomes due again, until an operation on it is applied
+// (rule 1).
 func (l *Lessor) proposalDone(term uint64, ops []operation.Operation, rejected bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -120,7 +125,8 @@ func (l *Lessor) proposalDone(term uint64, ops []operation.Operation, rejected b
 		if lease == nil || lease.name() != name {
 			continue // The operation was applied, or the instance has registered again.
 		}
-		// An expiry applies only to a running lease. A revival and a deregistration apply only to an expired lease.
+		// An expiry applies only to a running lease. A revival and a deregistration apply only to
+		// an expired lease.
 		_, expiry := op.(operation.ExpireLease)
 		needsExpiredLease := !expiry
 		obsolete := lease.instance.expired != needsExpiredLease

@@ -19,31 +19,34 @@ import (
 )
 
 const (
-	// batchDelay is how long a heartbeat waits for more heartbeats to join its batch. So the leader gets at most 40
-	// requests per second from a node, unless the batches are full.
+	// batchDelay is how long a heartbeat waits for more heartbeats to join its batch. So the leader
+	// gets at most 40 requests per second from a node, unless the batches are full.
 	batchDelay = 25 * time.Millisecond
 
-	// batchSize is the number of heartbeats that are sent without waiting for more. A batch can have almost twice as
-	// many, which is 3.5 MiB with the longest names. A request between nodes may have 4 MiB.
+	// batchSize is the number of heartbeats that are sent without waiting for more. A batch can
+	// have almost twice as many, which is 3.5 MiB with the longest names. A request between nodes
+	// may have 4 MiB.
 	batchSize = 4096
 
-	// Towards batchSize, a heartbeat counts once more for each checkBytesPerHeartbeat bytes in the name of its check.
-	// The escapes of JSON can make a name six times as long.
+	// Towards batchSize, a heartbeat counts once more for each checkBytesPerHeartbeat bytes in the
+	// name of its check. The escapes of JSON can make a name six times as long.
 	checkBytesPerHeartbeat = 64
 
 	// maxRequests limits the concurrent requests to the leader.
 	// While the leader does not respond, further heartbeats wait on this node.
 	maxRequests = 8
 
-	// forwardTimeout limits how long a heartbeat may take. It is shorter than the timeout of clients: they close the
-	// connection when they give up, and thousands of new connections in a burst can cost the nodes their leader again.
+	// forwardTimeout limits how long a heartbeat may take. It is shorter than the timeout of
+	// clients: they close the connection when they give up, and thousands of new connections in a
+	// burst can cost the nodes their leader again.
 	forwardTimeout = 2 * time.Second
 
-	// requestTimeout limits a request to the leader. It is a bit shorter than forwardTimeout, so that the client gets
-	// the error of the request, which explains why there is no leader.
+	// requestTimeout limits a request to the leader. It is a bit shorter than forwardTimeout, so
+	// that the client gets the error of the request, which explains why there is no leader.
 	requestTimeout = forwardTimeout - 4*batchDelay
 
-	// An undecided heartbeat is sent again after minRetryDelay. The delay doubles each time, up to maxRetryDelay.
+	// An undecided heartbeat is sent again after minRetryDelay.
+	// The delay doubles each time, up to maxRetryDelay.
 	minRetryDelay = 25 * time.Millisecond
 	maxRetryDelay = 200 * time.Millisecond
 )
@@ -53,7 +56,8 @@ var (
 	errTimeout  = fmt.Errorf("%w that acknowledged all heartbeats within %s", fault.ErrNoLeader, forwardTimeout)
 )
 
-// Cluster has the methods of [node.Log] and [node.Peers] that this package needs. They are documented there.
+// Cluster has the methods of [node.Log] and [node.Peers] that this package needs.
+// They are documented there.
 type Cluster interface {
 	RaftID() string
 	Voters() []string
@@ -87,7 +91,8 @@ type submission struct {
 	done       chan struct{} // closed when the results or err are set
 }
 
-// NewForwarder returns the forwarder of a node. The node's name appears in the causes of revived leases.
+// NewForwarder returns the forwarder of a node.
+// The node's name appears in the causes of revived leases.
 func NewForwarder(cluster Cluster, node string) *Forwarder {
 	return &Forwarder{
 		cluster:   cluster,
@@ -103,9 +108,9 @@ func (f *Forwarder) Received() uint64 { return f.received.Load() }
 // Requests returns the number of requests with heartbeats that this node has sent to the leader.
 func (f *Forwarder) Requests() uint64 { return f.requests.Load() }
 
-// Send sends heartbeats to the leader and returns its response to all of them. The error is [fault.ErrNoLeader] if that
-// takes longer than 2 s. After an error some leases may have been renewed. It is safe to send a heartbeat again. The
-// caller limits how many heartbeats wait.
+// Send sends heartbeats to the leader and returns its response to all of them. The error is
+// [fault.ErrNoLeader] if that takes longer than 2 s. After an error some leases may have been
+// renewed. It is safe to send a heartbeat again. The caller limits how many heartbeats wait.
 func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.HeartbeatResponse, error) {
 	all := make([]sentHeartbeat, len(heartbeats))
 	for n, h := range heartbeats {
@@ -118,8 +123,9 @@ func (f *Forwarder) Send(ctx context.Context, heartbeats []api.Heartbeat) (api.H
 	return heartbeatResponse(heartbeats, all), nil
 }
 
-// SendReport is like [Forwarder.Send] for a report about a TTL check. It returns true if the check already has this
-// status and output, and its TTL was restarted. Otherwise the caller must write the report to the log.
+// SendReport is like [Forwarder.Send] for a report about a TTL check. It returns true if the check
+// already has this status and output, and its TTL was restarted. Otherwise the caller must write
+// the report to the log.
 func (f *Forwarder) SendReport(ctx context.Context, r operation.ReportHealth) (unchanged bool, err error) {
 	digest := codec.ReportDigest(r.Report.Status, r.Report.Output)
 	heartbeat := api.Heartbeat{Service: r.Service, ID: r.ID, RegistrationID: r.RegistrationID, Digest: digest}
@@ -202,7 +208,8 @@ func (f *Forwarder) Run(ctx context.Context) {
 	}
 }
 
-// nextBatch waits for heartbeats and collects them. It returns nil if ctx ends before there are any.
+// nextBatch waits for heartbeats and collects them.
+// It returns nil if ctx ends before there are any.
 func (f *Forwarder) nextBatch(ctx context.Context) (batch []*submission) {
 	var delay <-chan time.Time
 	for size := 0; size < batchSize; {

@@ -10,22 +10,24 @@ import (
 )
 
 const (
-	// transferTimeout limits how long the previous leader may take to transfer the ages of its leases. Leases whose
-	// ages have not arrived by then run for a full TTL.
+	// transferTimeout limits how long the previous leader may take to transfer the ages of its
+	// leases. Leases whose ages have not arrived by then run for a full TTL.
 	transferTimeout = 5 * time.Second
 
-	// agesPerLock is the number of ages that are passed to the lessor in one batch. Heartbeats wait meanwhile.
+	// agesPerLock is the number of ages that are passed to the lessor in one batch.
+	// Heartbeats wait meanwhile.
 	agesPerLock = 1024
 
 	// agesPerCall is the largest number of ages in one response to [callTransfer].
 	agesPerCall = 16 * agesPerLock
 )
 
-// promote starts to renew and expire leases as the leader of a term. Every lease gets a full TTL from now (rule 2). The
-// state must already include everything that earlier terms committed.
+// promote starts to renew and expire leases as the leader of a term. Every lease gets a full TTL
+// from now (rule 2). The state must already include everything that earlier terms committed.
 //
-// It ignores a term that is over or whose lease ages were transferred. But it resumes the current term after
-// [Lessor.demote]: Raft may report the loss of an earlier term only after this node has won the next one.
+// It ignores a term that is over or whose lease ages were transferred. But it resumes the current
+// term after [Lessor.demote]: Raft may report the loss of an earlier term only after this node has
+// won the next one.
 func (l *Lessor) promote(term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -39,7 +41,8 @@ func (l *Lessor) promote(term uint64) {
 
 	if term > l.term {
 		clear(l.unreachable)
-		// Another leader may have seen the restore settle long ago. The leases must not get a full TTL for that again.
+		// Another leader may have seen the restore settle long ago.
+		// The leases must not get a full TTL for that again.
 		l.suspended = false
 	}
 	l.leading = true
@@ -71,8 +74,8 @@ func (l *Lessor) periodStart(lease *record) time.Duration {
 	case !lease.instance.expired:
 		return l.firstTTLStart // Rule 2, without visiting every lease in promote.
 	default:
-		// The wait for deregistration can take days, so it continues when the leader changes. But at least one TTL must
-		// be left: there may have been no leader to receive a heartbeat.
+		// The wait for deregistration can take days, so it continues when the leader changes. But
+		// at least one TTL must be left: there may have been no leader to receive a heartbeat.
 		waited := l.promotedAt - lease.expiredAt
 		maxCredit := max(0, lease.period()-time.Duration(lease.instance.ttl))
 		return l.firstTTLStart - min(waited, maxCredit)
@@ -86,11 +89,12 @@ type leaseAge struct {
 	Via   string // the node that forwarded the last heartbeat; empty if unknown or if its grace period was used
 }
 
-// transfer returns the ages of all running leases, for the new leader of a term. It returns nil if this node did not
-// lead in the term directly before (rule 5). Only the leader of the new term may request a transfer.
+// transfer returns the ages of all running leases, for the new leader of a term. It returns nil if
+// this node did not lead in the term directly before (rule 5). Only the leader of the new term may
+// request a transfer.
 //
-// It also demotes this node, which may not have noticed the election yet. Otherwise it could renew leases after it has
-// returned their ages.
+// It also demotes this node, which may not have noticed the election yet. Otherwise it could renew
+// leases after it has returned their ages.
 func (l *Lessor) transfer(term uint64) []leaseAge {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -118,12 +122,13 @@ func (l *Lessor) transfer(term uint64) []leaseAge {
 	return ages
 }
 
-// takeOver continues leases at the ages that the previous leader returned from [Lessor.transfer], so that a stopped
-// instance does not get another full TTL. It skips leases that this leader has already renewed, and ignores terms other
-// than its own.
+// takeOver continues leases at the ages that the previous leader returned from [Lessor.transfer],
+// so that a stopped instance does not get another full TTL. It skips leases that this leader has
+// already renewed, and ignores terms other than its own.
 //
-// The ages are taken to be current at this call, so call it soon after they arrive. They can't be taken as the ages at
-// the promotion, because the previous leader may have measured them later. The leases would then expire early.
+// The ages are taken to be current at this call, so call it soon after they arrive. They can't be
+// taken as the ages at the promotion, because the previous leader may have measured them later. The
+// leases would then expire early.
 func (l *Lessor) takeOver(term uint64, ages []leaseAge) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -144,8 +149,8 @@ func (l *Lessor) takeOver(term uint64, ages []leaseAge) {
 	}
 }
 
-// takeOver asks all voters for the ages of their leases. Only the leader of the previous term has any; see
-// [Lessor.transfer].
+// takeOver asks all voters for the ages of their leases. Only the leader of the previous term has
+// any; see [Lessor.transfer].
 func (m *Manager) takeOver(ctx context.Context, term uint64) {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
@@ -193,9 +198,9 @@ type transferredAges struct {
 	ages []leaseAge
 }
 
-// handleTransfer responds with the ages of this node's leases, if it led in the term before the requested term. It
-// measures the ages at the first request, so they are a little too low in later responses. That only lets a lease run
-// longer.
+// handleTransfer responds with the ages of this node's leases, if it led in the term before the
+// requested term. It measures the ages at the first request, so they are a little too low in later
+// responses. That only lets a lease run longer.
 func (m *Manager) handleTransfer(_ context.Context, r transferRequest) ([]leaseAge, error) {
 	if r.Offset == 0 {
 		measured := &transferredAges{term: r.Term, ages: m.lessor.transfer(r.Term)}

@@ -24,28 +24,31 @@ const (
 	// maxOperations is the number of operations in one proposal.
 	maxOperations = 512
 
-	// maxDueBatches limits how many proposals the leader starts in a tick. If the log rejects them, for example because
-	// the disk is full, their leases are due again immediately. Without a limit, the leader might then retry them
-	// without a pause, and not notice the end of its term.
+	// maxDueBatches limits how many proposals the leader starts in a tick. If the log rejects them,
+	// for example because the disk is full, their leases are due again immediately. Without a
+	// limit, the leader might then retry them without a pause, and not notice the end of its term.
 	maxDueBatches = 16
 
-	// maxProposals limits the concurrent proposals. This many are enough to fill the entries of the Raft log, but leave
-	// the leader time for its other work if all leases expire at once.
+	// maxProposals limits the concurrent proposals. This many are enough to fill the entries of the
+	// Raft log, but leave the leader time for its other work if all leases expire at once.
 	maxProposals = 4
 
-	// maxWaitingRevivals limits the batches of revivals that wait for the goroutine of [Manager.Run].
+	// maxWaitingRevivals limits the batches of revivals that wait for the goroutine of
+	// [Manager.Run].
 	maxWaitingRevivals = 64
 
-	// proposalTimeout limits how long a proposal waits for its commit. Then its leases become due again.
+	// proposalTimeout limits how long a proposal waits for its commit.
+	// Then its leases become due again.
 	proposalTimeout = 5 * time.Second
 )
 
-// Propose commits operations, which take effect only in the given term, and returns the result of each. If
-// [fault.IsUnknown] is true for the error, they may still be committed.
+// Propose commits operations, which take effect only in the given term, and returns the result of
+// each. If [fault.IsUnknown] is true for the error, they may still be committed.
 type Propose func(ctx context.Context, term uint64, ops []operation.Operation) ([]operation.Result, error)
 
-// Manager is the leader's part of the leases. It renews them when nodes forward heartbeats, proposes their expiry, and
-// gets their ages from the previous leader. On other nodes it only waits. Its methods are safe for concurrent use.
+// Manager is the leader's part of the leases. It renews them when nodes forward heartbeats,
+// proposes their expiry, and gets their ages from the previous leader. On other nodes it only
+// waits. Its methods are safe for concurrent use.
 type Manager struct {
 	cluster Cluster
 	lessor  *Lessor
@@ -69,7 +72,8 @@ type revivals struct {
 	ops  []operation.Operation
 }
 
-// NewManager returns the manager of a node. The lessor must follow the state that the function state returns.
+// NewManager returns the manager of a node. The lessor must follow the state that the function
+// state returns.
 func NewManager(
 	cluster Cluster, lessor *Lessor, propose Propose, state func() *catalog.State, logger *slog.Logger,
 ) *Manager {

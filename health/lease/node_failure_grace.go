@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not respond for
-	// pingTimeout is unreachable. Together they are shorter than the shortest TTL. The leader does not rely on the
-	// table of peers, because that table takes too long to notice a failed node.
+	// The leader pings the nodes that forward heartbeats every pingInterval. A node that does not
+	// respond for pingTimeout is unreachable. Together they are shorter than the shortest TTL. The
+	// leader does not rely on the table of peers, because that table takes too long to notice a
+	// failed node.
 	pingInterval = 250 * time.Millisecond
 	pingTimeout  = 500 * time.Millisecond
 
@@ -22,8 +23,9 @@ const (
 	pauseThreshold = 2 * pingTimeout
 )
 
-// nodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat that node forwarded
-// get a full TTL from now before they expire (rule 4), even if the node responds again.
+// nodeUnreachable reports that a node no longer responds to the leader. Leases whose last heartbeat
+// that node forwarded get a full TTL from now before they expire (rule 4), even if the node
+// responds again.
 func (l *Lessor) nodeUnreachable(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -32,9 +34,10 @@ func (l *Lessor) nodeUnreachable(node string) {
 	}
 }
 
-// useGracePeriod restarts a lease at the time when the node that forwarded its last heartbeat became unreachable. It
-// returns false if the node has not become unreachable since the heartbeat. Each heartbeat earns one grace period at
-// most, so a node with an unstable connection does not keep a dead instance alive.
+// useGracePeriod restarts a lease at the time when the node that forwarded its last heartbeat
+// became unreachable. It returns false if the node has not become unreachable since the heartbeat.
+// Each heartbeat earns one grace period at most, so a node with an unstable connection does not
+// keep a dead instance alive.
 func (l *Lessor) useGracePeriod(lease *record) bool {
 	if lease.term != l.term || lease.instance.expired {
 		return false
@@ -73,8 +76,8 @@ func (m *Manager) newForwarders() (nodes []string) {
 	return nodes
 }
 
-// watchForwarder pings a node until it is unreachable or ctx ends. The clients of an unreachable node need time to find
-// another node, so the lessor is told to give their leases a grace period.
+// watchForwarder pings a node until it is unreachable or ctx ends. The clients of an unreachable
+// node need time to find another node, so the lessor is told to give their leases a grace period.
 func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	responded := false
 	for m.ping(ctx, node) {
@@ -92,8 +95,8 @@ func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	m.mu.Unlock()
 	m.lessor.nodeUnreachable(node)
 
-	// A node that never responds may still send heartbeats through another node, and is then watched again after each
-	// batch. Do not log each time.
+	// A node that never responds may still send heartbeats through another node, and is then
+	// watched again after each batch. Do not log each time.
 	if responded {
 		m.logger.Info("a node that forwards heartbeats is unreachable; its leases get a grace period", "raft_id", node)
 	}
@@ -105,7 +108,8 @@ func (m *Manager) ping(ctx context.Context, node string) bool {
 		start := time.Now()
 		tryCtx, cancel := context.WithTimeout(ctx, pingTimeout)
 		_, err := callPing.Call(tryCtx, m.cluster, node, rpc.None{})
-		// Try again after an error, because a lost connection does not mean that the node is unreachable.
+		// Try again after an error, because a lost connection does not mean that the node is
+		// unreachable.
 		for err != nil && concurrent.Sleep(tryCtx, pingRetryInterval) {
 			_, err = callPing.Call(tryCtx, m.cluster, node, rpc.None{})
 		}
@@ -114,7 +118,8 @@ func (m *Manager) ping(ctx context.Context, node string) bool {
 			return true
 		}
 
-		// If the ping took much longer than its timeout, this process was paused. Then the failure does not count.
+		// If the ping took much longer than its timeout, this process was paused.
+		// Then the failure does not count.
 		paused := time.Since(start) >= pauseThreshold
 		if ctx.Err() != nil || !paused {
 			return false

@@ -24,11 +24,12 @@ const (
 	// outcomeNotFound means that the instance has no lease or does not exist.
 	outcomeNotFound
 
-	// outcomeExpired means that the lease has expired. Propose [Heartbeat.revival] and report the result to
-	// [Lessor.proposalDone]. Then renew again.
+	// outcomeExpired means that the lease has expired. Propose [Heartbeat.revival] and report the
+	// result to [Lessor.proposalDone]. Then renew again.
 	outcomeExpired
 
-	// outcomePending means that an operation on the lease was proposed and may still take effect. Renew again later.
+	// outcomePending means that an operation on the lease was proposed and may still take effect.
+	// Renew again later.
 	outcomePending
 
 	// outcomeSuperseded means that the lease belongs to another process. It was not renewed.
@@ -46,18 +47,19 @@ type Heartbeat struct {
 	Lease   operation.LeaseName // set if the lease has expired
 }
 
-// revival returns the operation that revives an expired lease. The node is the one that received the heartbeat.
+// revival returns the operation that revives an expired lease.
+// The node is the one that received the heartbeat.
 func (h Heartbeat) revival(node string) operation.ReviveLease {
 	cause := operation.Cause{Evidence: "heartbeat received", SeenBy: []string{node}}
 	return operation.ReviveLease{LeaseName: h.Lease, Cause: cause}
 }
 
-// renew renews leases with heartbeats that a node forwarded, and sets their outcomes. It returns the current term, or 0
-// if this node is not the leader.
+// renew renews leases with heartbeats that a node forwarded, and sets their outcomes. It returns
+// the current term, or 0 if this node is not the leader.
 //
-// Do not acknowledge a renewal yet: another leader may already have expired the lease. First let a quorum confirm that
-// this node is still the leader, in a round that starts after renew has returned. Then check that the term is still the
-// same.
+// Do not acknowledge a renewal yet: another leader may already have expired the lease. First let a
+// quorum confirm that this node is still the leader, in a round that starts after renew has
+// returned. Then check that the term is still the same.
 func (l *Lessor) renew(via string, heartbeats []Heartbeat) (term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -113,10 +115,11 @@ const (
 	conflict                // Another process has registered the instance.
 )
 
-// handleRenew renews leases with heartbeats that a node forwarded. The error is [fault.ErrNotLeader]
-// unless this node was the leader all the time.
+// handleRenew renews leases with heartbeats that a node forwarded. The error is
+// [fault.ErrNotLeader] unless this node was the leader all the time.
 func (m *Manager) handleRenew(ctx context.Context, r renewRequest) ([]result, error) {
-	// The lengths are limited because the leader keeps the ID for its whole term, and the history keeps the name.
+	// The lengths are limited because the leader keeps the ID for its whole term, and the history
+	// keeps the name.
 	if max(len(r.Via), len(r.Node)) > registry.MaxNameBytes {
 		return nil, fmt.Errorf("%w: the name or the Raft ID of the forwarding node is too long", registry.ErrInvalid)
 	}
@@ -135,8 +138,8 @@ func (m *Manager) handleRenew(ctx context.Context, r renewRequest) ([]result, er
 	if term == 0 {
 		return nil, fault.ErrNotLeader
 	}
-	// Add the node after the renewal. If it were added before, it could be removed as unreachable in between, and
-	// nobody would ping it for the renewed leases.
+	// Add the node after the renewal. If it were added before, it could be removed as unreachable
+	// in between, and nobody would ping it for the renewed leases.
 	m.addForwarder(r.Via)
 	m.revive(term, r.Node, heartbeats)
 
@@ -154,7 +157,8 @@ func (m *Manager) handleRenew(ctx context.Context, r renewRequest) ([]result, er
 	return results, nil
 }
 
-// revive proposes to revive the expired leases for which heartbeats arrived. It does not wait for the result.
+// revive proposes to revive the expired leases for which heartbeats arrived.
+// It does not wait for the result.
 func (m *Manager) revive(term uint64, node string, heartbeats []Heartbeat) {
 	var ops []operation.Operation
 	for _, h := range heartbeats {

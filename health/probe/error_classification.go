@@ -17,8 +17,8 @@ import (
 type Outcome uint8
 
 const (
-	// Error means that the probe could not run, for a reason on this node: no free file descriptors, or a canceled
-	// context. It says nothing about the instance.
+	// Error means that the probe could not run, for a reason on this node: no free file
+	// descriptors, or a canceled context. It says nothing about the instance.
 	Error Outcome = iota
 
 	// Passed means that the instance responded as the check expects.
@@ -33,10 +33,12 @@ const (
 	// Refused means that nothing listens at the instance's address.
 	Refused
 
-	// Timeout means that there was no response in time, or no route to the instance. The network may be the cause.
+	// Timeout means that there was no response in time, or no route to the instance.
+	// The network may be the cause.
 	Timeout
 
-	// Forbidden means that the [Guard] does not allow the address. Like Error, it says nothing about the instance.
+	// Forbidden means that the [Guard] does not allow the address.
+	// Like Error, it says nothing about the instance.
 	Forbidden
 )
 

@@ -8,28 +8,32 @@ import (
 	"slices"
 )
 
-// Guard decides which addresses may be probed. It checks the address of every connection after name resolution, so that
-// a name can't bypass it. These addresses are forbidden:
+// Guard decides which addresses may be probed. It checks the address of every connection after name
+// resolution, so that a name can't bypass it. These addresses are forbidden:
 //
-//  1. the endpoints of the registry itself, and unspecified, multicast and broadcast addresses, without exception;
+//  1. the endpoints of the registry itself, and unspecified, multicast and broadcast addresses,
+//     without exception;
 //  2. networks in Deny;
-//  3. unless Allow contains them: link-local addresses, the metadata services of clouds, and loopback.
+//  3. unless Allow contains them: link-local addresses, the metadata services of clouds, and
+//     loopback.
 //
-// All other addresses are allowed, including private networks. If an IPv6 address embeds an IPv4 address, as those of
-// NAT64 and tunnels do, both must be allowed.
+// All other addresses are allowed, including private networks. If an IPv6 address embeds an IPv4
+// address, as those of NAT64 and tunnels do, both must be allowed.
 //
 // A check with expect_body may only use the networks in Allow.
 // Otherwise a client could register many such checks to guess a body byte by byte.
 type Guard struct {
-	// Loopback allows loopback addresses. Set it if the node itself can be reached only from its own machine.
+	// Loopback allows loopback addresses. Set it if the node itself can be reached only from its
+	// own machine.
 	Loopback bool
 
 	// AnyBody lets checks compare the body at all allowed addresses.
 	// Set it only if no other process can register checks.
 	AnyBody bool
 
-	// Own returns the current endpoints of the registry's nodes. An unspecified address stands for all addresses of
-	// this machine. Own is called for every new connection and must not block. It may be nil.
+	// Own returns the current endpoints of the registry's nodes. An unspecified address stands for
+	// all addresses of this machine. Own is called for every new connection and must not block. It
+	// may be nil.
 	Own func() []netip.AddrPort
 
 	Allow, Deny []netip.Prefix
@@ -58,7 +62,8 @@ func (g *Guard) Check(to netip.AddrPort) error {
 
 func (g *Guard) allowsBody(a netip.Addr) bool { return g.AnyBody || contains(g.Allow, a) }
 
-// destinations returns the addresses at which a connection to an address may arrive, each in its canonical form.
+// destinations returns the addresses at which a connection to an address may arrive, each in its
+// canonical form.
 func destinations(a netip.Addr) []netip.Addr {
 	a = a.WithZone("").Unmap()
 	return append(embeddedIPv4(a), a)
@@ -105,8 +110,8 @@ func (g *Guard) isOwn(a netip.Addr, port uint16) bool {
 	})
 }
 
-// isLocal reports whether an address belongs to this machine. If the machine's addresses can't be listed, it returns
-// true, which is the safe answer.
+// isLocal reports whether an address belongs to this machine. If the machine's addresses can't be
+// listed, it returns true, which is the safe answer.
 func isLocal(a netip.Addr) bool {
 	if a.IsLoopback() || a.IsUnspecified() {
 		return true
@@ -134,7 +139,8 @@ var (
 		netip.MustParseAddr("192.0.0.192"):     true, // Oracle Cloud
 	}
 
-	// embeddings lists the IPv6 networks whose addresses embed an IPv4 address, and the positions of its bytes.
+	// embeddings lists the IPv6 networks whose addresses embed an IPv4 address, and the positions
+	// of its bytes.
 	embeddings = []struct {
 		network  netip.Prefix
 		bytes    [4]int
@@ -159,7 +165,8 @@ var (
 	}
 )
 
-// embeddedIPv4 returns the IPv4 addresses that a kernel, router or translator may extract from an IPv6 address.
+// embeddedIPv4 returns the IPv4 addresses that a kernel, router or translator may extract from an
+// IPv6 address.
 func embeddedIPv4(a netip.Addr) (embedded []netip.Addr) {
 	if !a.Is6() {
 		return nil
@@ -188,8 +195,8 @@ func embeddedIPv4(a netip.Addr) (embedded []netip.Addr) {
 	return embedded
 }
 
-// isISATAP reports whether an IPv6 address ends with an ISATAP interface identifier, whose last four bytes are an IPv4
-// address (RFC 5214, section 6.1). Such an address may be in any network.
+// isISATAP reports whether an IPv6 address ends with an ISATAP interface identifier, whose last
+// four bytes are an IPv4 address (RFC 5214, section 6.1). Such an address may be in any network.
 func isISATAP(address [16]byte) bool {
 	const private, global = 0x00005efe, 0x02005efe // the markers for the two kinds of IPv4 addresses
 	marker := binary.BigEndian.Uint32(address[8:12])
@@ -199,7 +206,8 @@ func isISATAP(address [16]byte) bool {
 // mappedPrefixBits is the length of ::ffff:0:0/96, the prefix of IPv4-mapped addresses.
 const mappedPrefixBits = 96
 
-// contains reports whether one of the networks contains an address. The address must not be IPv4-mapped.
+// contains reports whether one of the networks contains an address.
+// The address must not be IPv4-mapped.
 func contains(networks []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(networks, func(p netip.Prefix) bool {
 		if p.Addr().Is4In6() && p.Bits() >= mappedPrefixBits {

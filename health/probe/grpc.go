@@ -20,8 +20,8 @@ const (
 	grpcMessageStart = 5 // bytes before a message: whether it is compressed, and its length
 )
 
-// probeGRPC calls the gRPC health service. A unary call is a single HTTP/2 request, so that gRPC checks share the
-// connection handling and the errors of HTTP checks.
+// probeGRPC calls the gRPC health service. A unary call is a single HTTP/2 request, so that gRPC
+// checks share the connection handling and the errors of HTTP checks.
 //
 // Each check uses a new connection, because HTTP/2 would keep a connection that no longer responds.
 func (p *Prober) probeGRPC(ctx context.Context, t *Target) (Result, error) {

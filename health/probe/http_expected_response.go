@@ -36,7 +36,8 @@ func (p *Prober) probeHTTP(ctx context.Context, t *Target) (Result, error) {
 	return r, nil
 }
 
-// evaluateStatus compares a status code with the expected one. If expected is 0, any code from 200 to 299 passes.
+// evaluateStatus compares a status code with the expected one.
+// If expected is 0, any code from 200 to 299 passes.
 func evaluateStatus(code, expected int) Result {
 	output := strings.TrimSpace(fmt.Sprintf("%d %s", code, http.StatusText(code)))
 	switch {

@@ -21,16 +21,17 @@ const (
 	maxBody    = 4 << 10 // how much of a body is evaluated
 	maxHeaders = 64 << 10
 
-	// maxReuseInterval is the longest interval at which a check keeps its connection. Many servers and routers close
-	// connections that are idle for longer.
+	// maxReuseInterval is the longest interval at which a check keeps its connection. Many servers
+	// and routers close connections that are idle for longer.
 	maxReuseInterval = 30 * time.Second
 
 	// maxIdleConns limits the idle connections, because each takes an open file of this node.
 	// A check that finds no idle connection opens a new one.
 	maxIdleConns = 4096
 
-	// maxTransportAge is how long a transport is used. In Go 1.26, a transport never frees its entry for an address
-	// whose last request left no idle connection. Most instances that have stopped leave such an entry.
+	// maxTransportAge is how long a transport is used. In Go 1.26, a transport never frees its
+	// entry for an address whose last request left no idle connection. Most instances that have
+	// stopped leave such an entry.
 	maxTransportAge = 10 * time.Minute
 )
 
@@ -51,14 +52,16 @@ func (p *Prober) newTransports() *transports {
 	return &transports{byKind: byKind, created: time.Now()}
 }
 
-// replaceOldTransports replaces the transports after [maxTransportAge]. Running requests finish with the old ones.
+// replaceOldTransports replaces the transports after [maxTransportAge].
+// Running requests finish with the old ones.
 func (p *Prober) replaceOldTransports() {
 	old := p.transports.Load()
 	if time.Since(old.created) < maxTransportAge || !p.transports.CompareAndSwap(old, p.newTransports()) {
 		return
 	}
 	for kind, t := range old.byKind {
-		// A connection for gRPC is idle only just before its single request, so closing it would fail that check.
+		// A connection for gRPC is idle only just before its single request, so closing it would
+		// fail that check.
 		if !kind.grpc {
 			t.CloseIdleConnections()
 		}
@@ -93,8 +96,8 @@ func (p *Prober) newTransport(kind transportKind) *http.Transport {
 	}
 }
 
-// roundTrip sends one request. The connection always goes to the target, and the host of the URL is used only for the
-// Host header.
+// roundTrip sends one request. The connection always goes to the target, and the host of the URL is
+// used only for the Host header.
 func (p *Prober) roundTrip(
 	ctx context.Context, t *Target, method string, to *url.URL, header http.Header, body io.Reader,
 ) (*http.Response, error) {
@@ -109,8 +112,9 @@ func (p *Prober) roundTrip(
 		}
 		conn.(*orderlyConn).lastUse.Store(&ctx)
 
-		// The guard checks an address when it is dialed. But a reused connection is not dialed, and another check may
-		// have opened it. So it is checked here. Closing it keeps the request from being sent.
+		// The guard checks an address when it is dialed. But a reused connection is not dialed, and
+		// another check may have opened it. So it is checked here. Closing it keeps the request
+		// from being sent.
 		denied = nil
 		if c.Reused {
 			denied = p.admit(t, conn.RemoteAddr().(*net.TCPAddr).AddrPort())
@@ -126,14 +130,16 @@ func (p *Prober) roundTrip(
 
 	header.Set(api.HeaderCheck, "1") // This replaces a header of the check with the same name.
 	if header["Idempotency-Key"] == nil {
-		// A header with a nil value is not sent. It lets net/http retry if the server has closed the idle connection.
+		// A header with a nil value is not sent. It lets net/http retry if the server has closed
+		// the idle connection.
 		header["Idempotency-Key"] = nil
 	}
 	request.Header = header
 	request.Host = to.Host
 
-	// The transport reuses connections by the host of the URL. That host includes the identity and the server name,
-	// because a certificate that was verified for one name says nothing about another name.
+	// The transport reuses connections by the host of the URL. That host includes the identity and
+	// the server name, because a certificate that was verified for one name says nothing about
+	// another name.
 	request.URL = new(*to)
 	request.URL.Host = net.JoinHostPort(t.Identity+"@"+t.serverName()+"@"+t.Address, t.port())
 
@@ -169,8 +175,8 @@ func (t *Target) scheme() string {
 	return "http"
 }
 
-// host returns the Host header. It omits the default port, as clients do: some proxies compare the whole value with a
-// name.
+// host returns the Host header. It omits the default port, as clients do: some proxies compare the
+// whole value with a name.
 func (t *Target) host() string {
 	for name, value := range t.Check.Headers {
 		if strings.EqualFold(name, "Host") && value != "" {
@@ -185,9 +191,11 @@ func (t *Target) serverName() string {
 	return cmp.Or(t.ServerName, (&url.URL{Host: t.host()}).Hostname())
 }
 
-// discardBody lets the instance finish its response, and closes the body. The connection can then be reused.
+// discardBody lets the instance finish its response, and closes the body.
+// The connection can then be reused.
 func discardBody(response *http.Response) {
-	// After a switch of protocols, the body is the raw connection, and reading it would ignore the timeout.
+	// After a switch of protocols, the body is the raw connection, and reading it would ignore the
+	// timeout.
 	if response.StatusCode != http.StatusSwitchingProtocols {
 		_, _ = io.CopyN(io.Discard, response.Body, maxDiscard)
 	}

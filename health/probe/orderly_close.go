@@ -15,17 +15,17 @@ const (
 	maxClosing = 1024            // how many connections may wait for that close; each takes an open file
 )
 
-// orderlyConn is a connection that avoids ending with a TCP reset, because many servers treat a reset as an error. Only
-// a connection whose check has timed out is reset on purpose.
+// orderlyConn is a connection that avoids ending with a TCP reset, because many servers treat a
+// reset as an error. Only a connection whose check has timed out is reset on purpose.
 type orderlyConn struct {
 	*net.TCPConn
 	prober  *Prober
 	lastUse atomic.Pointer[context.Context] // the context of the dial or of the latest request
 }
 
-// Close closes the sending side, and reads in the background until the instance has closed its side too. The kernel
-// would respond to unread data with a reset, for example to the greeting of a mail server or to the last message of
-// TLS.
+// Close closes the sending side, and reads in the background until the instance has closed its side
+// too. The kernel would respond to unread data with a reset, for example to the greeting of a mail
+// server or to the last message of TLS.
 func (c *orderlyConn) Close() error {
 	lastUse := *c.lastUse.Load()
 	if errors.Is(lastUse.Err(), context.DeadlineExceeded) {

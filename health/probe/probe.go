@@ -31,18 +31,20 @@ type Target struct {
 	// If it is not empty, the check runs over mutual TLS.
 	Identity string `json:",omitempty"`
 
-	// ServerName is the name for TLS and gRPC. The default is the name in the check's Host header, or else Address.
+	// ServerName is the name for TLS and gRPC. The default is the name in the check's Host header,
+	// or else Address.
 	ServerName string
 
 	// DisableRedirects makes a redirect fail the check.
 	DisableRedirects bool
 
-	// Close closes the connection after an HTTP check. Set it now and then: a process may still serve its old
-	// connections although it accepts no new ones.
+	// Close closes the connection after an HTTP check. Set it now and then: a process may still
+	// serve its old connections although it accepts no new ones.
 	Close bool
 
-	// Admit is asked before anything is sent to an address, after name resolution. If it returns false, the address is
-	// not used. It must not block, and must be safe for concurrent use. It may be nil.
+	// Admit is asked before anything is sent to an address, after name resolution. If it returns
+	// false, the address is not used. It must not block, and must be safe for concurrent use. It
+	// may be nil.
 	Admit func(netip.AddrPort) bool `json:"-"`
 }
 
@@ -59,8 +61,8 @@ type Config struct {
 	Roots     *x509.CertPool // the CAs that verify instances; nil means the system's CAs
 	Resolver  *net.Resolver  // nil means [net.DefaultResolver]
 
-	// Certificate returns the certificate with which this node checks targets that have an identity.
-	// If it is nil, such targets can't be checked.
+	// Certificate returns the certificate with which this node checks targets that have an
+	// identity. If it is nil, such targets can't be checked.
 	Certificate func() (*auth.ServiceCertificate, error)
 }
 
@@ -138,8 +140,8 @@ func (p *Prober) probeTCP(ctx context.Context) (Result, error) {
 }
 
 // probeKey is the context key of a [runningProbe].
-// The deadline is passed as a value, because package net/http dials with the values of the request's context, but
-// without its deadline.
+// The deadline is passed as a value, because package net/http dials with the values of the
+// request's context, but without its deadline.
 type probeKey struct{}
 
 type runningProbe struct {
@@ -178,7 +180,8 @@ func (p *Prober) admit(t *Target, to netip.AddrPort) error {
 	return nil
 }
 
-// dial connects to the target of the running probe before its deadline. It uses TLS unless secure is nil.
+// dial connects to the target of the running probe before its deadline.
+// It uses TLS unless secure is nil.
 func (p *Prober) dial(ctx context.Context, secure *tls.Config) (net.Conn, error) {
 	running := ctx.Value(probeKey{}).(runningProbe)
 	ctx, cancel := context.WithDeadline(ctx, running.deadline)
@@ -207,11 +210,12 @@ func (p *Prober) dial(ctx context.Context, secure *tls.Config) (net.Conn, error)
 	return client, nil
 }
 
-// startMutualTLS secures a connection with mutual TLS. It returns conn itself if the target has no identity. After an
-// error, conn is closed.
+// startMutualTLS secures a connection with mutual TLS. It returns conn itself if the target has no
+// identity. After an error, conn is closed.
 //
-// The listener of every service accepts the certificate of a node. So the handshake verifies the identity: a check must
-// reach only the service that has registered it, and never another service at that address.
+// The listener of every service accepts the certificate of a node. So the handshake verifies the
+// identity: a check must reach only the service that has registered it, and never another service
+// at that address.
 func (p *Prober) startMutualTLS(ctx context.Context, conn net.Conn, t *Target) (net.Conn, error) {
 	if t.Identity == "" {
 		return conn, nil
@@ -219,7 +223,8 @@ func (p *Prober) startMutualTLS(ctx context.Context, conn net.Conn, t *Target) (
 	certificate, err := p.config.Certificate()
 	if err != nil {
 		_ = conn.Close()
-		// A dial error gets the outcome Error, because a missing certificate says nothing about the instance.
+		// A dial error gets the outcome Error, because a missing certificate says nothing about the
+		// instance.
 		return nil, &net.OpError{Op: "dial", Err: err}
 	}
 

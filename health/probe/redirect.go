@@ -14,8 +14,8 @@ const maxRedirects = 5
 
 var defaultPorts = map[string]string{"http": "80", "https": "443"}
 
-// followRedirects sends the request of an HTTP check, and follows the redirects that the check may follow.
-// It returns the last response.
+// followRedirects sends the request of an HTTP check, and follows the redirects that the check may
+// follow. It returns the last response.
 func (p *Prober) followRedirects(ctx context.Context, t *Target, header http.Header) (*http.Response, error) {
 	to, err := t.url(t.Check.Path)
 	if err != nil {
@@ -55,8 +55,9 @@ func (p *Prober) followRedirects(ctx context.Context, t *Target, header http.Hea
 	}
 }
 
-// staysAtTarget reports whether a redirect leads to the address and port of the check. Servers build the location from
-// the Host header, so the name and the port in that header count as the target too.
+// staysAtTarget reports whether a redirect leads to the address and port of the check. Servers
+// build the location from the Host header, so the name and the port in that header count as the
+// target too.
 func (p *Prober) staysAtTarget(ctx context.Context, t *Target, from, to *url.URL) bool {
 	port := cmp.Or(to.Port(), defaultPorts[to.Scheme])
 	sameName := strings.EqualFold(to.Hostname(), from.Hostname())
@@ -70,8 +71,8 @@ func (p *Prober) staysAtTarget(ctx context.Context, t *Target, from, to *url.URL
 	}
 }
 
-// SameMachine reports whether two host names or IP addresses resolve to a common address. It is false if a name does
-// not resolve before ctx ends. A nil resolver means [net.DefaultResolver].
+// SameMachine reports whether two host names or IP addresses resolve to a common address. It is
+// false if a name does not resolve before ctx ends. A nil resolver means [net.DefaultResolver].
 func SameMachine(ctx context.Context, resolver *net.Resolver, a, b string) bool {
 	first, _ := resolver.LookupIP(ctx, "ip", a)
 	second, _ := resolver.LookupIP(ctx, "ip", b)

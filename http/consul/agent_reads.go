@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// maxHashWait limits how long agent/service waits for another hash. Other blocking queries have the same limit.
+// maxHashWait limits how long agent/service waits for another hash.
+// Other blocking queries have the same limit.
 const maxHashWait = 2 * defaultWait
 
 // showOnAgent returns an instance as the agent's endpoints show it.
@@ -30,9 +31,9 @@ func (c *call) showOnAgent(i *registry.Instance) wireService {
 	return s
 }
 
-// serveAgent responds with a list of elements of type T about the instances that the caller's host has registered
-// through the agent's endpoints. It must not show other instances, because Nomad deregisters the tasks that it finds in
-// this list and does not run itself.
+// serveAgent responds with a list of elements of type T about the instances that the caller's host
+// has registered through the agent's endpoints. It must not show other instances, because Nomad
+// deregisters the tasks that it finds in this list and does not run itself.
 func serveAgent[T any](
 	c *call, build func(*list, node.Hosts, node.Host, []*registry.Instance) []byte,
 ) (Response, error) {
@@ -75,7 +76,8 @@ func agentChecks(c *call) (Response, error) {
 	})
 }
 
-// agentService responds with one instance. With the parameter hash, it waits until the hash of the response differs.
+// agentService responds with one instance. With the parameter hash, it waits until the hash of the
+// response differs.
 func agentService(c *call) (Response, error) {
 	q, err := c.query()
 	if err != nil {
@@ -160,8 +162,8 @@ func agentHealthByName(c *call) (Response, error) {
 	return c.healthResponse(status, response), nil
 }
 
-// healthResponse sets the HTTP status of a response according to an aggregated status, so that load balancers can use
-// the endpoint as a health check. The status "" means that no instance was found.
+// healthResponse sets the HTTP status of a response according to an aggregated status, so that load
+// balancers can use the endpoint as a health check. The status "" means that no instance was found.
 func (c *call) healthResponse(status string, response Response) Response {
 	switch status {
 	case passing:

@@ -170,8 +170,8 @@ func (c *call) maintenance() (m registry.Maintenance, err error) {
 	return m, err
 }
 
-// asReason shortens a text and replaces its control characters, so that Muster accepts it as the reason for a
-// maintenance.
+// asReason shortens a text and replaces its control characters, so that Muster accepts it as the
+// reason for a maintenance.
 func asReason(text string) string {
 	text = strings.ToValidUTF8(text[:min(len(text), registry.MaxReasonBytes)], "")
 	return strings.Map(func(r rune) rune {

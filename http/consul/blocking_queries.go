@@ -57,8 +57,9 @@ func (c *call) query() (q query, err error) {
 	return q, nil
 }
 
-// read returns the state for a read of the catalog, and sets the headers of the response. A blocking query first waits
-// for change. indexOf must return the index that such a change increases, which the client gets as X-Consul-Index.
+// read returns the state for a read of the catalog, and sets the headers of the response. A
+// blocking query first waits for change. indexOf must return the index that such a change
+// increases, which the client gets as X-Consul-Index.
 func (c *call) read(change node.Poll, indexOf func(node.View) (uint64, error)) (node.View, error) {
 	q, err := c.query()
 	if err != nil {
@@ -80,7 +81,8 @@ func (c *call) read(change node.Poll, indexOf func(node.View) (uint64, error)) (
 	}
 	reachedClientIndex := q.index <= view.Index()
 	if reachedClientIndex && !change.Nothing {
-		// The client's index must not go back. A node that was restarted may have given it a higher one than indexOf.
+		// The client's index must not go back. A node that was restarted may have given it a higher
+		// one than indexOf.
 		index = max(index, q.index)
 	}
 	c.setQueryHeaders(q, view, index)
@@ -128,15 +130,16 @@ func (c *call) readAll() (node.View, error) {
 	return c.read(node.Poll{AnyService: true}, changeIndex)
 }
 
-// readNothing is [call.read] for a response that never changes. The index of such a response is always 1.
-// A client that sends a higher index got it elsewhere, so it gets the response immediately.
+// readNothing is [call.read] for a response that never changes. The index of such a response is
+// always 1. A client that sends a higher index got it elsewhere, so it gets the response
+// immediately.
 func (c *call) readNothing() error {
 	_, err := c.read(node.Poll{Nothing: true}, func(node.View) (uint64, error) { return 1, nil })
 	return err
 }
 
-// readLatest returns the state for the agent's endpoints. They must show what the caller's host has written, even if it
-// wrote through another node.
+// readLatest returns the state for the agent's endpoints. They must show what the caller's host has
+// written, even if it wrote through another node.
 func (c *call) readLatest() (node.View, error) {
 	return c.node.Read(c.request.Context(), c.caller, node.Consistency{Latest: true})
 }

@@ -12,11 +12,12 @@ import (
 	"github.com/musterhq/muster/registry/consulhost"
 )
 
-// maxChecksPerRequest limits the checks in one catalog/register, which has checks of both a host and an instance.
+// maxChecksPerRequest limits the checks in one catalog/register, which has checks of both a host
+// and an instance.
 const maxChecksPerRequest = 2 * registry.MaxChecks
 
-// catalogRequest is the body of catalog/register. It describes a host that would have no agent in Consul, such as a
-// hosted database. It may also have one instance on the host, and checks.
+// catalogRequest is the body of catalog/register. It describes a host that would have no agent in
+// Consul, such as a hosted database. It may also have one instance on the host, and checks.
 type catalogRequest struct {
 	nodeDetails
 	scope
@@ -34,7 +35,8 @@ type catalogRequest struct {
 // scope says where a request applies.
 type scope struct{ Datacenter, Namespace, Partition string }
 
-// catalogCheck is a check that nobody runs and that has no TTL. A client changes its status by registering it again.
+// catalogCheck is a check that nobody runs and that has no TTL.
+// A client changes its status by registering it again.
 type catalogCheck struct {
 	Node, CheckID, Name, Status, Notes, Output, ServiceID string
 	checkDetails
@@ -93,8 +95,8 @@ var uuid = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // registerHost creates or updates the record of the host.
 func (r *catalogRequest) registerHost(e *node.Edit, host node.Host) (node.Host, error) {
-	// A host that is only a name can be visible because of its maintenance. It does not count as existing then, because
-	// its instances need a record.
+	// A host that is only a name can be visible because of its maintenance. It does not count as
+	// existing then, because its instances need a record.
 	_, visible := e.Hosts.Visible(host)
 	isVisibleMachine := visible && host.IsMachine()
 	exists := host.Record != nil || isVisibleMachine
@@ -107,12 +109,13 @@ func (r *catalogRequest) registerHost(e *node.Edit, host node.Host) (node.Host, 
 		return host, badRequest("Must provide address if SkipNodeUpdate is not set")
 	}
 
-	// With SkipNodeUpdate, an instance may be registered before its host has an address. Consul then shows no address
-	// for the host. Muster uses the name of the host as its address.
+	// With SkipNodeUpdate, an instance may be registered before its host has an address. Consul
+	// then shows no address for the host. Muster uses the name of the host as its address.
 	return e.SetRecord(host, cmp.Or(r.Address, host.Key), r.NodeMeta, encodeDetails(r.nodeDetails))
 }
 
-// registerInstance registers the instance in the request, if there is one. The instance keeps its checks.
+// registerInstance registers the instance in the request, if there is one.
+// The instance keeps its checks.
 func (r *catalogRequest) registerInstance(e *node.Edit, host node.Host) error {
 	s := r.Service
 	if s == nil {
@@ -186,8 +189,8 @@ func (d *definition) checkType() string {
 	}
 }
 
-// deregisterFromCatalog removes the instance that the request names, or else the check, or else the whole host.
-// It succeeds even if there is nothing to remove.
+// deregisterFromCatalog removes the instance that the request names, or else the check, or else the
+// whole host. It succeeds even if there is nothing to remove.
 func deregisterFromCatalog(c *call) (Response, error) {
 	var r struct {
 		scope

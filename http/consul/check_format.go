@@ -9,7 +9,8 @@ import (
 	"github.com/musterhq/muster/registry/consulhost"
 )
 
-// These are Consul's names for the statuses of a check. Only the result of [aggregate] can be maintenance.
+// These are Consul's names for the statuses of a check.
+// Only the result of [aggregate] can be maintenance.
 const (
 	passing     = "passing"
 	warning     = "warning"
@@ -36,8 +37,8 @@ type wireCheck struct {
 	ModifyIndex uint64
 }
 
-// definition says how to run a check. For a check of catalog/register, it only informs other tools: neither Consul nor
-// Muster runs such a check.
+// definition says how to run a check. For a check of catalog/register, it only informs other tools:
+// neither Consul nor Muster runs such a check.
 type definition struct {
 	HTTP                           string              `json:",omitzero"`
 	Header                         map[string][]string `json:",omitempty"`
@@ -72,8 +73,9 @@ func parseStatus(status string) (_ registry.Status, ok bool) {
 	}
 }
 
-// statusOf returns Consul's status of a check. Muster also gives a check a warning if the fault seems to be in the
-// network, in order to keep the instance in discovery. Such a warning counts as passing.
+// statusOf returns Consul's status of a check. Muster also gives a check a warning if the fault
+// seems to be in the network, in order to keep the instance in discovery. Such a warning counts as
+// passing.
 func statusOf(c *registry.Check) string {
 	switch {
 	case c.Warns():
@@ -103,7 +105,8 @@ func isMaintenanceCheck(id string) bool {
 	return id == consulhost.MaintenanceCheck || strings.HasPrefix(id, consulhost.ServiceMaintenanceCheck)
 }
 
-// showCheck returns shown with the fields of c. The caller has already set the fields about the host and the instance.
+// showCheck returns shown with the fields of c. The caller has already set the fields about the
+// host and the instance.
 func showCheck(shown wireCheck, c *registry.Check) wireCheck {
 	shown.Status = statusOf(c)
 	shown.Output = c.Output
@@ -130,9 +133,9 @@ func showCheck(shown wireCheck, c *registry.Check) wireCheck {
 	return shown
 }
 
-// checksOfHost returns the checks of a host itself. Clients expect the check serfHealth on each host that would have an
-// agent in Consul. That check always passes, because the instances of a host do not depend on the node that took their
-// registration.
+// checksOfHost returns the checks of a host itself. Clients expect the check serfHealth on each
+// host that would have an agent in Consul. That check always passes, because the instances of a
+// host do not depend on the node that took their registration.
 func checksOfHost(host node.Host) (checks []wireCheck) {
 	if !isExternal(host) {
 		checks = append(checks, wireCheck{
@@ -174,8 +177,8 @@ func checksOfInstance(i *registry.Instance, id string, host node.Host) (checks [
 		ModifyIndex: i.ModifyIndex,
 	}
 
-	// An instance of the native API always has this check, because fabio, and Traefik when it watches, only see
-	// instances that have a check.
+	// An instance of the native API always has this check, because fabio, and Traefik when it
+	// watches, only see instances that have a check.
 	if i.Consul == nil || i.Reported.Status != "" {
 		checks = append(checks, showLeaseAndReport(common, i))
 	}
@@ -197,7 +200,8 @@ func checksOfInstance(i *registry.Instance, id string, host node.Host) (checks [
 	return checks
 }
 
-// showLeaseAndReport is like [showCheck], for the check that stands for the lease and the reported health of i.
+// showLeaseAndReport is like [showCheck], for the check that stands for the lease and the reported
+// health of i.
 func showLeaseAndReport(shown wireCheck, i *registry.Instance) wireCheck {
 	shown.CheckID = "service:" + shown.ServiceID
 	if i.Consul != nil {

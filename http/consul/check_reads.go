@@ -17,11 +17,11 @@ func addChecks(l *list, checks []wireCheck) {
 
 // checksAcrossServices yields the checks of each instance on the selected hosts.
 //
-// Clients such as fabio group these checks by Node and ServiceID, but a native ID is unique only within its service. So
-// each ID on a host has one owner: the instance that was registered through the agent's endpoints, or else the oldest
-// instance. Other instances with that ID are shown as "ID of SERVICE". As an exception, a native instance shares the ID
-// with a native owner while both are in discovery, because one process often registers several services with the
-// default ID.
+// Clients such as fabio group these checks by Node and ServiceID, but a native ID is unique only
+// within its service. So each ID on a host has one owner: the instance that was registered through
+// the agent's endpoints, or else the oldest instance. Other instances with that ID are shown as "ID
+// of SERVICE". As an exception, a native instance shares the ID with a native owner while both are
+// in discovery, because one process often registers several services with the default ID.
 func checksAcrossServices(l *list, hosts node.Hosts, selects func(node.Host) bool) iter.Seq[[]wireCheck] {
 	type idOnHost struct{ host, id string }
 	owners := map[idOnHost]idClaim{}

@@ -12,18 +12,20 @@ const (
 	// defaultTimeout is the timeout of a check that sets none, as in Consul.
 	defaultTimeout = 10 * time.Second
 
-	// A shorter TTL or interval, or a longer interval, is adjusted to these limits, because Muster would refuse it.
+	// A shorter TTL or interval, or a longer interval, is adjusted to these limits, because Muster
+	// would refuse it.
 	minTTL      = time.Second
 	minInterval = time.Second
 	maxInterval = 24 * time.Hour
 
-	// minDeregisterAfter is the lowest DeregisterCriticalServiceAfter, as in Consul. Applications rely on this minimum,
-	// because their checks begin as critical.
+	// minDeregisterAfter is the lowest DeregisterCriticalServiceAfter, as in Consul. Applications
+	// rely on this minimum, because their checks begin as critical.
 	minDeregisterAfter = time.Minute
 	maxDeregisterAfter = 365 * 24 * time.Hour
 
-	// defaultDeregisterAfter removes the instance that an application leaves behind when it moves to another host.
-	// Consul removes such an instance together with its dead agent, after the same time.
+	// defaultDeregisterAfter removes the instance that an application leaves behind when it moves
+	// to another host. Consul removes such an instance together with its dead agent, after the same
+	// time.
 	defaultDeregisterAfter = 72 * time.Hour
 )
 
@@ -35,7 +37,8 @@ type checkRequest struct {
 	SuccessBeforePassing, FailuresBeforeCritical int
 	DisableRedirects                             bool
 
-	// Muster does not support these fields. They are decoded so that a check which uses them can be refused.
+	// Muster does not support these fields. They are decoded so that a check which uses them can be
+	// refused.
 	Args, ScriptArgs                                                      []string
 	Script, DockerContainerID, H2PING, OSService, AliasNode, AliasService string
 }
@@ -71,8 +74,8 @@ func (r *checkRequest) missingFeature() string {
 	}
 }
 
-// check translates the request to a check with the given ID. i is the instance, or the record of the host, that gets
-// the check. Times that Muster would refuse are adjusted.
+// check translates the request to a check with the given ID. i is the instance, or the record of
+// the host, that gets the check. Times that Muster would refuse are adjusted.
 func (r *checkRequest) check(from *call, id string, i *registry.Instance, host node.Host) (registry.Check, error) {
 	c := registry.Check{
 		Name:   id,
@@ -107,7 +110,8 @@ func (r *checkRequest) check(from *call, id string, i *registry.Instance, host n
 	}
 
 	if c.Status == registry.Unhealthy {
-		// An unknown status is shown as critical too, but a check with this status runs immediately.
+		// An unknown status is shown as critical too, but a check with this status runs
+		// immediately.
 		c.Status = registry.Unknown
 	}
 	c.Interval = between(r.Interval, 0, minInterval, maxInterval)
@@ -118,7 +122,8 @@ func (r *checkRequest) check(from *call, id string, i *registry.Instance, host n
 	return c, r.setTarget(from, &c, i, host)
 }
 
-// between returns the duration within the limits that is closest to d. If d is not positive, byDefault replaces it.
+// between returns the duration within the limits that is closest to d. If d is not positive,
+// byDefault replaces it.
 func between(d duration, byDefault, lowest, highest time.Duration) registry.Duration {
 	wanted := time.Duration(d)
 	if wanted <= 0 {

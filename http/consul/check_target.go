@@ -55,8 +55,8 @@ func (r *checkRequest) setTarget(from *call, c *registry.Check, i *registry.Inst
 		c.Consul.Address = to
 	}
 
-	// Wherever the check connects, its TLS handshake and its Host header use the names that the client has written.
-	// An empty or unspecified address, such as 0.0.0.0, is not a name.
+	// Wherever the check connects, its TLS handshake and its Host header use the names that the
+	// client has written. An empty or unspecified address, such as 0.0.0.0, is not a name.
 	if address == "" || net.ParseIP(address).IsUnspecified() {
 		address = ""
 		urlHost = ""
@@ -71,7 +71,8 @@ func (r *checkRequest) setTarget(from *call, c *registry.Check, i *registry.Inst
 	return nil
 }
 
-// setHTTP makes c an HTTP check with the method, path and headers of the request. It returns the URL of the check.
+// setHTTP makes c an HTTP check with the method, path and headers of the request.
+// It returns the URL of the check.
 func (r *checkRequest) setHTTP(c *registry.Check) (*url.URL, error) {
 	u, err := url.Parse(r.HTTP)
 	if err != nil || !isCheckURL(u) {
@@ -95,8 +96,9 @@ func isCheckURL(u *url.URL) bool {
 	return isHTTP && u.User == nil
 }
 
-// checkAddress returns where a check that names an address connects: to the instance or to its host. A host name is
-// resolved only at the registration, so a later change in DNS can't send the check to a third machine.
+// checkAddress returns where a check that names an address connects: to the instance or to its
+// host. A host name is resolved only at the registration, so a later change in DNS can't send the
+// check to a third machine.
 func (c *call) checkAddress(address string, i *registry.Instance, host node.Host) (string, error) {
 	switch {
 	case meansOwnMachine(address), sameAddress(address, i.Address):
@@ -115,7 +117,8 @@ func (c *call) checkAddress(address string, i *registry.Instance, host node.Host
 	return to, err
 }
 
-// meansOwnMachine reports whether the address in a check names the machine on which Consul's agent would run it.
+// meansOwnMachine reports whether the address in a check names the machine on which Consul's agent
+// would run it.
 func meansOwnMachine(address string) bool {
 	if address == "" || strings.EqualFold(address, "localhost") {
 		return true

@@ -8,13 +8,15 @@ import (
 	"github.com/musterhq/muster/node"
 )
 
-// version is the version of Consul whose API this package follows. Nomad places no service below 1.8.0.
+// version is the version of Consul whose API this package follows.
+// Nomad places no service below 1.8.0.
 const version = "1.22.0"
 
 // disabledPort is how Consul's configuration shows a port that is switched off.
 const disabledPort = -1
 
-// wireMember is a member as Consul shows it. It describes a node of the cluster or, in agent/self, the caller's host.
+// wireMember is a member as Consul shows it. It describes a node of the cluster or, in agent/self,
+// the caller's host.
 type wireMember struct {
 	Name   string
 	Addr   string
@@ -69,7 +71,8 @@ func members(c *call) (Response, error) {
 	})
 }
 
-// self describes the caller's host as an agent. Clients call agent/self first, so it works without a leader.
+// self describes the caller's host as an agent.
+// Clients call agent/self first, so it works without a leader.
 func self(c *call) (Response, error) {
 	host, err := c.node.HostOf(c.caller)
 	if err != nil {
@@ -108,7 +111,8 @@ func self(c *call) (Response, error) {
 	})
 }
 
-// hostInfo serves agent/host, which go-micro uses as a ping. Muster knows only the name of the caller's host.
+// hostInfo serves agent/host, which go-micro uses as a ping.
+// Muster knows only the name of the caller's host.
 func hostInfo(c *call) (Response, error) {
 	host, err := c.node.HostOf(c.caller)
 	if err != nil {

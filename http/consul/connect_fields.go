@@ -6,9 +6,10 @@ import (
 	"github.com/go-json-experiment/json"
 )
 
-// Muster does not have Connect, Consul's service mesh. But tools that copy a catalog send its fields with ordinary
-// instances, so catalog/register stores them without acting on them. The fields have types instead of being raw JSON,
-// because one value of a wrong type would keep clients from decoding a whole response.
+// Muster does not have Connect, Consul's service mesh. But tools that copy a catalog send its
+// fields with ordinary instances, so catalog/register stores them without acting on them. The
+// fields have types instead of being raw JSON, because one value of a wrong type would keep clients
+// from decoding a whole response.
 
 type connect struct {
 	Native         bool      `json:",omitzero"`

@@ -24,8 +24,9 @@ const (
 
 // filter is an expression over the fields of the elements of a response.
 //
-// Consul uses an old version of go-bexpr, in which a path may lead through a list: "Checks.Status == passing" holds if
-// any check passes. Newer versions refuse that. So the library only parses the expression, and this file evaluates it.
+// Consul uses an old version of go-bexpr, in which a path may lead through a list: "Checks.Status
+// == passing" holds if any check passes. Newer versions refuse that. So the library only parses the
+// expression, and this file evaluates it.
 type filter struct {
 	holds        func(reflect.Value) bool
 	instructions int
@@ -111,8 +112,8 @@ func isNegation(operator grammar.MatchOperator) bool {
 	}
 }
 
-// holdsForMissing reports whether a comparison holds for a nil pointer, or for a key that a map does not have.
-// A missing value is empty, and it neither equals, contains nor matches anything.
+// holdsForMissing reports whether a comparison holds for a nil pointer, or for a key that a map
+// does not have. A missing value is empty, and it neither equals, contains nor matches anything.
 func holdsForMissing(operator grammar.MatchOperator) bool {
 	switch operator {
 	case grammar.MatchIsEmpty:
@@ -173,8 +174,8 @@ func anyElement(list reflect.Value, holds predicate) bool {
 	return false
 }
 
-// compare compiles a comparison with a value of type t. It treats a negated operator like its opposite, so the caller
-// must negate the result.
+// compare compiles a comparison with a value of type t. It treats a negated operator like its
+// opposite, so the caller must negate the result.
 func (f *filter) compare(e *grammar.MatchExpression, t reflect.Type) (predicate, error) {
 	kind := t.Kind()
 	switch e.Operator {
@@ -227,7 +228,8 @@ func (f *filter) matching(pattern string) (predicate, error) {
 		return nil, tooLarge
 	}
 
-	// Package regexp does not tell the size of a program, so the pattern is first compiled to count its instructions.
+	// Package regexp does not tell the size of a program, so the pattern is first compiled to count
+	// its instructions.
 	parsed, err := syntax.Parse(pattern, syntax.Perl)
 	if err != nil {
 		return nil, err

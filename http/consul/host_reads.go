@@ -27,8 +27,8 @@ type wireNode struct {
 
 type locality struct{ Region, Zone string }
 
-// nodeDetails are the fields of catalog/register that Muster stores as JSON in the record of a host, to return them
-// later.
+// nodeDetails are the fields of catalog/register that Muster stores as JSON in the record of a
+// host, to return them later.
 type nodeDetails struct {
 	ID              string            `json:",omitzero"`
 	Node            string            // as it was sent
@@ -36,7 +36,8 @@ type nodeDetails struct {
 	Locality        *locality         `json:",omitzero"`
 }
 
-// isExternal reports whether a host comes from the catalog's endpoints. In Consul, such a node has no agent.
+// isExternal reports whether a host comes from the catalog's endpoints.
+// In Consul, such a node has no agent.
 func isExternal(host node.Host) bool {
 	if host.Member != nil || host.Record == nil {
 		return false
@@ -120,7 +121,8 @@ func (c *call) hasNodeMeta(host node.Host) bool {
 	return true
 }
 
-// allHosts returns the hosts that have the metadata which the call asks for. It reads all instances.
+// allHosts returns the hosts that have the metadata which the call asks for.
+// It reads all instances.
 func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 	all := map[string]node.Host{}
 	for _, host := range hosts.Listed() {
@@ -128,7 +130,8 @@ func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 	}
 	for i := range l.from(hosts.AllInstances()) {
 		if _, ok := all[consulhost.Of(i)]; !ok {
-			// The name shares its memory with the whole instance. Without a copy, the map would keep all of it alive.
+			// The name shares its memory with the whole instance.
+			// Without a copy, the map would keep all of it alive.
 			name := strings.Clone(consulhost.Of(i))
 			host, _ := hosts.Visible(hosts.Named(name))
 			all[host.Key] = host

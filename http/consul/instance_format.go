@@ -47,8 +47,8 @@ type namedPort struct {
 
 type weights struct{ Passing, Warning int }
 
-// serviceDetails are the fields of a registration that Muster stores as JSON in [registry.Consul.Details], to return
-// them later.
+// serviceDetails are the fields of a registration that Muster stores as JSON in
+// [registry.Consul.Details], to return them later.
 type serviceDetails struct {
 	Kind              string                   `json:",omitzero"`
 	TaggedAddresses   map[string]taggedAddress `json:",omitempty"`
@@ -102,7 +102,8 @@ func showService(i *registry.Instance) wireService {
 	s.Proxy = &details.Proxy
 	s.Connect = &details.Connect
 
-	// Consul's agent repeats an IP address under two tags, unless the client has sent addresses with these tags.
+	// Consul's agent repeats an IP address under two tags, unless the client has sent addresses
+	// with these tags.
 	if tags := addressTags(s.Address); i.Consul.Agent && tags != nil {
 		own := taggedAddress{Address: s.Address, Port: s.Port}
 		s.TaggedAddresses = map[string]taggedAddress{tags[0]: own, tags[1]: own}
@@ -111,7 +112,8 @@ func showService(i *registry.Instance) wireService {
 	return s
 }
 
-// encodeDetails returns the JSON of fields that Muster only stores and returns, or "" if no field is set.
+// encodeDetails returns the JSON of fields that Muster only stores and returns, or "" if no field
+// is set.
 func encodeDetails(v any) string {
 	if details := string(encode(v)); details != "{}" {
 		return details
@@ -119,8 +121,8 @@ func encodeDetails(v any) string {
 	return ""
 }
 
-// decodeDetails returns what [encodeDetails] has encoded. It returns the zero value for details that it can't decode,
-// because a restored backup can contain any string.
+// decodeDetails returns what [encodeDetails] has encoded. It returns the zero value for details
+// that it can't decode, because a restored backup can contain any string.
 func decodeDetails[T any](details string) (v T) {
 	if details != "" && json.Unmarshal([]byte(details), &v) != nil {
 		return *new(T)

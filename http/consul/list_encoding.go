@@ -38,8 +38,9 @@ func (l *list) from(instances iter.Seq[*registry.Instance]) iter.Seq[*registry.I
 	}
 }
 
-// add adds an element if it matches the filter. The keys give the order. A response repeats hosts and tags, so it can
-// be much larger than the state. Therefore the memory of each element is charged to the caller as it is added.
+// add adds an element if it matches the filter. The keys give the order. A response repeats hosts
+// and tags, so it can be much larger than the state. Therefore the memory of each element is
+// charged to the caller as it is added.
 func (l *list) add(v any, keys ...string) {
 	if l.failed() || !l.call.filter.matches(v) {
 		return

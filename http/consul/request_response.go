@@ -33,7 +33,8 @@ type call struct {
 	filter *filter // nil unless the request has one
 }
 
-// Response is the status, content type and body of a response. The body may be shared, and may be empty.
+// Response is the status, content type and body of a response.
+// The body may be shared, and may be empty.
 type Response struct {
 	Status      int
 	ContentType string
@@ -64,9 +65,10 @@ func badRequest(format string, args ...any) error {
 	return refuse(http.StatusBadRequest, format, args...)
 }
 
-// ResponseFor returns the response for an error of package node. It chooses the status and the text for Consul's
-// clients. They retry after the status 500, and recognize some error messages. They give up after 400. They take 401 to
-// mean that the cluster does not use tokens, so a missing or wrong token gets 403.
+// ResponseFor returns the response for an error of package node. It chooses the status and the text
+// for Consul's clients. They retry after the status 500, and recognize some error messages. They
+// give up after 400. They take 401 to mean that the cluster does not use tokens, so a missing or
+// wrong token gets 403.
 func ResponseFor(p *api.Problem) Response {
 	switch p.Code {
 	case api.CodeUnauthorized, api.CodeForbidden:
@@ -92,7 +94,8 @@ func (c *call) finish(response Response, err error) (Response, error) {
 		return response, nil
 	}
 
-	// Indenting multiplies the size by about this factor for a list of empty strings that is nested as deep as tags.
+	// Indenting multiplies the size by about this factor for a list of empty strings that is nested
+	// as deep as tags.
 	const growth = 6
 	if err := c.caller.Reserve(nil, growth*len(response.Body)); err != nil {
 		return response, err
@@ -120,15 +123,15 @@ func encode(v any) []byte {
 	return encoded
 }
 
-// respond returns v as a JSON response. It charges the memory to the caller only after encoding, so v must be small.
-// Use a [list] for a response that grows with the state.
+// respond returns v as a JSON response. It charges the memory to the caller only after encoding, so
+// v must be small. Use a [list] for a response that grows with the state.
 func (c *call) respond(v any) (Response, error) {
 	body := encode(v)
 	return jsonResponse(body), c.caller.Reserve(nil, len(body))
 }
 
-// decode decodes the body as leniently as Consul's clients need it. The names of fields may have any case and
-// underscores, and unknown fields are ignored.
+// decode decodes the body as leniently as Consul's clients need it. The names of fields may have
+// any case and underscores, and unknown fields are ignored.
 func (c *call) decode(v any) error {
 	return c.compute(func(context.Context) error {
 		err := json.Unmarshal(c.body, v, json.MatchCaseInsensitiveNames(true), jsontext.AllowDuplicateNames(true))
@@ -139,7 +142,8 @@ func (c *call) decode(v any) error {
 	})
 }
 
-// flag returns a boolean parameter. A parameter that is present without a value, as in ?passing, is true.
+// flag returns a boolean parameter. A parameter that is present without a value, as in ?passing, is
+// true.
 func (c *call) flag(name string) (bool, error) {
 	if text := c.params.Get(name); text != "" {
 		value, err := strconv.ParseBool(text)
@@ -151,7 +155,8 @@ func (c *call) flag(name string) (bool, error) {
 	return c.params.Has(name), nil
 }
 
-// duration is a string with a unit or a number of nanoseconds in a request, and a string in a response.
+// duration is a string with a unit or a number of nanoseconds in a request, and a string in a
+// response.
 type duration time.Duration
 
 func (d duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }

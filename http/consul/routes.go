@@ -20,8 +20,8 @@ type API struct {
 	routes  map[string][]Route // by the first part of the path
 }
 
-// New returns the API of a node. dnsAddr is the address of the node's DNS server, or "" if it has none.
-// Reads of Consul's key-value store are reported to log.
+// New returns the API of a node. dnsAddr is the address of the node's DNS server, or "" if it has
+// none. Reads of Consul's key-value store are reported to log.
 func New(n *node.Node, dnsAddr string, log *slog.Logger) *API {
 	a := &API{node: n, dnsAddr: dnsAddr, keyLog: ratelog.New(log), routes: map[string][]Route{}}
 	for _, rt := range append(routes(), missingRoutes()...) {
@@ -43,7 +43,8 @@ type Route struct {
 	api    *API
 }
 
-// RouteReport is the name of the routes that update a TTL check. They count as heartbeats in the limits.
+// RouteReport is the name of the routes that update a TTL check.
+// They count as heartbeats in the limits.
 const RouteReport = "consul_report"
 
 func get(name, path string, handle func(*call) (Response, error)) Route {
@@ -107,8 +108,8 @@ func routes() []Route {
 	}
 }
 
-// Find returns the route of a request, or false if its path does not belong to Consul's API. It does not clean the
-// path, because names may contain slashes.
+// Find returns the route of a request, or false if its path does not belong to Consul's API. It
+// does not clean the path, because names may contain slashes.
 func (a *API) Find(r *http.Request) (Route, bool) {
 	path, ok := strings.CutPrefix(r.URL.Path, "/v1/")
 	area, _, _ := strings.Cut(path, "/")
@@ -179,7 +180,8 @@ func (rt Route) Serve(r *http.Request, caller node.Caller, body []byte, header h
 	return c.finish(rt.handle(c))
 }
 
-// checkScopeParams refuses a request whose parameters name another namespace, partition, peer or data center.
+// checkScopeParams refuses a request whose parameters name another namespace, partition, peer or
+// data center.
 func (c *call) checkScopeParams() error {
 	if err := checkNamespace(c.params.Get("ns"), c.params.Get("partition"), c.params.Get("peer")); err != nil {
 		return err

@@ -104,8 +104,8 @@ func catalogService(c *call) (Response, error) {
 	})
 }
 
-// serveService responds to a blocking query about the service in the path with a list of elements of type T. Calls with
-// the same query share the response.
+// serveService responds to a blocking query about the service in the path with a list of elements
+// of type T. Calls with the same query share the response.
 func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)) (Response, error) {
 	name := registry.FoldName(c.argument)
 	if name == "" {
@@ -156,8 +156,8 @@ func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)
 	return jsonResponse(shared.Data), err
 }
 
-// encodingKey returns the key under which calls share a response about one service. The key covers everything else that
-// the response depends on: the route, the parameters and the hosts.
+// encodingKey returns the key under which calls share a response about one service. The key covers
+// everything else that the response depends on: the route, the parameters and the hosts.
 func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
 	query := strconv.AppendUint(nil, hosts.Version(), 10)
 	for _, name := range []string{"passing", "tag", "node-meta", "filter"} {
@@ -185,7 +185,8 @@ func catalogServices(c *call) (Response, error) {
 		hosts := view.Hosts()
 		instances := hosts.AllInstances()
 		if c.filter == nil && !c.params.Has("node-meta") {
-			// All instances count, so the summary that each service keeps is enough. Only the members have no summary.
+			// All instances count, so the summary that each service keeps is enough. Only the
+			// members have no summary.
 			summaries, _ := view.Summaries(l.ctx, registry.Query{}) // It can only fail for a query with a filter.
 			for _, s := range summaries {
 				add(s.Name, s.Tags)

@@ -2,8 +2,8 @@ package consul
 
 import "net/http"
 
-// These texts explain why an endpoint is missing. A write to a missing feature must never look as if it had worked,
-// because two applications could then both believe that they hold the same lock.
+// These texts explain why an endpoint is missing. A write to a missing feature must never look as
+// if it had worked, because two applications could then both believe that they hold the same lock.
 const (
 	noKeys     = "Muster is a service registry and has no key-value store"
 	noSessions = "Muster is a service registry and has no sessions or locks"
@@ -66,8 +66,9 @@ func alwaysEmpty(what string) func(*call) (Response, error) {
 	}
 }
 
-// readKeys responds as an empty key-value store does, because many applications read optional keys. An application that
-// kept its configuration in Consul would silently start with its defaults, so the read is logged.
+// readKeys responds as an empty key-value store does, because many applications read optional keys.
+// An application that kept its configuration in Consul would silently start with its defaults, so
+// the read is logged.
 func readKeys(c *call) (Response, error) {
 	if c.request.Method != http.MethodGet {
 		return missing(noKeys)(c)

@@ -1,5 +1,6 @@
-// Package ui contains the dashboard: HTML, CSS and JavaScript modules without a build step. The page gets all its data
-// from the public HTTP API of the node that served it. docs/reference/dashboard.md describes the views.
+// Package ui contains the dashboard: HTML, CSS and JavaScript modules without a build step. The
+// page gets all its data from the public HTTP API of the node that served it.
+// docs/reference/dashboard.md describes the views.
 //
 // This package is part of the Muster server. It is not a stable API.
 package ui
@@ -10,8 +11,9 @@ import (
 	"path"
 )
 
-// ContentSecurityPolicy must be sent with each file. It allows nothing from other hosts, no inline scripts or styles,
-// no HTML from strings and no frame around the page, because the page shows text that any client can register.
+// ContentSecurityPolicy must be sent with each file. It allows nothing from other hosts, no inline
+// scripts or styles, no HTML from strings and no frame around the page, because the page shows text
+// that any client can register.
 const ContentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; " +
 	"connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; " +
 	"frame-ancestors 'none'; require-trusted-types-for 'script'"
@@ -19,7 +21,8 @@ const ContentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 //go:embed static
 var static embed.FS
 
-// contentTypes replaces package mime, whose results depend on the machine. Browsers refuse a module with a wrong type.
+// contentTypes replaces package mime, whose results depend on the machine.
+// Browsers refuse a module with a wrong type.
 var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8",
 	".css":  "text/css; charset=utf-8",
@@ -27,7 +30,8 @@ var contentTypes = map[string]string{
 	".svg":  "image/svg+xml",
 }
 
-// File returns a file of the dashboard, or false if there is none with the name. The empty name is the page itself.
+// File returns a file of the dashboard, or false if there is none with the name.
+// The empty name is the page itself.
 func File(name string) (content []byte, contentType string, ok bool) {
 	name = cmp.Or(name, "index.html")
 	content, err := static.ReadFile("static/" + name)

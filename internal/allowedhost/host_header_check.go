@@ -1,6 +1,6 @@
-// Package allowedhost protects listeners without authentication from DNS rebinding: a web page lets its own name
-// resolve to 127.0.0.1, and the browser then lets the page use the listener. Such a request still has the name of the
-// page in Host. See decision 24.
+// Package allowedhost protects listeners without authentication from DNS rebinding: a web page lets
+// its own name resolve to 127.0.0.1, and the browser then lets the page use the listener. Such a
+// request still has the name of the page in Host. See decision 24.
 package allowedhost
 
 import (
@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// Check returns an error if a request without TLS has a foreign domain name in Host. The allowed names are in lower
-// case, without a final dot. If there are none, it checks only requests that arrive at a loopback address: at any
-// other address, it can't know which names are legitimate.
+// Check returns an error if a request without TLS has a foreign domain name in Host. The allowed
+// names are in lower case, without a final dot. If there are none, it checks only requests that
+// arrive at a loopback address: at any other address, it can't know which names are legitimate.
 func Check(r *http.Request, allowed []string) error {
 	if r.TLS != nil {
 		return nil
@@ -34,7 +34,8 @@ func Check(r *http.Request, allowed []string) error {
 		"use an IP address or localhost, or allow the name with --allowed-host", name)
 }
 
-// Handler responds with the status 403 to requests that fail [Check], and passes all other requests to next.
+// Handler responds with the status 403 to requests that fail [Check], and passes all other requests
+// to next.
 func Handler(next http.Handler, allowed []string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := Check(r, allowed); err != nil {

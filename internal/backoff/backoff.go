@@ -13,8 +13,8 @@ import (
 // Backoff is a delay that doubles with each use. It is not safe for concurrent use.
 type Backoff struct{ delays backoff.ExponentialBackOff }
 
-// New returns a backoff whose average delay grows from first to limit. Each delay differs randomly from the average by
-// up to a half, so that clients which fail together do not retry together.
+// New returns a backoff whose average delay grows from first to limit. Each delay differs randomly
+// from the average by up to a half, so that clients which fail together do not retry together.
 func New(first, limit time.Duration) Backoff {
 	return Backoff{delays: backoff.ExponentialBackOff{
 		InitialInterval:     first,
@@ -24,8 +24,8 @@ func New(first, limit time.Duration) Backoff {
 	}}
 }
 
-// WithJitter returns a backoff whose delays differ from the average by up to the given share, instead of a half.
-// The share is from 0 to 1.
+// WithJitter returns a backoff whose delays differ from the average by up to the given share,
+// instead of a half. The share is from 0 to 1.
 func (b Backoff) WithJitter(share float64) Backoff {
 	b.delays.RandomizationFactor = share
 	return b

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Start runs each task on a goroutine of its own. The function stop ends their context and waits until all have
-// returned. It can be called more than once.
+// Start runs each task on a goroutine of its own. The function stop ends their context and waits
+// until all have returned. It can be called more than once.
 func Start(ctx context.Context, tasks ...func(context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -31,7 +31,8 @@ func ForEach[T any](items []T, f func(T)) {
 	calls.Wait()
 }
 
-// AskAll asks all nodes at the same time, waits for all, and returns the responses that came without an error.
+// AskAll asks all nodes at the same time, waits for all, and returns the responses that came
+// without an error.
 func AskAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T {
 	responses := make(map[ID]T, len(nodes))
 	var mu sync.Mutex
@@ -45,8 +46,8 @@ func AskAll[ID comparable, T any](nodes []ID, ask func(ID) (T, error)) map[ID]T 
 	return responses
 }
 
-// AskEnough asks all nodes at the same time, and returns how many have agreed. When enough nodes have agreed, it
-// cancels the remaining calls. It waits until all calls have returned.
+// AskEnough asks all nodes at the same time, and returns how many have agreed. When enough nodes
+// have agreed, it cancels the remaining calls. It waits until all calls have returned.
 func AskEnough[ID any](ctx context.Context, nodes []ID, enough int, agrees func(context.Context, ID) bool) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -68,7 +69,8 @@ func Notify(signal chan<- struct{}) {
 	}
 }
 
-// Receive waits until a channel has a value or is closed, and returns true. It returns false if ctx ends first.
+// Receive waits until a channel has a value or is closed, and returns true.
+// It returns false if ctx ends first.
 func Receive[T any](ctx context.Context, from <-chan T) bool {
 	select {
 	case <-from:

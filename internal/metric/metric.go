@@ -22,8 +22,8 @@ func Bool(b bool) float64 {
 	return 0
 }
 
-// Refusals returns the counter for one limit. The error of a refusal names the same limit; docs/reference/limits.md
-// lists them all.
+// Refusals returns the counter for one limit. The error of a refusal names the same limit;
+// docs/reference/limits.md lists them all.
 func Refusals(limit string, value func() uint64) prometheus.Collector {
 	return Counter("muster_refusals_total", "What this node has refused, delayed or closed because of a limit.",
 		prometheus.Labels{"limit": limit}, value)

@@ -16,8 +16,8 @@ const (
 	interval = time.Second
 )
 
-// New returns a logger that drops lines above the rate. The next line that it writes has their number in the attribute
-// "dropped". Lines at the level debug are not limited.
+// New returns a logger that drops lines above the rate. The next line that it writes has their
+// number in the attribute "dropped". Lines at the level debug are not limited.
 func New(log *slog.Logger) *slog.Logger {
 	return slog.New(handler{
 		Handler: log.Handler(),

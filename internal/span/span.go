@@ -1,5 +1,5 @@
-// Package span has what the SDK and the nodes need for their spans. It uses only the API of OpenTelemetry, and no
-// exporter. docs/guides/traces.md shows a trace.
+// Package span has what the SDK and the nodes need for their spans. It uses only the API of
+// OpenTelemetry, and no exporter. docs/guides/traces.md shows a trace.
 package span
 
 import (
@@ -25,8 +25,8 @@ const (
 // Header is the header of W3C Trace Context that names the span of the caller.
 const Header = "Traceparent"
 
-// Child starts a child of the span in ctx, with the same provider. If that span is not recorded, Child allocates
-// nothing, and returns ctx and a span that does nothing.
+// Child starts a child of the span in ctx, with the same provider. If that span is not recorded,
+// Child allocates nothing, and returns ctx and a span that does nothing.
 func Child(ctx context.Context, name string) (context.Context, trace.Span) {
 	if parent := trace.SpanFromContext(ctx); parent.IsRecording() {
 		return parent.TracerProvider().Tracer(Scope).Start(ctx, name)
@@ -37,8 +37,8 @@ func Child(ctx context.Context, name string) (context.Context, trace.Span) {
 // None returns a span that does nothing.
 func None() trace.Span { return trace.SpanFromContext(context.Background()) }
 
-// End ends a span. The failure is the code of an error, or "" after a success. It must not be an error message, which
-// may contain a secret that a caller has sent.
+// End ends a span. The failure is the code of an error, or "" after a success. It must not be an
+// error message, which may contain a secret that a caller has sent.
 func End(s trace.Span, failure string) {
 	if failure != "" && s.IsRecording() {
 		s.SetAttributes(semconv.ErrorTypeKey.String(failure))

@@ -1,5 +1,6 @@
-// Package tracing exports the spans of a process by OTLP, as the standard variables of OpenTelemetry say, and adds
-// trace IDs to its log. It links the exporters, so only commands import it.
+// Package tracing exports the spans of a process by OTLP, as the standard variables of
+// OpenTelemetry say, and adds trace IDs to its log. It links the exporters, so only commands import
+// it.
 package tracing
 
 import (
@@ -25,9 +26,9 @@ import (
 // flushTime limits how long a process that exits waits for the collector.
 const flushTime = 2 * time.Second
 
-// Start returns a provider that exports spans in the background, or nil if the environment does not ask for traces.
-// OTEL_SERVICE_NAME replaces the name of the service.
-// The caller must call stop, which exports the remaining spans for up to 2 s.
+// Start returns a provider that exports spans in the background, or nil if the environment does not
+// ask for traces. OTEL_SERVICE_NAME replaces the name of the service. The caller must call stop,
+// which exports the remaining spans for up to 2 s.
 //
 // The error names a variable with a bad value.
 // Call [LogErrors] first: the exporter reports to that logger which other values it ignores.
@@ -45,14 +46,15 @@ func Start(
 	return provider, func() { e.Close(ctx) }, nil
 }
 
-// Exporter exports the spans of several services that run in one process. Nil is an exporter that is off.
+// Exporter exports the spans of several services that run in one process.
+// Nil is an exporter that is off.
 type Exporter struct {
 	attributes []attribute.KeyValue // from the environment
 	batcher    sdktrace.SpanProcessor
 }
 
-// Open returns an exporter that runs until [Exporter.Close], or nil if the environment does not ask for traces.
-// Errors are as for [Start].
+// Open returns an exporter that runs until [Exporter.Close], or nil if the environment does not ask
+// for traces. Errors are as for [Start].
 func Open(ctx context.Context) (*Exporter, error) {
 	exporter, err := newExporter(ctx)
 	if exporter == nil || err != nil {
@@ -67,8 +69,9 @@ func Open(ctx context.Context) (*Exporter, error) {
 	return &Exporter{attributes: source.Attributes(), batcher: sdktrace.NewBatchSpanProcessor(exporter)}, nil
 }
 
-// Provider returns a provider for one instance of a service, whatever OTEL_SERVICE_NAME says. Its spans go to the
-// exporter, and to the other processors. If e is nil and there are no other processors, Provider returns nil.
+// Provider returns a provider for one instance of a service, whatever OTEL_SERVICE_NAME says. Its
+// spans go to the exporter, and to the other processors. If e is nil and there are no other
+// processors, Provider returns nil.
 func (e *Exporter) Provider(service, instance string, others ...sdktrace.SpanProcessor) trace.TracerProvider {
 	names := []attribute.KeyValue{semconv.ServiceName(service), semconv.ServiceInstanceID(instance)}
 	switch {
@@ -92,7 +95,8 @@ func (e *Exporter) Close(ctx context.Context) {
 	}
 }
 
-// newProvider returns a provider for a resource. Of attributes with the same key, the last one counts.
+// newProvider returns a provider for a resource.
+// Of attributes with the same key, the last one counts.
 func newProvider(attributes []attribute.KeyValue, processors ...sdktrace.SpanProcessor) trace.TracerProvider {
 	options := []sdktrace.TracerProviderOption{sdktrace.WithResource(resource.NewSchemaless(attributes...))}
 	for _, p := range processors {
@@ -141,8 +145,8 @@ func otlpSetting(name string) (variable, value string) {
 	return variable, strings.TrimSpace(os.Getenv(variable))
 }
 
-// checkEndpoint refuses an endpoint without a scheme, for which the exporter would send to no host. The error does not
-// repeat the value, because a URL may have a password.
+// checkEndpoint refuses an endpoint without a scheme, for which the exporter would send to no host.
+// The error does not repeat the value, because a URL may have a password.
 func checkEndpoint() error {
 	variable, endpoint := otlpSetting("ENDPOINT")
 	if endpoint == "" || isCollectorURL(endpoint) {
@@ -166,7 +170,8 @@ func isCollectorURL(endpoint string) bool {
 	}
 }
 
-// checkSampler refuses invalid settings of the sampler, because OpenTelemetry would fall back to recording every trace.
+// checkSampler refuses invalid settings of the sampler, because OpenTelemetry would fall back to
+// recording every trace.
 func checkSampler() error {
 	name := strings.ToLower(strings.TrimSpace(os.Getenv("OTEL_TRACES_SAMPLER")))
 	base := strings.TrimPrefix(name, "parentbased_")

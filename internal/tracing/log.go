@@ -11,7 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/ratelog"
 )
 
-// WithTraceID returns a logger that adds the attribute "trace_id" to each line whose context has a span.
+// WithTraceID returns a logger that adds the attribute "trace_id" to each line whose context has a
+// span.
 func WithTraceID(log *slog.Logger) *slog.Logger {
 	return slog.New(traceIDHandler{log.Handler()})
 }
@@ -34,16 +35,16 @@ func (h traceIDHandler) WithGroup(name string) slog.Handler {
 	return traceIDHandler{h.Handler.WithGroup(name)}
 }
 
-// LogErrors sends the errors of OpenTelemetry, such as failed exports, to a logger at a limited rate.
-// It applies to the whole process.
+// LogErrors sends the errors of OpenTelemetry, such as failed exports, to a logger at a limited
+// rate. It applies to the whole process.
 func LogErrors(log *slog.Logger) {
 	log = ratelog.New(log)
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
 		log.Error("tracing has failed", "error", err)
 	}))
 
-	// OpenTelemetry reports bad settings as errors to its own logger. All its other lines have a level below info. They
-	// are dropped, because they would flood the log at the level debug.
+	// OpenTelemetry reports bad settings as errors to its own logger. All its other lines have a
+	// level below info. They are dropped, because they would flood the log at the level debug.
 	otel.SetLogger(logr.FromSlogHandler(errorsOnly{log.With("library", "opentelemetry").Handler()}))
 }
 

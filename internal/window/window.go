@@ -6,8 +6,8 @@ import "time"
 // Slots is the number of parts of a window. Events expire one slot at a time.
 const Slots = 10
 
-// Counter counts the events of the last time span. Times are relative to any start, and must not be negative. A Counter
-// is not safe for concurrent use.
+// Counter counts the events of the last time span. Times are relative to any start, and must not be
+// negative. A Counter is not safe for concurrent use.
 type Counter struct {
 	slotTime time.Duration
 	slots    [Slots]int

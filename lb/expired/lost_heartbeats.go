@@ -1,8 +1,10 @@
-// Package expired decides which instances a caller keeps calling although their leases have expired.
+// Package expired decides which instances a caller keeps calling although their leases have
+// expired.
 //
-// If most leases of a service expire together, the instances probably work, and their heartbeats do not arrive. The
-// registry may be overloaded, or their token may have expired. If the registry were down, callers would continue with
-// their caches. A registry that half works must not be worse than that.
+// If most leases of a service expire together, the instances probably work, and their heartbeats do
+// not arrive. The registry may be overloaded, or their token may have expired. If the registry were
+// down, callers would continue with their caches. A registry that half works must not be worse than
+// that.
 package expired
 
 import (
@@ -13,12 +15,13 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// forgetAfter is how long, in addition to its TTL, an instance without calls still counts as one that the caller was
-// using. Leases expire one after the other, so the first ones are a minority for a while. But instances that died long
-// ago must not add up to a majority.
+// forgetAfter is how long, in addition to its TTL, an instance without calls still counts as one
+// that the caller was using. Leases expire one after the other, so the first ones are a minority
+// for a while. But instances that died long ago must not add up to a majority.
 const forgetAfter = time.Minute
 
-// Keeper remembers the instances of a service that one caller was using. It is not safe for concurrent use.
+// Keeper remembers the instances of a service that one caller was using.
+// It is not safe for concurrent use.
 type Keeper struct {
 	Service string
 	Filter  *registry.Filter // the caller uses only instances that match; can be nil
@@ -34,9 +37,9 @@ type usedInstance struct {
 	dropped     bool               // a connection has failed, so another process may have its address by now
 }
 
-// Apply takes the current instances of the service, and returns those of the caller. If more than half of the instances
-// that the caller was using are unhealthy only because their lease expired, these are healthy in the result. Their
-// field Expired stays true.
+// Apply takes the current instances of the service, and returns those of the caller. If more than
+// half of the instances that the caller was using are unhealthy only because their lease expired,
+// these are healthy in the result. Their field Expired stays true.
 //
 // unreachable reports whether the last connection to an instance has failed.
 // Such an instance is not kept until it was healthy again.
@@ -60,8 +63,8 @@ func (k *Keeper) Apply(instances []registry.Instance, unreachable func(id string
 	return result
 }
 
-// remember updates k.used. Of the instances that the caller was using, it returns how many are healthy, and the
-// positions of the expired ones.
+// remember updates k.used. Of the instances that the caller was using, it returns how many are
+// healthy, and the positions of the expired ones.
 func (k *Keeper) remember(instances []registry.Instance, unreachable func(string) bool) (healthy int, expired []int) {
 	used := make(map[string]*usedInstance, len(k.used))
 	for n := range instances {

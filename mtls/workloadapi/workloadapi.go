@@ -1,5 +1,6 @@
-// Package workloadapi serves the certificate of a service on a Unix socket, with the calls FetchX509SVID and
-// FetchX509Bundles of SPIFFE's Workload API. Every process that can open the socket gets the key.
+// Package workloadapi serves the certificate of a service on a Unix socket, with the calls
+// FetchX509SVID and FetchX509Bundles of SPIFFE's Workload API. Every process that can open the
+// socket gets the key.
 //
 // This package is part of the command line. It is not a stable API.
 package workloadapi
@@ -24,7 +25,8 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// Start serves an identity at a path, with mode 0600. The caller must call stop, which removes the socket.
+// Start serves an identity at a path, with mode 0600.
+// The caller must call stop, which removes the socket.
 func Start(ctx context.Context, id *mtls.Identity, path string) (stop func(), _ error) {
 	l, err := listen(ctx, path)
 	if err != nil {
@@ -99,8 +101,8 @@ func (s *server) FetchX509Bundles(
 
 // follow sends the current certificate and each new one, until the call ends.
 func (s *server) follow(ctx context.Context, send func(*auth.ServiceCertificate) error) error {
-	// The standard requires this header. An attacker who tricks another process into sending a request usually can't
-	// set it.
+	// The standard requires this header. An attacker who tricks another process into sending a
+	// request usually can't set it.
 	if !slices.Equal(metadata.ValueFromIncomingContext(ctx, "workload.spiffe.io"), []string{"true"}) {
 		return status.Error(codes.InvalidArgument, "the request needs the header workload.spiffe.io: true")
 	}

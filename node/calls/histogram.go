@@ -57,10 +57,11 @@ func (h *histogram) add(other *histogram, share float64) {
 	}
 }
 
-// p99 returns the upper bound of the bucket with the 99th percentile, or 0 if no latency was measured.
+// p99 returns the upper bound of the bucket with the 99th percentile, or 0 if no latency was
+// measured.
 func (h *histogram) p99() registry.Duration {
-	// The percentile lies in the highest bucket that, with all buckets above it, holds more than 1% of the latencies.
-	// The margin keeps rounding errors from turning exactly 1% into more.
+	// The percentile lies in the highest bucket that, with all buckets above it, holds more than 1%
+	// of the latencies. The margin keeps rounding errors from turning exactly 1% into more.
 	const roundingMargin = 1.0001
 
 	var total, above float64

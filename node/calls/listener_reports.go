@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
-// Each report of a listener names all callers that the listener remembers. So a node keeps only the last report, and
-// gets everything again after a restart.
+// Each report of a listener names all callers that the listener remembers. So a node keeps only the
+// last report, and gets everything again after a restart.
 
 const callListeners rpc.Method[string, []listenerRecord] = "traffic-listeners"
 
@@ -51,8 +51,9 @@ type listenerStore struct {
 	cleaned time.Time
 }
 
-// ReportListener stores a report that has passed [callreport.ValidateListener]. The number of registered instances
-// determines the memory limit. A report that exceeds the limit is dropped, and its instance counts as not reported.
+// ReportListener stores a report that has passed [callreport.ValidateListener]. The number of
+// registered instances determines the memory limit. A report that exceeds the limit is dropped, and
+// its instance counts as not reported.
 func (m *Monitor) ReportListener(report api.ListenerReport, instances int) {
 	s := &m.listeners
 	s.mu.Lock()
@@ -91,7 +92,8 @@ func (s *listenerStore) of(service string) (records []listenerRecord) {
 	return records
 }
 
-// Access returns what the instances of a service have reported to any node, and what its rules mean for each caller.
+// Access returns what the instances of a service have reported to any node, and what its rules mean
+// for each caller.
 func (m *Monitor) Access(
 	ctx context.Context, service string, rules *registry.Access, instances iter.Seq[*registry.Instance],
 ) api.ServiceAccess {
@@ -140,8 +142,8 @@ func (m *Monitor) Access(
 	return access
 }
 
-// addAges adds the callers of the report to ages, and keeps the lowest age of each. The field Age of the keys is zero,
-// so that a caller has only one key.
+// addAges adds the callers of the report to ages, and keeps the lowest age of each. The field Age
+// of the keys is zero, so that a caller has only one key.
 func (r *listenerRecord) addAges(ages map[api.SeenCaller]registry.Duration) {
 	for _, c := range r.Callers {
 		key := api.SeenCaller{Name: c.Name, Address: c.Address}

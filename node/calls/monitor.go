@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// The request of callWatchers is the name of a service. The request of callSeries is a list of such names, separated by
-// spaces.
+// The request of callWatchers is the name of a service. The request of callSeries is a list of such
+// names, separated by spaces.
 const (
 	callCalls    rpc.Method[query, []*total]        = "traffic-calls"
 	callSeries   rpc.Method[string, []pairSeries]   = "traffic-series"
@@ -35,7 +35,8 @@ type Cluster interface {
 	rpc.Caller
 }
 
-// Monitor holds the call reports and the open watches of one node. All methods are safe for concurrent use.
+// Monitor holds the call reports and the open watches of one node.
+// All methods are safe for concurrent use.
 type Monitor struct {
 	cluster     Cluster
 	calls       store
@@ -57,17 +58,18 @@ func NewMonitor(cluster Cluster) *Monitor {
 	}
 }
 
-// Report stores reports of a client that have passed [callreport.Validate]. The number of registered instances
-// determines how many are kept.
+// Report stores reports of a client that have passed [callreport.Validate]. The number of
+// registered instances determines how many are kept.
 func (m *Monitor) Report(client string, reports []api.CallReport, instances int) {
-	// Most heartbeats carry no reports. They must not wait for the lock of the store, which a query may hold.
+	// Most heartbeats carry no reports. They must not wait for the lock of the store, which a query
+	// may hold.
 	if len(reports) > 0 {
 		m.calls.add(client, reports, instances)
 	}
 }
 
-// Calls returns the calls from and to a service that were reported to any node within a window, or all calls if the
-// name is empty.
+// Calls returns the calls from and to a service that were reported to any node within a window, or
+// all calls if the name is empty.
 func (m *Monitor) Calls(
 	ctx context.Context, service string, window time.Duration, discoverable Discoverable,
 ) api.CallList {
@@ -98,7 +100,8 @@ func (m *Monitor) HandleCalls(s rpc.Server) {
 	})
 }
 
-// askAll returns the responses of the nodes by name, and the sorted names of the nodes that did not respond in time.
+// askAll returns the responses of the nodes by name, and the sorted names of the nodes that did not
+// respond in time.
 func askAll[R, T any](
 	ctx context.Context, m *Monitor, call rpc.Method[R, T], request R, local func() (T, error),
 ) (map[string]T, []string) {

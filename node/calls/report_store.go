@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	// A slot adds up the reports of a period. Short slots give more detail, but take five times the memory. So a new
-	// record gets them only while its kind has fewer than maxShortSlotRecords records.
+	// A slot adds up the reports of a period. Short slots give more detail, but take five times the
+	// memory. So a new record gets them only while its kind has fewer than maxShortSlotRecords
+	// records.
 	shortSlot           = Step
 	longSlot            = time.Minute
 	maxShortSlotRecords = 100
 
-	// The memory of a slot without its buckets, of a bucket, and of a record without its texts and slots; see package
-	// memlimit.
+	// The memory of a slot without its buckets, of a bucket, and of a record without its texts and
+	// slots; see package memlimit.
 	slotBytes   = 128
 	bucketBytes = 5
 	recordBytes = 320
@@ -79,8 +80,9 @@ type slot struct {
 	End   time.Time `json:"end"`
 }
 
-// parts divides the slot at the multiples of a length. It yields each part, with the multiple at or before its
-// beginning. The calls are shared in proportion to time, because a report does not say when they were made.
+// parts divides the slot at the multiples of a length. It yields each part, with the multiple at or
+// before its beginning. The calls are shared in proportion to time, because a report does not say
+// when they were made.
 func (s *slot) parts(length time.Duration) iter.Seq2[time.Time, *slot] {
 	return func(yield func(time.Time, *slot) bool) {
 		for start := s.Begin.Truncate(length); start.Before(s.End); start = start.Add(length) {
@@ -112,8 +114,8 @@ type record struct {
 	length time.Duration // Each slot lies between two consecutive multiples of this length.
 	slots  []*slot       // never empty
 
-	// period is the longest period of the recent reports. At the time overdue, the client that has sent that report
-	// should have sent the next one.
+	// period is the longest period of the recent reports. At the time overdue, the client that has
+	// sent that report should have sent the next one.
 	period  time.Duration
 	overdue time.Time
 
@@ -158,7 +160,8 @@ func (r *record) addPart(start time.Time, part *slot) {
 	r.slots = append(r.slots, new(*part))
 }
 
-// store holds the reports that one node has received. The methods that lock mu are safe for concurrent use.
+// store holds the reports that one node has received.
+// The methods that lock mu are safe for concurrent use.
 type store struct {
 	mu      sync.Mutex
 	records map[key]*record
@@ -167,7 +170,8 @@ type store struct {
 	cleaned time.Time
 }
 
-// add stores valid reports of a client. The number of registered instances determines the memory limit.
+// add stores valid reports of a client. The number of registered instances determines the memory
+// limit.
 func (s *store) add(client string, reports []api.CallReport, instances int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -226,8 +230,8 @@ func (s *store) addReport(client string, report api.CallReport) {
 			r.cause = i.Cause
 		}
 		if i.Failing {
-			// If the instance keeps failing, the next report says so again. That report comes within two periods,
-			// because the interval of a client at most doubles.
+			// If the instance keeps failing, the next report says so again. That report comes
+			// within two periods, because the interval of a client at most doubles.
 			r.failingUntil = later(r.failingUntil, now.Add(2*period+reportDelay))
 		}
 	}
@@ -257,7 +261,8 @@ func (s *store) remove(r *record) {
 	s.bytes -= r.size()
 }
 
-// evict repeatedly removes the newest record of the client that holds the most memory, until at most maxBytes are left.
+// evict repeatedly removes the newest record of the client that holds the most memory, until at
+// most maxBytes are left.
 func (s *store) evict(maxBytes int) {
 	records := slices.SortedFunc(maps.Values(s.records), func(a, b *record) int { return a.created.Compare(b.created) })
 	byClient := map[string]int{}

@@ -20,7 +20,8 @@ const (
 	// MaxSeries is how many services a query for series may name.
 	MaxSeries = 30
 
-	// maxSeriesSlots limits the response of a node, and so the memory of a query to about 30 MB for each node.
+	// maxSeriesSlots limits the response of a node, and so the memory of a query to about 30 MB for
+	// each node.
 	maxSeriesSlots = 8_000
 
 	// reportDelay is how much later than expected a report may arrive.
@@ -71,8 +72,8 @@ func (s *store) seriesOf(services string) (all []pairSeries, err error) {
 	return all, nil
 }
 
-// Series returns the calls to each of at most [MaxSeries] services over time, as they were reported to any node. It
-// counts only the calls between names for which include returns true.
+// Series returns the calls to each of at most [MaxSeries] services over time, as they were reported
+// to any node. It counts only the calls between names for which include returns true.
 //
 // Queries run one at a time, because one can need far more memory than its client has reserved.
 // The error is that of ctx.
@@ -108,8 +109,8 @@ func (m *Monitor) Series(
 	return series, nil
 }
 
-// points adds up the calls of pairs for each step. It leaves out the steps without a report, and the latest steps, for
-// which some clients have yet to report: their rate would be too low.
+// points adds up the calls of pairs for each step. It leaves out the steps without a report, and
+// the latest steps, for which some clients have yet to report: their rate would be too low.
 func points(pairs []pairSeries, now time.Time) []api.CallPoint {
 	steps := map[int64]*slot{} // by Unix time
 	var pending time.Duration

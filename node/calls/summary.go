@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/api/callreport"
 )
 
-// total is the sum of a record within a window. It has ages instead of times, because the clocks of the nodes differ.
+// total is the sum of a record within a window.
+// It has ages instead of times, because the clocks of the nodes differ.
 type total struct {
 	key
 	sum
@@ -35,8 +36,8 @@ func (t *total) merge(other *total) {
 	t.Failing = t.Failing || other.Failing
 }
 
-// rate returns the calls per second in the time that the reports cover. The time after the last report counts only when
-// the next report is overdue, because the calls have stopped then.
+// rate returns the calls per second in the time that the reports cover. The time after the last
+// report counts only when the next report is overdue, because the calls have stopped then.
 func (t *total) rate(window time.Duration) float64 {
 	covered := t.Oldest - min(t.Newest, window/reportsPerWindow)
 	return t.Count / max(covered, callreport.MinPeriod).Seconds()
@@ -57,8 +58,8 @@ func rounded(x float64) float64 {
 	return x
 }
 
-// whole rounds a count up, except for rounding errors. A count can have a fraction, because the edge of a window can
-// divide a report. A part of a try then counts as a whole try.
+// whole rounds a count up, except for rounding errors. A count can have a fraction, because the
+// edge of a window can divide a report. A part of a try then counts as a whole try.
 func whole(count float64) uint64 { return uint64(math.Ceil(count - 1e-3)) }
 
 // Discoverable reports whether discovery returns an instance.
@@ -114,7 +115,8 @@ func summarize(q query, totals []*total, discoverable Discoverable) api.CallList
 }
 
 // summarizeCaller merges the totals of one caller and one service.
-// A caller has several totals while identities are being turned on, because the identity is a part of the key.
+// A caller has several totals while identities are being turned on, because the identity is a part
+// of the key.
 func summarizeCaller(parts []*total, window time.Duration) (api.CallSummary, *total) {
 	s := api.CallSummary{From: parts[0].Name, To: parts[0].Service}
 	all := &total{Newest: window}
@@ -139,8 +141,8 @@ func countResults(tries []*total) map[api.Result]uint64 {
 	return results
 }
 
-// maxVersions is how many versions a summary names. If there are more, the versions with the fewest tries are added up
-// as [callreport.OtherVersions].
+// maxVersions is how many versions a summary names. If there are more, the versions with the fewest
+// tries are added up as [callreport.OtherVersions].
 const maxVersions = 20
 
 func summarizeVersions(tries []*total) []api.VersionTries {
@@ -182,8 +184,8 @@ func summarizeVersions(tries []*total) []api.VersionTries {
 func summarizeInstances(totals []*total, discoverable Discoverable) []api.InstanceFailures {
 	instances := []api.InstanceFailures{}
 	for _, t := range totals {
-		// An instance that has left discovery gets no more tries, so its callers keep reporting it as failing.
-		// Therefore only a discoverable instance counts as failing.
+		// An instance that has left discovery gets no more tries, so its callers keep reporting it
+		// as failing. Therefore only a discoverable instance counts as failing.
 		failing := t.Failing && discoverable(t.Service, t.Name)
 		i := api.InstanceFailures{ID: t.Name, FailedTries: whole(t.Failed), Cause: t.Cause, Failing: failing}
 		if i.Failing || i.FailedTries > 0 {

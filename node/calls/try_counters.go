@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/cluster/rpc"
 )
 
-// A rollout must count each try exactly once, and for longer than a [callreport.Window]. So the records of tries also
-// have running totals. The rollout reads them repeatedly, and subtracts the earlier values from the later ones.
+// A rollout must count each try exactly once, and for longer than a [callreport.Window]. So the
+// records of tries also have running totals. The rollout reads them repeatedly, and subtracts the
+// earlier values from the later ones.
 const callTryCounters rpc.Method[policyQuery, []api.TryCounter] = "traffic-try-counters"
 
 type policyQuery struct {
@@ -19,7 +20,8 @@ type policyQuery struct {
 	Policy  uint64 `json:"policy"`
 }
 
-// followsShares reports whether the tries with this key got their version from the shares of a policy.
+// followsShares reports whether the tries with this key got their version from the shares of a
+// policy.
 func (k *key) followsShares() bool {
 	if k.Pinned || k.Retry {
 		return false

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// Retention is how long a lost watch is remembered. Its client may act on old data until then. Later the client has
-	// either resumed the watch or knows that its data is old.
+	// Retention is how long a lost watch is remembered. Its client may act on old data until then.
+	// Later the client has either resumed the watch or knows that its data is old.
 	Retention = 30 * time.Second
 
 	// NodePrefix marks the names of nodes in [api.DrainResult]. No watch may have such a name.
@@ -31,16 +31,17 @@ const (
 	cleanInterval = time.Second
 
 	// ownerSeparator joins the owner and the name of a watch.
-	// Names include the owner so that a client can't acknowledge for another client by using the same name.
+	// Names include the owner so that a client can't acknowledge for another client by using the
+	// same name.
 	ownerSeparator = "\n"
 
 	// allServices stands for a watch of all services. No service has this name.
 	allServices = ""
 )
 
-// Watchers are the watches of one node whose clients acknowledge what they have applied. It also remembers lost watches
-// for a while: those that ended without [Watchers.Remove], for example because the connection was lost. All methods are
-// safe for concurrent use.
+// Watchers are the watches of one node whose clients acknowledge what they have applied. It also
+// remembers lost watches for a while: those that ended without [Watchers.Remove], for example
+// because the connection was lost. All methods are safe for concurrent use.
 type Watchers struct {
 	started time.Time
 	waiting atomic.Int64 // the number of drains that are waiting in [Watchers.progress]
@@ -56,7 +57,8 @@ type serviceWatches struct {
 	lost map[string]lostWatch // by name
 }
 
-// lostWatch stands for all lost watches of one name. If one of them has acknowledged an index, the client has.
+// lostWatch stands for all lost watches of one name.
+// If one of them has acknowledged an index, the client has.
 type lostWatch struct {
 	acknowledged uint64
 	at           time.Time // of the last loss
@@ -82,10 +84,10 @@ func NewWatchers(started time.Time) *Watchers {
 	return &Watchers{started: started, watches: map[string]*Watch{}, services: map[string]*serviceWatches{}}
 }
 
-// Add adds a watch of some services, or of all if none is given. The client uses the same name on every node. Call Add
-// before reading the first state for the client, so that no drain misses the watch. The error is a
-// [registry.InvalidError] for a bad name. Only the owner can acknowledge or remove the watch.
-// The owner is "" in an insecure cluster.
+// Add adds a watch of some services, or of all if none is given. The client uses the same name on
+// every node. Call Add before reading the first state for the client, so that no drain misses the
+// watch. The error is a [registry.InvalidError] for a bad name. Only the owner can acknowledge or
+// remove the watch. The owner is "" in an insecure cluster.
 func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) {
 	if err := validateName(name); err != nil {
 		return nil, err
@@ -111,7 +113,8 @@ func (ws *Watchers) Add(owner, name string, services ...string) (*Watch, error) 
 	ws.clean()
 	ws.watches[w.id] = w
 	if ws.waiting.Load() > 0 {
-		// A drain is waiting, and may have no further round in which it could ask this watch for an acknowledgement.
+		// A drain is waiting, and may have no further round in which it could ask this watch for an
+		// acknowledgement.
 		concurrent.Notify(w.notify)
 	}
 	for _, service := range services {
@@ -143,9 +146,9 @@ func validateName(name string) error {
 	return &registry.InvalidError{Field: "ack", Reason: reason}
 }
 
-// Acknowledge records that the client of a watch has applied everything up to an index. Late and repeated calls do no
-// harm. The error is [api.ErrWatchNotFound], [api.ErrForbidden], or [fault.ErrConflict] if the client was not sent this
-// index.
+// Acknowledge records that the client of a watch has applied everything up to an index. Late and
+// repeated calls do no harm. The error is [api.ErrWatchNotFound], [api.ErrForbidden], or
+// [fault.ErrConflict] if the client was not sent this index.
 func (ws *Watchers) Acknowledge(owner, id string, index uint64) error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -164,8 +167,9 @@ func (ws *Watchers) Acknowledge(owner, id string, index uint64) error {
 	return nil
 }
 
-// Remove ends a watch at the request of its client, which does not use the data any more. No drain waits for it, or for
-// lost watches with its name on this node. The error is [api.ErrWatchNotFound] or [api.ErrForbidden].
+// Remove ends a watch at the request of its client, which does not use the data any more. No drain
+// waits for it, or for lost watches with its name on this node. The error is [api.ErrWatchNotFound]
+// or [api.ErrForbidden].
 func (ws *Watchers) Remove(owner, id string) error {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -215,21 +219,21 @@ func (ws *Watchers) removeIfEmpty(service string) {
 // ID returns the ID for [Watchers.Acknowledge]. It can't be guessed.
 func (w *Watch) ID() string { return w.id }
 
-// Sent records that the client is sent everything up to an index. Call it just before writing the event: the
-// acknowledgement may arrive before the write returns.
+// Sent records that the client is sent everything up to an index. Call it just before writing the
+// event: the acknowledgement may arrive before the write returns.
 func (w *Watch) Sent(index uint64) {
 	w.watchers.mu.Lock()
 	defer w.watchers.mu.Unlock()
 	w.sent = index
 }
 
-// Notify receives a value when a drain needs an acknowledgement. Send the client the newest state immediately, and a
-// bookmark that asks for the acknowledgement. Clients may acknowledge without being asked, but that costs a request for
-// each change and each client.
+// Notify receives a value when a drain needs an acknowledgement. Send the client the newest state
+// immediately, and a bookmark that asks for the acknowledgement. Clients may acknowledge without
+// being asked, but that costs a request for each change and each client.
 func (w *Watch) Notify() <-chan struct{} { return w.notify }
 
-// Close ends the watch because its connection was lost, and reports whether it is now remembered. It does nothing after
-// the first call or after [Watchers.Remove].
+// Close ends the watch because its connection was lost, and reports whether it is now remembered.
+// It does nothing after the first call or after [Watchers.Remove].
 func (w *Watch) Close() (remembered bool) {
 	ws := w.watchers
 	ws.mu.Lock()
@@ -276,10 +280,12 @@ type watchProgress struct {
 	// Pending has the names of the open watches that have not acknowledged the index.
 	Pending []string `json:"pending,omitempty"`
 
-	// Lost has the names of lost watches, unless a watch of the same name has acknowledged the index.
+	// Lost has the names of lost watches, unless a watch of the same name has acknowledged the
+	// index.
 	Lost []string `json:"lost,omitempty"`
 
-	// Found has the names of watches that other nodes have lost, and that have acknowledged the index on this node.
+	// Found has the names of watches that other nodes have lost, and that have acknowledged the
+	// index on this node.
 	Found []string `json:"found,omitempty"`
 
 	// JustStarted means that the node may not know of watches that were lost before it started.
@@ -288,8 +294,8 @@ type watchProgress struct {
 
 func (p watchProgress) complete() bool { return len(p.Pending)+len(p.Lost) == 0 && !p.JustStarted }
 
-// progress waits until all open watches of some services have acknowledged an index or have ended, or until ctx ends.
-// Then it returns the progress. The node must have applied the index.
+// progress waits until all open watches of some services have acknowledged an index or have ended,
+// or until ctx ends. Then it returns the progress. The node must have applied the index.
 // lostElsewhere has the names of watches that other nodes have lost.
 func (ws *Watchers) progress(
 	ctx context.Context, services []string, index uint64, lostElsewhere []string,
@@ -343,7 +349,8 @@ func (ws *Watchers) progress(
 	return p
 }
 
-// watching returns the watches that name one of the services, and the watches that cover all services.
+// watching returns the watches that name one of the services, and the watches that cover all
+// services.
 func (ws *Watchers) watching(services []string) (found []*serviceWatches) {
 	for _, service := range append([]string{allServices}, services...) {
 		if watches := ws.services[service]; watches != nil {
@@ -353,8 +360,8 @@ func (ws *Watchers) watching(services []string) (found []*serviceWatches) {
 	return found
 }
 
-// request returns the open watches of some services that have not acknowledged an index, and asks each of them once to
-// do so. Later watches start from a state that includes the index.
+// request returns the open watches of some services that have not acknowledged an index, and asks
+// each of them once to do so. Later watches start from a state that includes the index.
 func (ws *Watchers) request(services []string, index uint64) (pending []*Watch) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

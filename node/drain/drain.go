@@ -1,8 +1,10 @@
-// Package drain tells when the clients of a cluster have stopped using an instance that was deregistered.
+// Package drain tells when the clients of a cluster have stopped using an instance that was
+// deregistered.
 //
-// A client that wants to be waited for opens an acknowledging watch and reports on request which index it has applied.
-// Every node keeps the [Watchers] that are connected to it. The node that got the deregistration asks all nodes for
-// their progress, until every client has acknowledged the index of the deregistration or the time is over.
+// A client that wants to be waited for opens an acknowledging watch and reports on request which
+// index it has applied. Every node keeps the [Watchers] that are connected to it. The node that got
+// the deregistration asks all nodes for their progress, until every client has acknowledged the
+// index of the deregistration or the time is over.
 //
 // This package is part of the Muster server. It is not a stable API.
 package drain
@@ -26,12 +28,12 @@ import (
 const callProgress rpc.Method[progressRequest, watchProgress] = "drain-progress"
 
 const (
-	// maxWait limits how long a node waits for its watches before it responds. With a longer wait, a drain could not
-	// tell an unreachable node from one that is still waiting.
+	// maxWait limits how long a node waits for its watches before it responds. With a longer wait,
+	// a drain could not tell an unreachable node from one that is still waiting.
 	maxWait = time.Second
 
-	// The pause between two rounds of requests grows from minPause to maxPause. The second round often completes the
-	// drain: it asks all nodes for the clients that one node has lost.
+	// The pause between two rounds of requests grows from minPause to maxPause. The second round
+	// often completes the drain: it asks all nodes for the clients that one node has lost.
 	minPause = 5 * time.Millisecond
 	maxPause = 100 * time.Millisecond
 
@@ -54,8 +56,8 @@ type Drainer struct {
 	waitForIndex func(ctx context.Context, index uint64) error
 }
 
-// New returns the drainer of a node. The function waitForIndex returns when this node has applied an index, or an error
-// if ctx ends before.
+// New returns the drainer of a node. The function waitForIndex returns when this node has applied
+// an index, or an error if ctx ends before.
 func New(cluster Cluster, watchers *Watchers, waitForIndex func(ctx context.Context, index uint64) error) *Drainer {
 	return &Drainer{cluster: cluster, watchers: watchers, waitForIndex: waitForIndex}
 }
@@ -79,8 +81,8 @@ type nodeStatus struct {
 
 func (s *nodeStatus) complete() bool { return s.responded && s.progress.complete() }
 
-// Drain waits until all acknowledging watches of some services, on all nodes, have acknowledged an index. After the
-// timeout, or when ctx ends, it returns what was acknowledged so far.
+// Drain waits until all acknowledging watches of some services, on all nodes, have acknowledged an
+// index. After the timeout, or when ctx ends, it returns what was acknowledged so far.
 func (d *Drainer) Drain(ctx context.Context, services []string, index uint64, timeout time.Duration) api.DrainResult {
 	deadline := time.Now().Add(timeout)
 	ctx, cancel := context.WithDeadline(ctx, deadline.Add(responseTimeout))
@@ -122,8 +124,8 @@ func (d *Drainer) Drain(ctx context.Context, services []string, index uint64, ti
 	}
 }
 
-// askAll updates the status of all nodes whose progress may have changed, or that may have the watches that other nodes
-// have lost.
+// askAll updates the status of all nodes whose progress may have changed, or that may have the
+// watches that other nodes have lost.
 func (d *Drainer) askAll(ctx context.Context, nodes map[string]*nodeStatus, r progressRequest) {
 	var calls sync.WaitGroup
 	for id, s := range nodes {
@@ -163,7 +165,8 @@ func (d *Drainer) progress(ctx context.Context, r progressRequest) (watchProgres
 	}
 	p := d.watchers.progress(ctx, r.Services, r.Index, r.Names)
 	if d.cluster.FormedCluster() {
-		// This process has run since the cluster was formed, so no watches were lost before it started.
+		// This process has run since the cluster was formed, so no watches were lost before it
+		// started.
 		p.JustStarted = false
 	}
 	return p, nil

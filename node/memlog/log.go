@@ -1,6 +1,6 @@
-// Package memlog is a replicated log in memory, for tests. Its members are real nodes with real state machines. Only
-// Raft, the network and the disks are missing: an entry is committed immediately, and a test chooses the leader. It
-// works in testing/synctest.
+// Package memlog is a replicated log in memory, for tests. Its members are real nodes with real
+// state machines. Only Raft, the network and the disks are missing: an entry is committed
+// immediately, and a test chooses the leader. It works in testing/synctest.
 //
 // This package is part of the Muster server. It is not a stable API.
 package memlog
@@ -42,8 +42,9 @@ type Log struct {
 // New returns an empty log without members. The caller must close it.
 func New(clusterID string) *Log { return &Log{clusterID: clusterID, term: 1} }
 
-// Join starts a node that has applied the whole log. The first node is the leader. The URL is where the caller serves
-// the API of the node. Options can change the configuration, for example to wrap [node.Config.Log] with a fault.
+// Join starts a node that has applied the whole log. The first node is the leader. The URL is where
+// the caller serves the API of the node. Options can change the configuration, for example to wrap
+// [node.Config.Log] with a fault.
 func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
 	m := &Member{log: l, name: name, url: url, elected: make(chan struct{}, 1)}
 	m.Machine = fsm.NewMachine(store.NewState(), m.ClusterID)
@@ -72,8 +73,8 @@ func (l *Log) Join(name, url string, options ...func(*node.Config)) *Member {
 	return m
 }
 
-// SetLeader begins a new term with a leader, or without one if the member is nil. Without a leader, writes, heartbeats
-// and linearizable reads fail immediately with [fault.ErrNoLeader].
+// SetLeader begins a new term with a leader, or without one if the member is nil. Without a leader,
+// writes, heartbeats and linearizable reads fail immediately with [fault.ErrNoLeader].
 func (l *Log) SetLeader(m *Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -135,7 +136,8 @@ func (l *Log) commit(command fsm.Command) (fsm.Result, error) {
 	return results[0].(fsm.Result), nil
 }
 
-// Member is one node of a [Log]. It implements [node.Log], [node.Peers] and [node.Admin]. Its name is also its Raft ID.
+// Member is one node of a [Log]. It implements [node.Log], [node.Peers] and [node.Admin].
+// Its name is also its Raft ID.
 type Member struct {
 	Node    *node.Node
 	Machine *fsm.Machine
@@ -158,7 +160,8 @@ func (m *Member) catchUp() []any {
 	return m.Machine.ApplyBatch(missing)
 }
 
-// Pause lets a follower fall behind: it applies no entries until [Member.Resume], or until it becomes the leader.
+// Pause lets a follower fall behind: it applies no entries until [Member.Resume], or until it
+// becomes the leader.
 func (m *Member) Pause() {
 	m.log.mu.Lock()
 	defer m.log.mu.Unlock()
@@ -294,7 +297,8 @@ func (m *Member) Call(ctx context.Context, raftID, name string, request []byte) 
 	return nil, fmt.Errorf("%w: no node %q handles the call %q", fault.ErrNodeNotFound, raftID, name)
 }
 
-// CallLeaderIdempotent implements [node.Peers]. It retries the call until a new leader has noticed its election.
+// CallLeaderIdempotent implements [node.Peers].
+// It retries the call until a new leader has noticed its election.
 func (m *Member) CallLeaderIdempotent(ctx context.Context, name string, request []byte) ([]byte, error) {
 	for {
 		leader, _ := m.log.leadership()
@@ -335,7 +339,8 @@ func (m *Member) Cluster(context.Context) api.Cluster {
 	return c
 }
 
-// Nodes implements [node.Admin]. All nodes have addresses on the loopback interface, at which nothing listens.
+// Nodes implements [node.Admin]. All nodes have addresses on the loopback interface, at which
+// nothing listens.
 func (m *Member) Nodes() []api.Node {
 	nodes := m.Cluster(context.Background()).Nodes
 	for n := range nodes {

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/api/fault"
 )
 
-// ConcurrencyLimit limits the work in progress, for each client and for all. Work first waits in the queue of its own
-// client, and then in the queue of all clients. So a client has at most its own limit in the shared queue, however much
-// work it sends. It is safe for concurrent use.
+// ConcurrencyLimit limits the work in progress, for each client and for all. Work first waits in
+// the queue of its own client, and then in the queue of all clients. So a client has at most its
+// own limit in the shared queue, however much work it sends. It is safe for concurrent use.
 type ConcurrencyLimit struct {
 	Name string // of the limit, for errors and metrics
 
@@ -45,9 +45,9 @@ func NewConcurrencyLimit(name string, perClient, all int) *ConcurrencyLimit {
 // Refusals returns how often work has waited too long.
 func (l *ConcurrencyLimit) Refusals() uint64 { return l.refusals.Load() }
 
-// Do waits in the queue and calls work. A weight above the limit of a client counts as that limit. After maxWait, the
-// error is [api.ErrRateLimited] if the work has waited for its own client, and otherwise [fault.ErrOverloaded]. A
-// maxWait of 0 waits until ctx ends.
+// Do waits in the queue and calls work. A weight above the limit of a client counts as that limit.
+// After maxWait, the error is [api.ErrRateLimited] if the work has waited for its own client, and
+// otherwise [fault.ErrOverloaded]. A maxWait of 0 waits until ctx ends.
 func (l *ConcurrencyLimit) Do(
 	ctx context.Context, c Client, weight int, maxWait time.Duration, work func() error,
 ) error {

@@ -16,18 +16,20 @@ import (
 )
 
 const (
-	// minIdle is how long a connection must be idle to be closed first, however few connections its address has.
-	// A shorter time would also close new connections, which are idle until their first request.
+	// minIdle is how long a connection must be idle to be closed first, however few connections its
+	// address has. A shorter time would also close new connections, which are idle until their
+	// first request.
 	minIdle = 2 * time.Second
 
-	// When there are too many connections, one in closeOneIn is closed. They are closed in batches, because each choice
-	// has to sort all connections.
+	// When there are too many connections, one in closeOneIn is closed. They are closed in batches,
+	// because each choice has to sort all connections.
 	closeOneIn = 64
 )
 
-// Connections limits the open connections of a node. If there are too many, it closes the connections that have been
-// idle for the longest time, and then connections of the address that has the most. It also lets connections wait for
-// the CPUs in a [queue]. It is safe for concurrent use.
+// Connections limits the open connections of a node. If there are too many, it closes the
+// connections that have been idle for the longest time, and then connections of the address that
+// has the most. It also lets connections wait for the CPUs in a [queue]. It is safe for concurrent
+// use.
 type Connections struct {
 	limit   int
 	memory  *Memory
@@ -74,7 +76,8 @@ func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 // Refusals returns how many connections were closed because of the limit.
 func (cs *Connections) Refusals() uint64 { return cs.closed.Load() }
 
-// LateHandshakes returns how many TLS handshakes were refused because they had waited too long behind others.
+// LateHandshakes returns how many TLS handshakes were refused because they had waited too long
+// behind others.
 func (cs *Connections) LateHandshakes() uint64 { return cs.lateHandshakes.Load() }
 
 // Limit returns a listener whose connections count against the limit. Each is a [*Conn].
@@ -178,7 +181,8 @@ func (cs *Connections) chooseExcess() (excess []*Conn) {
 		c.mu.Unlock()
 	}
 
-	// An address keeps its oldest requests, such as watches, and loses its oldest idle connections first.
+	// An address keeps its oldest requests, such as watches, and loses its oldest idle connections
+	// first.
 	slices.SortFunc(all, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(a.idle, b.idle), cmp.Compare(b.age, a.age))
 	})
@@ -199,7 +203,8 @@ func (cs *Connections) chooseExcess() (excess []*Conn) {
 	return excess
 }
 
-// Conn is a connection that counts against the limit. It is idle until the first call of [Conn.SetIdle].
+// Conn is a connection that counts against the limit.
+// It is idle until the first call of [Conn.SetIdle].
 type Conn struct {
 	net.Conn
 	all     *Connections
@@ -217,8 +222,9 @@ type Conn struct {
 	header   Reservation
 }
 
-// Context returns a context that ends when the connection is closed. The front end must use it for the requests of the
-// connection. A closed connection no longer counts, so a request that continued would escape the limit.
+// Context returns a context that ends when the connection is closed. The front end must use it for
+// the requests of the connection. A closed connection no longer counts, so a request that continued
+// would escape the limit.
 func (c *Conn) Context() context.Context { return c.ctx }
 
 // SetIdle tells whether the connection waits for a request.
@@ -226,7 +232,8 @@ func (c *Conn) Context() context.Context { return c.ctx }
 func (c *Conn) SetIdle(idle bool) {
 	c.used.Store(true)
 	c.mu.Lock()
-	// A pipelined request was already in a buffer. No Read was needed for it, so it has not waited in the queues yet.
+	// A pipelined request was already in a buffer.
+	// No Read was needed for it, so it has not waited in the queues yet.
 	pipelined := !idle && c.received == 0
 	c.idle = idle
 	c.since = time.Now()
@@ -240,7 +247,8 @@ func (c *Conn) SetIdle(idle bool) {
 	}
 }
 
-// Read implements [net.Conn]. It closes the connection if its client has reserved too much memory for headers.
+// Read implements [net.Conn]. It closes the connection if its client has reserved too much memory
+// for headers.
 func (c *Conn) Read(b []byte) (int, error) {
 	c.endHandshake()
 	n, err := c.Conn.Read(b)
@@ -275,8 +283,8 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
-// CloseWrite closes the sending side. net/http uses it so that a client gets the response to a request that is too
-// large.
+// CloseWrite closes the sending side. net/http uses it so that a client gets the response to a
+// request that is too large.
 func (c *Conn) CloseWrite() error {
 	if conn, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return conn.CloseWrite()

@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// maxHandshakeWait is how long a TLS handshake may wait behind others. That leaves time to finish it before the
-	// front end or the client gives up. With a longer queue, the node would compute only handshakes that come too late.
+	// maxHandshakeWait is how long a TLS handshake may wait behind others. That leaves time to
+	// finish it before the front end or the client gives up. With a longer queue, the node would
+	// compute only handshakes that come too late.
 	maxHandshakeWait = 2 * time.Second
 
 	// maxHandshakeDelay is how long the next handshake lets requests go first.

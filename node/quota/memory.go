@@ -17,12 +17,14 @@ type Client struct {
 	Credential string // names the token or the certificate; "" without one
 }
 
-// Memory is a quota for the bytes that clients reserve. A client must leave at least as much free as it has reserved.
-// So one client gets half of the capacity, and the heaviest user is refused first. Reservations are never revoked. This
-// is the dynamic threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking, 1998).
+// Memory is a quota for the bytes that clients reserve. A client must leave at least as much free
+// as it has reserved. So one client gets half of the capacity, and the heaviest user is refused
+// first. Reservations are never revoked. This is the dynamic threshold of Choudhury and Hahne
+// (IEEE/ACM Transactions on Networking, 1998).
 //
-// A single response can exceed that half. So a client that has reserved little else may grow one reservation to most of
-// the capacity, unless the other reservations already exceed the capacity. A Memory is safe for concurrent use.
+// A single response can exceed that half. So a client that has reserved little else may grow one
+// reservation to most of the capacity, unless the other reservations already exceed the capacity. A
+// Memory is safe for concurrent use.
 type Memory struct {
 	Name string // the limit's name, for errors and metrics
 
@@ -44,7 +46,8 @@ type account struct {
 // sharedBuffer counts the reservations of a shared buffer.
 type sharedBuffer struct{ reservations, bytes int }
 
-// cost returns how many bytes reserving buffer would add to the account. A nil buffer is not shared.
+// cost returns how many bytes reserving buffer would add to the account.
+// A nil buffer is not shared.
 func (a *account) cost(buffer any, bytes int) int {
 	if buffer != nil && a.buffers[buffer].reservations > 0 {
 		return 0
@@ -77,8 +80,8 @@ func (a *account) release(r *Reservation) {
 	}
 }
 
-// NewMemory returns a memory quota with a name. The capacity in bytes may change. The first exempt bytes of each
-// reservation do not count, so that small reservations take no lock.
+// NewMemory returns a memory quota with a name. The capacity in bytes may change. The first exempt
+// bytes of each reservation do not count, so that small reservations take no lock.
 func NewMemory(name string, capacity func() int, exempt int) *Memory {
 	return &Memory{Name: name, capacity: capacity, exempt: exempt, clients: map[Client]account{}}
 }
@@ -93,7 +96,8 @@ func (m *Memory) Used() int {
 	return m.all.bytes
 }
 
-// Reservation is what one request or watch has reserved in a [Memory]. It must not be used concurrently.
+// Reservation is what one request or watch has reserved in a [Memory].
+// It must not be used concurrently.
 type Reservation struct {
 	memory  *Memory
 	client  Client
@@ -106,13 +110,14 @@ type Reservation struct {
 // NewReservation returns an empty reservation for a client.
 func (m *Memory) NewReservation(c Client) Reservation { return Reservation{memory: m, client: c} }
 
-// Add adds bytes to the reservation. The error is [api.ErrRateLimited] if the client would reserve too much, and
-// [fault.ErrOverloaded] if other clients have used up the quota. After an error the reservation is unchanged.
+// Add adds bytes to the reservation. The error is [api.ErrRateLimited] if the client would reserve
+// too much, and [fault.ErrOverloaded] if other clients have used up the quota. After an error the
+// reservation is unchanged.
 func (r *Reservation) Add(bytes int) error { return r.AddShared(nil, bytes) }
 
-// AddShared is like [Reservation.Add] for a buffer that other reservations may share. The buffer counts once in the
-// total, and once for each client. A pointer identifies the buffer. The reservation keeps the pointer until it is
-// released.
+// AddShared is like [Reservation.Add] for a buffer that other reservations may share. The buffer
+// counts once in the total, and once for each client. A pointer identifies the buffer. The
+// reservation keeps the pointer until it is released.
 func (r *Reservation) AddShared(buffer any, bytes int) error {
 	m := r.memory
 	if r.exempt+bytes <= m.exempt {
@@ -144,8 +149,9 @@ func (r *Reservation) AddShared(buffer any, bytes int) error {
 	return nil
 }
 
-// mayGrowLarge reports whether the reservation may grow by bytes although its client then exceeds its share, because it
-// is the only large reservation of that client. The caller holds the lock of the [Memory].
+// mayGrowLarge reports whether the reservation may grow by bytes although its client then exceeds
+// its share, because it is the only large reservation of that client. The caller holds the lock of
+// the [Memory].
 func (r *Reservation) mayGrowLarge(clientBytes, bytes, capacity int) bool {
 	maxLarge := capacity * 7 / 8 // for this reservation
 	maxOthers := capacity / 16   // for the client's other reservations together

@@ -12,28 +12,30 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The limits of the comparison. They were chosen with simulation_test.go; decision 34 has the reasons.
+// The limits of the comparison. They were chosen with simulation_test.go; decision 34 has the
+// reasons.
 const (
 	// windowTries is how many tries both groups need in a window.
 	windowTries = 20
 
-	// A version fails more than the rest if the difference is at least minExcess, and chance explains it with less than
-	// rollbackChance. With less than waitChance, the step waits for more tries.
+	// A version fails more than the rest if the difference is at least minExcess, and chance
+	// explains it with less than rollbackChance. With less than waitChance, the step waits for more
+	// tries.
 	minExcess      = 0.01
 	rollbackChance = 1e-4
 	waitChance     = 0.05
 
-	// A burst of failures can hit any instance. So a rollback ignores the worse half of the windows, within these
-	// limits.
+	// A burst of failures can hit any instance. So a rollback ignores the worse half of the
+	// windows, within these limits.
 	minIgnoredWindows, maxIgnoredWindows = 4, 8
 
-	// A version is broken if it fails brokenExcess more than the rest in brokenReadings in a row; see
-	// [comparison.broken].
+	// A version is broken if it fails brokenExcess more than the rest in brokenReadings in a row;
+	// see [comparison.broken].
 	brokenExcess   = 0.5
 	brokenReadings = 3
 
-	// A version is slow if it takes more than slowFactor times as long as the rest, and at least minSlowdown more, in
-	// slowWindows in a row.
+	// A version is slow if it takes more than slowFactor times as long as the rest, and at least
+	// minSlowdown more, in slowWindows in a row.
 	slowFactor  = 2
 	minSlowdown = registry.Duration(5 * time.Millisecond)
 	slowWindows = 6
@@ -72,7 +74,8 @@ func (t *tries) String() string {
 	return text
 }
 
-// quantile returns the latency that a share of the tries does not exceed, or 0 if none was measured.
+// quantile returns the latency that a share of the tries does not exceed, or 0 if none was
+// measured.
 func (t *tries) quantile(share float64) registry.Duration {
 	var all, below float64
 	for _, count := range t.latencies {
@@ -106,9 +109,9 @@ func (g *groups) fewestTries() float64 { return min(g.version.count, g.rest.coun
 
 func (g *groups) excessFailures() float64 { return g.version.failedShare() - g.rest.failedShare() }
 
-// failsMore reports whether the version fails more than the rest, and chance explains that with less than a
-// probability. If both were equally good, the version's part of all failures would be binomial, with its share of the
-// tries.
+// failsMore reports whether the version fails more than the rest, and chance explains that with
+// less than a probability. If both were equally good, the version's part of all failures would be
+// binomial, with its share of the tries.
 func (g *groups) failsMore(chance float64) bool {
 	allFailed := g.version.failed + g.rest.failed
 	shareOfTries := g.version.count / (g.version.count + g.rest.count)
@@ -122,8 +125,8 @@ func (g *groups) failures() string {
 		g.rest.failed, g.rest.count, api.Percent(g.rest.failedShare()))
 }
 
-// binomialTail returns the probability of at least k hits in n trials that each hit with the probability p.
-// k must be above n times p.
+// binomialTail returns the probability of at least k hits in n trials that each hit with the
+// probability p. k must be above n times p.
 func binomialTail(k, n, p float64) (sum float64) {
 	logFactorial := func(x float64) float64 {
 		result, _ := math.Lgamma(x + 1)
@@ -160,8 +163,9 @@ type comparison struct {
 	open    groups   // the tries after them
 	slow    int      // how many of the last windows were slow
 
-	// broken has the last readings in which the version has failed most of its tries. That opens the circuit breakers
-	// of its callers. Then it gets so few tries that it completes no window, and its total hardly changes.
+	// broken has the last readings in which the version has failed most of its tries. That opens
+	// the circuit breakers of its callers. Then it gets so few tries that it completes no window,
+	// and its total hardly changes.
 	broken []groups
 }
 

@@ -1,6 +1,6 @@
-// Package rollout moves the calls of a service to a new version in steps, and takes them back if the version fails more
-// or is slower than the rest. It runs in the command line and not in the nodes. Its only state is the split in the
-// policy of the service.
+// Package rollout moves the calls of a service to a new version in steps, and takes them back if
+// the version fails more or is slower than the rest. It runs in the command line and not in the
+// nodes. Its only state is the split in the policy of the service.
 package rollout
 
 import (
@@ -65,8 +65,9 @@ type rollout struct {
 	attempted registry.Split // of a write whose outcome is unknown, or nil
 }
 
-// Run returns nil when the version has all calls. Otherwise the error says whether it was rolled back, and why. The end
-// of ctx causes a rollback. If the version has a share already, Run continues from there.
+// Run returns nil when the version has all calls. Otherwise the error says whether it was rolled
+// back, and why. The end of ctx causes a rollback. If the version has a share already, Run
+// continues from there.
 func Run(ctx context.Context, client *apiclient.Client, config Config) (err error) {
 	r := &rollout{Config: config, client: client}
 	first, cancel := context.WithTimeout(ctx, r.Timeout)
@@ -124,7 +125,8 @@ func (r *rollout) runSteps(ctx context.Context, split registry.Split) (reason st
 	return "", nil
 }
 
-// observe compares the version with the rest until a step ends. It returns why the version must go back, or "".
+// observe compares the version with the rest until a step ends.
+// It returns why the version must go back, or "".
 func (r *rollout) observe(ctx context.Context, step string) (reason string, err error) {
 	c, seen := comparison{minCalls: r.MinCalls}, counters{}
 	var elapsed, unhealthy time.Duration // without the time in which the registry is down

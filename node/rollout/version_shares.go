@@ -57,8 +57,8 @@ func (s *Service) healthyRest(version string) (healthy int) {
 	return healthy
 }
 
-// firstSplit returns the split from which the rollout of a version begins. The versions that get calls become the rest,
-// and the others stay at 0. Versions without instances are dropped.
+// firstSplit returns the split from which the rollout of a version begins. The versions that get
+// calls become the rest, and the others stay at 0. Versions without instances are dropped.
 func (s *Service) firstSplit(version string) (registry.Split, error) {
 	others := s.othersWithShare(version)
 	if len(others) == 0 {
@@ -80,8 +80,8 @@ func (s *Service) firstSplit(version string) (registry.Split, error) {
 	return split, nil
 }
 
-// lastSplit gives all calls to a version. It does not list the version: a forgotten 100 would keep all calls from its
-// successor.
+// lastSplit gives all calls to a version. It does not list the version: a forgotten 100 would keep
+// all calls from its successor.
 func (s *Service) lastSplit(version string) registry.Split {
 	split := registry.Split{}
 	for other := range s.Healthy {
@@ -92,7 +92,8 @@ func (s *Service) lastSplit(version string) registry.Split {
 	return split
 }
 
-// highestLoad returns the load of the busiest instances if a version has a share, as a multiple of the average.
+// highestLoad returns the load of the busiest instances if a version has a share, as a multiple of
+// the average.
 func (s *Service) highestLoad(version string, share float64) float64 {
 	own, rest := float64(s.Healthy[version]), float64(s.healthyRest(version))
 	if own == 0 || rest == 0 {

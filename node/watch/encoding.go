@@ -18,7 +18,8 @@ type Event struct {
 	Kind api.EventType
 	Data []byte // JSON in one line; shared by many clients, so do not change it
 
-	// Last means that the client has a complete state after this event. ID is the index of this state.
+	// Last means that the client has a complete state after this event.
+	// ID is the index of this state.
 	Last bool
 	ID   uint64
 }
@@ -34,8 +35,8 @@ func encode(body any) []byte {
 	return b
 }
 
-// bookmark returns an event without changes. The age tells how long the node has not confirmed its state with the
-// leader.
+// bookmark returns an event without changes. The age tells how long the node has not confirmed its
+// state with the leader.
 func bookmark(index uint64, age time.Duration, ack bool) Event {
 	rounded := registry.Duration(age.Truncate(time.Millisecond))
 	e := NewEvent(api.EventBookmark, api.Bookmark{Index: index, Age: &rounded, Ack: ack})
@@ -55,7 +56,8 @@ func (c *Cursor) shared(
 		encode = func() ([]byte, error) { return nil, ErrNotCheap }
 	}
 
-	// Most watches begin with the same snapshot at different times, so the service keeps that snapshot.
+	// Most watches begin with the same snapshot at different times, so the service keeps that
+	// snapshot.
 	isFullSnapshot := kind == api.EventSnapshot && c.key == everyInstance
 	keep := isFullSnapshot && s.Len() > 0
 	e, err := s.EncodedAs(catalog.EncodingKey{Kind: string(kind), From: from, Query: c.key, Keep: keep}, encode)
@@ -68,8 +70,8 @@ func (c *Cursor) shared(
 	return Event{Kind: kind, Data: e.Data}, err
 }
 
-// Discover returns the response to a discovery: the instances of a service that match a query, as one line of JSON.
-// Clients with the same query share it. A filter stops when ctx ends.
+// Discover returns the response to a discovery: the instances of a service that match a query, as
+// one line of JSON. Clients with the same query share it. A filter stops when ctx ends.
 func Discover(ctx context.Context, s *catalog.Service, query registry.Query) (*catalog.Encoding, error) {
 	return s.EncodedAs(catalog.EncodingKey{Kind: "discover", Query: hashOf(query)}, func() ([]byte, error) {
 		data, err := encodeInstances(ctx, s, query)
@@ -77,7 +79,8 @@ func Discover(ctx context.Context, s *catalog.Service, query registry.Query) (*c
 	})
 }
 
-// encodeInstances returns the JSON of the selected instances, which is the same for discoveries and snapshot events.
+// encodeInstances returns the JSON of the selected instances, which is the same for discoveries and
+// snapshot events.
 func encodeInstances(ctx context.Context, s *catalog.Service, query registry.Query) ([]byte, error) {
 	instances, err := s.Select(ctx, query)
 	if err != nil {

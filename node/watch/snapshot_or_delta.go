@@ -21,11 +21,12 @@ type Selection struct {
 	Services []string       // unless All is set; they may not exist yet
 	Query    registry.Query // selects instances; an empty status means [registry.StatusAny]
 
-	// Visible reports whether All includes a service. If Visible is nil, All includes every service.
+	// Visible reports whether All includes a service.
+	// If Visible is nil, All includes every service.
 	Visible func(service string) bool
 
-	// Reserve is called for each encoding that the events refer to, except for a [smallEvent]. Its error ends
-	// [Cursor.Advance]. It may be nil.
+	// Reserve is called for each encoding that the events refer to, except for a [smallEvent]. Its
+	// error ends [Cursor.Advance]. It may be nil.
 	Reserve func(*catalog.Encoding) error
 }
 
@@ -56,8 +57,8 @@ func New(s Selection) *Cursor {
 	return &Cursor{Selection: s, key: hashOf(s.Query), reset: s.All}
 }
 
-// Resume returns the cursor of a client that has the selected instances as of a position. The position must not be
-// higher than the index of the states that are passed to [Cursor.Advance].
+// Resume returns the cursor of a client that has the selected instances as of a position. The
+// position must not be higher than the index of the states that are passed to [Cursor.Advance].
 func Resume(s Selection, position uint64) *Cursor {
 	c := New(s)
 	c.position = position
@@ -66,7 +67,8 @@ func Resume(s Selection, position uint64) *Cursor {
 	return c
 }
 
-// Reset makes the client discard its data and start again, because its position belongs to another history.
+// Reset makes the client discard its data and start again, because its position belongs to another
+// history.
 func (c *Cursor) Reset() {
 	c.position = 0
 	c.synced = false
@@ -77,15 +79,18 @@ func (c *Cursor) Reset() {
 // Position returns the index of the last state that the client has completely.
 func (c *Cursor) Position() uint64 { return c.position }
 
-// Synced reports whether the client has the state at the position. Otherwise the next events are its first ones.
+// Synced reports whether the client has the state at the position.
+// Otherwise the next events are its first ones.
 func (c *Cursor) Synced() bool { return c.synced }
 
-// Advance returns the events that bring the client from its position to a state. Only the last event has an ID, so a
-// client can't resume between two events of the same state. If nothing has changed for the client, the first call
-// returns a bookmark with the age of the state, and later calls return nothing.
+// Advance returns the events that bring the client from its position to a state. Only the last
+// event has an ID, so a client can't resume between two events of the same state. If nothing has
+// changed for the client, the first call returns a bookmark with the age of the state, and later
+// calls return nothing.
 //
-// The events do not refer to the state, so a client that does not read them keeps no old state in memory. A caller that
-// can't send all of them must discard the cursor. The client resumes with its last ID.
+// The events do not refer to the state, so a client that does not read them keeps no old state in
+// memory. A caller that can't send all of them must discard the cursor. The client resumes with its
+// last ID.
 //
 // A filter stops when ctx ends. After an error the cursor is unchanged.
 func (c *Cursor) Advance(ctx context.Context, state *catalog.State, age time.Duration) ([]Event, error) {
@@ -114,19 +119,21 @@ func (c *Cursor) Advance(ctx context.Context, state *catalog.State, age time.Dur
 }
 
 const (
-	// fewServices is the number of services up to which it is cheap to look up each of them. With more, a cursor first
-	// asks the state which of them have changed.
+	// fewServices is the number of services up to which it is cheap to look up each of them. With
+	// more, a cursor first asks the state which of them have changed.
 	fewServices = 8
 
-	// smallEvent is the size up to which [Cursor.AdvanceIfCheap] does not pass an event to [Selection.Reserve].
+	// smallEvent is the size up to which [Cursor.AdvanceIfCheap] does not pass an event to
+	// [Selection.Reserve].
 	smallEvent = 512
 )
 
 // ErrNotCheap is the error of [Cursor.AdvanceIfCheap].
 var ErrNotCheap = errors.New("the events need more than a few lookups")
 
-// AdvanceIfCheap is like [Cursor.Advance] if the client watches a few services by name, and other clients have already
-// encoded their changes. That is the usual case when many clients watch a service. Otherwise it returns [ErrNotCheap].
+// AdvanceIfCheap is like [Cursor.Advance] if the client watches a few services by name, and other
+// clients have already encoded their changes. That is the usual case when many clients watch a
+// service. Otherwise it returns [ErrNotCheap].
 func (c *Cursor) AdvanceIfCheap(ctx context.Context, state *catalog.State, age time.Duration) ([]Event, error) {
 	watchesFew := !c.All && len(c.Services) <= fewServices
 	needsCostlyWork := !c.synced || c.Query.Filter != nil // for snapshots, or for the filter
@@ -138,8 +145,9 @@ func (c *Cursor) AdvanceIfCheap(ctx context.Context, state *catalog.State, age t
 	return c.Advance(ctx, state, age)
 }
 
-// Bookmark returns an event that moves the client to an index. Call it only if nothing that the client watches has
-// changed since the last state. With ack, the event asks the client for an acknowledgement.
+// Bookmark returns an event that moves the client to an index. Call it only if nothing that the
+// client watches has changed since the last state. With ack, the event asks the client for an
+// acknowledgement.
 func (c *Cursor) Bookmark(index uint64, age time.Duration, ack bool) Event {
 	c.position = max(c.position, index)
 	return bookmark(c.position, age, ack)
@@ -200,8 +208,8 @@ func (c *Cursor) namedEvents(ctx context.Context, state *catalog.State, events [
 	return events, nil
 }
 
-// named returns the event for a service that is watched by name. Like the following methods, it returns an event
-// without data if there is nothing to send.
+// named returns the event for a service that is watched by name. Like the following methods, it
+// returns an event without data if there is nothing to send.
 func (c *Cursor) named(ctx context.Context, state *catalog.State, name string) (Event, error) {
 	s := state.Service(name)
 	if s == nil {
@@ -213,8 +221,8 @@ func (c *Cursor) named(ctx context.Context, state *catalog.State, name string) (
 	case s != nil:
 		return c.snapshot(ctx, s)
 	case !c.synced || c.position < state.ChangeLogFloor():
-		// The service does not exist. The client may still have instances if they disappeared before the change log
-		// begins.
+		// The service does not exist. The client may still have instances if they disappeared
+		// before the change log begins.
 		return NewEvent(api.EventSnapshot,
 			api.DiscoverResponse{Index: state.Index(), Service: name, Instances: []*registry.Instance{}}), nil
 	default:
@@ -222,7 +230,8 @@ func (c *Cursor) named(ctx context.Context, state *catalog.State, name string) (
 	}
 }
 
-// snapshotIfAny returns the selected instances of a service if there are any, or if it has a policy.
+// snapshotIfAny returns the selected instances of a service if there are any, or if it has a
+// policy.
 func (c *Cursor) snapshotIfAny(ctx context.Context, s *catalog.Service) (Event, error) {
 	for i := range s.Instances() {
 		if c.Query.Filter != nil && ctx.Err() != nil {
@@ -242,8 +251,8 @@ func (c *Cursor) snapshot(ctx context.Context, s *catalog.Service) (Event, error
 	})
 }
 
-// changes returns what changed in a service since the position: a delta, or a snapshot if the change log does not reach
-// back that far.
+// changes returns what changed in a service since the position: a delta, or a snapshot if the
+// change log does not reach back that far.
 func (c *Cursor) changes(ctx context.Context, s *catalog.Service) (Event, error) {
 	if s.Index() <= c.position {
 		return Event{}, nil
@@ -280,9 +289,10 @@ func (c *Cursor) delta(ctx context.Context, s *catalog.Service, from uint64) ([]
 	return encode(body), nil
 }
 
-// mayHave reports whether the client may have received an instance, given the earlier versions of that instance. The
-// change log does not contain versions in which only the output of a check changed, so a filter on outputs may have
-// selected any instance. After the end of ctx, the result is true, which is always safe.
+// mayHave reports whether the client may have received an instance, given the earlier versions of
+// that instance. The change log does not contain versions in which only the output of a check
+// changed, so a filter on outputs may have selected any instance. After the end of ctx, the result
+// is true, which is always safe.
 func (c *Cursor) mayHave(ctx context.Context, versions []*registry.Instance) bool {
 	filtered := c.Query.Filter != nil
 	if filtered && strings.Contains(c.Query.Filter.String(), "output") {

@@ -1,5 +1,5 @@
-// Package proxyenv handles variables such as http_proxy, so that an application uses its proxy and the proxy does not
-// use itself.
+// Package proxyenv handles variables such as http_proxy, so that an application uses its proxy and
+// the proxy does not use itself.
 package proxyenv
 
 import (
@@ -14,12 +14,12 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// loopbackHosts are the entries of no_proxy for this machine. Only some clients understand the network. [::1] must not
-// be added: httpx fails on it.
+// loopbackHosts are the entries of no_proxy for this machine. Only some clients understand the
+// network. [::1] must not be added: httpx fails on it.
 const loopbackHosts = "localhost,127.0.0.1,::1,127.0.0.0/8"
 
-// ForApplication returns the variables that send an application to its proxy, except for calls to localhost. Some
-// applications read only one of the two spellings.
+// ForApplication returns the variables that send an application to its proxy, except for calls to
+// localhost. Some applications read only one of the two spellings.
 func ForApplication(listening net.Addr) []string {
 	address := *listening.(*net.TCPAddr)
 	if address.IP.IsUnspecified() {
@@ -50,11 +50,12 @@ func noProxy(own, other string) string {
 	return strings.Join(hosts, ",")
 }
 
-// UnsetOwn removes the variables that could send the requests and spans of this process to its own listeners. It must
-// run before the first request, because Go reads them only once.
+// UnsetOwn removes the variables that could send the requests and spans of this process to its own
+// listeners. It must run before the first request, because Go reads them only once.
 //
-// http_proxy is meant for the application. https_proxy may be the only way to a collector outside, so it stays unless
-// it has the port of a listener. Its host is not compared, because a machine has any number of names.
+// http_proxy is meant for the application. https_proxy may be the only way to a collector outside,
+// so it stays unless it has the port of a listener. Its host is not compared, because a machine has
+// any number of names.
 func UnsetOwn(listeners []net.Listener) {
 	_ = os.Unsetenv("http_proxy")
 	_ = os.Unsetenv("HTTP_PROXY")

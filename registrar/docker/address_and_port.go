@@ -56,7 +56,8 @@ func innerPort(c details) (network.Port, error) {
 		"set the label %s to the port inside the container", portLabel)
 }
 
-// published chooses among the bindings of a port. The address of the host is best, and a loopback address is worst.
+// published chooses among the bindings of a port.
+// The address of the host is best, and a loopback address is worst.
 func (e *Engine) published(inner network.Port, bindings []binding) (address string, port int, err error) {
 	const (
 		rankHost = iota
@@ -77,7 +78,8 @@ func (e *Engine) published(inner network.Port, bindings []binding) (address stri
 		case b.HostIP == "", ip == host, ip.IsUnspecified() && ip.Is6() == host.Is6():
 			candidates = append(candidates, candidate{rank: rankHost, address: e.Address, port: port})
 		case ip.IsUnspecified():
-			// This binding is for the other version of IP, so its port may not be open at the host's address.
+			// This binding is for the other version of IP, so its port may not be open at the
+			// host's address.
 		case ip.IsLoopback():
 			candidates = append(candidates, candidate{rank: rankLoopback, address: b.HostIP, port: port})
 		default:

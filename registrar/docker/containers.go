@@ -1,9 +1,9 @@
-// Package docker lists the containers of Docker or podman that have the label muster.service, as a source for package
-// registrar.
+// Package docker lists the containers of Docker or podman that have the label muster.service, as a
+// source for package registrar.
 //
-// The list of the engine says which containers run. Their ports and their health need an inspection of each, which
-// costs more. Events only make a list or an inspection happen sooner, because engines lose events, and podman has none
-// for the beginning of a stop.
+// The list of the engine says which containers run. Their ports and their health need an inspection
+// of each, which costs more. Events only make a list or an inspection happen sooner, because
+// engines lose events, and podman has none for the beginning of a stop.
 package docker
 
 import (
@@ -26,8 +26,9 @@ import (
 )
 
 const (
-	// The time between two lists is listPause times the duration of a list, within these limits. So lists take about 5%
-	// of a slow engine's time. A container without events is inspected every maxInterval.
+	// The time between two lists is listPause times the duration of a list, within these limits. So
+	// lists take about 5% of a slow engine's time. A container without events is inspected every
+	// maxInterval.
 	minInterval = time.Second
 	maxInterval = 30 * time.Second
 	listPause   = 20
@@ -62,7 +63,8 @@ type container struct {
 	stoppingUntil time.Time // zero unless the container has got its stop signal
 }
 
-// FromEnvironment returns the engine that DOCKER_HOST names. It does not connect yet. The caller must close it.
+// FromEnvironment returns the engine that DOCKER_HOST names. It does not connect yet.
+// The caller must close it.
 func FromEnvironment() (*Engine, error) {
 	library, err := client.New(client.FromEnv)
 	if err == nil && strings.HasPrefix(library.DaemonHost(), "ssh:") {
@@ -88,7 +90,8 @@ func (e *Engine) ReadName(ctx context.Context) (err error) {
 	return err
 }
 
-// Owner returns the owner of the instances. It contains the address, because cloned machines often have the same name.
+// Owner returns the owner of the instances. It contains the address, because cloned machines often
+// have the same name.
 func (e *Engine) Owner() string { return "docker:" + e.Name + "@" + e.Address }
 
 // Follow is a [registrar.Source].
@@ -154,7 +157,8 @@ func (e *Engine) note(event events.Message) {
 	}
 }
 
-// List returns an entry for each container that runs or is paused. After the first call, it reads only what is due.
+// List returns an entry for each container that runs or is paused.
+// After the first call, it reads only what is due.
 func (e *Engine) List(ctx context.Context) ([]registrar.Entry, error) {
 	if began := time.Now(); !began.Before(e.listAt) {
 		list, err := e.api.list(ctx, serviceLabel)
@@ -226,7 +230,8 @@ func (e *Engine) entries() (entries []registrar.Entry) {
 	return entries
 }
 
-// name returns the name of a container. It skips the names of links to the container, such as /shop/db.
+// name returns the name of a container. It skips the names of links to the container, such as
+// /shop/db.
 func (c *container) name() string {
 	for _, name := range c.summary.Names {
 		name = strings.TrimPrefix(name, "/")
@@ -251,7 +256,8 @@ func (c *container) inspect(ctx context.Context, api engineAPI) error {
 	if d.State.StartedAt != old.StartedAt {
 		c.stoppingUntil = time.Time{}
 	} else if d.State.Health.Status == "starting" && old.Health.Status == "healthy" {
-		// The container has kept running, but Docker has restarted and begins its health checks anew (moby 47051).
+		// The container has kept running, but Docker has restarted and begins its health checks
+		// anew (moby 47051).
 		d.State.Health = old.Health
 	}
 	c.details = d

@@ -23,9 +23,9 @@ const requestTimeout = 10 * time.Second
 
 var errNotFound = errors.New("not found")
 
-// summary and details have the fields of a container that the sync needs. The types of Docker's library refuse a whole
-// response for one odd value in another field, such as podman's gateway "<nil>", or a range of ports in an image (moby
-// 52553).
+// summary and details have the fields of a container that the sync needs. The types of Docker's
+// library refuse a whole response for one odd value in another field, such as podman's gateway
+// "<nil>", or a range of ports in an image (moby 52553).
 type summary struct {
 	ID, State string
 	Names     []string
@@ -61,8 +61,8 @@ type state struct {
 
 type binding struct{ HostIP, HostPort string }
 
-// engineAPI sends requests to an engine. Docker's library finds the engine, connects to it, chooses the version of the
-// API, and reads the events.
+// engineAPI sends requests to an engine. Docker's library finds the engine, connects to it, chooses
+// the version of the API, and reads the events.
 type engineAPI struct {
 	library *client.Client
 	http    *http.Client
@@ -96,8 +96,8 @@ func (a engineAPI) hostName(ctx context.Context) (string, error) {
 	return info.Name, err
 }
 
-// list returns the containers with a label. It also asks for stopped containers, because podman would otherwise
-// leave out the paused ones.
+// list returns the containers with a label. It also asks for stopped containers, because podman
+// would otherwise leave out the paused ones.
 func (a engineAPI) list(ctx context.Context, label string) (list []summary, err error) {
 	if err := a.negotiate(ctx); err != nil {
 		return nil, err
@@ -112,10 +112,12 @@ func (a engineAPI) inspect(ctx context.Context, id string) (d details, err error
 	return d, err
 }
 
-// streamOpened is an event that followEvents makes up whenever it opens the stream. Earlier events may have been lost.
+// streamOpened is an event that followEvents makes up whenever it opens the stream.
+// Earlier events may have been lost.
 const streamOpened events.Action = "stream opened"
 
-// followEvents passes on the events of containers and networks until ctx ends. It opens a broken stream again.
+// followEvents passes on the events of containers and networks until ctx ends.
+// It opens a broken stream again.
 func (a engineAPI) followEvents(ctx context.Context, to chan<- events.Message) {
 	send := func(event events.Message) {
 		select {
@@ -146,7 +148,8 @@ func (a engineAPI) get(ctx context.Context, path string, into any) error {
 	}
 	response, err := a.http.Do(request)
 	if err != nil {
-		// Unwrap removes the URL from the error, because the dummy host in it would confuse the user.
+		// Unwrap removes the URL from the error, because the dummy host in it would confuse the
+		// user.
 		return fmt.Errorf("no response from %s: %w", a.library.DaemonHost(), errors.Unwrap(err))
 	}
 	defer func() { _ = response.Body.Close() }()

@@ -37,8 +37,8 @@ func healthOf(s state) registry.Report {
 // If it still runs then, it has ignored the signal.
 const stopMargin = time.Minute
 
-// noteStop records that a container has got its stop signal, because Docker lists it as running until it exits. Other
-// signals, such as SIGHUP for a reload, do not count.
+// noteStop records that a container has got its stop signal, because Docker lists it as running
+// until it exits. Other signals, such as SIGHUP for a reload, do not count.
 func (c *container) noteStop(event events.Message) {
 	config := c.details.Config
 	switch event.Action {

@@ -21,8 +21,9 @@ const (
 	oneOffLabel = "com.docker.compose.oneoff"
 )
 
-// instanceID returns an ID that stays the same if the container restarts with another port, so that the instance stays
-// in maintenance. Other hosts can have containers with the same name, so the ID ends with the hash of the owner.
+// instanceID returns an ID that stays the same if the container restarts with another port, so that
+// the instance stays in maintenance. Other hosts can have containers with the same name, so the ID
+// ends with the hash of the owner.
 func (e *Engine) instanceID(name string) string {
 	return name + "-" + registrar.Hash(e.Owner())
 }
@@ -31,7 +32,8 @@ func (e *Engine) instanceID(name string) string {
 func (e *Engine) instanceOf(name string, c details) (i registry.Instance, err error) {
 	i = registry.Instance{ID: e.instanceID(name), Metadata: map[string]string{}, Lease: registrar.Lease()}
 	for _, label := range slices.Sorted(maps.Keys(c.Config.Labels)) {
-		// The loop goes on after an error, because even a refused entry needs the name of its service.
+		// The loop goes on after an error, because even a refused entry needs the name of its
+		// service.
 		labelErr := applyLabel(&i, label, c.Config.Labels[label])
 		if err == nil {
 			err = labelErr

@@ -39,8 +39,8 @@ func (s *Set) Clear() {
 	s.policies = nil
 }
 
-// Apply makes the registry match the set. It checks all permissions before the first write. If a write fails, earlier
-// ones stay, and the next call does the rest.
+// Apply makes the registry match the set. It checks all permissions before the first write. If a
+// write fails, earlier ones stay, and the next call does the rest.
 func (s *Set) Apply(ctx context.Context, client *apiclient.Client, o Options) (Result, error) {
 	instances, err := s.compareInstances(ctx, client, o)
 	if err != nil {
@@ -107,8 +107,8 @@ func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client, o O
 
 		old := response.Body
 		next := p.Policy
-		// A file without a split keeps the current one, so that a run from Git does not undo a rollout.
-		// The nodes keep the access rules in the same way.
+		// A file without a split keeps the current one, so that a run from Git does not undo a
+		// rollout. The nodes keep the access rules in the same way.
 		if next.Split == nil {
 			next.Split = old.Split
 		}

@@ -36,8 +36,8 @@ type policy struct {
 	registry.Policy
 }
 
-// Add checks a file and adds its content. The error names the line of each wrong instance and policy.
-// Do not use the set after an error.
+// Add checks a file and adds its content. The error names the line of each wrong instance and
+// policy. Do not use the set after an error.
 func (s *Set) Add(name string, text []byte) error {
 	if s.owners == nil {
 		s.owners = map[string][]registrar.Entry{}
@@ -90,7 +90,8 @@ func (p *parser) document(n *yaml.Node) {
 	for _, item := range p.content(&instances, yaml.SequenceNode, "instances must be a list, or [] for none") {
 		entries = append(entries, p.instance(owner, item))
 	}
-	// Only an explicit list of instances may cause pruning. A file without one has only policies, or was cut off.
+	// Only an explicit list of instances may cause pruning.
+	// A file without one has only policies, or was cut off.
 	if !instances.IsZero() {
 		p.set.owners[owner] = entries
 	} else if policies.IsZero() {
@@ -147,7 +148,8 @@ func (p *parser) fields(n *yaml.Node, known ...string) (fields map[string]yaml.N
 	return fields, ok
 }
 
-// content returns the children of a node, which must be of the given kind, or be missing from the file.
+// content returns the children of a node, which must be of the given kind, or be missing from the
+// file.
 func (p *parser) content(n *yaml.Node, kind yaml.Kind, problem string) []*yaml.Node {
 	if n.Kind != kind && !n.IsZero() {
 		p.check(n, errors.New(problem))
@@ -179,7 +181,8 @@ func (p *parser) check(n *yaml.Node, err error) bool {
 func (p *parser) origin(line int) string { return fmt.Sprintf("%s, line %d", p.file, line) }
 
 // lineOf returns the line of a path such as .checks[0].port within a node.
-// If only the start of the path exists, it returns the line of that part. If no part exists, it returns the given line.
+// If only the start of the path exists, it returns the line of that part. If no part exists, it
+// returns the given line.
 func lineOf(n *yaml.Node, line int, path string) int {
 	for position, child := range n.Content {
 		key := child

@@ -26,8 +26,8 @@ var signalsToPassOn = []os.Signal{
 // startChild starts a child that shares the terminal and the process group of this process.
 func startChild(command *exec.Cmd) (*childProcess, error) {
 	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
-	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits that only if nothing
-	// here listens for them.
+	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits
+	// that only if nothing here listens for them.
 	notIgnored := slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)
 	signal.Notify(c.signals, notIgnored...)
 	if err := c.command.Start(); err != nil {
@@ -37,8 +37,8 @@ func startChild(command *exec.Cmd) (*childProcess, error) {
 	return c, nil
 }
 
-// wait passes on signals until the child exits, and calls beforeStop before it passes on SIGTERM or SIGINT. It returns
-// an [ExitError] if the status is not 0.
+// wait passes on signals until the child exits, and calls beforeStop before it passes on SIGTERM or
+// SIGINT. It returns an [ExitError] if the status is not 0.
 func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 	var passingOn sync.WaitGroup
 	passingOn.Go(func() {
@@ -73,8 +73,8 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 // terminalSignals are the signals that a terminal sends to its whole foreground process group.
 var terminalSignals = []os.Signal{syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWINCH}
 
-// sentByTerminal reports whether a signal has probably come from the terminal. The child has then received it already,
-// and many applications exit immediately after a second one.
+// sentByTerminal reports whether a signal has probably come from the terminal. The child has then
+// received it already, and many applications exit immediately after a second one.
 func sentByTerminal(s os.Signal) bool {
 	if !slices.Contains(terminalSignals, s) {
 		return false
@@ -91,10 +91,12 @@ func sentByTerminal(s os.Signal) bool {
 // anyChild stands for all child processes in a call of wait4.
 const anyChild = -1
 
-// waitForChild waits until a child process exits or ctx ends. With [anyChild], it waits until ctx ends.
+// waitForChild waits until a child process exits or ctx ends.
+// With [anyChild], it waits until ctx ends.
 //
-// PID 1, such as the entry point of a container, becomes the parent of all orphans. There, waitForChild also reaps all
-// other children, which would otherwise stay zombies. So nothing else may wait for a child at the same time.
+// PID 1, such as the entry point of a container, becomes the parent of all orphans. There,
+// waitForChild also reaps all other children, which would otherwise stay zombies. So nothing else
+// may wait for a child at the same time.
 func waitForChild(ctx context.Context, pid int) (status syscall.WaitStatus, err error) {
 	awaited := pid
 	if os.Getpid() == 1 {
@@ -121,9 +123,10 @@ func waitForChild(ctx context.Context, pid int) (status syscall.WaitStatus, err 
 	}
 }
 
-// ReapOrphans reaps orphans until ctx ends, if this process is PID 1. It is for commands that start no children: their
-// orphans come from other processes in the container, such as probes. It takes the exit status of every child, so it
-// must not run at the same time as [Run] or [exec.Cmd.Wait]. In any other process than PID 1, it returns immediately.
+// ReapOrphans reaps orphans until ctx ends, if this process is PID 1. It is for commands that start
+// no children: their orphans come from other processes in the container, such as probes. It takes
+// the exit status of every child, so it must not run at the same time as [Run] or [exec.Cmd.Wait].
+// In any other process than PID 1, it returns immediately.
 func ReapOrphans(ctx context.Context) {
 	if os.Getpid() == 1 {
 		_, _ = waitForChild(ctx, anyChild)

@@ -33,8 +33,8 @@ type StartError struct{ err error }
 
 func (e *StartError) Error() string { return "start the process: " + e.err.Error() }
 
-// Status returns the exit status that a shell would have: 127 if the command is missing, and 126 if it can't be
-// executed.
+// Status returns the exit status that a shell would have: 127 if the command is missing, and 126 if
+// it can't be executed.
 func (e *StartError) Status() int {
 	if errors.Is(e.err, fs.ErrNotExist) {
 		return statusNotFound
@@ -46,8 +46,8 @@ func (e *StartError) Status() int {
 	return statusNotExecutable
 }
 
-// existsInPath reports whether a directory in PATH has a file with the name. Unlike [exec.LookPath], it also finds
-// files that are not executable.
+// existsInPath reports whether a directory in PATH has a file with the name. Unlike
+// [exec.LookPath], it also finds files that are not executable.
 func existsInPath(name string) bool {
 	return slices.ContainsFunc(filepath.SplitList(os.Getenv("PATH")), func(dir string) bool {
 		info, err := os.Stat(filepath.Join(dir, name))

@@ -8,13 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Raise terminates this process by a signal, without a core dump, which could overwrite the child's core dump. It
-// returns if the signal has no effect, as in PID 1. The caller must then exit.
+// Raise terminates this process by a signal, without a core dump, which could overwrite the child's
+// core dump. It returns if the signal has no effect, as in PID 1. The caller must then exit.
 func Raise(s syscall.Signal) {
 	_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // RLIMIT_CORE does not apply to dumps into a pipe.
 
-	// Even after signal.Reset, Go's handler ignores signals such as SIGUSR1, and prints all goroutines after other
-	// signals.
+	// Even after signal.Reset, Go's handler ignores signals such as SIGUSR1, and prints all
+	// goroutines after other signals.
 	var defaultAction [4]uint64 // a struct sigaction with SIG_DFL
 	const maskBytes = 8
 	_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION,

@@ -8,13 +8,13 @@ import (
 	"unsafe"
 )
 
-// Raise terminates this process by a signal, without a core dump, which could overwrite the child's core dump. It
-// returns if the signal has no effect. The caller must then exit.
+// Raise terminates this process by a signal, without a core dump, which could overwrite the child's
+// core dump. It returns if the signal has no effect. The caller must then exit.
 func Raise(s syscall.Signal) {
 	_ = syscall.Setrlimit(syscall.RLIMIT_CORE, &syscall.Rlimit{})
 
-	// Even after signal.Reset, Go's handler ignores signals such as SIGUSR1, and prints all goroutines after other
-	// signals.
+	// Even after signal.Reset, Go's handler ignores signals such as SIGUSR1, and prints all
+	// goroutines after other signals.
 	var defaultAction [4]uint64 // a struct sigaction with SIG_DFL
 	_, _, _ = syscall.RawSyscall(syscall.SYS_SIGACTION, uintptr(s), uintptr(unsafe.Pointer(&defaultAction)), 0)
 

@@ -1,5 +1,6 @@
-// Package process manages the child of muster run. It starts the child, passes on signals to it, and keeps it
-// registered while it can respond ([Run]). It also reaps orphans if this process is PID 1.
+// Package process manages the child of muster run. It starts the child, passes on signals to it,
+// and keeps it registered while it can respond ([Run]). It also reaps orphans if this process is
+// PID 1.
 //
 // This package is part of the command line. It is not a stable API.
 package process
@@ -17,7 +18,8 @@ import (
 )
 
 const (
-	// The port of the child is tried every startInterval until it is open, and then every portInterval.
+	// The port of the child is tried every startInterval until it is open, and then every
+	// portInterval.
 	startInterval = 100 * time.Millisecond
 	portInterval  = time.Second
 
@@ -25,9 +27,10 @@ const (
 	slowStart = 10 * time.Second
 )
 
-// Config says how [Run] registers the child. All functions are required. Run calls them one at a time, from several
-// goroutines, and never after it has returned. A function that gets a context must return when the context ends,
-// because Run waits for it before it passes on SIGTERM or SIGINT, and before it returns.
+// Config says how [Run] registers the child. All functions are required. Run calls them one at a
+// time, from several goroutines, and never after it has returned. A function that gets a context
+// must return when the context ends, because Run waits for it before it passes on SIGTERM or
+// SIGINT, and before it returns.
 type Config struct {
 	Client    *client.Client // Run does not close it.
 	Instance  registry.Instance
@@ -37,7 +40,8 @@ type Config struct {
 	// CheckAccess runs first, and must return soon. Its error does not stop the registration.
 	CheckAccess func() error
 
-	// SetAddress sets the address of the instance if it is missing. It is retried until it succeeds.
+	// SetAddress sets the address of the instance if it is missing.
+	// It is retried until it succeeds.
 	SetAddress func(context.Context, *registry.Instance) error
 
 	// Observe follows the registration, and must block until the context ends.
@@ -50,12 +54,13 @@ type Config struct {
 	OnError func(error)
 }
 
-// Run starts command as a child, passes on signals to it, and keeps it registered until it exits. Before it passes on
-// the first SIGTERM or SIGINT, it drains the instance. Neither the end of ctx nor a failed registration stops the
-// child.
+// Run starts command as a child, passes on signals to it, and keeps it registered until it exits.
+// Before it passes on the first SIGTERM or SIGINT, it drains the instance. Neither the end of ctx
+// nor a failed registration stops the child.
 //
-// Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child, and another error if
-// it can't wait. As PID 1, Run reaps all children, so nothing else may wait for a child at the same time.
+// Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child,
+// and another error if it can't wait. As PID 1, Run reaps all children, so nothing else may wait
+// for a child at the same time.
 func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 	child, err := startChild(command)
 	if err != nil {
@@ -92,8 +97,8 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 	return childErr
 }
 
-// keepRegistered registers the instance as soon as it can respond, and watches it until ctx ends. It returns the
-// registration, or nil if there is none.
+// keepRegistered registers the instance as soon as it can respond, and watches it until ctx ends.
+// It returns the registration, or nil if there is none.
 func (c *Config) keepRegistered(ctx context.Context) *client.Registration {
 	if err := c.CheckAccess(); err != nil {
 		c.OnError(err)

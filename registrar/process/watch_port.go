@@ -12,15 +12,17 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A timeout is not reported,
-// because that would take all instances of an overloaded service out of discovery.
+// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A
+// timeout is not reported, because that would take all instances of an overloaded service out of
+// discovery.
 func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
 	const closed = "the port refuses connections"
 	open := true
 	reported := false
 	for concurrent.Sleep(ctx, portInterval) {
 		if !reported && r.Instance().Reported.Output == closed {
-			// An earlier process has reported the closed port, and has exited without a deregistration.
+			// An earlier process has reported the closed port, and has exited without a
+			// deregistration.
 			open = false
 		}
 
@@ -39,8 +41,9 @@ func reportPort(ctx context.Context, r *client.Registration, instance *registry.
 	}
 }
 
-// tryPort opens and closes a connection to an instance. If its address does not belong to this machine, the same port
-// of localhost counts too: a machine behind NAT may be unable to reach its own public address.
+// tryPort opens and closes a connection to an instance. If its address does not belong to this
+// machine, the same port of localhost counts too: a machine behind NAT may be unable to reach its
+// own public address.
 func tryPort(ctx context.Context, instance *registry.Instance) error {
 	connect := func(host string) error {
 		dialer := net.Dialer{Timeout: portInterval}

@@ -1,7 +1,9 @@
-// Package consulhost has the rules for the hosts of Consul's API, which Consul calls nodes; see decision 26.
+// Package consulhost has the rules for the hosts of Consul's API, which Consul calls nodes; see
+// decision 26.
 //
-// A host that has an address, metadata or checks of its own has a record: an instance of [registry.HostService]. The ID
-// of each instance on a host contains the host, because Consul's IDs are only unique on one host.
+// A host that has an address, metadata or checks of its own has a record: an instance of
+// [registry.HostService]. The ID of each instance on a host contains the host, because Consul's IDs
+// are only unique on one host.
 package consulhost
 
 import (
@@ -15,8 +17,9 @@ import (
 // RecordConsulID is the [registry.Consul.ID] of the record of every host.
 const RecordConsulID = "host"
 
-// These IDs of checks have a special meaning for clients of Consul. A client takes them as the health of a whole host
-// or of a named instance. [ValidateID] keeps an instance from using them to affect other instances.
+// These IDs of checks have a special meaning for clients of Consul. A client takes them as the
+// health of a whole host or of a named instance. [ValidateID] keeps an instance from using them to
+// affect other instances.
 const (
 	AgentCheck              = "serfHealth"
 	MaintenanceCheck        = "_node_maintenance"     // shown for a host in maintenance, but never stored
@@ -31,14 +34,16 @@ func Of(i *registry.Instance) string {
 	return i.Address
 }
 
-// IsNamed reports whether a host is a name and not an IP address. Such a host needs a record, which has its address.
+// IsNamed reports whether a host is a name and not an IP address.
+// Such a host needs a record, which has its address.
 func IsNamed(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err != nil
 }
 
-// Apply changes an instance so that it follows the record of its host, which may be nil. An instance of Consul's API
-// fails while a check of its host does not pass. If it was registered without an address, it gets the host's address.
+// Apply changes an instance so that it follows the record of its host, which may be nil. An
+// instance of Consul's API fails while a check of its host does not pass. If it was registered
+// without an address, it gets the host's address.
 func Apply(i, record *registry.Instance) {
 	i.HostFailure = ""
 	if record == nil || i.Consul == nil {

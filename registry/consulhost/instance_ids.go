@@ -10,12 +10,13 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// hashSuffix matches the hash that [InstanceID] appends. An ID that was not hashed must not end like this. Otherwise it
-// could equal the hashed ID for another host, and both hosts would have the same record.
+// hashSuffix matches the hash that [InstanceID] appends. An ID that was not hashed must not end
+// like this. Otherwise it could equal the hashed ID for another host, and both hosts would have the
+// same record.
 var hashSuffix = regexp.MustCompile(`-[0-9a-f]{16}$`)
 
-// InstanceID returns Muster's ID for the instance that has Consul's ID id on a host, such as "web:10.0.0.7". If this
-// form would be ambiguous or not a valid name, the ID ends with a hash.
+// InstanceID returns Muster's ID for the instance that has Consul's ID id on a host, such as
+// "web:10.0.0.7". If this form would be ambiguous or not a valid name, the ID ends with a hash.
 func InstanceID(id, host string) string {
 	name := id + ":" + host
 	if registry.ValidName(name) && !isAmbiguous(host) {
@@ -33,7 +34,8 @@ func isAmbiguous(host string) bool {
 	return strings.Contains(host, ":") || hashSuffix.MatchString(host)
 }
 
-// replaceSpecial returns '_' for a character that an ID with a hash does not keep, and otherwise the character itself.
+// replaceSpecial returns '_' for a character that an ID with a hash does not keep, and otherwise
+// the character itself.
 func replaceSpecial(r rune) rune {
 	switch {
 	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
@@ -45,8 +47,9 @@ func replaceSpecial(r rune) rune {
 	}
 }
 
-// IDOf returns the [InstanceID] for a normalized instance of Consul's API. Consul's default ID is the name of the
-// service. Such names match in any case, so all spellings of this ID give the same instance.
+// IDOf returns the [InstanceID] for a normalized instance of Consul's API. Consul's default ID is
+// the name of the service. Such names match in any case, so all spellings of this ID give the same
+// instance.
 func IDOf(i *registry.Instance) string {
 	if registry.FoldName(i.Consul.ID) == i.Service {
 		return InstanceID(i.Service, i.Consul.Host)
@@ -57,8 +60,9 @@ func IDOf(i *registry.Instance) string {
 // RecordID returns the instance ID of the record of a host.
 func RecordID(host string) string { return InstanceID(RecordConsulID, host) }
 
-// ValidateID checks the IDs in an instance of Consul's API. It returns a [registry.InvalidError] if the instance ID is
-// not [IDOf] the instance, or if the name of the service or the ID of a check is reserved.
+// ValidateID checks the IDs in an instance of Consul's API. It returns a [registry.InvalidError] if
+// the instance ID is not [IDOf] the instance, or if the name of the service or the ID of a check is
+// reserved.
 func ValidateID(i *registry.Instance) error {
 	if i.Consul == nil {
 		return nil

@@ -5,9 +5,11 @@ import (
 	"github.com/musterhq/muster/registry/consulhost"
 )
 
-// The log does not carry the operations in this file. The catalog applies them together with the change of a host.
+// The log does not carry the operations in this file.
+// The catalog applies them together with the change of a host.
 
-// FollowHostMaintenance updates an instance after the maintenance of its host has started, changed or ended.
+// FollowHostMaintenance updates an instance after the maintenance of its host has started, changed
+// or ended.
 type FollowHostMaintenance struct {
 	Service, ID string
 	Maintenance registry.Maintenance // the maintenance that the instance has afterwards
@@ -27,13 +29,14 @@ func (f FollowHostMaintenance) Next(old *registry.Instance, at registry.Revision
 	return &next, nil
 }
 
-// FollowHost updates an instance after the record of its host in Consul's API has changed; see package consulhost.
+// FollowHost updates an instance after the record of its host in Consul's API has changed; see
+// package consulhost.
 type FollowHost struct {
 	Service, ID string
 	Record      *registry.Instance // nil if the host has none
 
-	// MaintenanceFor returns the maintenance that an instance must have. The record can give the instance another
-	// address, and that address may be in maintenance.
+	// MaintenanceFor returns the maintenance that an instance must have. The record can give the
+	// instance another address, and that address may be in maintenance.
 	MaintenanceFor func(*registry.Instance) registry.Maintenance
 }
 

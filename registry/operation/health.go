@@ -4,8 +4,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// ReportHealth reports the health of an instance or the result of one of its checks. Watchers do not see a change of
-// the output alone.
+// ReportHealth reports the health of an instance or the result of one of its checks. Watchers do
+// not see a change of the output alone.
 type ReportHealth struct {
 	Service, ID string
 	Check       string          // the name of a check; empty for the instance itself
@@ -39,8 +39,8 @@ func (r ReportHealth) Next(old *registry.Instance, at registry.Revision) (*regis
 	return at.ReportHealth(old, r.Check, r.Report, false)
 }
 
-// UpdateCheck stores the result of a health check that the registry ran. It has no effect if the instance was
-// registered with another document in the meantime, or no longer has the check.
+// UpdateCheck stores the result of a health check that the registry ran. It has no effect if the
+// instance was registered with another document in the meantime, or no longer has the check.
 type UpdateCheck struct {
 	Service, ID string
 	Incarnation uint64 // [registry.Instance.Incarnation] of the checked instance

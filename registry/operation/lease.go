@@ -2,14 +2,16 @@ package operation
 
 import "github.com/musterhq/muster/registry"
 
-// LeaseName identifies the lease that an operation is about. The operation has no effect if the instance has another
-// lease by now, so it may be applied late or twice. Heartbeats are not operations; see package health/lease.
+// LeaseName identifies the lease that an operation is about. The operation has no effect if the
+// instance has another lease by now, so it may be applied late or twice. Heartbeats are not
+// operations; see package health/lease.
 type LeaseName struct {
 	Service, ID string
 	Index       uint64 // [registry.Instance.LeaseIndex], or [registry.Check.LeaseIndex]
 
-	// Check is the name of a check, or empty for the lease of the instance. The TTL of a check is a lease of its own.
-	// An unhealthy check that waits for the deregistration of its instance counts as an expired lease.
+	// Check is the name of a check, or empty for the lease of the instance. The TTL of a check is a
+	// lease of its own. An unhealthy check that waits for the deregistration of its instance counts
+	// as an expired lease.
 	Check string `json:",omitempty"`
 }
 
@@ -76,8 +78,8 @@ func (r ReviveLease) Next(old *registry.Instance, at registry.Revision) (*regist
 	return at.SetExpired(old, false), nil
 }
 
-// DeregisterExpired deregisters an instance whose lease expired [registry.Lease.DeregisterAfter] ago, or whose check
-// has been unhealthy for [registry.Check.DeregisterAfter].
+// DeregisterExpired deregisters an instance whose lease expired [registry.Lease.DeregisterAfter]
+// ago, or whose check has been unhealthy for [registry.Check.DeregisterAfter].
 type DeregisterExpired struct {
 	LeaseName
 	Cause Cause

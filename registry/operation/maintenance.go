@@ -6,8 +6,8 @@ import (
 
 // SetMaintenance starts or ends the maintenance of an instance. Registrations do not end it.
 //
-// It also ends the maintenance that is retained for a deregistered instance. The instance in the result then has
-// only its service and ID.
+// It also ends the maintenance that is retained for a deregistered instance. The instance in the
+// result then has only its service and ID.
 type SetMaintenance struct {
 	Service, ID string
 	Maintenance registry.Maintenance

@@ -1,6 +1,6 @@
-// Package operation defines the changes to one instance that the replicated log carries. The result of an operation
-// depends only on the instance, and on the index and time of its log entry. So all nodes that apply the same log get
-// the same state.
+// Package operation defines the changes to one instance that the replicated log carries. The result
+// of an operation depends only on the instance, and on the index and time of its log entry. So all
+// nodes that apply the same log get the same state.
 package operation
 
 import (
@@ -12,18 +12,20 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Operation is a change to one instance. Clients request [Register], [Deregister], [ReportHealth] and [SetMaintenance].
-// The registry itself proposes [ExpireLease], [ReviveLease], [DeregisterExpired] and [UpdateCheck].
+// Operation is a change to one instance. Clients request [Register], [Deregister], [ReportHealth]
+// and [SetMaintenance]. The registry itself proposes [ExpireLease], [ReviveLease],
+// [DeregisterExpired] and [UpdateCheck].
 type Operation interface {
 	// Target returns the instance that the operation changes.
 	Target() (service, id string)
 
-	// Validate checks the operation without a state. Call it before the operation is proposed. Next does not
-	// call it, so that an old log entry has the same result under newer rules.
+	// Validate checks the operation without a state. Call it before the operation is proposed. Next
+	// does not call it, so that an old log entry has the same result under newer rules.
 	Validate() error
 
-	// Next returns the new version of an instance, which is nil if the instance does not exist. It returns old if
-	// nothing changes. It must not modify old. It sets ModifyIndex only if watchers must see the change.
+	// Next returns the new version of an instance, which is nil if the instance does not exist. It
+	// returns old if nothing changes. It must not modify old. It sets ModifyIndex only if watchers
+	// must see the change.
 	Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error)
 }
 
@@ -69,7 +71,8 @@ type Change struct {
 // Instance returns the new version of the instance, or the last one if the instance was removed.
 func (c Change) Instance() *registry.Instance { return cmp.Or(c.New, c.Old) }
 
-// Visible reports whether watchers see the change. They do not see a new output of a check, or a new lease.
+// Visible reports whether watchers see the change.
+// They do not see a new output of a check, or a new lease.
 func (c Change) Visible() bool {
 	createdOrRemoved := c.Old == nil || c.New == nil
 	return createdOrRemoved || c.Old.ModifyIndex != c.New.ModifyIndex
@@ -92,8 +95,8 @@ func (e *Error) Error() string { return fmt.Sprintf("operation %d: %v", e.Positi
 // Unwrap returns the error of the operation.
 func (e *Error) Unwrap() error { return e.Err }
 
-// ErrorAt returns the error of a write whose operation at a position has failed: an [Error] if there are several
-// operations, or else err itself.
+// ErrorAt returns the error of a write whose operation at a position has failed: an [Error] if
+// there are several operations, or else err itself.
 func ErrorAt(position int, ops []Operation, err error) error {
 	if len(ops) <= 1 {
 		return err

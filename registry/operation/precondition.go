@@ -6,8 +6,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Precondition makes an operation fail with [registry.ErrPreconditionFailed] unless the instance has the expected
-// version. The zero Precondition always holds.
+// Precondition makes an operation fail with [registry.ErrPreconditionFailed] unless the instance
+// has the expected version. The zero Precondition always holds.
 type Precondition struct {
 	Match  uint64 // the expected ModifyIndex, unless it is 0
 	Absent bool   // the instance must not exist

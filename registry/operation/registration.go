@@ -11,14 +11,15 @@ type Register struct {
 	Instance registry.Instance // normalized; the registry keeps its slices, maps and pointers without a copy
 	If       Precondition
 
-	// Again means that the process has registered the instance before. So it is not a new process, and the operation
-	// fails with [registry.ErrSuperseded] if the instance has another registration ID.
+	// Again means that the process has registered the instance before. So it is not a new process,
+	// and the operation fails with [registry.ErrSuperseded] if the instance has another
+	// registration ID.
 	Again bool
 
-	// HostIndex is the index at which a named host of Consul's API was read, or 0. It keeps one tenant from changing
-	// the address of the host while another tenant adds an instance to it. A new instance is refused if the record of
-	// the host has changed since this index. A change of the record is refused if the host has gained an instance since
-	// then.
+	// HostIndex is the index at which a named host of Consul's API was read, or 0. It keeps one
+	// tenant from changing the address of the host while another tenant adds an instance to it. A
+	// new instance is refused if the record of the host has changed since this index. A change of
+	// the record is refused if the host has gained an instance since then.
 	HostIndex uint64
 }
 
@@ -49,8 +50,8 @@ func (r Register) Next(old *registry.Instance, at registry.Revision) (*registry.
 	return at.Register(old, r.Instance)
 }
 
-// Deregister removes an instance. It fails with [registry.ErrInstanceNotFound] if the instance does not exist, even if
-// a precondition was set.
+// Deregister removes an instance. It fails with [registry.ErrInstanceNotFound] if the instance does
+// not exist, even if a precondition was set.
 type Deregister struct {
 	Service, ID string
 	If          Precondition

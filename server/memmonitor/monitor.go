@@ -21,29 +21,32 @@ import (
 )
 
 const (
-	// goShare is the part of the available memory that the Go runtime may use. The rest is for what the runtime does
-	// not count: the binary itself, the pages of files that bbolt uses, sockets and page tables.
+	// goShare is the part of the available memory that the Go runtime may use. The rest is for what
+	// the runtime does not count: the binary itself, the pages of files that bbolt uses, sockets
+	// and page tables.
 	goShare = 0.85
 
-	// lowMemoryShare is the part of the limit above which the garbage collector slows the node down.
+	// lowMemoryShare is the part of the limit above which the garbage collector slows the node
+	// down.
 	lowMemoryShare = 0.75
 
-	// Memory stays low until the usage is 1/recoveryDivisor below the threshold. Otherwise a usage near the threshold
-	// would start and end the warning all the time.
+	// Memory stays low until the usage is 1/recoveryDivisor below the threshold. Otherwise a usage
+	// near the threshold would start and end the warning all the time.
 	recoveryDivisor = 8
 
-	// Between two garbage collections, the heap grows by minGCPercent, but by minHeapGrowth bytes at least. With Go's
-	// default of 100%, a large node needs too much memory, and a small one collects too often.
+	// Between two garbage collections, the heap grows by minGCPercent, but by minHeapGrowth bytes
+	// at least. With Go's default of 100%, a large node needs too much memory, and a small one
+	// collects too often.
 	minGCPercent  = 35
 	minHeapGrowth = 16 << 20
 
-	// The heap may also grow by its size minus largeHeap bytes, if that is more. Collecting a large heap costs several
-	// times as much for each byte.
+	// The heap may also grow by its size minus largeHeap bytes, if that is more. Collecting a large
+	// heap costs several times as much for each byte.
 	largeHeap = 128 << 20
 )
 
-// Monitor keeps the process within the available memory, and warns when the state becomes too large for it. Its methods
-// are safe for concurrent use.
+// Monitor keeps the process within the available memory, and warns when the state becomes too large
+// for it. Its methods are safe for concurrent use.
 type Monitor struct {
 	log   *slog.Logger
 	limit uint64 // of the Go runtime, in bytes
@@ -51,8 +54,8 @@ type Monitor struct {
 	low   atomic.Bool
 }
 
-// New sets the memory limit of the Go runtime. The limit depends on the limit of the cgroup, or else on the memory of
-// the machine. The environment variable GOMEMLIMIT takes precedence.
+// New sets the memory limit of the Go runtime. The limit depends on the limit of the cgroup, or
+// else on the memory of the machine. The environment variable GOMEMLIMIT takes precedence.
 func New(log *slog.Logger) *Monitor {
 	available := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)
 	limit, err := memlimit.Set(memlimit.WithRatio(goShare), memlimit.WithProvider(available))
@@ -72,8 +75,8 @@ func usedMemory() uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// Start measures the memory after garbage collections and adapts the collector to it, until stop is called. The
-// environment variable GOGC takes precedence.
+// Start measures the memory after garbage collections and adapts the collector to it, until stop is
+// called. The environment variable GOGC takes precedence.
 func (m *Monitor) Start() (stop func()) {
 	return concurrent.Start(context.Background(), func(ctx context.Context) {
 		for ctx.Err() == nil {
@@ -90,7 +93,8 @@ func (m *Monitor) Start() (stop func()) {
 	})
 }
 
-// nextCollection returns a channel that is closed after the next garbage collection, or after the one that follows it.
+// nextCollection returns a channel that is closed after the next garbage collection, or after the
+// one that follows it.
 func nextCollection() <-chan struct{} {
 	collected := make(chan struct{})
 	garbage := new([32]byte) // Go's tiny allocator frees smaller objects only in groups.
@@ -98,8 +102,8 @@ func nextCollection() <-chan struct{} {
 	return collected
 }
 
-// gcPercent returns by how many percent a heap with used bytes may grow. A node with a low limit gets less than
-// minHeapGrowth, because the pages of its binary need the room.
+// gcPercent returns by how many percent a heap with used bytes may grow. A node with a low limit
+// gets less than minHeapGrowth, because the pages of its binary need the room.
 func gcPercent(used, limit uint64) int {
 	const smallestHeap = 4 << 20 // The Go runtime treats a smaller heap as one of this size.
 	growth := max(min(minHeapGrowth, limit/8), used-min(used, largeHeap))

@@ -1,8 +1,9 @@
 // Package boltfile opens bbolt files that may be corrupted.
 //
-// bbolt has checksums only for its two meta pages. On a corrupted file, it may read past the end, use up the memory, or
-// overwrite pages that are in use. [File] checks the structure of a file before bbolt uses it. [WithRecover] turns the
-// panics and memory faults that may still occur into errors.
+// bbolt has checksums only for its two meta pages. On a corrupted file, it may read past the end,
+// use up the memory, or overwrite pages that are in use. [File] checks the structure of a file
+// before bbolt uses it. [WithRecover] turns the panics and memory faults that may still occur into
+// errors.
 //
 // Keys and values are not checked. The packages that write them must add their own checksums.
 //
@@ -38,8 +39,8 @@ type File struct {
 	created bool
 }
 
-// Open opens and locks a file and checks its structure. It returns [ErrInUse] if the file is locked, a [CorruptError]
-// if the structure is corrupted, or an error of the file system.
+// Open opens and locks a file and checks its structure. It returns [ErrInUse] if the file is
+// locked, a [CorruptError] if the structure is corrupted, or an error of the file system.
 //
 // bbolt locks the same open file again, which succeeds.
 func (f *File) Open(path string, flag int, mode os.FileMode) (*os.File, error) {
@@ -78,7 +79,8 @@ func (f *File) RemoveIfCreated() {
 	}
 }
 
-// Release unlocks and closes the file. Call it if bbolt could not open the file or has panicked. Otherwise close bbolt.
+// Release unlocks and closes the file. Call it if bbolt could not open the file or has panicked.
+// Otherwise close bbolt.
 func (f *File) Release() {
 	if f.file != nil {
 		_ = unix.Flock(int(f.file.Fd()), unix.LOCK_UN) // Closing alone does not unlock it while bbolt has it mapped.
@@ -86,9 +88,9 @@ func (f *File) Release() {
 	}
 }
 
-// WithRecover calls f, which uses bbolt. It returns a [CorruptError] if f panics or can't read the memory into which
-// the file is mapped. After a panic in a write, bbolt may hold its locks forever: do not use it again, not even to
-// close it.
+// WithRecover calls f, which uses bbolt. It returns a [CorruptError] if f panics or can't read the
+// memory into which the file is mapped. After a panic in a write, bbolt may hold its locks forever:
+// do not use it again, not even to close it.
 func WithRecover(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // only for this goroutine
 	defer func() {

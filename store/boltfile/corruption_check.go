@@ -35,17 +35,17 @@ const (
 	// noFreeList is stored in place of the page of the free list, if the file has no free list.
 	noFreeList = 1<<64 - 1
 
-	// longFreeList is stored in place of the count of a free list, if the count does not fit into the header. The count
-	// then comes first in the list.
+	// longFreeList is stored in place of the count of a free list, if the count does not fit into
+	// the header. The count then comes first in the list.
 	longFreeList = 0xFFFF
 
 	metaPages   = 2 // at the start of the file
 	minPageSize = 1 << 10
 )
 
-// checkFile checks the structure of a bbolt file of the given size: every page has the right ID and is used once, keys
-// are in order, and the content of a page has no gaps, so a corrupted length can't hide a record. It returns a
-// [CorruptError] or an error of the file system.
+// checkFile checks the structure of a bbolt file of the given size: every page has the right ID and
+// is used once, keys are in order, and the content of a page has no gaps, so a corrupted length
+// can't hide a record. It returns a [CorruptError] or an error of the file system.
 func checkFile(file io.ReaderAt, size int64) error {
 	err := check(file, size)
 	if _, ok := errors.AsType[*fs.PathError](err); ok || err == nil {
@@ -80,9 +80,10 @@ type meta struct {
 	transaction uint64
 }
 
-// readMeta returns the newer meta page. Transactions write the two pages alternately. If one is corrupted, bbolt uses
-// the other one and silently returns to the state before the last transaction. So both must be valid here. An
-// interrupted transaction corrupts neither, because a meta page fits into one sector of the disk.
+// readMeta returns the newer meta page. Transactions write the two pages alternately. If one is
+// corrupted, bbolt uses the other one and silently returns to the state before the last
+// transaction. So both must be valid here. An interrupted transaction corrupts neither, because a
+// meta page fits into one sector of the disk.
 func readMeta(file io.ReaderAt) (meta, error) {
 	first, err := parseMeta(file, 0)
 	if err != nil {
@@ -188,8 +189,8 @@ type checker struct {
 	buffer   page   // for the next page
 }
 
-// use marks pages as used. It fails if one is used already, so the check ends even if pages refer to each other in a
-// cycle.
+// use marks pages as used. It fails if one is used already, so the check ends even if pages refer
+// to each other in a cycle.
 func (c *checker) use(id, count uint64) error {
 	if total := uint64(len(c.used)); id >= total || count > total-id {
 		return fmt.Errorf("%d pages from page %d are after the last page", count, id)
@@ -230,7 +231,8 @@ func (c *checker) read(id uint64) (page, error) {
 	return p, nil
 }
 
-// tree checks a page and all pages below it. Keys must be at least low and less than high, unless high is nil.
+// tree checks a page and all pages below it. Keys must be at least low and less than high, unless
+// high is nil.
 func (c *checker) tree(id uint64, low, high []byte) error {
 	p, err := c.read(id)
 	if err != nil {
@@ -244,7 +246,8 @@ func (c *checker) tree(id uint64, low, high []byte) error {
 	return err
 }
 
-// elements checks the elements of a branch or leaf and everything below them. It returns the offset at which they end.
+// elements checks the elements of a branch or leaf and everything below them.
+// It returns the offset at which they end.
 func (c *checker) elements(p page, low, high []byte) (end int, err error) {
 	isBranch := p.kind() == branchPage
 	switch {
@@ -338,5 +341,6 @@ func (c *checker) freeList(id uint64) error {
 	return nil
 }
 
-// number reads 4 bytes. Sums of a few numbers do not overflow, because muster runs on 64-bit machines only.
+// number reads 4 bytes. Sums of a few numbers do not overflow, because muster runs on 64-bit
+// machines only.
 func number(b []byte) int { return int(binary.NativeEndian.Uint32(b)) }

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 )
 
-// Catalog holds the newest [State]. One goroutine publishes states, and any number of goroutines read them, wait for an
-// index or subscribe to changes. Slow readers never block the publisher.
+// Catalog holds the newest [State]. One goroutine publishes states, and any number of goroutines
+// read them, wait for an index or subscribe to changes. Slow readers never block the publisher.
 type Catalog struct {
 	state         atomic.Pointer[State]
 	waiters       waiters
@@ -27,11 +27,12 @@ func New(s *State) *Catalog {
 // State returns the newest State. It takes no lock.
 func (c *Catalog) State() *State { return c.state.Load() }
 
-// Publish replaces the State. Then it notifies the subscribers of the changed services and the goroutines that wait for
-// its index. The index must not decrease.
+// Publish replaces the State. Then it notifies the subscribers of the changed services and the
+// goroutines that wait for its index. The index must not decrease.
 func (c *Catalog) Publish(next *State, changed []string) {
 	previous := c.state.Swap(next)
-	// The maintenance of a host can change without any service. Subscribers of all services are notified then too.
+	// The maintenance of a host can change without any service.
+	// Subscribers of all services are notified then too.
 	if len(changed) > 0 || next.ChangeIndex() > previous.ChangeIndex() {
 		c.subscriptions.notify(changed)
 	}
@@ -46,7 +47,8 @@ func (c *Catalog) WaitForIndex(ctx context.Context, index uint64) error {
 	}
 	w := c.waiters.add(index)
 	if c.State().Index() >= index {
-		// The index may have been published before the waiter was added. Then the publisher does not close the channel.
+		// The index may have been published before the waiter was added. Then the publisher does
+		// not close the channel.
 		c.waiters.remove(w)
 		return nil
 	}
@@ -61,9 +63,9 @@ func (c *Catalog) WaitForIndex(ctx context.Context, index uint64) error {
 
 // waiters are the goroutines that wait for an index.
 type waiters struct {
-	// lowest is not higher than any index in the queue, so the publisher needs the lock only if it has to notify. No
-	// waiter is missed: the waiter sets lowest before it checks the State, and the publisher stores the State before it
-	// reads lowest.
+	// lowest is not higher than any index in the queue, so the publisher needs the lock only if it
+	// has to notify. No waiter is missed: the waiter sets lowest before it checks the State, and
+	// the publisher stores the State before it reads lowest.
 	lowest atomic.Uint64
 
 	mu    sync.Mutex

@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// The instances of Consul's API depend on the record of their host; see package consulhost. If watchers see a
-// change of the record, the instances on the host change at the same index. So all APIs show the same status, and the
-// index of a service covers its hosts.
+// The instances of Consul's API depend on the record of their host; see package consulhost. If
+// watchers see a change of the record, the instances on the host change at the same index. So all
+// APIs show the same status, and the index of a service covers its hosts.
 
 // HostRecord returns the record of a host, or nil.
 func (s *State) HostRecord(host string) *registry.Instance {
@@ -25,8 +25,9 @@ func (s *State) HostRecord(host string) *registry.Instance {
 // The count is not stored, so only the counts of states in one process can be compared.
 func (s *State) HostOutputs() uint64 { return s.hostOutputs }
 
-// checkHosts returns a [registry.ErrPreconditionFailed] if the changes would leave two instances with one of Consul's
-// IDs on a host, or an instance on a named host without a record. Only a concurrent write causes that.
+// checkHosts returns a [registry.ErrPreconditionFailed] if the changes would leave two instances
+// with one of Consul's IDs on a host, or an instance on a named host without a record. Only a
+// concurrent write causes that.
 func (t *Txn) checkHosts(changes []operation.Change) error {
 	for _, c := range changes {
 		if t.conflictsOnHost(c, changes) {
@@ -37,7 +38,8 @@ func (t *Txn) checkHosts(changes []operation.Change) error {
 	return nil
 }
 
-// conflictsOnHost does the checks of [Txn.checkHosts] for c, which is one of the changes of a write.
+// conflictsOnHost does the checks of [Txn.checkHosts] for c, which is one of the changes of a
+// write.
 func (t *Txn) conflictsOnHost(c operation.Change, changes []operation.Change) bool {
 	i := c.Instance()
 	if i == nil || i.Consul == nil {
@@ -72,8 +74,8 @@ func (t *Txn) existsAfter(changes []operation.Change, service, id string) bool {
 	return t.Instance(service, id) != nil
 }
 
-// othersRemain reports whether a stored instance other than i has a lookup key that begins with the parts, and would
-// still exist after the changes.
+// othersRemain reports whether a stored instance other than i has a lookup key that begins with the
+// parts, and would still exist after the changes.
 func (t *Txn) othersRemain(changes []operation.Change, i *registry.Instance, parts ...string) bool {
 	for key := range find(t.next.lookups, parts...) {
 		service, id := instanceOfKey(key)
@@ -105,8 +107,8 @@ func (t *Txn) hostRecord(host string) *registry.Instance {
 	return t.Instance(registry.HostService, consulhost.RecordID(host))
 }
 
-// onItsHost returns the new version of the instance in a visible change, with the address, the status and the
-// maintenance that it inherits from its host.
+// onItsHost returns the new version of the instance in a visible change, with the address, the
+// status and the maintenance that it inherits from its host.
 func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Instance {
 	if c.New == nil || c.New.Service == registry.HostService {
 		return c.New
@@ -124,14 +126,16 @@ func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Inst
 		return next
 	}
 
-	// The operation may have changed the status, and the host may have changed it back. Then the old time still holds.
+	// The operation may have changed the status, and the host may have changed it back.
+	// Then the old time still holds.
 	if c.Old.Status == next.Status && c.Old.Maintenance.Enabled == next.Maintenance.Enabled {
 		next.StatusSince = c.Old.StatusSince
 	}
 	return next
 }
 
-// followHost updates the instances on a host after a change of its record. It ignores other changes.
+// followHost updates the instances on a host after a change of its record.
+// It ignores other changes.
 func (t *Txn) followHost(c operation.Change, at registry.Revision) {
 	record := c.Instance()
 	if record.Service != registry.HostService || record.Consul == nil {
@@ -164,8 +168,8 @@ func (t *Txn) onHost(host string) (instances []*registry.Instance) {
 	return instances
 }
 
-// IndirectChanges returns how many other instances an operation may change, because it changes the record of their
-// host.
+// IndirectChanges returns how many other instances an operation may change, because it changes the
+// record of their host.
 func (s *State) IndirectChanges(op operation.Operation) (count int) {
 	service, id := op.Target()
 	if service != registry.HostService {

@@ -9,8 +9,9 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// lookups finds instances by the names that Consul's API uses. It is derived from the instances, so it is not stored.
-// A key consists of its kind and of strings. Each part ends with a zero byte, which no valid string contains.
+// lookups finds instances by the names that Consul's API uses. It is derived from the instances, so
+// it is not stored. A key consists of its kind and of strings. Each part ends with a zero byte,
+// which no valid string contains.
 type lookups = *tree[struct{}]
 
 // The kinds of keys, and their strings. Only instances of Consul's API have keys.
@@ -22,7 +23,8 @@ const (
 
 func lookupKey(parts ...string) string { return strings.Join(parts, "\x00") + "\x00" }
 
-// instanceOfKey returns the names of the instance to which the parts of a key belong. All kinds of keys end with them.
+// instanceOfKey returns the names of the instance to which the parts of a key belong.
+// All kinds of keys end with them.
 func instanceOfKey(parts []string) (service, id string) {
 	return parts[len(parts)-2], parts[len(parts)-1]
 }
@@ -101,7 +103,8 @@ func (s *State) WithConsulID(id, host string) iter.Seq[*registry.Instance] {
 	return s.instancesAt(byConsulID, id, host)
 }
 
-// WithCheck is like [State.WithConsulID] for the ID of a check. It also yields the records of hosts.
+// WithCheck is like [State.WithConsulID] for the ID of a check.
+// It also yields the records of hosts.
 func (s *State) WithCheck(id, host string) iter.Seq[*registry.Instance] {
 	return s.instancesAt(byCheckID, id, host)
 }

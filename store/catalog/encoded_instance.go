@@ -12,8 +12,9 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// record is an instance in the encoding of the table of instances. It needs a quarter of the memory of a decoded
-// instance, and has no pointers for the garbage collector to follow. The empty record stands for no instance.
+// record is an instance in the encoding of the table of instances. It needs a quarter of the memory
+// of a decoded instance, and has no pointers for the garbage collector to follow. The empty record
+// stands for no instance.
 type record string
 
 // encode returns the record of an instance, which may be nil.
@@ -24,8 +25,8 @@ func encode(i *registry.Instance) record {
 	return record(codec.AppendInstance(make([]byte, 0, 512), i))
 }
 
-// part returns the substring of the record that equals text, which must be a string of the instance. The result needs
-// no memory of its own.
+// part returns the substring of the record that equals text, which must be a string of the
+// instance. The result needs no memory of its own.
 func (r record) part(text string) string {
 	start := strings.Index(string(r), text) // The encoding contains every string as it is.
 	return string(r[start : start+len(text)])
@@ -43,7 +44,8 @@ func (r record) decode() *registry.Instance {
 	return i
 }
 
-// hash returns the record's part of the hash of the table, like [codec.Hash.Add]. It is zero for the empty record.
+// hash returns the record's part of the hash of the table, like [codec.Hash.Add].
+// It is zero for the empty record.
 func (r record) hash() codec.Hash {
 	if r == "" {
 		return codec.Hash{}
@@ -51,7 +53,8 @@ func (r record) hash() codec.Hash {
 	return sha256.Sum256(append(make([]byte, 0, 512), r...))
 }
 
-// Outlines is like [Service.Instances] with [codec.DecodeOutline]. Each instance is valid only until the next one.
+// Outlines is like [Service.Instances] with [codec.DecodeOutline].
+// Each instance is valid only until the next one.
 func (s *Service) Outlines() iter.Seq[*registry.Instance] {
 	return func(yield func(*registry.Instance) bool) {
 		i := new(registry.Instance)
@@ -77,12 +80,13 @@ type instanceSlot struct {
 
 // decodeAll yields the instances of the service, sorted by ID.
 //
-// The service keeps the decoded instances until the next garbage collection, and its next versions decode only the
-// instances that have changed. So a service that is read often is rarely decoded, and a service that nobody reads needs
-// no memory for decoded instances.
+// The service keeps the decoded instances until the next garbage collection, and its next versions
+// decode only the instances that have changed. So a service that is read often is rarely decoded,
+// and a service that nobody reads needs no memory for decoded instances.
 func (s *Service) decodeAll(yield func(*registry.Instance) bool) {
 	decoded := s.decodedInstances()
-	// The service has only a weak pointer, through which concurrent readers must find the same slots.
+	// The service has only a weak pointer, through which concurrent readers must find the same
+	// slots.
 	defer runtime.KeepAlive(decoded)
 	for n := range decoded.slots {
 		slot := &decoded.slots[n]
@@ -95,7 +99,8 @@ func (s *Service) decodeAll(yield func(*registry.Instance) bool) {
 	}
 }
 
-// decodedInstances returns the slots of this version of the service, with the unchanged instances of an earlier one.
+// decodedInstances returns the slots of this version of the service, with the unchanged instances
+// of an earlier one.
 func (s *Service) decodedInstances() *decodedInstances {
 	s.decoding.Lock()
 	defer s.decoding.Unlock()

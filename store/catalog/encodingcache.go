@@ -7,7 +7,8 @@ import (
 	"weak"
 )
 
-// Encoding is a version of a service, or its changes, in a form that many readers share. Do not change it.
+// Encoding is a version of a service, or its changes, in a form that many readers share.
+// Do not change it.
 type Encoding struct {
 	Data []byte
 
@@ -15,8 +16,8 @@ type Encoding struct {
 	done bool
 }
 
-// Encoded returns the result of encode and keeps it until the service changes. All callers must pass an equivalent
-// function. The first callers may call it concurrently. An error is not kept.
+// Encoded returns the result of encode and keeps it until the service changes. All callers must
+// pass an equivalent function. The first callers may call it concurrently. An error is not kept.
 func (s *Service) Encoded(encode func() (*Encoding, error)) (*Encoding, error) {
 	if e := s.encoded.Load(); e != nil {
 		return e, nil
@@ -28,8 +29,9 @@ func (s *Service) Encoded(encode func() (*Encoding, error)) (*Encoding, error) {
 	return e, err
 }
 
-// Summary is like [Service.Encoded] for a small value, such as counts. All callers must pass the same function. The
-// value should contain no strings of instances, because each would keep a whole registration in memory.
+// Summary is like [Service.Encoded] for a small value, such as counts. All callers must pass the
+// same function. The value should contain no strings of instances, because each would keep a whole
+// registration in memory.
 func Summary[T any](s *Service, summarize func(*Service) T) T {
 	summary, ok := s.summary.Load().(T)
 	if !ok {
@@ -39,7 +41,8 @@ func Summary[T any](s *Service, summarize func(*Service) T) T {
 	return summary
 }
 
-// maxEncodings limits how many encodings [Service.EncodedAs] remembers for one version of a service.
+// maxEncodings limits how many encodings [Service.EncodedAs] remembers for one version of a
+// service.
 const maxEncodings = 64
 
 // EncodingKey identifies an encoding of a service. Equal keys must stand for equal bytes.
@@ -48,7 +51,8 @@ type EncodingKey struct {
 	From  uint64            // the index at which a delta begins
 	Query [sha256.Size]byte // the hash of a canonical form
 
-	// Keep keeps the encoding until the service changes. Set it only for a few keys that clients can't choose.
+	// Keep keeps the encoding until the service changes.
+	// Set it only for a few keys that clients can't choose.
 	Keep bool
 }
 
@@ -63,9 +67,9 @@ type encodingEntry struct {
 	kept     *Encoding // nil unless key.Keep is set
 }
 
-// EncodedAs is like [Service.Encoded] for any number of encodings. Concurrent calls with the same key wait for one
-// result. Clients choose most keys, so the service keeps such an encoding only while a reader has it, and then until
-// the next garbage collection.
+// EncodedAs is like [Service.Encoded] for any number of encodings. Concurrent calls with the same
+// key wait for one result. Clients choose most keys, so the service keeps such an encoding only
+// while a reader has it, and then until the next garbage collection.
 func (s *Service) EncodedAs(key EncodingKey, encode func() ([]byte, error)) (_ *Encoding, err error) {
 	e := s.encodings.find(key)
 	e.mu.Lock()
@@ -92,7 +96,8 @@ func (es *encodings) find(key EncodingKey) *Encoding {
 		}
 	}
 
-	// The oldest entry makes room, so that a client with many queries can't keep other clients from sharing encodings.
+	// The oldest entry makes room, so that a client with many queries can't keep other clients from
+	// sharing encodings.
 	if len(es.entries) == maxEncodings {
 		oldest := slices.IndexFunc(es.entries, func(entry encodingEntry) bool { return !entry.key.Keep })
 		es.entries = slices.Delete(es.entries, oldest, oldest+1)

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// The maintenance of a host is copied into each instance that it covers, at the index at which it starts, changes or
-// ends. So discovery, watches and the history need to know nothing about hosts.
+// The maintenance of a host is copied into each instance that it covers, at the index at which it
+// starts, changes or ends. So discovery, watches and the history need to know nothing about hosts.
 
 const (
 	// MaxHostMaintenances is the number of hosts that can be in maintenance at the same time.
@@ -28,8 +28,9 @@ const (
 	hostMaintenanceBytes = 128
 )
 
-// HostMaintenance records that a host is in maintenance. It covers the instances that have the host as their address,
-// and those that were registered on the host through Consul's API. The host need not have any instance.
+// HostMaintenance records that a host is in maintenance. It covers the instances that have the host
+// as their address, and those that were registered on the host through Consul's API. The host need
+// not have any instance.
 type HostMaintenance struct {
 	Host   string // an IP address, or a name in lower case
 	Reason string
@@ -80,8 +81,9 @@ func (s *State) HostMaintenance(host string) *HostMaintenance {
 // HostMaintenances yields the maintenances of all hosts, sorted by host. Do not change them.
 func (s *State) HostMaintenances() iter.Seq[*HostMaintenance] { return values(s.hostMaintenances) }
 
-// MaintenanceFor returns the maintenance that an instance must have. Its own maintenance comes first, then the
-// maintenance of the host on which it was registered, and then the maintenance of its address.
+// MaintenanceFor returns the maintenance that an instance must have. Its own maintenance comes
+// first, then the maintenance of the host on which it was registered, and then the maintenance of
+// its address.
 func (s *State) MaintenanceFor(i *registry.Instance) registry.Maintenance {
 	if i.Maintenance.Enabled && i.Maintenance.Host == "" {
 		return i.Maintenance
@@ -94,9 +96,9 @@ func (s *State) MaintenanceFor(i *registry.Instance) registry.Maintenance {
 	return s.HostMaintenance(i.Address).Maintenance()
 }
 
-// SetHostMaintenance starts, changes or ends the maintenance of a host at an index, and updates the instances that it
-// covers. No other operation may have this index. The error is a [registry.InvalidError] if too many hosts are in
-// maintenance.
+// SetHostMaintenance starts, changes or ends the maintenance of a host at an index, and updates the
+// instances that it covers. No other operation may have this index. The error is a
+// [registry.InvalidError] if too many hosts are in maintenance.
 func (t *Txn) SetHostMaintenance(index uint64, host string, requested registry.Maintenance) error {
 	old := t.next.HostMaintenance(host)
 	if old.Matches(requested) {
@@ -122,7 +124,8 @@ func (t *Txn) SetHostMaintenance(index uint64, host string, requested registry.M
 	t.SetIndex(index)
 	t.next.changed = max(t.next.changed, index) // Readers see the maintenance even if it covers no instance.
 
-	// An instance with a maintenance of its own gets the new index too, because Consul's API shows both maintenances.
+	// An instance with a maintenance of its own gets the new index too, because Consul's API shows
+	// both maintenances.
 	at := registry.Revision{Index: index, Time: t.now}
 	for _, i := range t.OnMachine(host) {
 		op := operation.FollowHostMaintenance{Service: i.Service, ID: i.ID, Maintenance: t.next.MaintenanceFor(i)}
@@ -132,8 +135,9 @@ func (t *Txn) SetHostMaintenance(index uint64, host string, requested registry.M
 	return nil
 }
 
-// RestoreHostMaintenance stores a maintenance as it is, for the restore of a backup. It changes no instance, because
-// the instances of the backup have their maintenance already. It fails in the same case as [Txn.SetHostMaintenance].
+// RestoreHostMaintenance stores a maintenance as it is, for the restore of a backup. It changes no
+// instance, because the instances of the backup have their maintenance already. It fails in the
+// same case as [Txn.SetHostMaintenance].
 func (t *Txn) RestoreHostMaintenance(m HostMaintenance) error {
 	return t.storeHostMaintenance(m.Host, &m)
 }
@@ -160,8 +164,9 @@ func (t *Txn) storeHostMaintenance(host string, next *HostMaintenance) error {
 	return nil
 }
 
-// OnMachine returns the instances that the maintenance of a host covers, sorted by service. It searches the whole
-// registry: only a maintenance needs it, and a lookup by address would cost memory for each instance.
+// OnMachine returns the instances that the maintenance of a host covers, sorted by service. It
+// searches the whole registry: only a maintenance needs it, and a lookup by address would cost
+// memory for each instance.
 func (t *Txn) OnMachine(host string) (instances []*registry.Instance) {
 	names := slices.AppendSeq(t.base.services.Keys(), maps.Keys(t.services))
 	slices.Sort(names)

@@ -36,7 +36,8 @@ func (t *Txn) HashChange() codec.Hash {
 	return change
 }
 
-// appendKey appends the key of an instance or its maintenance. The zero byte keeps the keys of a service together.
+// appendKey appends the key of an instance or its maintenance.
+// The zero byte keeps the keys of a service together.
 func appendKey(b []byte, service, id string) []byte {
 	b = append(b, service...)
 	b = append(b, 0)
@@ -63,8 +64,9 @@ func (t instanceTable) Segments() iter.Seq[table.Segment] {
 					}
 				}
 			}
-			// The pointer is weak, because a Version stays in memory until the next checkpoint. After a deployment, the
-			// previous versions of all instances would otherwise need as much memory as the current ones.
+			// The pointer is weak, because a Version stays in memory until the next checkpoint.
+			// After a deployment, the previous versions of all instances would otherwise need as
+			// much memory as the current ones.
 			if !yield(table.Segment{Start: service.name, Records: records, Version: weak.Make(service)}) {
 				return
 			}
@@ -74,7 +76,8 @@ func (t instanceTable) Segments() iter.Seq[table.Segment] {
 
 type serviceTable struct{ *State }
 
-// ServiceTable returns the table of services. A record has the index and the time of the last change.
+// ServiceTable returns the table of services. A record has the index and the time of the last
+// change.
 func ServiceTable(s *State) table.Content { return serviceTable{s} }
 
 func (t serviceTable) Hash() codec.Hash { return t.hashes.services }
@@ -92,7 +95,8 @@ func (t serviceTable) Segments() iter.Seq[table.Segment] {
 	})
 }
 
-// serviceRecordBytes is the length of what [appendService] appends: the index and the time, with 8 bytes each.
+// serviceRecordBytes is the length of what [appendService] appends: the index and the time, with 8
+// bytes each.
 const serviceRecordBytes = 16
 
 func appendService(b []byte, index uint64, changedAt registry.Time) []byte {

@@ -16,21 +16,23 @@ import (
 )
 
 const (
-	// maxRetainedRecordBytes is enough for a retained maintenance with the longest reason, names and client.
+	// maxRetainedRecordBytes is enough for a retained maintenance with the longest reason, names
+	// and client.
 	maxRetainedRecordBytes = 4 * registry.MaxReasonBytes
 
 	// maxYear is the last year that RFC 3339 can represent, with its four digits.
 	maxYear = 9999
 )
 
-// Loader checks the records of the tables and builds a [State]. The records of each table must be sorted by key,
-// and the instances must come before the services.
+// Loader checks the records of the tables and builds a [State]. The records of each table must be
+// sorted by key, and the instances must come before the services.
 type Loader struct {
-	// If Visit is set, the loader passes each instance to it, and builds a state without instances and services. Visit
-	// may keep and change the instances.
+	// If Visit is set, the loader passes each instance to it, and builds a state without instances
+	// and services. Visit may keep and change the instances.
 	//
-	// Visit is for backups, which come from outside, so the loader then validates all fields. The node's own files are
-	// not validated like that: a stricter rule in a later version must not keep the node from starting.
+	// Visit is for backups, which come from outside, so the loader then validates all fields. The
+	// node's own files are not validated like that: a stricter rule in a later version must not
+	// keep the node from starting.
 	Visit func(*registry.Instance)
 
 	txn       *Txn
@@ -152,8 +154,8 @@ func (l *Loader) Services() []ServiceSummary { return l.services }
 // VisitedHash returns the hash of the records that the state lacks because of Visit.
 func (l *Loader) VisitedHash() codec.Hash { return l.visited }
 
-// Finish returns the state at an index. It returns an error if a service is missing, or if the number of instances
-// differs.
+// Finish returns the state at an index. It returns an error if a service is missing, or if the
+// number of instances differs.
 func (l *Loader) Finish(index uint64, instances int) (*State, error) {
 	if l.complete < len(l.services) {
 		return nil, l.errMissingService()
@@ -166,8 +168,8 @@ func (l *Loader) Finish(index uint64, instances int) (*State, error) {
 	return l.txn.Commit(), nil
 }
 
-// validateStored checks an instance of a backup: the fields of its registration, and the fields that operations have
-// set since. It accepts every instance that valid operations can produce.
+// validateStored checks an instance of a backup: the fields of its registration, and the fields
+// that operations have set since. It accepts every instance that valid operations can produce.
 func validateStored(i *registry.Instance) error {
 	if err := consulhost.ValidateID(i); err != nil {
 		return err
@@ -211,8 +213,8 @@ func validateStored(i *registry.Instance) error {
 	return nil
 }
 
-// validateReport checks a stored status and output with the rules for a health report. The name of the check is empty
-// for the whole instance.
+// validateReport checks a stored status and output with the rules for a health report. The name of
+// the check is empty for the whole instance.
 func validateReport(check string, status registry.Status, output string) error {
 	return registry.Report{Status: status, Output: output}.Validate(check)
 }
@@ -226,7 +228,8 @@ func validateRetained(m *RetainedMaintenance) error {
 	return validateTime("until", m.Until)
 }
 
-// validateTime refuses a time that clients could not read, because RFC 3339 has four digits for the year.
+// validateTime refuses a time that clients could not read, because RFC 3339 has four digits for the
+// year.
 func validateTime(field string, t registry.Time) error {
 	if year := t.Time().Year(); year < 0 || year > maxYear {
 		return &registry.InvalidError{Field: field, Reason: "must be in the years 0 to 9999"}

@@ -14,8 +14,9 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
-// RetainedMaintenance is the maintenance of a deregistered instance. It continues if the instance is registered again
-// in time, so that the restart of an application does not undo the decision of an operator.
+// RetainedMaintenance is the maintenance of a deregistered instance. It continues if the instance
+// is registered again in time, so that the restart of an application does not undo the decision of
+// an operator.
 type RetainedMaintenance struct {
 	Service, ID string
 	Reason      string
@@ -36,8 +37,8 @@ func (m *RetainedMaintenance) compare(other *RetainedMaintenance) int {
 	return cmp.Or(strings.Compare(m.Service, other.Service), strings.Compare(m.ID, other.ID))
 }
 
-// Retained returns the retained maintenances, sorted by service and ID. Some may have ended: only operations remove
-// them, so that all nodes have the same state. Do not change the result.
+// Retained returns the retained maintenances, sorted by service and ID. Some may have ended: only
+// operations remove them, so that all nodes have the same state. Do not change the result.
 func (s *State) Retained() []*RetainedMaintenance { return s.retained }
 
 // SetClient sets the client of the following operations, for [registry.Instance.MaintenanceBy].
@@ -68,8 +69,8 @@ func (t *Txn) retainedFor(op operation.Operation) *RetainedMaintenance {
 	return nil
 }
 
-// completeMaintenance records which client starts a maintenance. If the instance is new, it gets the maintenance that
-// was retained for it.
+// completeMaintenance records which client starts a maintenance. If the instance is new, it gets
+// the maintenance that was retained for it.
 func (t *Txn) completeMaintenance(op operation.Operation, old, next *registry.Instance) {
 	if set, _ := op.(operation.SetMaintenance); set.Maintenance.Enabled && next != old {
 		next.MaintenanceBy = t.client
@@ -83,7 +84,8 @@ func (t *Txn) completeMaintenance(op operation.Operation, old, next *registry.In
 	}
 }
 
-// endsRetained reports whether an operation ends the maintenance of an instance that is not registered.
+// endsRetained reports whether an operation ends the maintenance of an instance that is not
+// registered.
 func (t *Txn) endsRetained(op operation.Operation) bool {
 	set, ok := op.(operation.SetMaintenance)
 	if !ok || set.Maintenance.Enabled {
@@ -92,15 +94,15 @@ func (t *Txn) endsRetained(op operation.Operation) bool {
 	return t.retainedFor(op) != nil
 }
 
-// retainsMaintenance reports whether the maintenance of an instance outlasts its deregistration. That is true only for
-// the instance's own maintenance, and never for an instance of Consul's API.
+// retainsMaintenance reports whether the maintenance of an instance outlasts its deregistration.
+// That is true only for the instance's own maintenance, and never for an instance of Consul's API.
 func retainsMaintenance(i *registry.Instance) bool {
 	hasOwnMaintenance := i.Maintenance.Enabled && i.Maintenance.Host == ""
 	return hasOwnMaintenance && i.Consul == nil
 }
 
-// updateRetained retains the maintenance of a removed instance. For a created instance, it removes the retained
-// maintenance, which the instance has taken over unless it had ended.
+// updateRetained retains the maintenance of a removed instance. For a created instance, it removes
+// the retained maintenance, which the instance has taken over unless it had ended.
 func (t *Txn) updateRetained(c operation.Change) {
 	switch {
 	case c.Old == nil:
@@ -122,11 +124,12 @@ func (t *Txn) updateRetained(c operation.Change) {
 	}
 }
 
-// limitRetained removes retained maintenances until they fit into the size limit. It first removes the maintenances
-// that have ended, and then the oldest maintenance of the client that holds the most bytes.
+// limitRetained removes retained maintenances until they fit into the size limit. It first removes
+// the maintenances that have ended, and then the oldest maintenance of the client that holds the
+// most bytes.
 //
-// Below the limit, even a maintenance that has ended stays. If the time alone decided, a leader whose clock is ahead
-// would remove all maintenances permanently.
+// Below the limit, even a maintenance that has ended stays. If the time alone decided, a leader
+// whose clock is ahead would remove all maintenances permanently.
 func (t *Txn) limitRetained() {
 	size := 0
 	for _, m := range t.next.retained {
@@ -144,8 +147,8 @@ func (t *Txn) limitRetained() {
 	}
 }
 
-// oldestOfLargestClient finds the client whose maintenances have the most bytes, and returns its maintenance that ends
-// first.
+// oldestOfLargestClient finds the client whose maintenances have the most bytes, and returns its
+// maintenance that ends first.
 func oldestOfLargestClient(all []*RetainedMaintenance) (oldest *RetainedMaintenance) {
 	held := map[string]int{}
 	for _, m := range all {
@@ -171,8 +174,8 @@ func (t *Txn) release(op operation.Operation) {
 	}
 }
 
-// ownRetained copies the list of retained maintenances before the transaction first changes it, because earlier states
-// share the list.
+// ownRetained copies the list of retained maintenances before the transaction first changes it,
+// because earlier states share the list.
 func (t *Txn) ownRetained() {
 	if !t.ownsRetained {
 		t.next.retained = slices.Clone(t.next.retained)

@@ -11,11 +11,12 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// A policy reaches watchers in the snapshots of its service, while the service has instances. So the change log of a
-// service begins again when its policy changes, and when a service with a policy gets its first instance. A watch then
-// can't send a delta, and sends a snapshot.
+// A policy reaches watchers in the snapshots of its service, while the service has instances. So
+// the change log of a service begins again when its policy changes, and when a service with a
+// policy gets its first instance. A watch then can't send a delta, and sends a snapshot.
 
-// Policy returns the policy of a service, or nil. The service need not exist. Do not change the result.
+// Policy returns the policy of a service, or nil. The service need not exist.
+// Do not change the result.
 func (s *State) Policy(service string) *registry.Policy {
 	p, _ := s.policies.Get(service)
 	return p

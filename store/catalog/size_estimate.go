@@ -14,15 +14,16 @@ const (
 	lookupBytes   = 32
 )
 
-// instanceSize returns the estimated memory of an instance. The record counts twice, because the encoded response to a
-// discovery is cached too. The snapshot that a watched service keeps does not count.
+// instanceSize returns the estimated memory of an instance. The record counts twice, because the
+// encoded response to a discovery is cached too. The snapshot that a watched service keeps does not
+// count.
 func instanceSize(i *registry.Instance, r record) int {
 	if i == nil {
 		return 0
 	}
 
-	// Quotes and backslashes take two bytes in JSON. Their count is rounded down, because the encoded numbers in a
-	// record can contain the same bytes.
+	// Quotes and backslashes take two bytes in JSON. Their count is rounded down, because the
+	// encoded numbers in a record can contain the same bytes.
 	const roundTo = 16
 	escapes := strings.Count(string(r), `"`) + strings.Count(string(r), `\`)
 	escapes = escapes / roundTo * roundTo
@@ -41,9 +42,9 @@ func (t *Txn) resize(s *Service, by int) {
 	t.next.largest = min(max(t.next.largest, s.size), t.next.size)
 }
 
-// Size returns the estimated memory of the instances, services, policies and hosts in maintenance, in bytes. It does
-// not include the change log. A policy counts with its maximum size, so that even a full registry has room for a
-// rollback.
+// Size returns the estimated memory of the instances, services, policies and hosts in maintenance,
+// in bytes. It does not include the change log. A policy counts with its maximum size, so that even
+// a full registry has room for a rollback.
 func (s *State) Size() int {
 	services := serviceBytes * s.services.Len()
 	policies := registry.MaxPolicyBytes * s.policies.Len()

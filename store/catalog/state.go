@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// State is an immutable version of everything that is registered, with its recent changes. Readers share it without
-// locks and can keep it as long as they like.
+// State is an immutable version of everything that is registered, with its recent changes. Readers
+// share it without locks and can keep it as long as they like.
 type State struct {
 	index       uint64
 	instances   int
@@ -45,11 +45,13 @@ func NewState() *State {
 	}
 }
 
-// Index returns the index of the last log entry that was applied, even if the entry changed nothing.
+// Index returns the index of the last log entry that was applied, even if the entry changed
+// nothing.
 func (s *State) Index() uint64 { return s.index }
 
 // ChangeIndex returns an index after which no service and no maintenance of a host has changed.
-// It is the index of the last change, or the [State.ChangeLogFloor] if that is higher, as after the state was loaded.
+// It is the index of the last change, or the [State.ChangeLogFloor] if that is higher, as after the
+// state was loaded.
 func (s *State) ChangeIndex() uint64 { return max(s.changed, s.log.floor) }
 
 // Len returns the number of instances of all services.
@@ -64,7 +66,8 @@ func (s *State) Service(name string) *Service {
 // Services yields the services, sorted by name.
 func (s *State) Services() iter.Seq[*Service] { return values(s.services) }
 
-// Instance returns one instance. The error is [registry.ErrServiceNotFound] or [registry.ErrInstanceNotFound].
+// Instance returns one instance. The error is [registry.ErrServiceNotFound] or
+// [registry.ErrInstanceNotFound].
 func (s *State) Instance(service, id string) (*registry.Instance, error) {
 	found := s.Service(service)
 	if found == nil {
@@ -77,8 +80,8 @@ func (s *State) Instance(service, id string) (*registry.Instance, error) {
 	return i, nil
 }
 
-// Service is an immutable version of one service, with its recent changes. Versions of the [State] share it until it
-// changes.
+// Service is an immutable version of one service, with its recent changes. Versions of the [State]
+// share it until it changes.
 type Service struct {
 	serviceInfo
 	instances *tree[record] // by ID
@@ -109,7 +112,8 @@ type serviceInfo struct {
 // Name returns the name of the service.
 func (s *Service) Name() string { return s.name }
 
-// Index returns the index of the last change that watchers see, which may be the removal of an instance.
+// Index returns the index of the last change that watchers see, which may be the removal of an
+// instance.
 func (s *Service) Index() uint64 { return s.index }
 
 // ChangedAt returns the time of the change at [Service.Index].
@@ -121,7 +125,8 @@ func (s *Service) Len() int { return s.len }
 // Healthy returns the number of instances that are healthy and not in maintenance.
 func (s *Service) Healthy() int { return s.healthy }
 
-// Preserved returns the number of instances that self-preservation keeps in discovery; see [registry.Check.Preserved].
+// Preserved returns the number of instances that self-preservation keeps in discovery; see
+// [registry.Check.Preserved].
 func (s *Service) Preserved() int { return s.preserved }
 
 // Leases returns the number of instances with a lease, which may have expired.
@@ -142,8 +147,8 @@ func (s *Service) Get(id string) *registry.Instance {
 // Instances yields the instances with any status, sorted by ID.
 func (s *Service) Instances() iter.Seq[*registry.Instance] { return s.decodeAll }
 
-// Select returns the instances that the query selects, sorted by ID. The result is never nil, so that it is a list in
-// JSON. A filter stops when ctx ends. Then the error is the cause of ctx.
+// Select returns the instances that the query selects, sorted by ID. The result is never nil, so
+// that it is a list in JSON. A filter stops when ctx ends. Then the error is the cause of ctx.
 func (s *Service) Select(ctx context.Context, q registry.Query) ([]*registry.Instance, error) {
 	selected := []*registry.Instance{}
 	if q.IsZero() {
@@ -163,13 +168,14 @@ func (s *Service) Select(ctx context.Context, q registry.Query) ([]*registry.Ins
 // treeDegree keeps the nodes of a tree small, because a change copies all nodes on its path.
 const treeDegree = 8
 
-// tree is a sorted map. Readers take no lock, so the tree of a [State] or a [Service] must never change: change a
-// [clone].
+// tree is a sorted map. Readers take no lock, so the tree of a [State] or a [Service] must never
+// change: change a [clone].
 type tree[V any] = btree.Map[string, V]
 
 func newTree[V any]() *tree[V] { return btree.NewMap[string, V](treeDegree) }
 
-// clone returns a tree that shares its nodes with t until it changes them. It takes constant time, and only reads t.
+// clone returns a tree that shares its nodes with t until it changes them.
+// It takes constant time, and only reads t.
 func clone[V any](t *tree[V]) *tree[V] {
 	header := *t // Copy writes to its receiver.
 	return header.Copy()

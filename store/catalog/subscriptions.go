@@ -13,15 +13,16 @@ type Subscription struct {
 	owner    *subscriptions
 }
 
-// Subscribe returns a subscription to services, which may not exist yet. Read the State after this call, so that no
-// change is missed. The caller must close the subscription.
+// Subscribe returns a subscription to services, which may not exist yet. Read the State after this
+// call, so that no change is missed. The caller must close the subscription.
 func (c *Catalog) Subscribe(services ...string) *Subscription { return c.subscriptions.add(services) }
 
-// SubscribeAll returns a subscription to all services, including future ones, and to the maintenances of hosts.
+// SubscribeAll returns a subscription to all services, including future ones, and to the
+// maintenances of hosts.
 func (c *Catalog) SubscribeAll() *Subscription { return c.subscriptions.add([]string{allServices}) }
 
-// C returns the channel of the notifications. The channel holds at most one notification for any number of changes:
-// read [Catalog.State] to get the newest state. The channel is never closed.
+// C returns the channel of the notifications. The channel holds at most one notification for any
+// number of changes: read [Catalog.State] to get the newest state. The channel is never closed.
 func (s *Subscription) C() <-chan struct{} { return s.c }
 
 // Close ends the subscription. It may be called more than once.

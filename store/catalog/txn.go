@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// Txn creates the next version of a [State]. It applies any number of operations at any number of indexes, and its cost
-// depends only on what it changes. A Txn must not be used concurrently. After Commit, only ChangesFrom and Changed may
-// be called.
+// Txn creates the next version of a [State]. It applies any number of operations at any number of
+// indexes, and its cost depends only on what it changes. A Txn must not be used concurrently. After
+// Commit, only ChangesFrom and Changed may be called.
 type Txn struct {
 	base     *State
 	next     State // without the changed services
@@ -34,15 +34,16 @@ func (s *State) Txn() *Txn {
 	return &Txn{base: s, next: *s, services: map[string]*Service{}}
 }
 
-// Apply applies valid operations at one index: all of them, or none if one fails. If there are several operations, the
-// error is an [operation.Error]. Operations must have different targets, so that two versions of an instance never
-// share an index.
+// Apply applies valid operations at one index: all of them, or none if one fails. If there are
+// several operations, the error is an [operation.Error]. Operations must have different targets, so
+// that two versions of an instance never share an index.
 func (t *Txn) Apply(index uint64, ops ...operation.Operation) ([]operation.Result, error) {
 	if err := ValidateTargets(ops); err != nil {
 		return nil, err
 	}
 
-	// Compute all changes before the first one is stored, so that an error leaves the transaction as it was.
+	// Compute all changes before the first one is stored, so that an error leaves the transaction
+	// as it was.
 	changes := make([]operation.Change, len(ops))
 	at := registry.Revision{Index: index, Time: t.now}
 	for n, op := range ops {
@@ -128,14 +129,17 @@ func ValidateTargets(ops []operation.Operation) error {
 	return nil
 }
 
-// SetIndex raises the index of the state, and never lowers it. Call it for log entries that change no instance.
+// SetIndex raises the index of the state, and never lowers it.
+// Call it for log entries that change no instance.
 func (t *Txn) SetIndex(index uint64) { t.next.index = max(t.next.index, index) }
 
-// SetTime sets the time of the following operations, for [registry.Instance.StatusSince] and the other times of an
-// instance. Operations, [Txn.Restore] and [Txn.RestoreServiceIndex] also use it for [Service.ChangedAt].
+// SetTime sets the time of the following operations, for [registry.Instance.StatusSince] and the
+// other times of an instance. Operations, [Txn.Restore] and [Txn.RestoreServiceIndex] also use it
+// for [Service.ChangedAt].
 func (t *Txn) SetTime(now time.Time) { t.now = registry.TimeOf(now) }
 
-// Instance returns the current version of an instance in the transaction, or nil if it does not exist.
+// Instance returns the current version of an instance in the transaction, or nil if it does not
+// exist.
 func (t *Txn) Instance(service, id string) *registry.Instance {
 	if s := t.current(service); s != nil {
 		return s.Get(id)
@@ -171,8 +175,9 @@ func (t *Txn) Changed() []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// Restore stores an instance as it is, for the restore of a backup. Its service has at least the index of the instance
-// afterwards. The change log needs a call of [Txn.FinishRestore] in the same transaction.
+// Restore stores an instance as it is, for the restore of a backup. Its service has at least the
+// index of the instance afterwards. The change log needs a call of [Txn.FinishRestore] in the same
+// transaction.
 func (t *Txn) Restore(i *registry.Instance) {
 	s, _ := t.store(operation.Change{Old: t.Instance(i.Service, i.ID), New: i}, encode(i))
 	t.restoreService(s, i.ModifyIndex)
@@ -184,15 +189,17 @@ func (t *Txn) restoreService(s *Service, index uint64) {
 	t.hashService(s)
 }
 
-// RestoreServiceIndex raises the index of a service that has instances, and never lowers it. The index of a service can
-// be higher than the indexes of all its instances, because the last change may have removed an instance.
+// RestoreServiceIndex raises the index of a service that has instances, and never lowers it. The
+// index of a service can be higher than the indexes of all its instances, because the last change
+// may have removed an instance.
 func (t *Txn) RestoreServiceIndex(service string, index uint64) {
 	if t.current(service) != nil {
 		t.restoreService(t.service(service), index)
 	}
 }
 
-// FinishRestore sets the index of the restored state. Its change log begins there, because earlier changes are unknown.
+// FinishRestore sets the index of the restored state.
+// Its change log begins there, because earlier changes are unknown.
 func (t *Txn) FinishRestore(index uint64) {
 	t.SetIndex(index)
 	log := &t.next.log
@@ -247,8 +254,9 @@ func (t *Txn) service(name string) *Service {
 	return s
 }
 
-// store makes r the record of the changed instance, or removes the instance if c.New is nil. It returns the service and
-// the previous record. It keeps no pointer to c.Old and c.New, which may be outlines; see [Service.Outlines].
+// store makes r the record of the changed instance, or removes the instance if c.New is nil. It
+// returns the service and the previous record. It keeps no pointer to c.Old and c.New, which may be
+// outlines; see [Service.Outlines].
 func (t *Txn) store(c operation.Change, r record) (s *Service, old record) {
 	s = t.service(c.Instance().Service)
 	t.next.instances -= s.len
@@ -269,7 +277,8 @@ func (t *Txn) store(c operation.Change, r record) (s *Service, old record) {
 	return s, old
 }
 
-// count adds an instance to the counters of the service if by is 1, and removes it if by is -1. It ignores nil.
+// count adds an instance to the counters of the service if by is 1, and removes it if by is -1.
+// It ignores nil.
 func (s *serviceInfo) count(i *registry.Instance, by int) {
 	if i == nil {
 		return

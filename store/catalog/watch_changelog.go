@@ -10,19 +10,19 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
-// The limits of the change log. A watcher that missed more than the change log holds gets a snapshot instead of a
-// delta.
+// The limits of the change log. A watcher that missed more than the change log holds gets a
+// snapshot instead of a delta.
 const (
-	// A service remembers half as many changes as it has instances, or more as long as they fit into generationBytes.
-	// All services together are limited by [memlimit.ChangeLogs].
+	// A service remembers half as many changes as it has instances, or more as long as they fit
+	// into generationBytes. All services together are limited by [memlimit.ChangeLogs].
 	generationBytes = 32 << 10
 	minChangeBytes  = 1 << 10
 
 	// minChangedServices is how many changed services a [State] remembers at least.
 	minChangedServices = 1_024
 
-	// maxTombstones limits the services without instances that a [State] remembers. A tombstone without its change log
-	// takes less than 1 KiB.
+	// maxTombstones limits the services without instances that a [State] remembers. A tombstone
+	// without its change log takes less than 1 KiB.
 	maxTombstones = 4_096
 )
 
@@ -44,8 +44,8 @@ type instanceChange struct {
 type InstanceDiff struct {
 	ID string
 
-	// Previous has all versions of the instance since the index except the current one, the newest first. It includes
-	// the version that the instance had at the index.
+	// Previous has all versions of the instance since the index except the current one, the newest
+	// first. It includes the version that the instance had at the index.
 	Previous []*registry.Instance
 
 	// New is the current version, or nil if the instance does not exist.
@@ -56,8 +56,8 @@ type InstanceDiff struct {
 // The state does not know which services disappeared before this index.
 func (s *State) ChangeLogFloor() uint64 { return s.log.floor }
 
-// Tombstone returns a service that lost its last instance after the [State.ChangeLogFloor], or nil. It has no
-// instances, but an index and a change log.
+// Tombstone returns a service that lost its last instance after the [State.ChangeLogFloor], or nil.
+// It has no instances, but an index and a change log.
 func (s *State) Tombstone(name string) *Service {
 	service, _ := s.log.tombstones.Get(name)
 	return service
@@ -70,8 +70,8 @@ func (s *State) serviceOrTombstone(name string) *Service {
 	return cmp.Or(s.Service(name), s.Tombstone(name))
 }
 
-// ChangedSince returns the services and tombstones that changed after an index, sorted by name. If the index is below
-// the [State.ChangeLogFloor], services that disappeared may be missing.
+// ChangedSince returns the services and tombstones that changed after an index, sorted by name. If
+// the index is below the [State.ChangeLogFloor], services that disappeared may be missing.
 func (s *State) ChangedSince(index uint64) []*Service {
 	var changed []*Service
 	if s.log.changed.reaches(index) {
@@ -95,8 +95,8 @@ func (s *State) ChangedSince(index uint64) []*Service {
 	return changed
 }
 
-// ChangedAmong filters sorted names of services: it returns the ones that may have changed after an index. Its cost
-// depends on the number of changes or of names, whichever is smaller.
+// ChangedAmong filters sorted names of services: it returns the ones that may have changed after an
+// index. Its cost depends on the number of changes or of names, whichever is smaller.
 func (s *State) ChangedAmong(names []string, index uint64) []string {
 	if index < s.log.floor || !s.log.changed.reaches(index) {
 		return names
@@ -116,8 +116,8 @@ func (s *State) ChangedAmong(names []string, index uint64) []string {
 	return slices.Compact(changed)
 }
 
-// DiffSince returns the instances that changed after an index, sorted by ID. It returns false if the change log does
-// not reach back to the index.
+// DiffSince returns the instances that changed after an index, sorted by ID. It returns false if
+// the change log does not reach back to the index.
 func (s *Service) DiffSince(index uint64) ([]InstanceDiff, bool) {
 	if !s.changes.reaches(index) {
 		return nil, false
@@ -139,8 +139,8 @@ func (s *Service) DiffSince(index uint64) ([]InstanceDiff, bool) {
 	return diffs, true
 }
 
-// IndexAt returns what [Service.Index] was when the state had an index. DiffSince returns the same for both indexes.
-// IndexAt returns false if the change log does not reach back to the index.
+// IndexAt returns what [Service.Index] was when the state had an index. DiffSince returns the same
+// for both indexes. IndexAt returns false if the change log does not reach back to the index.
 func (s *Service) IndexAt(index uint64) (uint64, bool) {
 	if !s.changes.reaches(index) {
 		return 0, false
@@ -178,9 +178,9 @@ func (t *Txn) logChange(s *Service, id string, old record) {
 // byIndex orders services by the index of their last change.
 func byIndex(a, b *Service) int { return cmp.Compare(a.index, b.index) }
 
-// limitChangeLogs shortens the change logs if they exceed their size limit. It begins with the services that have not
-// changed for the longest time. Each run has to visit all services, so it frees a quarter of the limit to make runs
-// rare.
+// limitChangeLogs shortens the change logs if they exceed their size limit. It begins with the
+// services that have not changed for the longest time. Each run has to visit all services, so it
+// frees a quarter of the limit to make runs rare.
 func (s *State) limitChangeLogs() {
 	limit := memlimit.ChangeLogs.Bytes(s.instances)
 	if s.log.bytes <= limit {
@@ -212,7 +212,8 @@ func (s *State) limitChangeLogs() {
 	}
 }
 
-// serviceChanged remembers that a service has changed. The log keeps more changes if there are more services.
+// serviceChanged remembers that a service has changed.
+// The log keeps more changes if there are more services.
 func (l *stateLog) serviceChanged(s *Service, serviceCount int) {
 	if s.index <= l.changed.floor {
 		return // The service was restored, and the log begins after the restore.
@@ -239,8 +240,9 @@ func (s *State) limitTombstones() {
 	}
 }
 
-// changeLog is an immutable list of recent changes, which the versions of a state share. It has two generations: when
-// the newer one is full, it replaces the older one. So adding a change takes constant time.
+// changeLog is an immutable list of recent changes, which the versions of a state share. It has two
+// generations: when the newer one is full, it replaces the older one. So adding a change takes
+// constant time.
 type changeLog[T any] struct {
 	newer, older generation[T]
 	floor        uint64 // the log has all changes after this index

@@ -1,8 +1,9 @@
 // Package checkpoint keeps a recent state of a node in a bbolt file, with a bucket for each table.
 //
-// The Raft log is the source of truth. A checkpoint is written in the background and may be older, so that a node does
-// not have to replay the whole log when it starts. It holds exactly one state: an interrupted save leaves the previous
-// one, and checksums, a count and a hash reveal any corruption.
+// The Raft log is the source of truth. A checkpoint is written in the background and may be older,
+// so that a node does not have to replay the whole log when it starts. It holds exactly one state:
+// an interrupted save leaves the previous one, and checksums, a count and a hash reveal any
+// corruption.
 //
 // This package is part of the Muster server. It is not a stable API.
 package checkpoint
@@ -34,13 +35,13 @@ var (
 )
 
 const (
-	// A file is compacted when it is larger than minCompactSize, and compactRatio times larger than its content. bbolt
-	// never shrinks a file, not even after a restore or a large registry.
+	// A file is compacted when it is larger than minCompactSize, and compactRatio times larger than
+	// its content. bbolt never shrinks a file, not even after a restore or a large registry.
 	minCompactSize = 64 << 20
 	compactRatio   = 4
 
-	// mappedSize is the address space that is reserved for a file. It is large, because bbolt copies all changes of the
-	// transaction each time that it maps more.
+	// mappedSize is the address space that is reserved for a file. It is large, because bbolt
+	// copies all changes of the transaction each time that it maps more.
 	mappedSize = 1 << 30
 
 	// growthStep is by how much the file grows ahead of its content.
@@ -69,8 +70,8 @@ type File struct {
 	failed error // set after a panic of bbolt in a write; see [boltfile.WithRecover]
 }
 
-// Open opens or creates a checkpoint. Call [File.Load] before [File.Save]. It returns [boltfile.ErrInUse],
-// [ErrCorrupt], or an error of the file system.
+// Open opens or creates a checkpoint. Call [File.Load] before [File.Save]. It returns
+// [boltfile.ErrInUse], [ErrCorrupt], or an error of the file system.
 func Open(path string) (*File, error) {
 	c := &File{path: path, compactSize: minCompactSize}
 	err := c.open(path)
@@ -131,8 +132,9 @@ func (c *File) release() error {
 	return nil
 }
 
-// Load returns exactly the state that was saved last, or an empty state if there is none. It returns [ErrCorrupt] or
-// [ErrNewerFormat] if the content can't be used. The tables are passed to [store.NewState].
+// Load returns exactly the state that was saved last, or an empty state if there is none. It
+// returns [ErrCorrupt] or [ErrNewerFormat] if the content can't be used. The tables are passed to
+// [store.NewState].
 func (c *File) Load(more ...store.Table) (store.State, error) {
 	s := store.NewState(more...)
 	var header []byte
@@ -159,11 +161,11 @@ func (c *File) Load(more ...store.Table) (store.State, error) {
 	return s, nil
 }
 
-// Save replaces the content of the file. When it returns, the state is on disk. If it fails or is interrupted, the file
-// has the old or the new state, and Save can be called again.
+// Save replaces the content of the file. When it returns, the state is on disk. If it fails or is
+// interrupted, the file has the old or the new state, and Save can be called again.
 //
-// Save writes only what has changed. To find the changes quickly, the state should share memory with the previous one.
-// Sometimes Save also compacts the file, which takes longer.
+// Save writes only what has changed. To find the changes quickly, the state should share memory
+// with the previous one. Sometimes Save also compacts the file, which takes longer.
 func (c *File) Save(s store.State) error {
 	if err := c.save(s); err != nil {
 		return fmt.Errorf("save the checkpoint %s: %w", c.path, err)
@@ -190,7 +192,8 @@ func (c *File) save(s store.State) error {
 	write := func(tx *bbolt.Tx) (err error) {
 		c.changedBytes = 0
 		saved, err = c.write(tx, s, header)
-		// bbolt now writes the changed pages. It syncs them all together, so the time for that depends on their size.
+		// bbolt now writes the changed pages. It syncs them all together, so the time for that
+		// depends on their size.
 		stats := tx.Stats()
 		changedPageBytes := stats.GetNodeCount() * int64(c.db.Info().PageSize)
 		endWatch = c.Stalls.Begin(c.path, c.changedBytes+changedPageBytes)
@@ -215,9 +218,9 @@ func (c *File) save(s store.State) error {
 	return nil
 }
 
-// unmapPages takes the pages of the file out of the memory of the process. They stay in the cache of the kernel as long
-// as it has room. The mapping is shared and read-only, so no data is lost. Errors are ignored, because they only leave
-// the pages where they are.
+// unmapPages takes the pages of the file out of the memory of the process. They stay in the cache
+// of the kernel as long as it has room. The mapping is shared and read-only, so no data is lost.
+// Errors are ignored, because they only leave the pages where they are.
 func (c *File) unmapPages() {
 	_ = c.db.View(func(tx *bbolt.Tx) error {
 		_, _, _ = syscall.Syscall(syscall.SYS_MADVISE, c.db.Info().Data, uintptr(tx.Size()), syscall.MADV_DONTNEED)

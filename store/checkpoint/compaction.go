@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/store/diskstall"
 )
 
-// needsCompaction reports whether the file is large and mostly empty. It also returns the bytes of the content.
+// needsCompaction reports whether the file is large and mostly empty.
+// It also returns the bytes of the content.
 func (c *File) needsCompaction() (used int64, needed bool) {
 	var size int64
 	err := c.db.View(func(tx *bbolt.Tx) error {

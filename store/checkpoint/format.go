@@ -10,15 +10,16 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
-// A checkpoint has a bucket for each table, and one for the header. Every value starts with its CRC32C.
+// A checkpoint has a bucket for each table, and one for the header.
+// Every value starts with its CRC32C.
 const (
 	headerBucket = "meta"
 	headerKey    = "header"
 )
 
-// format is the version of the checkpoint's format. It is the same as fsm.CommandVersion, because a new version of the
-// commands stores data that older versions of muster would lose. A node can be downgraded until it has applied a
-// command of the new version.
+// format is the version of the checkpoint's format. It is the same as fsm.CommandVersion, because a
+// new version of the commands stores data that older versions of muster would lose. A node can be
+// downgraded until it has applied a command of the new version.
 const format = 1
 
 // header is JSON, so that all later versions can read it.
@@ -43,7 +44,8 @@ func decodeHeader(value []byte) (h header, err error) {
 	return h, nil
 }
 
-// load reads the state from the file. The argument empty is an empty state, which says what tables there are.
+// load reads the state from the file. The argument empty is an empty state, which says what tables
+// there are.
 func load(tx *bbolt.Tx, empty store.State) (s store.State, headerValue []byte, err error) {
 	meta := tx.Bucket([]byte(headerBucket))
 	if meta == nil {
@@ -60,8 +62,8 @@ func load(tx *bbolt.Tx, empty store.State) (s store.State, headerValue []byte, e
 	for t := range empty.Tables() {
 		bucket := tx.Bucket([]byte(t.Name))
 		if bucket == nil {
-			// A missing bucket is not yet an error, because the table may be newer than the file. If records were lost,
-			// the hash reveals it, and the error then names the bucket.
+			// A missing bucket is not yet an error, because the table may be newer than the file.
+			// If records were lost, the hash reveals it, and the error then names the bucket.
 			corrupt = fmt.Errorf("%w: the bucket %q is missing", corrupt, t.Name)
 			continue
 		}

@@ -17,7 +17,8 @@ type savedTable struct {
 	segments []savedSegment // sorted
 }
 
-// savedSegment identifies the records with keys from start up to, but without, end. An empty end means no limit.
+// savedSegment identifies the records with keys from start up to, but without, end.
+// An empty end means no limit.
 type savedSegment struct {
 	start, end string
 	version    any
@@ -79,7 +80,8 @@ func (c *File) write(tx *bbolt.Tx, next store.State, header []byte) (map[string]
 // endsAfter reports whether a key lies before the end of the segment.
 func (s savedSegment) endsAfter(key []byte) bool { return s.end == "" || string(key) < s.end }
 
-// writeTable writes the segments that have changed. If old is nil, the content of the bucket is unknown.
+// writeTable writes the segments that have changed.
+// If old is nil, the content of the bucket is unknown.
 func (c *File) writeTable(bucket *bbolt.Bucket, old *savedTable, content table.Content) (*savedTable, error) {
 	var known []savedSegment
 	if old != nil {

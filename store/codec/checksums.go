@@ -10,7 +10,8 @@ import (
 	"io"
 )
 
-// Checksum returns the CRC32C (Castagnoli) of the concatenated parts. It protects everything that a node stores.
+// Checksum returns the CRC32C (Castagnoli) of the concatenated parts.
+// It protects everything that a node stores.
 func Checksum(parts ...[]byte) (sum uint32) {
 	table := crc32.MakeTable(crc32.Castagnoli) // returns a shared table
 	for _, part := range parts {
@@ -19,14 +20,15 @@ func Checksum(parts ...[]byte) (sum uint32) {
 	return sum
 }
 
-// AppendChecksummed appends the CRC32C of a payload and the payload to b. Use it where the length is stored elsewhere,
-// as in a database. For a stream, use a [Writer].
+// AppendChecksummed appends the CRC32C of a payload and the payload to b. Use it where the length
+// is stored elsewhere, as in a database. For a stream, use a [Writer].
 func AppendChecksummed(b, payload []byte) []byte {
 	b = binary.LittleEndian.AppendUint32(b, Checksum(payload))
 	return append(b, payload...)
 }
 
-// VerifyChecksum verifies what [AppendChecksummed] has appended, and returns the payload, which is a part of b.
+// VerifyChecksum verifies what [AppendChecksummed] has appended, and returns the payload, which is
+// a part of b.
 func VerifyChecksum(b []byte) ([]byte, error) {
 	if len(b) < crc32.Size {
 		return nil, fmt.Errorf("%w: %d bytes are too few for a checksum", ErrCorrupt, len(b))
@@ -55,8 +57,8 @@ func DecodeJSON(b []byte, v any) error {
 	return json.Unmarshal(b, v)
 }
 
-// In a stream, the length of the payload stands before the checksum, which covers the length too. Otherwise a run of
-// zeros would be valid empty records.
+// In a stream, the length of the payload stands before the checksum, which covers the length too.
+// Otherwise a run of zeros would be valid empty records.
 const (
 	lengthSize = 4
 	headerSize = lengthSize + crc32.Size
@@ -72,8 +74,8 @@ type Writer struct {
 	frame []byte // reused
 }
 
-// NewWriter returns a writer of records with up to limit bytes. It calls w.Write once for each record, so w should be
-// buffered.
+// NewWriter returns a writer of records with up to limit bytes. It calls w.Write once for each
+// record, so w should be buffered.
 func NewWriter(w io.Writer, limit int) *Writer { return &Writer{w: w, limit: limit} }
 
 // Append writes one record. After [ErrTooLarge], nothing was written.
@@ -100,9 +102,10 @@ type Reader struct {
 // It never reads beyond the current record, so r should be buffered.
 func NewReader(r io.Reader, limit int) *Reader { return &Reader{r: r, limit: limit} }
 
-// Next returns the payload of the next record, which is valid until the next call. It returns [io.EOF] at the end of
-// the stream, and [ErrCorrupt] if a record is corrupted, cut off or too large. The buffer grows only with the bytes
-// that arrive, so a corrupt length can't cause a large allocation.
+// Next returns the payload of the next record, which is valid until the next call. It returns
+// [io.EOF] at the end of the stream, and [ErrCorrupt] if a record is corrupted, cut off or too
+// large. The buffer grows only with the bytes that arrive, so a corrupt length can't cause a large
+// allocation.
 func (r *Reader) Next() ([]byte, error) {
 	var header [headerSize]byte
 	switch _, err := io.ReadFull(r.r, header[:]); {

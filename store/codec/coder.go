@@ -11,19 +11,21 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// ErrCorrupt is the error for bytes that this package did not write. The message says what is wrong and where.
+// ErrCorrupt is the error for bytes that this package did not write.
+// The message says what is wrong and where.
 var ErrCorrupt = errors.New("corrupt record")
 
-// Coder encodes or decodes a record in the protobuf wire format. One function describes the record for both directions:
+// Coder encodes or decodes a record in the protobuf wire format.
+// One function describes the record for both directions:
 //
 //	func (p *point) fields(c *codec.Coder) {
 //		codec.String(c, 1, "name", &p.name)
 //		codec.Number(c, 2, "height", &p.height)
 //	}
 //
-// The numbers are stored, so they must not change or be reused. The names appear in errors. The function must not
-// change the record by itself: other goroutines may read a record that is being encoded, and [Decode] may call the
-// function again.
+// The numbers are stored, so they must not change or be reused. The names appear in errors. The
+// function must not change the record by itself: other goroutines may read a record that is being
+// encoded, and [Decode] may call the function again.
 //
 // Zero values are left out, except in lists.
 type Coder struct {
@@ -37,7 +39,8 @@ type Coder struct {
 	err      error // the first error
 }
 
-// cursor is the position of the decoder in a message. All offsets count from the start of the record.
+// cursor is the position of the decoder in a message.
+// All offsets count from the start of the record.
 type cursor struct {
 	number     protowire.Number // of the current field; 0 at the end of the message, and after an error
 	wireType   protowire.Type
@@ -49,7 +52,8 @@ type cursor struct {
 	stringsStart int
 }
 
-// coders avoids an allocation for each record: a coder can't be on the stack, because it is passed to function values.
+// coders avoids an allocation for each record: a coder can't be on the stack, because it is passed
+// to function values.
 var coders = sync.Pool{New: func() any { return new(Coder) }}
 
 // Append appends an encoded record to b. It only reads the record.
@@ -61,8 +65,8 @@ func Append(b []byte, fields func(*Coder)) []byte {
 	return append(b, c.out...)
 }
 
-// Decode decodes b into a zero record. It skips unknown fields. It can't panic or need much more memory than b,
-// whatever b contains. The error is [ErrCorrupt].
+// Decode decodes b into a zero record. It skips unknown fields. It can't panic or need much more
+// memory than b, whatever b contains. The error is [ErrCorrupt].
 func Decode(b []byte, fields func(*Coder)) error { return coders.Get().(*Coder).decode(b, fields) }
 
 // decode is [Decode] with a coder from the pool. It puts the coder back.
@@ -75,15 +79,16 @@ func (c *Coder) decode(b []byte, fields func(*Coder)) error {
 		err = fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 
-	// The coder goes back to the pool only here, and not in a deferred call. If b is mapped from an unreadable file,
-	// the decoding panics and the caller recovers. The coder has not been reset then, so it must not be used again.
+	// The coder goes back to the pool only here, and not in a deferred call. If b is mapped from an
+	// unreadable file, the decoding panics and the caller recovers. The coder has not been reset
+	// then, so it must not be used again.
 	*c = Coder{out: c.out}
 	coders.Put(c)
 	return err
 }
 
-// ShareStrings makes the decoder copy the rest of the current message once for all its strings, instead of each string
-// by itself. That is faster, but each string keeps the whole copy in memory.
+// ShareStrings makes the decoder copy the rest of the current message once for all its strings,
+// instead of each string by itself. That is faster, but each string keeps the whole copy in memory.
 func (c *Coder) ShareStrings() {
 	if c.at.number != 0 && c.at.strings == "" {
 		c.at.strings = string(c.in[c.at.start:c.at.limit])
@@ -91,8 +96,8 @@ func (c *Coder) ShareStrings() {
 	}
 }
 
-// decodeMessage calls fields until the message is used up. One call is enough if the message has only known fields, in
-// the order of the description.
+// decodeMessage calls fields until the message is used up. One call is enough if the message has
+// only known fields, in the order of the description.
 func (c *Coder) decodeMessage(start, limit int, fields func()) {
 	c.at.end = start
 	c.at.limit = limit
@@ -165,8 +170,8 @@ func (c *Coder) failField(name, format string, args ...any) {
 	c.fail(fmt.Errorf("%s: byte %d: %s", name, c.at.start, fmt.Sprintf(format, args...)))
 }
 
-// reads reports whether the decoder is at the field with this number. If that field has another wire type, the
-// decoding fails.
+// reads reports whether the decoder is at the field with this number. If that field has another
+// wire type, the decoding fails.
 func (c *Coder) reads(number protowire.Number, name string, wireType protowire.Type) bool {
 	return c.at.number == number && c.checkType(name, wireType)
 }

@@ -13,9 +13,9 @@ import (
 // digestSize is the number of hexadecimal digits in a [Digest].
 const digestSize = 32
 
-// Digest identifies the document that a client registered. It ignores the fields that the registry sets, such as the
-// status, the indexes and the results of the checks. It also ignores the registration ID, the display name, and the
-// order of tags and checks.
+// Digest identifies the document that a client registered. It ignores the fields that the registry
+// sets, such as the status, the indexes and the results of the checks. It also ignores the
+// registration ID, the display name, and the order of tags and checks.
 func Digest(i *registry.Instance) string {
 	document := *i
 	document.Tags = sorted(i.Tags, strings.Compare)
@@ -37,12 +37,13 @@ func sorted[T any](list []T, compare func(a, b T) int) []T {
 	return slices.SortedFunc(slices.Values(list), compare)
 }
 
-// Hash is the hash of a set of records. It can be updated with each change of the set, in any order. Equal sets have
-// the same hash, and the empty set has the zero Hash. The hash reveals faults, but not attacks: an attacker
-// can construct different sets with the same hash.
+// Hash is the hash of a set of records. It can be updated with each change of the set, in any
+// order. Equal sets have the same hash, and the empty set has the zero Hash. The hash reveals
+// faults, but not attacks: an attacker can construct different sets with the same hash.
 type Hash [sha256.Size]byte
 
-// Add adds an instance to the set, with the SHA-256 of its encoding. The set must not contain the instance.
+// Add adds an instance to the set, with the SHA-256 of its encoding.
+// The set must not contain the instance.
 func (h *Hash) Add(i *registry.Instance) {
 	h.AddAll(sha256.Sum256(AppendInstance(make([]byte, 0, 512), i)))
 }
@@ -63,8 +64,8 @@ func (h *Hash) AddAll(other Hash) { h.combine(other, false) }
 // RemoveAll removes the records of another set. The set must contain all of them.
 func (h *Hash) RemoveAll(other Hash) { h.combine(other, true) }
 
-// combine adds or subtracts the hashes as four numbers of 64 bits. An exclusive or would not do: with it, a
-// record that is in the set twice would look like a missing record.
+// combine adds or subtracts the hashes as four numbers of 64 bits. An exclusive or would not do:
+// with it, a record that is in the set twice would look like a missing record.
 func (h *Hash) combine(other Hash, subtract bool) {
 	for at := 0; at < len(h); at += 8 {
 		n := binary.BigEndian.Uint64(other[at:])

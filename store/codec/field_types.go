@@ -101,7 +101,8 @@ func DecodeEach(c *Coder, number protowire.Number, name string, decode func(elem
 	}
 }
 
-// message describes a field that has fields of its own. It is left out if all its fields are left out.
+// message describes a field that has fields of its own.
+// It is left out if all its fields are left out.
 func message(c *Coder, number protowire.Number, name string, fields func()) {
 	switch {
 	case !c.decoding:
@@ -124,8 +125,8 @@ func optional[T any](c *Coder, number protowire.Number, name string, p **T, fiel
 	}
 }
 
-// maxElements limits the elements in all lists of a record, because two bytes can become a struct of hundreds of bytes.
-// The largest valid write has fewer than 9,000 elements.
+// maxElements limits the elements in all lists of a record, because two bytes can become a struct
+// of hundreds of bytes. The largest valid write has fewer than 9,000 elements.
 const maxElements = 1 << 16
 
 // List describes a list with a message for each element.

@@ -11,8 +11,8 @@ func AppendInstance(b []byte, i *registry.Instance) []byte {
 	return Append(b, func(c *Coder) { instanceFields(c, i) })
 }
 
-// DecodeInstance decodes what [AppendInstance] has appended; see [Decode]. It does not validate the instance. The
-// result contains no part of b.
+// DecodeInstance decodes what [AppendInstance] has appended; see [Decode]. It does not validate the
+// instance. The result contains no part of b.
 func DecodeInstance(b []byte) (*registry.Instance, error) {
 	i := new(registry.Instance)
 	if err := Decode(b, func(c *Coder) { instanceFields(c, i) }); err != nil {
@@ -21,9 +21,10 @@ func DecodeInstance(b []byte) (*registry.Instance, error) {
 	return i, nil
 }
 
-// DecodeOutline is like [DecodeInstance], but it overwrites i, and leaves out maps and lists of strings, such as the
-// metadata and the tags. It still checks them, so it accepts the same records. The strings of i are parts of the
-// record. It allocates little, which matters when a node loads all instances.
+// DecodeOutline is like [DecodeInstance], but it overwrites i, and leaves out maps and lists of
+// strings, such as the metadata and the tags. It still checks them, so it accepts the same records.
+// The strings of i are parts of the record. It allocates little, which matters when a node loads
+// all instances.
 func DecodeOutline(record string, i *registry.Instance) error {
 	c := coders.Get().(*Coder)
 	c.outline = true
@@ -33,8 +34,9 @@ func DecodeOutline(record string, i *registry.Instance) error {
 	return c.decode(c.out, func(c *Coder) { instanceFields(c, i) })
 }
 
-// instanceFields describes an instance. Durations are in nanoseconds, times in milliseconds since 1970. A new field
-// changes the hash of the state, so it may only be set when all nodes support it; see fsm.CommandVersion.
+// instanceFields describes an instance. Durations are in nanoseconds, times in milliseconds
+// since 1970. A new field changes the hash of the state, so it may only be set when all nodes
+// support it; see fsm.CommandVersion.
 func instanceFields(c *Coder, i *registry.Instance) {
 	c.ShareStrings()
 	documentFields(c, i, true)
@@ -62,8 +64,9 @@ func instanceFields(c *Coder, i *registry.Instance) {
 	String(c, 25, "maintenance_by", &i.MaintenanceBy)
 }
 
-// documentFields describes what the client has registered. The results of the checks and the time of the expiry are
-// not a part of the document. But they are stored inside their check or lease, so withResults includes them here.
+// documentFields describes what the client has registered. The results of the checks and the time
+// of the expiry are not a part of the document. But they are stored inside their check or lease, so
+// withResults includes them here.
 func documentFields(c *Coder, i *registry.Instance, withResults bool) {
 	String(c, 1, "service", &i.Service)
 	String(c, 2, "id", &i.ID)

@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// OperationFields describes an operation. It is one field, whose number is the kind of the operation. An unknown kind
-// is an error: a node that skipped an operation would have another state than the others.
+// OperationFields describes an operation. It is one field, whose number is the kind of the
+// operation. An unknown kind is an error: a node that skipped an operation would have another state
+// than the others.
 func OperationFields(c *Coder, op *operation.Operation) {
 	start := len(c.out)
 	c.ShareStrings()
@@ -88,8 +89,8 @@ func operationKinds(c *Coder, op *operation.Operation) {
 	})
 }
 
-// kind describes the operations of type T. The function fields takes and returns the operation by value, because a
-// pointer would need an allocation.
+// kind describes the operations of type T. The function fields takes and returns the operation by
+// value, because a pointer would need an allocation.
 func kind[T operation.Operation](c *Coder, number protowire.Number, op *operation.Operation, fields func(T) T) {
 	switch o, ok := (*op).(T); {
 	case !c.decoding && ok:
@@ -138,7 +139,8 @@ func (c Client) String() string {
 // maxClientBytes limits each string of a [Client].
 const maxClientBytes = 256
 
-// Validate returns a [registry.InvalidError] unless the history and the events of the cluster can store the client.
+// Validate returns a [registry.InvalidError] unless the history and the events of the cluster can
+// store the client.
 func (c Client) Validate() error {
 	for _, text := range [...]string{c.Address, c.UserAgent, c.Identity} {
 		isPlainText := utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)

@@ -6,7 +6,8 @@ import (
 	"path/filepath"
 )
 
-// WriteFile replaces the content of a file. After a crash, the file has either the old or the new content.
+// WriteFile replaces the content of a file. After a crash, the file has either the old or the new
+// content.
 func WriteFile(path string, content []byte) error {
 	f, err := os.OpenFile(path+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -27,8 +28,8 @@ func Rename(from, to string) error {
 	return Sync(filepath.Dir(to))
 }
 
-// Sync makes the content of a file durable. For a directory, it makes the entries durable, which is needed after a file
-// in it was created, renamed or removed.
+// Sync makes the content of a file durable. For a directory, it makes the entries durable, which is
+// needed after a file in it was created, renamed or removed.
 func Sync(path string) error {
 	f, err := os.Open(path)
 	if err != nil {

@@ -1,4 +1,5 @@
-// Package datadir manages the data directory of a node: its lock, and the quarantine for files that can't be used.
+// Package datadir manages the data directory of a node: its lock, and the quarantine for files that
+// can't be used.
 //
 // This package is part of the Muster server. It is not a stable API.
 package datadir
@@ -34,8 +35,8 @@ type Dir struct {
 	lock *os.File
 }
 
-// Open locks the data directory and creates it if it is missing. It returns [ErrInUse] if another process has locked
-// it. The lock ends with the process.
+// Open locks the data directory and creates it if it is missing. It returns [ErrInUse] if another
+// process has locked it. The lock ends with the process.
 func Open(path string) (*Dir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("create the data directory: %w", err)
@@ -94,8 +95,9 @@ func (d *Dir) Exposed() (mode fs.FileMode, exposed bool, err error) {
 // Close unlocks the directory. All files in it must be closed.
 func (d *Dir) Close() error { return d.lock.Close() }
 
-// Quarantine moves a file or directory of the data directory dir to its quarantine, and adds the time to its name. It
-// returns the new path. Muster never reads the quarantine. Operators can inspect and delete its content.
+// Quarantine moves a file or directory of the data directory dir to its quarantine, and adds the
+// time to its name. It returns the new path. Muster never reads the quarantine. Operators can
+// inspect and delete its content.
 func Quarantine(dir, path string) (moved string, err error) {
 	quarantine := filepath.Join(dir, quarantineName)
 	if err := os.MkdirAll(quarantine, 0o700); err != nil {

@@ -12,16 +12,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BecomeOwner makes a process of root continue as the owner of the data directory. Otherwise the owner, who usually
-// runs the node, could not read the files that the process creates. If the directory does not exist, the process
-// continues as the owner of its nearest existing parent. If the directory belongs to root and others may write there,
-// as in volumes of containers, the process continues as the owner of the lock file.
+// BecomeOwner makes a process of root continue as the owner of the data directory. Otherwise the
+// owner, who usually runs the node, could not read the files that the process creates. If the
+// directory does not exist, the process continues as the owner of its nearest existing parent. If
+// the directory belongs to root and others may write there, as in volumes of containers, the
+// process continues as the owner of the lock file.
 //
-// Root may lack the capability to change its user. The process then stays root. BecomeOwner returns an error instead if
-// the files are private to another user, or if the directory contains a symbolic link, through which the owner could
-// make root overwrite any file.
+// Root may lack the capability to change its user. The process then stays root. BecomeOwner returns
+// an error instead if the files are private to another user, or if the directory contains a
+// symbolic link, through which the owner could make root overwrite any file.
 //
-// Only the effective user and group of the process change. Call it before other goroutines depend on them.
+// Only the effective user and group of the process change.
+// Call it before other goroutines depend on them.
 func BecomeOwner(path string) error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -45,8 +47,8 @@ func BecomeOwner(path string) error {
 		return nil
 	}
 
-	// The group is changed first, because only root may change it. A failure is ignored, because the owner can read new
-	// files whatever their group is.
+	// The group is changed first, because only root may change it. A failure is ignored, because
+	// the owner can read new files whatever their group is.
 	group := os.Getegid()
 	_ = syscall.Setegid(int(owner.Gid))
 	if err = syscall.Seteuid(int(owner.Uid)); err == nil {

@@ -1,7 +1,8 @@
 // Package diskspace monitors the free space on the disk of the data directory.
 //
-// A node whose disk is full can't write its Raft log and must end. So a part of the disk is reserved: when less is
-// free, the node rejects new writes and gives up leadership, but can still store what other nodes replicate to it.
+// A node whose disk is full can't write its Raft log and must end. So a part of the disk is
+// reserved: when less is free, the node rejects new writes and gives up leadership, but can still
+// store what other nodes replicate to it.
 //
 // This package is part of the Muster server. It is not a stable API.
 package diskspace
@@ -20,7 +21,8 @@ import (
 )
 
 const (
-	// interval is the time between measurements. It must be so short that writes can't fill the reserve in between.
+	// interval is the time between measurements. It must be so short that writes can't fill the
+	// reserve in between.
 	interval = time.Second
 
 	// The default reserve is the smaller of defaultReserve and 1/defaultShare of the file system.
@@ -46,13 +48,13 @@ type Usage struct {
 	Total   uint64
 	Reserve uint64
 
-	// Low is true from when Free falls below Reserve until it exceeds Reserve by an eighth. Otherwise small temporary
-	// files could switch Low on and off all the time.
+	// Low is true from when Free falls below Reserve until it exceeds Reserve by an eighth.
+	// Otherwise small temporary files could switch Low on and off all the time.
 	Low bool
 }
 
-// NewMonitor measures the disk of dir for the first time. Call [Monitor.Run] to measure regularly. A reserve of 0 means
-// 5% of the file system, but at most 256 MiB.
+// NewMonitor measures the disk of dir for the first time. Call [Monitor.Run] to measure regularly.
+// A reserve of 0 means 5% of the file system, but at most 256 MiB.
 func NewMonitor(dir string, reserve uint64, logger *slog.Logger) (*Monitor, error) {
 	return newMonitor(dir, reserve, logger, Measure)
 }
@@ -65,7 +67,8 @@ func newMonitor(
 	return m, m.update()
 }
 
-// Run measures every second until ctx is done. If a measurement fails, the previous one stays valid.
+// Run measures every second until ctx is done.
+// If a measurement fails, the previous one stays valid.
 func (m *Monitor) Run(ctx context.Context) {
 	failing := false
 	for concurrent.Sleep(ctx, interval) {
@@ -118,7 +121,8 @@ func (m *Monitor) Err() error {
 
 func mebibytes(n uint64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
 
-// Measure returns the free space for unprivileged users and the size of the file system of a directory, in bytes.
+// Measure returns the free space for unprivileged users and the size of the file system of a
+// directory, in bytes.
 func Measure(dir string) (free, total uint64, err error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {

@@ -17,15 +17,17 @@ const (
 	// baseLimit is how long a write may take, before the multiplier.
 	baseLimit = 10 * time.Second
 
-	// PieceBytes is how much a disk must write within the limit. A slow disk is not a stalled one, so sync a large file
-	// after each piece of this size.
+	// PieceBytes is how much a disk must write within the limit. A slow disk is not a stalled one,
+	// so sync a large file after each piece of this size.
 	PieceBytes = 4 << 20
 )
 
-// ErrStalled means that a write has not finished within the limit. It is wrapped with the name of the file.
+// ErrStalled means that a write has not finished within the limit.
+// It is wrapped with the name of the file.
 var ErrStalled = errors.New("the disk is stalled")
 
-// Monitor watches the writes of a node. Its methods are safe for concurrent use. A nil Monitor watches nothing.
+// Monitor watches the writes of a node. Its methods are safe for concurrent use.
+// A nil Monitor watches nothing.
 type Monitor struct {
 	limit  time.Duration
 	logger *slog.Logger
@@ -53,8 +55,8 @@ func (m *Monitor) Watch(path string, f func() error) error {
 	return f()
 }
 
-// Begin is like [Monitor.Watch], for a write of any size. Call end once, when the write has returned. A write that
-// can't be synced in pieces gets the limit once more for each [PieceBytes].
+// Begin is like [Monitor.Watch], for a write of any size. Call end once, when the write has
+// returned. A write that can't be synced in pieces gets the limit once more for each [PieceBytes].
 func (m *Monitor) Begin(path string, bytes int64) (end func()) {
 	if m == nil {
 		return func() {}

@@ -1,6 +1,6 @@
-// Package history records how and why instances have changed. A [Transition] is one change, and [Explain] finds its
-// cause. [History] is the table of transitions in the replicated state. An [Index] keeps it within its limits and
-// serves queries.
+// Package history records how and why instances have changed. A [Transition] is one change, and
+// [Explain] finds its cause. [History] is the table of transitions in the replicated state. An
+// [Index] keeps it within its limits and serves queries.
 //
 // This package is part of the Muster server. It is not a stable API.
 package history
@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// History holds the transitions of instances, in their order. Each has a number that is never used again. Transitions
-// stay after their instance is deregistered.
+// History holds the transitions of instances, in their order. Each has a number that is never used
+// again. Transitions stay after their instance is deregistered.
 //
 // A value is immutable, like a [table.Ring].
 type History struct {
@@ -29,8 +29,8 @@ type History struct {
 // Hash returns this table's part of the state's hash. It is zero if there are no transitions.
 func (h History) Hash() codec.Hash { return h.hash }
 
-// Add adds a transition and sets its cause. Consecutive transitions with the same cause share its memory, because many
-// leases can expire at the same time.
+// Add adds a transition and sets its cause. Consecutive transitions with the same cause share its
+// memory, because many leases can expire at the same time.
 func (h History) Add(t *Transition, cause Cause) History {
 	if last := h.Newest(); last != nil && last.Cause.Equal(&cause) {
 		t.Cause = last.Cause
@@ -75,21 +75,23 @@ func transitionHash(number uint64, t *Transition) codec.Hash {
 	return sha256.Sum256(appendTransition(table.AppendNumber(b, number), t))
 }
 
-// Transition is a change of an instance, for its history. If the condition stays the same, it is an update.
+// Transition is a change of an instance, for its history.
+// If the condition stays the same, it is an update.
 type Transition struct {
 	Service, ID string
 	Index       uint64 // of the log entry
 	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
 	From, To    Condition
 
-	// Truncated means that the size limit has removed older changes of conditions. Each transition copies the flag from
-	// the transition before it, so the flag survives a snapshot.
+	// Truncated means that the size limit has removed older changes of conditions. Each transition
+	// copies the flag from the transition before it, so the flag survives a snapshot.
 	Truncated bool
 
 	Cause *Cause // transitions may share it
 }
 
-// isUpdate reports whether an instance has changed in something other than its condition, such as its port.
+// isUpdate reports whether an instance has changed in something other than its condition, such as
+// its port.
 func (t *Transition) isUpdate() bool { return t.From == t.To && t.ID != policyID }
 
 // Condition summarizes an instance in its history. The numbers are part of the replicated state.

@@ -7,8 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// Index finds the transitions of an instance in the newest [History], and the transitions that exceed a limit. Readers
-// may not see that history yet. Call Reset first. One goroutine may record while any number of others query.
+// Index finds the transitions of an instance in the newest [History], and the transitions that
+// exceed a limit. Readers may not see that history yet. Call Reset first. One goroutine may record
+// while any number of others query.
 type Index struct {
 	counts [NumConditions][NumRules]atomic.Uint64
 
@@ -65,8 +66,8 @@ func (x *Index) remove(history History, number uint64) History {
 
 // lists holds the numbers of the transitions of each instance and kind, the oldest first.
 type lists struct {
-	// single has the lists with one number, which most lists are. Such a map is smaller, and has no pointers that the
-	// garbage collector must follow.
+	// single has the lists with one number, which most lists are. Such a map is smaller, and has no
+	// pointers that the garbage collector must follow.
 	single  map[listKey]uint64
 	several map[listKey][]uint64
 }

@@ -41,7 +41,8 @@ func (x *Index) recordRestoredPolicies(history History, o Origin, before, next *
 	return history
 }
 
-// changedPolicyFields compares two policies. The texts are a part of the replicated state, so they must not change.
+// changedPolicyFields compares two policies. The texts are a part of the replicated state, so they
+// must not change.
 func changedPolicyFields(old, next *registry.Policy) (changes []FieldChange) {
 	compare := func(field string, text func(*registry.Policy) string) {
 		from := text(old)

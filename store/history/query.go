@@ -10,8 +10,8 @@ import (
 func (x *Index) OfInstance(history History, service, id string, upTo uint64) (transitions []*Transition) {
 	numbers := x.newestFirst(service, id)
 	for _, number := range numbers {
-		// The history may be older than the numbers. After a snapshot was installed, the same number may even belong to
-		// another instance.
+		// The history may be older than the numbers. After a snapshot was installed, the same
+		// number may even belong to another instance.
 		t := history.At(number)
 		if t == nil || t.Index > upTo {
 			continue
@@ -60,8 +60,9 @@ type List struct {
 	Transitions []*Transition // the newest first
 	More        bool          // older transitions match too, but the limit is reached
 
-	// CompleteSince is set if older transitions may have been removed: the list is complete only from this time on.
-	// Removed updates do not count. It is zero if the history reaches back to [Query.Since].
+	// CompleteSince is set if older transitions may have been removed: the list is complete only
+	// from this time on. Removed updates do not count. It is zero if the history reaches back to
+	// [Query.Since].
 	CompleteSince time.Time
 }
 
@@ -89,13 +90,14 @@ func (x *Index) Select(history History, q Query) (list List) {
 	return list
 }
 
-// historyBegin returns the time since which no transition was removed that the query could include. It returns the zero
-// time if no limit can have removed such transitions.
+// historyBegin returns the time since which no transition was removed that the query could include.
+// It returns the zero time if no limit can have removed such transitions.
 func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	// Collect the oldest transition that each limit has left: the size limit, and the limits of single instances.
+	// Collect the oldest transition that each limit has left: the size limit, and the limits of
+	// single instances.
 	var oldest []uint64
 	if history.truncated() {
 		oldest = append(oldest, x.oldest(history, kindCondition))

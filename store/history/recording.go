@@ -16,8 +16,8 @@ type Origin struct {
 	Instances   int // in the registry after the change, for the size limits
 }
 
-// Record adds a change to the newest history if it changes the condition of the instance, its registration or the
-// reason of its maintenance.
+// Record adds a change to the newest history if it changes the condition of the instance, its
+// registration or the reason of its maintenance.
 func (x *Index) Record(history History, o Origin, change operation.Change) History {
 	from := ConditionOf(change.Old)
 	to := ConditionOf(change.New)

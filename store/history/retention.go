@@ -7,16 +7,17 @@ import (
 )
 
 const (
-	// MaxTransitionsPerInstance keeps an instance that changes all the time from displacing the history of other
-	// instances.
+	// MaxTransitionsPerInstance keeps an instance that changes all the time from displacing the
+	// history of other instances.
 	MaxTransitionsPerInstance = 100
 
-	// MaxUpdatesPerInstance is how many updates of one instance are kept; see [Transition.isUpdate]. Updates have
-	// limits of their own, because some clients register again with new metadata every few seconds.
+	// MaxUpdatesPerInstance is how many updates of one instance are kept; see
+	// [Transition.isUpdate]. Updates have limits of their own, because some clients register again
+	// with new metadata every few seconds.
 	MaxUpdatesPerInstance = 10
 
-	// transitionBytes estimates the memory of a transition without its strings. It assumes that the transition has a
-	// cause and an entry in the [Index] of its own.
+	// transitionBytes estimates the memory of a transition without its strings. It assumes that the
+	// transition has a cause and an entry in the [Index] of its own.
 	transitionBytes = 384
 
 	// The memory of an element of the lists in a [Cause], without the content of its strings.
@@ -69,8 +70,9 @@ func sizeOf(t *Transition, c *Cause) int {
 	return size
 }
 
-// addWithinLimits adds a transition to the history of a registry with a number of instances. It removes the oldest
-// transitions that exceed a size limit, and one transition of the same instance if the instance has too many.
+// addWithinLimits adds a transition to the history of a registry with a number of instances. It
+// removes the oldest transitions that exceed a size limit, and one transition of the same instance
+// if the instance has too many.
 func (x *Index) addWithinLimits(history History, t Transition, cause Cause, instances int) History {
 	k := kindOf(&t)
 	t.Truncated = history.truncated()
@@ -88,7 +90,8 @@ func (x *Index) addWithinLimits(history History, t Transition, cause Cause, inst
 		}
 	}
 
-	// Copy both names with one allocation, because a substring would keep the whole registration in memory.
+	// Copy both names with one allocation, because a substring would keep the whole registration in
+	// memory.
 	names := t.Service + t.ID
 	serviceLen := len(t.Service)
 	t.Service = names[:serviceLen]
@@ -105,8 +108,9 @@ func (x *Index) addWithinLimits(history History, t Transition, cause Cause, inst
 	return x.remove(history, numbers[0])
 }
 
-// mostRepeated groups the updates of an instance by the fields that they change, and returns the oldest update of the
-// largest group. So a field that changes all the time does not displace the updates of other fields.
+// mostRepeated groups the updates of an instance by the fields that they change, and returns the
+// oldest update of the largest group. So a field that changes all the time does not displace the
+// updates of other fields.
 func mostRepeated(history History, numbers []uint64) (oldest uint64) {
 	changes := make([][]FieldChange, len(numbers))
 	for n, number := range numbers {
@@ -134,7 +138,8 @@ func mostRepeated(history History, numbers []uint64) (oldest uint64) {
 	return oldest
 }
 
-// oldest returns the number of the oldest transition of a kind, or the next number if there is none.
+// oldest returns the number of the oldest transition of a kind, or the next number if there is
+// none.
 func (x *Index) oldest(history History, k kind) uint64 {
 	for number, t := range history.Since(x.totals[k].oldest) {
 		if kindOf(t) == k {

@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-// Rule is the reason for a change, in the history of an instance. The numbers are part of the replicated state.
+// Rule is the reason for a change, in the history of an instance.
+// The numbers are part of the replicated state.
 type Rule uint8
 
 // The rules.
@@ -53,8 +54,8 @@ func (r Rule) String() string {
 // MaxEvidenceBytes is how much of the evidence [Explain] returns.
 const MaxEvidenceBytes = 256
 
-// Explain returns the reason for a change, without the client and the term. The result is a part of the
-// replicated state, so it must be the same on all nodes.
+// Explain returns the reason for a change, without the client and the term. The result is a part of
+// the replicated state, so it must be the same on all nodes.
 func Explain(change operation.Change) (cause Cause) {
 	switch op := change.Op.(type) {
 	case nil:
@@ -115,7 +116,8 @@ const (
 	maxFieldChangeBytes = 48 // of the old and of the new value
 )
 
-// changedFields compares the fields that clients set. It returns nil if one of the instances is nil.
+// changedFields compares the fields that clients set.
+// It returns nil if one of the instances is nil.
 func changedFields(old, next *registry.Instance) (changes []FieldChange) {
 	if old == nil || next == nil {
 		return nil
@@ -188,8 +190,8 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// truncate shortens a string without cutting a character into pieces. It returns a copy, because a substring could
-// keep a whole registration in memory.
+// truncate shortens a string without cutting a character into pieces. It returns a copy, because a
+// substring could keep a whole registration in memory.
 func truncate(text string, maxBytes int) string {
 	if len(text) > maxBytes {
 		text = strings.ToValidUTF8(text[:maxBytes], "")

@@ -2,8 +2,8 @@ package memlimit
 
 import "cmp"
 
-// Node is the memory limit of one node in bytes. 0 stands for 1 GiB. Nodes can have different limits, so a quota never
-// decides how a log entry is applied. It decides only what a node accepts.
+// Node is the memory limit of one node in bytes. 0 stands for 1 GiB. Nodes can have different
+// limits, so a quota never decides how a log entry is applied. It decides only what a node accepts.
 type Node uint64
 
 const (
@@ -24,8 +24,8 @@ func (n Node) PeerCalls() int { return n.fraction(8) }
 // State returns how large the registry may become, as the catalog estimates its size.
 func (n Node) State() int { return n.fraction(4) }
 
-// Requests returns the bytes for requests in progress and unread responses. However large the machine is, clients need
-// little more than one response of the size of the state.
+// Requests returns the bytes for requests in progress and unread responses. However large the
+// machine is, clients need little more than one response of the size of the state.
 func (n Node) Requests(state int) int { return min(n.fraction(4), 128<<20+state) }
 
 // Headers returns the bytes for the headers of requests that have no client yet.
@@ -40,8 +40,8 @@ func (n Node) Watches() int { return min(n.fraction(8), 1<<30) }
 // Encoding returns the bytes for the temporary buffers of the responses that are being built.
 func (n Node) Encoding() int { return n.fraction(2) }
 
-// Connections returns how many connections of clients may be open. An idle connection takes about 20 KiB. While it
-// sends large events, it takes up to 50 KiB, and 70 KiB with TLS.
+// Connections returns how many connections of clients may be open. An idle connection takes about
+// 20 KiB. While it sends large events, it takes up to 50 KiB, and 70 KiB with TLS.
 func (n Node) Connections(tls bool) int {
 	if tls {
 		return n.fraction(80 << 10)

@@ -1,10 +1,11 @@
-// Package memlimit limits the memory for what a node keeps about the past, such as the history of instances that are
-// gone. It also divides the memory limit of a node; see [Node].
+// Package memlimit limits the memory for what a node keeps about the past, such as the history of
+// instances that are gone. It also divides the memory limit of a node; see [Node].
 //
-// A size limit depends only on the number of registered instances, as the estimates in docs/explanation/scaling.md do.
-// It never depends on the settings or the machine of a node, because all nodes must remove the same records from the
-// replicated state. For the same reason, the size of a record is an estimate: a constant plus the length of its
-// strings. A change of such a limit or estimate changes the hash of the state; see fsm.CommandVersion.
+// A size limit depends only on the number of registered instances, as the estimates in
+// docs/explanation/scaling.md do. It never depends on the settings or the machine of a node,
+// because all nodes must remove the same records from the replicated state. For the same reason,
+// the size of a record is an estimate: a constant plus the length of its strings. A change of such
+// a limit or estimate changes the hash of the state; see fsm.CommandVersion.
 package memlimit
 
 // Records is the size limit for one kind of record.

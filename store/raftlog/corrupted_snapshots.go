@@ -108,7 +108,8 @@ func (s *snapshotStore) writeChecksum(id string) error {
 	return s.watch(func() error { return datadir.WriteFile(filepath.Join(dir, checksumName), b) })
 }
 
-// NeedsSnapshot reports whether Raft has found the content of a snapshot corrupted, and no other snapshot has been
-// written since. Without a new snapshot, a leader would try to send the corrupted one again and again, and the follower
-// would not catch up (hashicorp/raft 522). NeedsSnapshot can be called while Raft runs.
+// NeedsSnapshot reports whether Raft has found the content of a snapshot corrupted, and no other
+// snapshot has been written since. Without a new snapshot, a leader would try to send the corrupted
+// one again and again, and the follower would not catch up (hashicorp/raft 522). NeedsSnapshot can
+// be called while Raft runs.
 func (s *Store) NeedsSnapshot() bool { return s.snapshots.corrupted.Load() }

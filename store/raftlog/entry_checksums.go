@@ -14,8 +14,8 @@ import (
 
 // logStore adds a checksum to every entry of the Raft log.
 //
-// The checksum is at the end of the entry's extensions, which exist for wrappers like this one. It is removed when the
-// entry is read, so Raft never sees it or sends it to other nodes.
+// The checksum is at the end of the entry's extensions, which exist for wrappers like this one. It
+// is removed when the entry is read, so Raft never sees it or sends it to other nodes.
 type logStore struct {
 	path   string
 	bolt   raft.LogStore

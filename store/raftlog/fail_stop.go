@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fatalError keeps the first error after which the storage must not be used. It is safe for concurrent use.
+// fatalError keeps the first error after which the storage must not be used.
+// It is safe for concurrent use.
 type fatalError struct {
 	report func(error) // called once; must not block
 
@@ -38,8 +39,8 @@ func (f *fatalError) get() error {
 	return f.err
 }
 
-// failStopMachine ends the node if the state machine can't restore a snapshot. Otherwise Raft would try an older
-// snapshot, or continue as if the newest one had been applied.
+// failStopMachine ends the node if the state machine can't restore a snapshot. Otherwise Raft would
+// try an older snapshot, or continue as if the newest one had been applied.
 type failStopMachine struct {
 	raft.BatchingFSM
 	fatal *fatalError
@@ -51,9 +52,10 @@ func (m failStopMachine) Restore(content io.ReadCloser) error {
 
 // failStopStore is the log and the stable store as Raft sees them.
 //
-// hashicorp/raft panics if it can't read an entry or write its term. The process would then exit with pages of stack
-// traces instead of one line that says what to do. failStopStore ends only the goroutine that called it. Raft does
-// nothing more in this node's name, and the process exits because the error was reported to [Config.OnFailure].
+// hashicorp/raft panics if it can't read an entry or write its term. The process would then exit
+// with pages of stack traces instead of one line that says what to do. failStopStore ends only the
+// goroutine that called it. Raft does nothing more in this node's name, and the process exits
+// because the error was reported to [Config.OnFailure].
 type failStopStore struct {
 	raft.LogStore
 	raft.StableStore

@@ -10,10 +10,11 @@ import (
 // readAheadBytes is how much Raft may read from the log before it waits for the state machine.
 const readAheadBytes = 1 << 20
 
-// pacedLog keeps Raft from reading the log faster than the state machine applies it. After a start, or while a follower
-// catches up, Raft would queue up to 128 batches of any size in memory.
+// pacedLog keeps Raft from reading the log faster than the state machine applies it. After a start,
+// or while a follower catches up, Raft would queue up to 128 batches of any size in memory.
 //
-// The wait always ends, because the state machine empties the queue without help from the goroutines that read the log.
+// The wait always ends, because the state machine empties the queue without help from the
+// goroutines that read the log.
 type pacedLog struct {
 	raft.LogStore
 	raft atomic.Pointer[raft.Raft] // nil while Raft starts

@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// retainedSnapshots is how many snapshots are kept. If the newest one is corrupted, the one before is used.
+	// retainedSnapshots is how many snapshots are kept.
+	// If the newest one is corrupted, the one before is used.
 	retainedSnapshots = 2
 
 	checksumName = "checksum"
@@ -30,11 +31,13 @@ const (
 	tmpSuffix    = ".tmp"      // hashicorp/raft adds it to the directory of an unfinished snapshot
 )
 
-// snapshotStore stores snapshots in a [raft.FileSnapshotStore], and adds a file with a checksum to each.
+// snapshotStore stores snapshots in a [raft.FileSnapshotStore], and adds a file with a checksum to
+// each.
 //
-// hashicorp/raft has a checksum for the content of a snapshot, but none for meta.json. meta.json has the index of the
-// last entry and the servers of the cluster, so a flipped bit could make a node skip entries. The checksum file is
-// written last. A snapshot without it was not finished and is ignored.
+// hashicorp/raft has a checksum for the content of a snapshot, but none for meta.json. meta.json
+// has the index of the last entry and the servers of the cluster, so a flipped bit could make a
+// node skip entries. The checksum file is written last. A snapshot without it was not finished and
+// is ignored.
 type snapshotStore struct {
 	files  *raft.FileSnapshotStore
 	path   string
@@ -45,9 +48,11 @@ type snapshotStore struct {
 	corrupted atomic.Bool // see [Store.NeedsSnapshot]
 }
 
-// openSnapshots opens the store, moves corrupted snapshots to the quarantine, and removes unfinished ones.
+// openSnapshots opens the store, moves corrupted snapshots to the quarantine, and removes
+// unfinished ones.
 func openSnapshots(dir string, c Config, fatal *fatalError) (*snapshotStore, error) {
-	// The library is told to retain all snapshots, because [snapshotStore.reap] removes the old ones.
+	// The library is told to retain all snapshots, because [snapshotStore.reap] removes the old
+	// ones.
 	files, err := raft.NewFileSnapshotStoreWithLogger(dir, math.MaxInt, c.RaftLogger)
 	if err != nil {
 		return nil, fmt.Errorf("open the Raft snapshots in %s: %w", dir, err)
@@ -127,8 +132,8 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	return &snapshotSink{SnapshotSink: files, store: s}, nil
 }
 
-// checkFreeSpace fails if the disk has fewer free bytes than a snapshot needs. An unfinished snapshot would use up the
-// space that the log needs, and a node that can't write its log must end.
+// checkFreeSpace fails if the disk has fewer free bytes than a snapshot needs. An unfinished
+// snapshot would use up the space that the log needs, and a node that can't write its log must end.
 func (s *snapshotStore) checkFreeSpace(needed int64) error {
 	free, _, err := diskspace.Measure(s.path)
 	if err != nil {
@@ -158,8 +163,8 @@ func (s *snapshotStore) reap() error {
 	return nil
 }
 
-// writeError makes an error fatal, unless the disk is only full. In that case the unfinished snapshot is removed, and
-// nothing depends on it.
+// writeError makes an error fatal, unless the disk is only full. In that case the unfinished
+// snapshot is removed, and nothing depends on it.
 func (s *snapshotStore) writeError(err error) error {
 	diskFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 	if err == nil || diskFull {
@@ -168,8 +173,8 @@ func (s *snapshotStore) writeError(err error) error {
 	return s.fatal.set(fmt.Errorf("write a Raft snapshot to %s: %w", s.path, err))
 }
 
-// snapshotSink receives the content of a new snapshot. Only the first call of Close or Cancel has an effect, because
-// both Raft and the state machine call them.
+// snapshotSink receives the content of a new snapshot. Only the first call of Close or Cancel has
+// an effect, because both Raft and the state machine call them.
 type snapshotSink struct {
 	raft.SnapshotSink
 	store    *snapshotStore
@@ -178,8 +183,8 @@ type snapshotSink struct {
 	err      error
 }
 
-// Write syncs after each piece. With one sync at the end, a large snapshot would look like a disk that hangs, and would
-// delay the writes of the log.
+// Write syncs after each piece. With one sync at the end, a large snapshot would look like a disk
+// that hangs, and would delay the writes of the log.
 func (s *snapshotSink) Write(b []byte) (n int, err error) {
 	err = s.store.watch(func() error {
 		n, err = s.SnapshotSink.Write(b)
@@ -193,7 +198,8 @@ func (s *snapshotSink) Write(b []byte) (n int, err error) {
 	return n, s.store.writeError(err)
 }
 
-// Close finishes the snapshot and removes the oldest one. After an error, the older snapshots are unchanged.
+// Close finishes the snapshot and removes the oldest one.
+// After an error, the older snapshots are unchanged.
 func (s *snapshotSink) Close() error {
 	if s.ended {
 		return s.err
@@ -222,8 +228,8 @@ func (s *snapshotSink) Cancel() error {
 	return s.err
 }
 
-// remove deletes what was written of the snapshot, because hashicorp/raft does not do so after every error.
-// It returns cause and its own error.
+// remove deletes what was written of the snapshot, because hashicorp/raft does not do so after
+// every error. It returns cause and its own error.
 func (s *snapshotSink) remove(cause error) error {
 	defer s.store.config.Stalls.Begin(s.store.path, 0)()
 	dir := filepath.Join(s.store.path, s.ID())
@@ -231,9 +237,10 @@ func (s *snapshotSink) remove(cause error) error {
 	return errors.Join(s.store.writeError(cause), s.store.writeError(err))
 }
 
-// Spool copies a snapshot of size bytes to a file, and returns that file for reading. The file has no name, so that it
-// disappears when it is closed or the process exits. Spool returns a [fault.ErrDiskFull] unless the disk has room for
-// the file, and for the snapshot that Raft makes of it. It can be called concurrently.
+// Spool copies a snapshot of size bytes to a file, and returns that file for reading. The file has
+// no name, so that it disappears when it is closed or the process exits. Spool returns a
+// [fault.ErrDiskFull] unless the disk has room for the file, and for the snapshot that Raft makes
+// of it. It can be called concurrently.
 func (s *Store) Spool(snapshot io.Reader, size int64) (io.ReadCloser, error) {
 	if err := s.snapshots.checkFreeSpace(2 * size); err != nil {
 		return nil, err
@@ -260,8 +267,8 @@ func (s *Store) Spool(snapshot io.Reader, size int64) (io.ReadCloser, error) {
 	return file, nil
 }
 
-// spoolWriter watches the writes to a file. They are not synced, but a disk that hangs blocks them too, once the
-// kernel's cache is full.
+// spoolWriter watches the writes to a file. They are not synced, but a disk that hangs blocks them
+// too, once the kernel's cache is full.
 type spoolWriter struct {
 	file  *os.File
 	store *snapshotStore

@@ -34,7 +34,8 @@ func (s *Store) extent() (e extent, err error) {
 	return e, err
 }
 
-// checkLog checks that the log belongs to this node, and that it has not changed since it was closed.
+// checkLog checks that the log belongs to this node, and that it has not changed since it was
+// closed.
 func (s *Store) checkLog() error {
 	found, err := s.stable.load()
 	if err != nil {
@@ -67,14 +68,15 @@ func (s *Store) checkLog() error {
 	return s.stable.update(func(r *stableRecord) { r.Closed = nil })
 }
 
-// Recover prepares the storage for [Store.StartRaft]. The state machine has loaded a checkpoint that includes the log
-// up to the index applied. Recover reports whether this checkpoint includes the newest snapshot.
+// Recover prepares the storage for [Store.StartRaft]. The state machine has loaded a checkpoint
+// that includes the log up to the index applied. Recover reports whether this checkpoint includes
+// the newest snapshot.
 //
-// Only the checkpoint says what was applied. A node that was killed while it installed a snapshot has the snapshot on
-// disk, but not in its state machine.
+// Only the checkpoint says what was applied. A node that was killed while it installed a snapshot
+// has the snapshot on disk, but not in its state machine.
 //
-// Recover fails if log, snapshots and checkpoint do not fit together. It removes corrupted entries that the snapshot
-// includes. But it fails if the last entry of the log is corrupted.
+// Recover fails if log, snapshots and checkpoint do not fit together. It removes corrupted entries
+// that the snapshot includes. But it fails if the last entry of the log is corrupted.
 func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 	snapshot, err := s.snapshots.newest()
 	if err != nil {
@@ -94,8 +96,9 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 			log, snapshot.Index)
 	}
 
-	// To form a cluster, Raft writes the term 1 and then the first entry. If the second write has failed, the term
-	// would keep Raft from trying again. There is no election in that term, so the node may forget the term.
+	// To form a cluster, Raft writes the term 1 and then the first entry. If the second write has
+	// failed, the term would keep Raft from trying again. There is no election in that term, so the
+	// node may forget the term.
 	term, _ := s.stable.GetUint64([]byte(currentTermKey))
 	hasNoEntries := log.Last == 0 && snapshot.Index == 0
 	if term == 1 && hasNoEntries {
@@ -104,8 +107,9 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 	return applied >= snapshot.Index, s.checkEntries(log, snapshot.Index)
 }
 
-// checkEntries verifies all entries of the log and counts their bytes. It deletes corrupted entries, and all entries
-// before them, if the snapshot includes them. Otherwise this node would fail as soon as a follower needs them.
+// checkEntries verifies all entries of the log and counts their bytes. It deletes corrupted
+// entries, and all entries before them, if the snapshot includes them. Otherwise this node would
+// fail as soon as a follower needs them.
 func (s *Store) checkEntries(log extent, snapshot uint64) error {
 	var corrupted uint64
 	s.log.sizes.remove(0, log.Last)
@@ -129,7 +133,8 @@ func (s *Store) checkEntries(log extent, snapshot uint64) error {
 	return s.log.DeleteRange(log.First, corrupted)
 }
 
-// The reasons why a node can't use the files in its data directory. They are wrapped with details and with what to do.
+// The reasons why a node can't use the files in its data directory.
+// They are wrapped with details and with what to do.
 var (
 	// errLogLost means that the log is missing, or older than the state machine's checkpoint.
 	errLogLost = errors.New("the Raft log was lost or replaced by an older copy")

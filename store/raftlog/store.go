@@ -32,7 +32,8 @@ type Config struct {
 	// New means that this node has just received its Raft ID. Only then may the log be missing.
 	New bool
 
-	// OnFailure is called once, with the first error after which the process must exit. It must not block.
+	// OnFailure is called once, with the first error after which the process must exit.
+	// It must not block.
 	OnFailure func(error)
 
 	Stalls *diskstall.Monitor // watches all writes; may be nil
@@ -53,9 +54,9 @@ type Store struct {
 	snapshots *snapshotStore
 }
 
-// Open opens the storage, or creates it for a new node. Corrupted snapshots are moved to the quarantine. If the files
-// can't be used, the error wraps one of the reasons in startup_checks.go, or an error of the file system. The caller
-// must hold the lock on the data directory.
+// Open opens the storage, or creates it for a new node. Corrupted snapshots are moved to the
+// quarantine. If the files can't be used, the error wraps one of the reasons in startup_checks.go,
+// or an error of the file system. The caller must hold the lock on the data directory.
 func Open(c Config) (_ *Store, err error) {
 	dir := filepath.Join(c.DataDir, "raft")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -115,8 +116,9 @@ func (s *Store) openBolt(path string) error {
 	return nil
 }
 
-// fileWriter runs the writes to raft.db, and watches each for a stall. bbolt has one writer at a time. A small write
-// that waits for a large one has not stalled, so its time begins only when it has the lock.
+// fileWriter runs the writes to raft.db, and watches each for a stall. bbolt has one writer at a
+// time. A small write that waits for a large one has not stalled, so its time begins only when it
+// has the lock.
 type fileWriter struct {
 	path   string
 	stalls *diskstall.Monitor
@@ -169,11 +171,12 @@ func (s *Store) StartRaft(
 	return r, nil
 }
 
-// Sync writes the term and the vote again, to show that the disk works. It can be called while Raft runs.
+// Sync writes the term and the vote again, to show that the disk works.
+// It can be called while Raft runs.
 func (s *Store) Sync() error { return s.stable.update(func(*stableRecord) {}) }
 
-// Close records the extent of the log, so that the next start notices if entries were lost, and closes the files.
-// Raft must have stopped.
+// Close records the extent of the log, so that the next start notices if entries were lost, and
+// closes the files. Raft must have stopped.
 func (s *Store) Close() error {
 	if s.fatal.get() != nil {
 		return s.release()
@@ -185,8 +188,8 @@ func (s *Store) Close() error {
 	return errors.Join(err, s.release())
 }
 
-// release closes the files. It does not close bbolt after a failure, because bbolt may then wait for its own locks
-// forever.
+// release closes the files. It does not close bbolt after a failure, because bbolt may then wait
+// for its own locks forever.
 func (s *Store) release() error {
 	if s.bolt == nil || s.fatal.get() != nil {
 		s.file.Release()

@@ -50,8 +50,8 @@ func (s *logSizes) remove(first, last uint64) {
 	}
 }
 
-// excess returns the index up to which the log must be deleted so that about keep bytes remain, or 0.
-// The index is below limit.
+// excess returns the index up to which the log must be deleted so that about keep bytes remain,
+// or 0. The index is below limit.
 func (s *logSizes) excess(keep int64, limit uint64) uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,8 +77,8 @@ func (s *Store) LogBytes(after, upTo uint64) (bytes int64) {
 	return bytes
 }
 
-// NewestSnapshot returns the index and the size of the newest snapshot, or zeros. It does not read the disk. Call
-// [Store.Recover] first.
+// NewestSnapshot returns the index and the size of the newest snapshot, or zeros. It does not read
+// the disk. Call [Store.Recover] first.
 func (s *Store) NewestSnapshot() (index uint64, bytes int64) {
 	if meta := s.snapshots.latest.Load(); meta != nil {
 		return meta.Index, meta.Size
@@ -86,9 +86,9 @@ func (s *Store) NewestSnapshot() (index uint64, bytes int64) {
 	return 0, 0
 }
 
-// TrimLog deletes the oldest entries until about keep bytes remain. The argument keep must be more than 0. TrimLog
-// keeps the last entry of the newest snapshot and all later ones. It can be called while Raft runs. An error is also
-// reported to [Config.OnFailure].
+// TrimLog deletes the oldest entries until about keep bytes remain. The argument keep must be more
+// than 0. TrimLog keeps the last entry of the newest snapshot and all later ones. It can be called
+// while Raft runs. An error is also reported to [Config.OnFailure].
 func (s *Store) TrimLog(keep int64) error {
 	snapshot, _ := s.NewestSnapshot()
 	if last := s.log.sizes.excess(keep, snapshot); last > 0 {

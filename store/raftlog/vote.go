@@ -37,13 +37,14 @@ type stableRecord struct {
 	Closed *extent           `json:"closed,omitempty"` // the log when it was closed; nil while it is open
 }
 
-// stableStore stores the current term and vote of the node, as one record that exists from the start. If each value had
-// a record of its own, a lost record would look like a vote that was never given, and the node could vote twice in a
-// term.
+// stableStore stores the current term and vote of the node, as one record that exists from the
+// start. If each value had a record of its own, a lost record would look like a vote that was never
+// given, and the node could vote twice in a term.
 //
-// For the same reason, it writes the term and the candidate of a vote atomically. hashicorp/raft writes them one after
-// the other. A crash in between would combine the new term with the candidate of an earlier vote. This candidate would
-// then get the vote even if its log lacks committed entries.
+// For the same reason, it writes the term and the candidate of a vote atomically. hashicorp/raft
+// writes them one after the other. A crash in between would combine the new term with the candidate
+// of an earlier vote. This candidate would then get the vote even if its log lacks committed
+// entries.
 type stableStore struct {
 	path   string
 	bolt   raft.StableStore

@@ -14,11 +14,13 @@ const pageSize = 256
 // maxMergedSlots is the number of slots up to which two neighboring pages are merged into one.
 const maxMergedSlots = pageSize / 2
 
-// Ring is a persistent list of numbered items. Items are added at the end and can be removed anywhere. Numbers start at
-// 0 and are never used again, so a number means the same item on all nodes.
+// Ring is a persistent list of numbered items. Items are added at the end and can be removed
+// anywhere. Numbers start at 0 and are never used again, so a number means the same item on all
+// nodes.
 //
-// A ring is immutable: its methods return a changed copy, which shares most pages with the original. It can be read by
-// any number of goroutines, but only one at a time may call Add. The zero value is empty.
+// A ring is immutable: its methods return a changed copy, which shares most pages with the
+// original. It can be read by any number of goroutines, but only one at a time may call Add. The
+// zero value is empty.
 type Ring[T any] struct {
 	pages []*page[T] // in the order of their numbers; only the last one may be empty
 	skip  int        // removed slots at the start of the first page
@@ -103,7 +105,8 @@ func (r Ring[T]) slots(k int) []slot[T] {
 	return r.pages[k].slots[from:to]
 }
 
-// find returns the page, and the position in its slots, of the first item with the given number or a higher one.
+// find returns the page, and the position in its slots, of the first item with the given number or
+// a higher one.
 func (r Ring[T]) find(number uint64) (k, n int) {
 	k = sort.Search(len(r.pages), func(k int) bool {
 		slots := r.slots(k)
@@ -181,9 +184,9 @@ func (r Ring[T]) Remove(number uint64) Ring[T] {
 	return r
 }
 
-// replace replaces n pages from page k with one page that has the slots of a and b. Without slots it only removes the
-// pages, except at the end: a page that is already shared as a full one must not become the last page, which Add would
-// fill.
+// replace replaces n pages from page k with one page that has the slots of a and b. Without slots
+// it only removes the pages, except at the end: a page that is already shared as a full one must
+// not become the last page, which Add would fill.
 func (r Ring[T]) replace(k, n int, a, b []slot[T]) Ring[T] {
 	last := k+n == len(r.pages)
 	own := &page[T]{filled: len(a) + len(b)}
@@ -222,7 +225,8 @@ func (r Ring[T]) Pages(encode func([]byte, *T) []byte) iter.Seq[Segment] {
 					}
 				}
 			}
-			// A used slot never changes, so the addresses of the first and the last slot identify the content.
+			// A used slot never changes, so the addresses of the first and the last slot identify
+			// the content.
 			version := [2]*slot[T]{&slots[0], &slots[len(slots)-1]}
 			if !yield(Segment{Start: string(AppendNumber(nil, slots[0].number)), Records: records, Version: version}) {
 				return
@@ -231,11 +235,11 @@ func (r Ring[T]) Pages(encode func([]byte, *T) []byte) iter.Seq[Segment] {
 	}
 }
 
-// SkipTo prepares the ring for loading a record of [Ring.Pages]: the number in the key becomes the next number. It
-// returns an error if the key is invalid, or if the ring has maxItems already.
+// SkipTo prepares the ring for loading a record of [Ring.Pages]: the number in the key becomes the
+// next number. It returns an error if the key is invalid, or if the ring has maxItems already.
 //
-// The records do not contain the next number. So a table must not remove its newest item: a node that has loaded the
-// records would use that number again.
+// The records do not contain the next number. So a table must not remove its newest item: a node
+// that has loaded the records would use that number again.
 func (r Ring[T]) SkipTo(key []byte, maxItems int) (Ring[T], error) {
 	if len(key) != numberSize || r.count >= maxItems {
 		return r, errors.New("a record has no number, or there are too many")

@@ -1,5 +1,6 @@
-// Package table defines how a table of the replicated state shows its content: as a hash, and as records that are
-// sorted by key. Snapshots and checkpoints need no more, so each table can keep the structure in memory that suits it.
+// Package table defines how a table of the replicated state shows its content: as a hash, and as
+// records that are sorted by key. Snapshots and checkpoints need no more, so each table can keep
+// the structure in memory that suits it.
 //
 // This package is part of the Muster server. It is not a stable API.
 package table
@@ -14,8 +15,8 @@ import (
 
 // Content is an immutable version of a table.
 type Content interface {
-	// Hash returns the table's part of the state's hash, in constant time. It covers all that the records contain, and
-	// is zero for an empty table.
+	// Hash returns the table's part of the state's hash, in constant time. It covers all that the
+	// records contain, and is zero for an empty table.
 	Hash() codec.Hash
 
 	// Segments yields all records in the order of their keys.
@@ -23,7 +24,8 @@ type Content interface {
 	Segments() iter.Seq[Segment]
 }
 
-// Records yields keys and values. No key is empty. A key and its value are valid only until the next record.
+// Records yields keys and values. No key is empty.
+// A key and its value are valid only until the next record.
 type Records = iter.Seq2[[]byte, []byte]
 
 // Segment is a range of keys in a table. A checkpoint skips the segments that have not changed.
@@ -31,13 +33,13 @@ type Segment struct {
 	Start   string // not higher than the first key, and higher than all keys of the previous segment
 	Records Records
 
-	// Version is a comparable value that differs whenever the records differ, or nil if the table has none. It stays in
-	// memory until the next checkpoint.
+	// Version is a comparable value that differs whenever the records differ, or nil if the table
+	// has none. It stays in memory until the next checkpoint.
 	Version any
 }
 
-// OneSegment returns the segments of a table that is small enough for a checkpoint to compare all records after a
-// change.
+// OneSegment returns the segments of a table that is small enough for a checkpoint to compare all
+// records after a change.
 func OneSegment(records Records) iter.Seq[Segment] {
 	return slices.Values([]Segment{{Records: records}})
 }

@@ -1,8 +1,9 @@
-// Package workaround works around the faults of hashicorp/raft v1.8.0, without changing the library.
+// Package workaround works around the faults of hashicorp/raft v1.8.0, without changing the
+// library.
 //
-// Each fault has one small piece of code, and a test that fails without it. The numbers are related issues and pull
-// requests of hashicorp/raft; for the other faults we have found none. Before you update the library, check which
-// pieces it still needs.
+// Each fault has one small piece of code, and a test that fails without it. The numbers are related
+// issues and pull requests of hashicorp/raft; for the other faults we have found none. Before you
+// update the library, check which pieces it still needs.
 //
 //	file                    report  without it
 //	raft_heartbeats.go      695     a late vote makes two leaders in one term
@@ -22,7 +23,8 @@
 //	slow_link_deadlines.go          a large message never passes a slow link
 //	election_timeouts.go    634     a short pause of the leader causes an election
 //
-// Most pieces belong to [Transport], which sees every message between this node's Raft and the others.
+// Most pieces belong to [Transport], which sees every message between this node's Raft and the
+// others.
 //
 // This package is part of the Muster server. It is not a stable API.
 package workaround

@@ -10,8 +10,8 @@ const (
 	// ElectionTimeout is how long a candidate waits for votes at least.
 	ElectionTimeout = 500 * time.Millisecond
 
-	// LeaderLeaseTimeout is how long a leader waits for a majority before it steps down. Raft counts a pause of the
-	// leader's own process too (hashicorp/raft 634). With a shorter timeout, the leader would step down although no
-	// follower has given up on it.
+	// LeaderLeaseTimeout is how long a leader waits for a majority before it steps down. Raft
+	// counts a pause of the leader's own process too (hashicorp/raft 634). With a shorter timeout,
+	// the leader would step down although no follower has given up on it.
 	LeaderLeaseTimeout = HeartbeatTimeout
 )

@@ -7,8 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// receiveSnapshot reads a whole snapshot before Raft sees it. Raft would read it in its main loop. With a slow link or
-// a paused leader, this node then could not vote until the snapshot has arrived.
+// receiveSnapshot reads a whole snapshot before Raft sees it. Raft would read it in its main loop.
+// With a slow link or a paused leader, this node then could not vote until the snapshot has
+// arrived.
 func (t *Transport) receiveSnapshot(rpc raft.RPC, request *raft.InstallSnapshotRequest) {
 	content, err := t.config.Spool(rpc.Reader, request.Size)
 	if err != nil {
@@ -24,8 +25,9 @@ func (t *Transport) receiveSnapshot(rpc raft.RPC, request *raft.InstallSnapshotR
 
 // installSnapshot passes a snapshot to Raft, unless this node already has its last entry.
 //
-// Raft installs every snapshot. One that arrives late would replace a newer state and a newer configuration. Section 7
-// of the Raft paper says that a node keeps the entries that follow such a snapshot.
+// Raft installs every snapshot. One that arrives late would replace a newer state and a newer
+// configuration. Section 7 of the Raft paper says that a node keeps the entries that follow such a
+// snapshot.
 func (t *Transport) installSnapshot(rpc raft.RPC) {
 	request := rpc.Command.(*raft.InstallSnapshotRequest)
 	if t.tryCommit(request) {
@@ -35,8 +37,8 @@ func (t *Transport) installSnapshot(rpc raft.RPC) {
 	rpc.RespChan <- t.call(t.toRaft, request, rpc.Reader) // Wait, so that tryCommit recognizes a repeated snapshot.
 }
 
-// tryCommit asks Raft to commit the log up to the last entry of a snapshot, as a request from its sender would. That
-// succeeds if this node has the entry, and the term of the sender is current.
+// tryCommit asks Raft to commit the log up to the last entry of a snapshot, as a request from its
+// sender would. That succeeds if this node has the entry, and the term of the sender is current.
 func (t *Transport) tryCommit(snapshot *raft.InstallSnapshotRequest) bool {
 	commit := &raft.AppendEntriesRequest{
 		RPCHeader:         snapshot.RPCHeader,

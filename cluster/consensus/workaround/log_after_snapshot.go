@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Machine is a state machine that keeps the log and the snapshots of Raft consistent with a snapshot from the leader.
+// Machine is a state machine that keeps the log and the snapshots of Raft consistent with a
+// snapshot from the leader.
 type Machine struct {
 	raft.BatchingFSM
 
@@ -32,13 +33,15 @@ func (m *Machine) Restore(content io.ReadCloser) error {
 	if err != nil || end == 0 {
 		return err
 	}
-	// Entries after the snapshot must stay, because Raft has their last index in memory. If they contradict the
-	// snapshot, this node can't win an election, and the next entry from the leader replaces them.
+	// Entries after the snapshot must stay, because Raft has their last index in memory. If they
+	// contradict the snapshot, this node can't win an election, and the next entry from the leader
+	// replaces them.
 	return m.log.DeleteRange(first, end)
 }
 
-// DeleteReplacedLog deletes the entries that a snapshot from the leader has replaced. Call it before Raft starts,
-// because the last process may have exited before [Machine.Restore] had finished, or before the next entry had arrived.
+// DeleteReplacedLog deletes the entries that a snapshot from the leader has replaced. Call it
+// before Raft starts, because the last process may have exited before [Machine.Restore] had
+// finished, or before the next entry had arrived.
 func DeleteReplacedLog(log raft.LogStore, snapshots raft.SnapshotStore) error {
 	first, end, contradicts, err := findReplaced(log, snapshots)
 	if contradicts {
@@ -50,12 +53,12 @@ func DeleteReplacedLog(log raft.LogStore, snapshots raft.SnapshotStore) error {
 	return log.DeleteRange(first, end)
 }
 
-// findReplaced returns the range from the start of the log to the end of the newest snapshot, if the log lacks the last
-// entry of that snapshot or contradicts it. Otherwise end is 0. A log that begins right after the snapshot can
-// contradict it too.
+// findReplaced returns the range from the start of the log to the end of the newest snapshot, if
+// the log lacks the last entry of that snapshot or contradicts it. Otherwise end is 0. A log that
+// begins right after the snapshot can contradict it too.
 //
-// Raft keeps these entries, although they may never have been committed (hashicorp/raft 697). As the leader, this node
-// would send them to a follower, which would apply them.
+// Raft keeps these entries, although they may never have been committed (hashicorp/raft 697). As
+// the leader, this node would send them to a follower, which would apply them.
 func findReplaced(log raft.LogStore, snapshots raft.SnapshotStore) (first, end uint64, contradicts bool, err error) {
 	all, err := snapshots.List()
 	if err != nil || len(all) == 0 {
@@ -75,7 +78,8 @@ func findReplaced(log raft.LogStore, snapshots raft.SnapshotStore) (first, end u
 
 	var entry raft.Log
 	if first > snapshot.Index {
-		// The log begins right after the snapshot. Terms never fall within one log, so a lower term is a contradiction.
+		// The log begins right after the snapshot. Terms never fall within one log, so a lower term
+		// is a contradiction.
 		err := log.GetLog(first, &entry)
 		return first, 0, err == nil && entry.Term < snapshot.Term, err
 	}
@@ -100,13 +104,15 @@ func (m *Machine) Snapshot() (raft.FSMSnapshot, error) {
 	return ownSnapshot{FSMSnapshot: snapshot, machine: m, restores: m.restores.Load()}, nil
 }
 
-// errSnapshotOutdated is the error of a node's own snapshot if one from the leader has arrived in the meantime.
+// errSnapshotOutdated is the error of a node's own snapshot if one from the leader has arrived in
+// the meantime.
 var errSnapshotOutdated = errors.New("a newer snapshot has arrived from the leader")
 
-// ownSnapshot is a snapshot that this node takes itself. It fails if a snapshot from the leader replaces the state
-// while it is being written. Otherwise Raft would take it for the newest snapshot (hashicorp/raft 248). As the leader,
-// this node would then send a snapshot again and again instead of the entries after it. The outdated snapshot stays on
-// the disk, like any older one.
+// ownSnapshot is a snapshot that this node takes itself. It fails if a snapshot from the leader
+// replaces the state while it is being written. Otherwise Raft would take it for the newest
+// snapshot (hashicorp/raft 248). As the leader, this node would then send a snapshot again and
+// again instead of the entries after it. The outdated snapshot stays on the disk, like any older
+// one.
 type ownSnapshot struct {
 	raft.FSMSnapshot
 

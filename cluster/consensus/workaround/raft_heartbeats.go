@@ -4,16 +4,17 @@ import "github.com/hashicorp/raft"
 
 // SetHeartbeatHandler implements [raft.Transport], and ignores the handler.
 //
-// Raft's handler runs beside its main loop, and both change the term. A late vote can then make a candidate the leader
-// in the term of another leader (hashicorp/raft 695). Without the handler, only the main loop changes the term, the
-// state and the leader.
+// Raft's handler runs beside its main loop, and both change the term. A late vote can then make a
+// candidate the leader in the term of another leader (hashicorp/raft 695). Without the handler,
+// only the main loop changes the term, the state and the leader.
 func (*Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // handleHeartbeat responds to a heartbeat immediately, and queues it for Raft's main loop.
 //
-// The response must not wait for the main loop, which may be waiting for the disk. Otherwise the leader would step down
-// whenever the disks of its followers are slow. The early response is safe: it keeps the leader from stepping down, and
-// commits nothing. See docs/decisions/0029-raft-workarounds.md.
+// The response must not wait for the main loop, which may be waiting for the disk. Otherwise the
+// leader would step down whenever the disks of its followers are slow. The early response is safe:
+// it keeps the leader from stepping down, and commits nothing. See
+// docs/decisions/0029-raft-workarounds.md.
 func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	if t.ctx.Err() != nil {
 		return // The connection is closed without a response.

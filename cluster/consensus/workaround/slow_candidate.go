@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// After lostElections elections in a row, a candidate pauses for pausedTimeouts election timeouts. A follower
-	// notices within three timeouts that it has no leader.
+	// After lostElections elections in a row, a candidate pauses for pausedTimeouts election
+	// timeouts. A follower notices within three timeouts that it has no leader.
 	lostElections  = 3
 	pausedTimeouts = 4
 )
@@ -36,8 +36,8 @@ func (t *Transport) RequestVote(
 
 // RequestPreVote implements [raft.WithPreVote]. It fails while this node pauses.
 //
-// Each vote that a node grants restarts its own timeout. So a candidate whose votes arrive too late would start one
-// election after the other, and no other node would become a candidate.
+// Each vote that a node grants restarts its own timeout. So a candidate whose votes arrive too late
+// would start one election after the other, and no other node would become a candidate.
 func (t *Transport) RequestPreVote(
 	id raft.ServerID, address raft.ServerAddress,
 	request *raft.RequestPreVoteRequest, response *raft.RequestPreVoteResponse,
@@ -48,7 +48,8 @@ func (t *Transport) RequestPreVote(
 	return t.NetworkTransport.RequestPreVote(id, address, request, response)
 }
 
-// pausesCandidacy reports whether this node has lost several elections, and its pause is not over yet.
+// pausesCandidacy reports whether this node has lost several elections, and its pause is not over
+// yet.
 func (t *Transport) pausesCandidacy() bool {
 	started, due := t.candidacy.pauseDue()
 	if !due {

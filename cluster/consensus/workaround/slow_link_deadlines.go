@@ -11,16 +11,16 @@ const (
 	// progressTimeout is how long a message may make no progress.
 	progressTimeout = 10 * time.Second
 
-	// Bytes that were written may still be in the buffers of the kernel or of a proxy. The sender allows them the time
-	// that they need at minBytesPerSecond, up to maxBufferTime. The receiver of a large snapshot also needs this time
-	// to install it.
+	// Bytes that were written may still be in the buffers of the kernel or of a proxy. The sender
+	// allows them the time that they need at minBytesPerSecond, up to maxBufferTime. The receiver
+	// of a large snapshot also needs this time to install it.
 	minBytesPerSecond = 32 << 10
 	maxBufferTime     = 2 * time.Minute
 )
 
-// deadlineLayer gives the connections of Raft deadlines that count from the last progress. Raft itself has one deadline
-// for a whole request at the sender, so a large request never passes a slow link.
-// At the receiver, Raft has no deadline.
+// deadlineLayer gives the connections of Raft deadlines that count from the last progress. Raft
+// itself has one deadline for a whole request at the sender, so a large request never passes a slow
+// link. At the receiver, Raft has no deadline.
 type deadlineLayer struct{ raft.StreamLayer }
 
 func (l deadlineLayer) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn, error) {
@@ -66,8 +66,8 @@ type receiverConn struct {
 	net.Conn
 	inRequest bool
 
-	// err is the first error of a read. All later reads return it, so that the rest of a broken request is not taken
-	// for the next request.
+	// err is the first error of a read. All later reads return it, so that the rest of a broken
+	// request is not taken for the next request.
 	err error
 }
 

@@ -32,8 +32,8 @@ type syncRequest struct {
 const (
 	stallCheckInterval = time.Second
 
-	// stallConfirmations is how many checks in a row must find that only this node's disk hangs. After a stall of
-	// shared storage, the disks of the nodes do not recover at the same instant.
+	// stallConfirmations is how many checks in a row must find that only this node's disk hangs.
+	// After a stall of shared storage, the disks of the nodes do not recover at the same instant.
 	stallConfirmations = 3
 )
 
@@ -44,8 +44,9 @@ type Voters interface {
 	Voters() []string // returns their Raft IDs
 }
 
-// StallGuard decides when a node whose disk hangs must end. Raft sends and receives heartbeats while its main loop
-// waits for the disk. So such a leader would stay the leader, and no write would succeed (hashicorp/raft 503).
+// StallGuard decides when a node whose disk hangs must end. Raft sends and receives heartbeats
+// while its main loop waits for the disk. So such a leader would stay the leader, and no write
+// would succeed (hashicorp/raft 503).
 //
 // The node exits only if the others can form a majority without it.
 // Otherwise an exit gains nothing, and a node that keeps running can still serve reads.
@@ -84,13 +85,13 @@ func (g *StallGuard) Run(ctx context.Context) error {
 	return nil
 }
 
-// othersCanContinue reports whether a majority of the voters, without this node, can write to their disks. They must
-// really write: while the leader waits for its disk, they get no entries, and would not notice that their own disks
-// hang too.
+// othersCanContinue reports whether a majority of the voters, without this node, can write to their
+// disks. They must really write: while the leader waits for its disk, they get no entries, and
+// would not notice that their own disks hang too.
 //
-// This node asks each of the other voters to do that check, and one success is enough. It can't do the check itself,
-// because it may not reach all voters. Such a node must exit too: if it is the leader, its heartbeats to one voter can
-// be enough to prevent an election.
+// This node asks each of the other voters to do that check, and one success is enough. It can't do
+// the check itself, because it may not reach all voters. Such a node must exit too: if it is the
+// leader, its heartbeats to one voter can be enough to prevent an election.
 func (g *StallGuard) othersCanContinue(ctx context.Context) bool {
 	voters := g.cluster.Voters()
 	majority := len(voters)/2 + 1
@@ -106,8 +107,8 @@ func (g *StallGuard) handleSyncMajority(ctx context.Context, request syncRequest
 	return rpc.None{}, nil
 }
 
-// enoughSucceed sends a request to nodes in parallel, and reports whether enough calls succeed within the limit for a
-// write.
+// enoughSucceed sends a request to nodes in parallel, and reports whether enough calls succeed
+// within the limit for a write.
 func enoughSucceed[T any](
 	ctx context.Context, g *StallGuard, ids []string, enough int, call rpc.Method[T, rpc.None], request T,
 ) bool {
@@ -120,7 +121,8 @@ func enoughSucceed[T any](
 	return succeeded >= enough
 }
 
-// Sync writes to the disk of this node, and waits for that until ctx ends. Concurrent calls share a write.
+// Sync writes to the disk of this node, and waits for that until ctx ends.
+// Concurrent calls share a write.
 func (g *StallGuard) Sync(ctx context.Context) error {
 	if err := g.disk.Err(); err != nil {
 		return err

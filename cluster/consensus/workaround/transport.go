@@ -16,12 +16,13 @@ type Config struct {
 	Stream raft.StreamLayer
 	Logger hclog.Logger
 
-	// Spool reads a snapshot of size bytes, and keeps a copy until the copy is closed. It is called concurrently.
+	// Spool reads a snapshot of size bytes, and keeps a copy until the copy is closed.
+	// It is called concurrently.
 	Spool func(snapshot io.Reader, size int64) (io.ReadCloser, error)
 }
 
-// Transport is a [raft.NetworkTransport] that corrects what Raft sends and receives. It does not change the
-// protocol of hashicorp/raft on the network. Its methods can be called concurrently.
+// Transport is a [raft.NetworkTransport] that corrects what Raft sends and receives. It does not
+// change the protocol of hashicorp/raft on the network. Its methods can be called concurrently.
 type Transport struct {
 	*raft.NetworkTransport
 
@@ -55,9 +56,9 @@ func NewTransport(c Config) *Transport {
 		MaxPool: 3,
 		Logger:  c.Logger,
 
-		// This turns pipelining off. In raft v1.8.0, a pipeline can get stuck if a follower rejects an entry: the
-		// follower gets no more entries from this leader, and a shutdown waits forever. Commands are batched, so
-		// pipelining gains little.
+		// This turns pipelining off. In raft v1.8.0, a pipeline can get stuck if a follower rejects
+		// an entry: the follower gets no more entries from this leader, and a shutdown waits
+		// forever. Commands are batched, so pipelining gains little.
 		MaxRPCsInFlight: 1,
 	})
 	return t
@@ -77,13 +78,15 @@ func (t *Transport) Close() error {
 	return t.NetworkTransport.Close()
 }
 
-// Wait waits for the goroutines of a closed transport. Close the connections of [Config.Stream] first.
+// Wait waits for the goroutines of a closed transport.
+// Close the connections of [Config.Stream] first.
 func (t *Transport) Wait() { t.running.Wait() }
 
 // Consumer implements [raft.Transport].
 func (t *Transport) Consumer() <-chan raft.RPC { return t.toRaft }
 
-// receive passes all requests to Raft's main loop, until the transport is closed. No other goroutine does that.
+// receive passes all requests to Raft's main loop, until the transport is closed.
+// No other goroutine does that.
 func (t *Transport) receive() {
 	for {
 		select {
@@ -156,8 +159,8 @@ func (t *Transport) hasServer(id raft.ServerID, address raft.ServerAddress) bool
 	return slices.ContainsFunc(t.servers(), func(s raft.Server) bool { return s.ID == id && s.Address == address })
 }
 
-// LastTerm returns the term of the entry at [raft.Raft.LastIndex]. After a snapshot from the leader, the log may not
-// have that entry. Raft has no method for it.
+// LastTerm returns the term of the entry at [raft.Raft.LastIndex]. After a snapshot from the
+// leader, the log may not have that entry. Raft has no method for it.
 func LastTerm(r *raft.Raft) uint64 {
 	stats := r.Stats()
 	number := func(name string) uint64 {

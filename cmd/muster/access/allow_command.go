@@ -51,7 +51,8 @@ Nobody is refused before 'muster enforce SERVICE on'. After that, a caller that 
 	return cmd
 }
 
-// removeCallers removes callers from the rules. It warns if a caller was not in the list, or is still allowed.
+// removeCallers removes callers from the rules.
+// It warns if a caller was not in the list, or is still allowed.
 func removeCallers(p *cli.Program, rules *registry.Access, callers []string) {
 	for _, caller := range callers {
 		if n := slices.Index(rules.Allow, registry.FoldName(caller)); n >= 0 {

@@ -76,7 +76,8 @@ func checkEnforceable(ctx context.Context, p *cli.Program, service string) error
 	return nil
 }
 
-// warnIfNotFollowed names the instances of a service that may accept callers which its enforced rules refuse.
+// warnIfNotFollowed names the instances of a service that may accept callers which its enforced
+// rules refuse.
 func warnIfNotFollowed(ctx context.Context, p *cli.Program, service string) {
 	access, err := cli.Fetch(ctx, &p.Connection, apiclient.GetAccess(service, apiclient.Query{}))
 	if err != nil {

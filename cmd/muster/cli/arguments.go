@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// ExactArgs requires exactly these arguments. None may be empty, and those called SERVICE and ID must be valid names.
+// ExactArgs requires exactly these arguments. None may be empty, and those called SERVICE and ID
+// must be valid names.
 func ExactArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) < len(names) {
@@ -37,12 +38,14 @@ func OptionalArgs(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// UsageLine returns the command with its arguments, such as "muster discover SERVICE", for an error message.
+// UsageLine returns the command with its arguments, such as "muster discover SERVICE", for an error
+// message.
 func UsageLine(cmd *cobra.Command) string {
 	return cmd.Parent().CommandPath() + " " + cmd.Use
 }
 
-// InvalidName returns the usage error for an argument or a flag whose value [registry.ValidName] refuses.
+// InvalidName returns the usage error for an argument or a flag whose value [registry.ValidName]
+// refuses.
 func InvalidName(argument, value string) error {
 	const characters = "A-Z a-z 0-9 . _ : - /"
 	return Usagef("%s: %q is not a valid name: use 1 to %d characters of %s, not starting with a dot",

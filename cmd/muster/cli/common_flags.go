@@ -17,8 +17,8 @@ func (p *Program) addCommonFlags(root *cobra.Command) {
 	root.PersistentFlags().String(configFlag, "", "YAML file with settings; its keys are their names, such as addr")
 }
 
-// LimitCommonFlags lets a command take only the named common flags, because the others would have no effect.
-// It returns the command.
+// LimitCommonFlags lets a command take only the named common flags, because the others would have
+// no effect. It returns the command.
 func LimitCommonFlags(cmd *cobra.Command, names ...string) *cobra.Command {
 	cmd.Annotations = map[string]string{commonFlagsAnnotation: strings.Join(names, " ")}
 	return cmd
@@ -35,7 +35,8 @@ func TakesFlag(cmd *cobra.Command, f *pflag.Flag) bool {
 	return true
 }
 
-// refuseUnusedFlags returns an error if the command line has a common flag that the command does not take.
+// refuseUnusedFlags returns an error if the command line has a common flag that the command does
+// not take.
 func refuseUnusedFlags(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if !TakesFlag(cmd, f) {

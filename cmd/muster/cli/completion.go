@@ -24,7 +24,8 @@ func (p *Program) CompleteService(cmd *cobra.Command, args []string, _ string) (
 	return p.Complete(cmd, ServiceNames), NoFileCompletion
 }
 
-// CompleteInstance completes the arguments SERVICE and ID, and a third argument with the given words.
+// CompleteInstance completes the arguments SERVICE and ID, and a third argument with the given
+// words.
 func (p *Program) CompleteInstance(words ...string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		switch len(args) {
@@ -47,7 +48,8 @@ func (p *Program) CompleteInstance(words ...string) cobra.CompletionFunc {
 	}
 }
 
-// Complete requests names from the cluster. It returns none after an error, because shells can't show errors.
+// Complete requests names from the cluster. It returns none after an error, because shells can't
+// show errors.
 func (p *Program) Complete(cmd *cobra.Command, find func(context.Context, *apiclient.Client) []string) []string {
 	if p.loadSettings(cmd) != nil { // Completion does not run PersistentPreRunE.
 		return nil
@@ -62,7 +64,8 @@ func (p *Program) Complete(cmd *cobra.Command, find func(context.Context, *apicl
 	return find(ctx, client)
 }
 
-// ServiceNames returns the names of all services, or none after an error. It is an argument for [Program.Complete].
+// ServiceNames returns the names of all services, or none after an error.
+// It is an argument for [Program.Complete].
 func ServiceNames(ctx context.Context, client *apiclient.Client) (names []string) {
 	response, _ := apiclient.Do(ctx, client, apiclient.ListServices(apiclient.Query{}))
 	for _, s := range response.Body.Services {

@@ -13,7 +13,8 @@ import (
 
 const configFlag = "config"
 
-// configFile is a YAML file whose keys are names of settings. It keeps scalars as they are written: 0123 stays 0123.
+// configFile is a YAML file whose keys are names of settings.
+// It keeps scalars as they are written: 0123 stays 0123.
 type configFile struct {
 	path   string
 	shared bool           // comes from MUSTER_CONFIG, which is usually set for all commands
@@ -119,11 +120,12 @@ func configValue(n *yaml.Node) (any, error) {
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 
-// selectKeys returns an error if a key is unknown. All commands accept the settings of a server and the common flags,
-// so that one file is enough for a machine.
+// selectKeys returns an error if a key is unknown. All commands accept the settings of a server and
+// the common flags, so that one file is enough for a machine.
 //
-// If the file comes from MUSTER_CONFIG, selectKeys removes the settings of the server for all other commands. For
-// example, the pprof-addr in that file is meant for the server, and not for 'muster proxy'.
+// If the file comes from MUSTER_CONFIG, selectKeys removes the settings of the server for all other
+// commands. For example, the pprof-addr in that file is meant for the server, and not for 'muster
+// proxy'.
 func (c *configFile) selectKeys(cmd *cobra.Command) error {
 	server := serverCommand(cmd)
 	isCommon := func(key string) bool {

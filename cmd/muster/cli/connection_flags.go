@@ -46,8 +46,8 @@ func (c *ConnectionFlags) Client() (*apiclient.Client, error) {
 	return client, nil
 }
 
-// SDKClient returns a client with the nodes and credentials of the flags, and the other settings of config.
-// The caller must close it.
+// SDKClient returns a client with the nodes and credentials of the flags, and the other settings of
+// config. The caller must close it.
 func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error) {
 	config.Addrs = c.Addr
 	config.InOrder = true
@@ -62,12 +62,13 @@ func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error
 	return sdk, nil
 }
 
-// AccessCheckTimeout limits how long a registry that does not respond delays the first message of a command.
+// AccessCheckTimeout limits how long a registry that does not respond delays the first message of a
+// command.
 const AccessCheckTimeout = time.Second
 
-// CheckAccess returns an error if the token or the TLS settings are wrong, or if they do not allow the registration of
-// the services. A registry that is down is no error. The check continues after ctx has ended, so that even a short run
-// reports the cause.
+// CheckAccess returns an error if the token or the TLS settings are wrong, or if they do not allow
+// the registration of the services. A registry that is down is no error. The check continues after
+// ctx has ended, so that even a short run reports the cause.
 func (c *ConnectionFlags) CheckAccess(ctx context.Context, services ...string) error {
 	client, err := apiclient.NewWith(apiclient.Options{Addresses: c.Addr, Credentials: c.Credentials, Hedge: true})
 	if err != nil {
@@ -88,7 +89,8 @@ func (c *ConnectionFlags) CheckAccess(ctx context.Context, services ...string) e
 	return nil
 }
 
-// Explain returns the usage error for flags from which no client could be created. It names --addr if that is wrong.
+// Explain returns the usage error for flags from which no client could be created.
+// It names --addr if that is wrong.
 func (c *ConnectionFlags) Explain(err error) error {
 	for _, address := range c.Addr {
 		if _, err := apiclient.ParseAddress(address); err != nil {
@@ -98,10 +100,10 @@ func (c *ConnectionFlags) Explain(err error) error {
 	return UsageError(err)
 }
 
-// chooseCredential treats the token, the token file and the TLS directory as one setting. The first source that has one
-// of them decides: the flags, the environment, or else the configuration file. A token from a later source is removed,
-// because the client would use it instead of the certificate. A TLS directory from a later source stays, because the
-// client needs its CA.
+// chooseCredential treats the token, the token file and the TLS directory as one setting. The first
+// source that has one of them decides: the flags, the environment, or else the configuration file.
+// A token from a later source is removed, because the client would use it instead of the
+// certificate. A TLS directory from a later source stays, because the client needs its CA.
 //
 // The token itself has no flag, because the process list would show it.
 func (p *Program) chooseCredential(fromFlags apiclient.Credentials) {

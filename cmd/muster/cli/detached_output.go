@@ -15,12 +15,13 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// DetachOutput lets a command continue when the reader of its output is slow or gone, for example while journald
-// restarts. It is for commands whose purpose is not their output. All other commands exit quietly when their reader is
-// gone, as is usual on Unix.
+// DetachOutput lets a command continue when the reader of its output is slow or gone, for example
+// while journald restarts. It is for commands whose purpose is not their output. All other commands
+// exit quietly when their reader is gone, as is usual on Unix.
 func (p *Program) DetachOutput(reportLost nonblocking.LossReport) {
 	// By default, a write to a closed pipe terminates the process.
-	// The signal is caught instead of ignored: if it were ignored, child processes would ignore it, too.
+	// The signal is caught instead of ignored: if it were ignored, child processes would ignore it,
+	// too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	p.Stdout = nonblocking.NewWriter(p.Stdout, reportLost)
 	p.Stderr = nonblocking.NewWriter(p.Stderr, reportLost)
@@ -40,8 +41,8 @@ func ReportLostLines(w io.Writer, lines int) {
 	fmt.Fprintf(w, "muster: %s of output could not be written\n", CountOf(lines, "line"))
 }
 
-// UntilClosed returns a context that also ends when the other end of a pipe is closed. Without it, 'muster watch
-// payments | head -1' would run until the next change.
+// UntilClosed returns a context that also ends when the other end of a pipe is closed. Without it,
+// 'muster watch payments | head -1' would run until the next change.
 func UntilClosed(ctx context.Context, pipe io.Writer) (closed context.Context, stop func()) {
 	closed, cancel := context.WithCancel(ctx)
 	file, ok := pipe.(*os.File)

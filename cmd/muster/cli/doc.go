@@ -1,5 +1,6 @@
-// Package cli has what all commands of muster share: the streams of the program, the common flags, settings from the
-// environment and from a file, the checks of arguments, requests to a cluster, the output and the exit status.
+// Package cli has what all commands of muster share: the streams of the program, the common flags,
+// settings from the environment and from a file, the checks of arguments, requests to a cluster,
+// the output and the exit status.
 //
 // It imports no package with commands, and it does not link the server.
 //

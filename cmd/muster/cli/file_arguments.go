@@ -21,8 +21,8 @@ type FileArgument struct {
 	name string // as the user wrote it
 	Path string // at the end of the links; need not exist
 
-	// Descriptor is the inherited file descriptor that a path such as /dev/stdout or /dev/fd/3 names.
-	// It is negative for other files.
+	// Descriptor is the inherited file descriptor that a path such as /dev/stdout or /dev/fd/3
+	// names. It is negative for other files.
 	Descriptor int
 }
 
@@ -49,10 +49,11 @@ func ResolveFile(argument string) (FileArgument, error) {
 	return FileArgument{}, &fs.PathError{Op: "open", Path: argument, Err: syscall.ELOOP}
 }
 
-// Open opens an existing file, with a flag of [os.OpenFile]. Opening a named pipe waits for its other end.
+// Open opens an existing file, with a flag of [os.OpenFile].
+// Opening a named pipe waits for its other end.
 //
-// Open duplicates an inherited descriptor. Opening its path again would lose the position and the append mode, and
-// fails for sockets and for the pipes of other users.
+// Open duplicates an inherited descriptor. Opening its path again would lose the position and the
+// append mode, and fails for sockets and for the pipes of other users.
 func (f FileArgument) Open(flag int) (*os.File, error) {
 	if f.Descriptor < 0 {
 		return os.OpenFile(f.name, flag, 0)
@@ -104,8 +105,9 @@ func IsTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(file.Fd()))
 }
 
-// Interruptible returns the result of work, or the error of ctx as soon as ctx ends. Nothing can cancel a system call
-// that waits for the other end of a pipe, so work may continue until the process exits. It must need no cleanup.
+// Interruptible returns the result of work, or the error of ctx as soon as ctx ends. Nothing can
+// cancel a system call that waits for the other end of a pipe, so work may continue until the
+// process exits. It must need no cleanup.
 func Interruptible[T any](ctx context.Context, work func() (T, error)) (T, error) {
 	var result, none T
 	done := make(chan error, 1)

@@ -91,7 +91,8 @@ func (kv KeyValues) String() string {
 	return strings.Join(list, ",")
 }
 
-// DomainNames is a flag for a list of domain names. It keeps them in lower case, without a final dot.
+// DomainNames is a flag for a list of domain names.
+// It keeps them in lower case, without a final dot.
 type DomainNames []string
 
 // maxDomainBytes leaves room for the names that DNS forms below a domain.
@@ -121,7 +122,8 @@ const (
 	DNSDomainHelp   = "further `domain` that DNS answers for, besides muster and consul; can be repeated"
 )
 
-// Networks is a flag for a list of networks. An address stands for a network with only this address.
+// Networks is a flag for a list of networks. An address stands for a network with only this
+// address.
 type Networks []netip.Prefix
 
 // Set implements pflag.Value.

@@ -20,8 +20,8 @@ const (
 	FormatYAML  = "yaml"
 )
 
-// Print prints text for people, and then the hints that were added since the last call. If the format is JSON or YAML,
-// it prints only the value.
+// Print prints text for people, and then the hints that were added since the last call. If the
+// format is JSON or YAML, it prints only the value.
 func (p *Program) Print(value any, text string) error {
 	if format := p.Connection.Format.Value; format != FormatTable {
 		return Encode(p.Stdout, format, value)
@@ -69,8 +69,8 @@ func (p *Program) EncodeItem(v any) error {
 	return encoder.Encode(v)
 }
 
-// writeYAML converts JSON to YAML. JSON is valid YAML except for some characters that YAML requires to be escaped, so
-// writeYAML only changes the style. The order of the fields stays.
+// writeYAML converts JSON to YAML. JSON is valid YAML except for some characters that YAML requires
+// to be escaped, so writeYAML only changes the style. The order of the fields stays.
 func writeYAML(w io.Writer, text []byte) error {
 	var escaped bytes.Buffer
 	for _, r := range string(text) {
@@ -105,8 +105,9 @@ func setBlockStyle(n *yaml.Node) {
 	}
 }
 
-// needsQuotes reports whether a reader might take a string for something else. The encoder knows only YAML 1.2, but
-// YAML 1.1 has more special values, such as no, 1:30 and =. The switch lists those that start with a letter.
+// needsQuotes reports whether a reader might take a string for something else. The encoder knows
+// only YAML 1.2, but YAML 1.1 has more special values, such as no, 1:30 and =. The switch lists
+// those that start with a letter.
 func needsQuotes(text string) bool {
 	switch strings.ToLower(text) {
 	case "y", "n", "yes", "no", "on", "off", "true", "false", "null":

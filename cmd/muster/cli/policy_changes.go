@@ -10,8 +10,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// WithService reads a service and calls use. If use fails because somebody else has changed the policy in between,
-// WithService reads the service again and repeats the call. It extends the timeout of requests by [rollout.Drain].
+// WithService reads a service and calls use. If use fails because somebody else has changed the
+// policy in between, WithService reads the service again and repeats the call. It extends the
+// timeout of requests by [rollout.Drain].
 func (p *Program) WithService(ctx context.Context, name string, use func(rollout.Service) error) error {
 	client, err := p.Connection.Client()
 	if err != nil {

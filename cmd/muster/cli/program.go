@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/registrar/process"
 )
 
-// Program is one run of the command line. All commands get it. Its fields must not be changed concurrently.
+// Program is one run of the command line. All commands get it.
+// Its fields must not be changed concurrently.
 type Program struct {
 	Stdout, Stderr io.Writer
 	Environ        func() []string
@@ -20,14 +21,16 @@ type Program struct {
 	// Connection has the values of the common flags. They are complete when a command starts.
 	Connection ConnectionFlags
 
-	// ChildSignal is the signal that has terminated the child of muster run, or 0. [Program.Run] sets it.
+	// ChildSignal is the signal that has terminated the child of muster run, or 0.
+	// [Program.Run] sets it.
 	ChildSignal syscall.Signal
 
 	hints   []string // see [Program.Hintf]
 	started bool     // the arguments and the settings are valid, and the command has started
 }
 
-// Run executes a command line and returns the exit status. The root must have been passed to [Program.SetUpRoot].
+// Run executes a command line and returns the exit status.
+// The root must have been passed to [Program.SetUpRoot].
 func (p *Program) Run(ctx context.Context, root *cobra.Command, args []string) int {
 	root.SetArgs(args)
 	root.SetOut(p.Stdout)
@@ -56,8 +59,8 @@ func (p *Program) Run(ctx context.Context, root *cobra.Command, args []string) i
 	return status
 }
 
-// SetUpRoot gives a complete tree of commands the common flags, the settings and the checks of all flags.
-// The help of the root ends with helpFooter.
+// SetUpRoot gives a complete tree of commands the common flags, the settings and the checks of all
+// flags. The help of the root ends with helpFooter.
 func (p *Program) SetUpRoot(root *cobra.Command, helpFooter string) {
 	root.SilenceErrors = true
 	root.SilenceUsage = true

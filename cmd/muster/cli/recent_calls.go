@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/internal/escape"
 )
 
-// RecentCalls returns the calls to one service or to all, for the table of another command. It adds a hint about
-// failures. An error is only a hint too, because the table is useful without the calls.
-// For JSON and YAML, it sends no request and returns nil.
+// RecentCalls returns the calls to one service or to all, for the table of another command. It adds
+// a hint about failures. An error is only a hint too, because the table is useful without the
+// calls. For JSON and YAML, it sends no request and returns nil.
 func (p *Program) RecentCalls(ctx context.Context, service string) []api.ServiceCalls {
 	if p.Connection.Format.Value != FormatTable {
 		return nil
@@ -34,7 +34,8 @@ func (p *Program) RecentCalls(ctx context.Context, service string) []api.Service
 	return list.Services
 }
 
-// HintMissingReports adds a hint if some nodes have not contributed their reports to a list of calls.
+// HintMissingReports adds a hint if some nodes have not contributed their reports to a list of
+// calls.
 func (p *Program) HintMissingReports(list api.CallList) {
 	if len(list.MissingNodes) > 0 {
 		p.Hintf("calls may be missing: no response from %s", strings.Join(list.MissingNodes, ", "))

@@ -34,7 +34,8 @@ func Fetch[T any](ctx context.Context, c *ConnectionFlags, call apiclient.Call[T
 // ShowFunc formats a response for people, as text or as a table.
 type ShowFunc[T any] func(response apiclient.Response[T]) string
 
-// Send sends a request with the timeout of the flags, and prints the response. It calls show for all output formats.
+// Send sends a request with the timeout of the flags, and prints the response.
+// It calls show for all output formats.
 func Send[T any](ctx context.Context, p *Program, call apiclient.Call[T], show ShowFunc[T]) error {
 	return p.WithClient(func(client *apiclient.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)

@@ -17,12 +17,13 @@ const (
 	settingAnnotation = "setting"
 )
 
-// AddSettings adds the flags that define creates to a set of flags, as settings. A setting can also come from the
-// environment or the configuration file. All other flags work only on the command line.
+// AddSettings adds the flags that define creates to a set of flags, as settings. A setting can also
+// come from the environment or the configuration file. All other flags work only on the command
+// line.
 //
-// A variable may be left from an earlier command, and the user does not see it in the command line. So only the common
-// flags and the flags of commands that keep running are settings, and never a flag that confirms, forces or removes
-// something.
+// A variable may be left from an earlier command, and the user does not see it in the command line.
+// So only the common flags and the flags of commands that keep running are settings, and never a
+// flag that confirms, forces or removes something.
 func AddSettings(flags *pflag.FlagSet, define func(settings *pflag.FlagSet)) {
 	settings := pflag.NewFlagSet("", pflag.ContinueOnError)
 	settings.SortFlags = false
@@ -43,8 +44,9 @@ func isMarkedAsSetting(f *pflag.Flag) bool {
 	return f != nil && f.Annotations[settingAnnotation] != nil
 }
 
-// loadSettings reads the settings that are not on the command line from the environment and the configuration file. All
-// values go through the parsers of the flags, so they mean the same everywhere.
+// loadSettings reads the settings that are not on the command line from the environment and the
+// configuration file. All values go through the parsers of the flags, so they mean the same
+// everywhere.
 func (p *Program) loadSettings(cmd *cobra.Command) error {
 	if !TakesFlag(cmd, cmd.Flag(configFlag)) {
 		return nil // The command has no settings.
@@ -82,8 +84,8 @@ func (p *Program) loadSetting(f *pflag.Flag, file *configFile) error {
 	return nil
 }
 
-// isServiceLink reports whether the container runtime has set a variable. For a Service or a link named muster,
-// Kubernetes and Docker set MUSTER_PORT to a URL.
+// isServiceLink reports whether the container runtime has set a variable. For a Service or a link
+// named muster, Kubernetes and Docker set MUSTER_PORT to a URL.
 func isServiceLink(variable, value string) bool {
 	protocol, _, isURL := strings.Cut(value, "://")
 	isLinkURL := isURL && slices.Contains([]string{"tcp", "udp", "sctp"}, protocol)
@@ -104,9 +106,11 @@ func (p *Program) Getenv(name string) (value string) {
 	return value
 }
 
-// setFlag sets a flag to a string, []string or keyValues. A list means the same as a flag that is repeated.
+// setFlag sets a flag to a string, []string or keyValues.
+// A list means the same as a flag that is repeated.
 //
-// Afterwards the flag counts as changed, but [pflag.FlagSet.Visit] still visits only the flags of the command line.
+// Afterwards the flag counts as changed, but [pflag.FlagSet.Visit] still visits only the flags of
+// the command line.
 func setFlag(f *pflag.Flag, value any) error {
 	f.Changed = true
 	strict, _ := f.Value.(strictValue) // The flags that Cobra adds are not strict.

@@ -15,8 +15,9 @@ import (
 
 var errEmpty = errors.New("must not be empty")
 
-// strictValue refuses the values that a flag would ignore or misread. An empty value usually comes from a variable that
-// a script has not set. pflag would read 010 as 8, and only the first line of a list.
+// strictValue refuses the values that a flag would ignore or misread. An empty value usually comes
+// from a variable that a script has not set. pflag would read 010 as 8, and only the first line of
+// a list.
 type strictValue struct{ pflag.Value }
 
 // makeStrict wraps the flags of a command and its subcommands in [strictValue].
@@ -73,7 +74,8 @@ const (
 	zeroHint        = "zero-hint"    // its value tells the user what to do instead of setting 0
 )
 
-// AllowZero lets a number be set to 0, because its command handles that value. Other numbers must not be 0.
+// AllowZero lets a number be set to 0, because its command handles that value.
+// Other numbers must not be 0.
 func AllowZero(flags *pflag.FlagSet, name string) {
 	annotate(flags, zeroAllowedFlag, name)
 }
@@ -89,8 +91,8 @@ func annotate(flags *pflag.FlagSet, annotation, name string) {
 	}
 }
 
-// refuseZeros returns an error if a number was set to 0. The code takes 0 for a flag that is not set, so the user would
-// silently get the default. This applies to all numbers without [AllowZero].
+// refuseZeros returns an error if a number was set to 0. The code takes 0 for a flag that is not
+// set, so the user would silently get the default. This applies to all numbers without [AllowZero].
 func refuseZeros(flags *pflag.FlagSet) (err error) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if err != nil || !f.Changed {

@@ -18,7 +18,8 @@ func Table(header []string, rows [][]string) string {
 	return AlignColumns(make([]int, len(header)), append([][]string{header}, rows...))
 }
 
-// NarrowTable is like [Table], but fits into 120 columns. It shortens the cells of the named columns, the widest first.
+// NarrowTable is like [Table], but fits into 120 columns. It shortens the cells of the named
+// columns, the widest first.
 func NarrowTable(header []string, rows [][]string, mayShorten ...string) string {
 	const maxWidth, minColumn = 120, 12
 	rows = append([][]string{header}, rows...)
@@ -57,8 +58,9 @@ func shorten(text string, width int) string {
 	return string(runes[:(width-1)/2]) + "…" + string(runes[len(runes)-width/2:])
 }
 
-// AlignColumns formats rows, and raises the widths of the columns to fit them. An empty cell becomes "-", so that every
-// row has the same number of words. AlignColumns changes both the widths and the rows.
+// AlignColumns formats rows, and raises the widths of the columns to fit them. An empty cell
+// becomes "-", so that every row has the same number of words. AlignColumns changes both the widths
+// and the rows.
 func AlignColumns(widths []int, rows [][]string) string {
 	for _, row := range rows {
 		for n, cell := range row {

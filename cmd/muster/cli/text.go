@@ -43,7 +43,8 @@ func LocalTime(t time.Time) string {
 	return t.Format(time.DateTime)
 }
 
-// SingleLine removes line breaks and control characters, because the text may be the output of a health check.
+// SingleLine removes line breaks and control characters, because the text may be the output of a
+// health check.
 func SingleLine(text string) string {
 	isSeparator := func(r rune) bool { return r == ' ' || !strconv.IsPrint(r) }
 	return strings.Join(strings.FieldsFunc(text, isSeparator), " ")
@@ -66,7 +67,8 @@ func Figure(x float64) string {
 	return strconv.FormatFloat(x, 'g', 2, 64)
 }
 
-// ShowLatency formats a duration for a table. It returns "" for 0, which means that there is no value.
+// ShowLatency formats a duration for a table. It returns "" for 0, which means that there is no
+// value.
 func ShowLatency(d registry.Duration) string {
 	if d == 0 {
 		return ""

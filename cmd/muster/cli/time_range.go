@@ -4,9 +4,9 @@ import (
 	"time"
 )
 
-// TimeRange converts the local times in --since and --until for the API, which understands the other forms itself.
-// A time of day means its last occurrence before now. But if since is a local time, a time of day in until means its
-// first occurrence after since.
+// TimeRange converts the local times in --since and --until for the API, which understands the
+// other forms itself. A time of day means its last occurrence before now. But if since is a local
+// time, a time of day in until means its first occurrence after since.
 func TimeRange(since, until string, now time.Time) (from, to string) {
 	latest := now
 	convert := func(text string) string {

@@ -14,8 +14,9 @@ import (
 // packagedSettings is the configuration file of the node in the deb and rpm packages.
 const packagedSettings = "/etc/muster/muster.yaml"
 
-// unreachableAdvice says what to do if no node was reached. If this machine has a node, the advice is to connect to it,
-// instead of starting another cluster. The node is found by its configuration file, or else by its port.
+// unreachableAdvice says what to do if no node was reached. If this machine has a node, the advice
+// is to connect to it, instead of starting another cluster. The node is found by its configuration
+// file, or else by its port.
 func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	var settings struct {
 		Bound      string `yaml:"http-addr"`

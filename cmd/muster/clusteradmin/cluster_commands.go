@@ -104,7 +104,8 @@ func showInit(response apiclient.Response[api.InitClusterResponse]) string {
 	return fmt.Sprintf("%s formed the new cluster %s\n", strings.Join(response.Body.Voters, ", "), response.Body.ID)
 }
 
-// ambiguousNames returns the names that stand for more than one node. Commands need the Raft ids of these nodes.
+// ambiguousNames returns the names that stand for more than one node.
+// Commands need the Raft ids of these nodes.
 func ambiguousNames(nodes []api.Node) map[string]bool {
 	seen := map[string]bool{}
 	ambiguous := map[string]bool{}
@@ -164,8 +165,8 @@ func showRemoval(response apiclient.Response[api.RemoveNodeResponse]) string {
 	return fmt.Sprintf("removed %s (%s)\n", response.Body.ID, response.Body.RaftID)
 }
 
-// clusterSummary says in sentences whether the cluster works, whether it survives another failure, and what to do if
-// not.
+// clusterSummary says in sentences whether the cluster works, whether it survives another failure,
+// and what to do if not.
 func clusterSummary(c api.Cluster) string {
 	const minVotersToSurviveFailure = 3
 	var voters int
@@ -203,8 +204,8 @@ func clusterSummary(c api.Cluster) string {
 	return strings.Join(append([]string{first}, problems...), "\n")
 }
 
-// nodeProblem says what is wrong with a node and what to do, or returns "". A new node can replace a lost one only
-// while writes are available.
+// nodeProblem says what is wrong with a node and what to do, or returns "". A new node can replace
+// a lost one only while writes are available.
 func nodeProblem(n api.Node, writesAvailable bool) string {
 	condition := n.ID + " is " + n.Health
 	if !n.HealthSince.IsZero() {

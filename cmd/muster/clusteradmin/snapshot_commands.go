@@ -79,7 +79,8 @@ func downloadSnapshot(ctx context.Context, p *cli.Program, c *apiclient.Client, 
 	}
 }
 
-// saveSnapshot creates or replaces a regular file. It writes directly into pipes, devices and inherited descriptors.
+// saveSnapshot creates or replaces a regular file. It writes directly into pipes, devices and
+// inherited descriptors.
 func saveSnapshot(ctx context.Context, p *cli.Program, path string, download downloadFunc) error {
 	if path == "-" {
 		return streamSnapshot(ctx, p, "standard output", p.Stdout, download)
@@ -133,10 +134,12 @@ func printSaved(p *cli.Program, summary fsm.Summary, name string) error {
 	return p.Print(summary, fmt.Sprintf("saved %s to %s\n", describeSnapshot(summary), name))
 }
 
-// replaceSnapshotFile writes a snapshot to a temporary file, and renames it after the snapshot was verified.
+// replaceSnapshotFile writes a snapshot to a temporary file, and renames it after the snapshot was
+// verified.
 func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error) {
 	temporary := path + ".part"
-	// The temporary file may be left from an interrupted save, or be a link or a file of another user.
+	// The temporary file may be left from an interrupted save, or be a link or a file of another
+	// user.
 	_ = os.Remove(temporary)
 	file, err := os.OpenFile(temporary, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -197,8 +200,8 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	}
 	defer func() { _ = file.Close() }()
 
-	// Each node that is tried needs the snapshot from its start, and a pipe can be read only once. The copy is in
-	// memory, because a container may have no directory for temporary files.
+	// Each node that is tried needs the snapshot from its start, and a pipe can be read only once.
+	// The copy is in memory, because a container may have no directory for temporary files.
 	var kept bytes.Buffer
 	limited := &io.LimitedReader{R: file, N: fsm.MaxSnapshotSize + 1}
 	var source io.Reader = limited

@@ -22,7 +22,8 @@ import (
 // askTimeout limits a request about the state of a node.
 const askTimeout = time.Second
 
-// Node is a muster server process. Set the exported fields before [StartCluster]. The addresses are host:port.
+// Node is a muster server process. Set the exported fields before [StartCluster].
+// The addresses are host:port.
 type Node struct {
 	Name                    string
 	HTTP, Peer, Gossip, DNS string
@@ -77,8 +78,8 @@ func (n *Node) isLeader(ctx context.Context) bool {
 	return err == nil && self.Body.State == api.StateLeader
 }
 
-// Cluster runs nodes as child processes of this binary. The processes and their data are removed when this process
-// exits, even after SIGKILL. The methods are not safe for concurrent use.
+// Cluster runs nodes as child processes of this binary. The processes and their data are removed
+// when this process exits, even after SIGKILL. The methods are not safe for concurrent use.
 type Cluster struct {
 	Nodes []*Node
 	Dir   string // has the data directories and the logs
@@ -121,8 +122,8 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 		return fmt.Errorf("start the nodes: %w", err)
 	}
 
-	// The user opens the dashboard of the first node, and should see there how the leader is killed. So another node
-	// must be the leader. The demo also works if the transfer fails.
+	// The user opens the dashboard of the first node, and should see there how the leader is
+	// killed. So another node must be the leader. The demo also works if the transfer fails.
 	if first := c.Nodes[0]; first.isLeader(ctx) {
 		_, _ = apiclient.Do(ctx, first.client, apiclient.TransferLeadership(""))
 	}
@@ -192,7 +193,8 @@ func (c *Cluster) URLs() (urls []string) {
 
 func (c *Cluster) logPath(n *Node) string { return filepath.Join(c.Dir, n.Name+".log") }
 
-// Wait polls until done returns true. It returns an error if ctx ends or a running node exits before that.
+// Wait polls until done returns true. It returns an error if ctx ends or a running node exits
+// before that.
 func (c *Cluster) Wait(ctx context.Context, done func() bool) error {
 	running := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return !n.Running() })
 	for !done() {
@@ -225,8 +227,8 @@ func (c *Cluster) Leader(ctx context.Context) *Node {
 	return nil
 }
 
-// KillLeader kills the leader and returns it. If there is no leader or the cluster could lose its quorum, it returns
-// nil.
+// KillLeader kills the leader and returns it. If there is no leader or the cluster could lose its
+// quorum, it returns nil.
 func (c *Cluster) KillLeader(ctx context.Context) *Node {
 	leader := c.Leader(ctx)
 	if leader == nil || !c.Ready(ctx) {
@@ -253,8 +255,9 @@ func (c *Cluster) Close() error {
 	return os.RemoveAll(c.Dir)
 }
 
-// exitHook is a shell that runs a script when all copies of a pipe are closed. The kernel closes a process's copy when
-// the process exits, even after SIGKILL. The shell has its own process group, so it gets no signals from the terminal.
+// exitHook is a shell that runs a script when all copies of a pipe are closed. The kernel closes a
+// process's copy when the process exits, even after SIGKILL. The shell has its own process group,
+// so it gets no signals from the terminal.
 type exitHook struct {
 	shell *exec.Cmd
 	pipe  *os.File

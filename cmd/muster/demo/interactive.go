@@ -19,7 +19,8 @@ const (
 	restartDelay    = 10 * time.Second // long enough to see the dead node in the dashboard
 	refreshInterval = 200 * time.Millisecond
 
-	// maxRetryAge is how long the key t shows the last trace with a retry instead of the very last trace.
+	// maxRetryAge is how long the key t shows the last trace with a retry instead of the very last
+	// trace.
 	maxRetryAge = time.Minute
 
 	keyHelp        = "k kill leader  p pause instance  f fail with 500  r repair  t trace  q quit"
@@ -252,7 +253,8 @@ func (d *liveDemo) refresh(ctx context.Context) error {
 	return nil
 }
 
-// superviseNode restarts a node restartDelay after it has exited, and reports when the node is ready again.
+// superviseNode restarts a node restartDelay after it has exited, and reports when the node is
+// ready again.
 func (d *liveDemo) superviseNode(ctx context.Context, n *Node) error {
 	restartAt, knownDown := d.restartAt[n]
 	switch {
@@ -272,7 +274,8 @@ func (d *liveDemo) superviseNode(ctx context.Context, n *Node) error {
 	return nil
 }
 
-// DigCommand returns a command that asks the DNS server at an address for the instances of a service.
+// DigCommand returns a command that asks the DNS server at an address for the instances of a
+// service.
 func DigCommand(address, service string) string {
 	host, port, _ := net.SplitHostPort(address)
 	return fmt.Sprintf("dig @%s -p %s %s.service.muster SRV", host, port, service)

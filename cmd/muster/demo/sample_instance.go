@@ -70,10 +70,12 @@ func startInstance(
 
 	hedging := mesh.Hedging{After: hedgeAfter}
 	if service.name == "storefront" {
-		// storefront waits until orders has hedged its call, so that a trace shows one retry for one paused instance.
+		// storefront waits until orders has hedged its call, so that a trace shows one retry for
+		// one paused instance.
 		hedging.After *= 3
 	}
-	// A call to a paused instance succeeds through its hedge. The default retry budget does not cover that many hedges.
+	// A call to a paused instance succeeds through its hedge. The default retry budget does not
+	// cover that many hedges.
 	i.mesh = mesh.NewTransport(i.client,
 		mesh.WithTracerProvider(traces),
 		mesh.WithHedging(hedging),
@@ -125,7 +127,8 @@ func (i *instance) waitWhilePaused(ctx context.Context) {
 	}
 }
 
-// RoundTrip sends a request of the SDK to the registry. It waits during a pause, so that no heartbeat is sent.
+// RoundTrip sends a request of the SDK to the registry.
+// It waits during a pause, so that no heartbeat is sent.
 func (i *instance) RoundTrip(r *http.Request) (*http.Response, error) {
 	i.waitWhilePaused(r.Context())
 	return i.toRegistry.RoundTrip(r)
@@ -149,7 +152,8 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, i.id, "ok")
 }
 
-// failsNow decides whether the instance fails a call: always after [Samples.Fail], and at random in a bad version.
+// failsNow decides whether the instance fails a call: always after [Samples.Fail], and at random in
+// a bad version.
 func (i *instance) failsNow() bool {
 	if i.fails.Load() {
 		return true

@@ -20,8 +20,8 @@ const (
 	hedgeAfter   = 100 * time.Millisecond
 	pollInterval = 50 * time.Millisecond
 
-	// maxCalls limits the calls in progress. On a slow machine, calls would otherwise pile up and leave no CPU time for
-	// the nodes of muster dev.
+	// maxCalls limits the calls in progress. On a slow machine, calls would otherwise pile up and
+	// leave no CPU time for the nodes of muster dev.
 	maxCalls = 20
 
 	// statsWindow is the time that the rate and the latency of [Stats] cover.
@@ -82,8 +82,9 @@ var shop = []sample{
 
 func (s sample) id(n int) string { return fmt.Sprintf("%s-%d", s.name, s.firstNumber+n+1) }
 
-// Samples are the services of a shop in this process. storefront starts 50 checkouts a second, which cause all calls.
-// Each instance has its own port and its own SDK client. The methods are not safe for concurrent use.
+// Samples are the services of a shop in this process. storefront starts 50 checkouts a second,
+// which cause all calls. Each instance has its own port and its own SDK client. The methods are not
+// safe for concurrent use.
 type Samples struct {
 	nodes     []string // URLs
 	exporter  *tracing.Exporter
@@ -107,8 +108,9 @@ type call struct {
 	duration time.Duration
 }
 
-// StartSamples registers the instances at the nodes with the given URLs. It returns when all are healthy and the calls
-// have begun. The context limits only the start. Call [Samples.Close] to end them. The exporter may be nil.
+// StartSamples registers the instances at the nodes with the given URLs. It returns when all are
+// healthy and the calls have begun. The context limits only the start. Call [Samples.Close] to end
+// them. The exporter may be nil.
 func StartSamples(ctx context.Context, nodes []string, exporter *tracing.Exporter) (*Samples, error) {
 	callCtx, stopCalls := context.WithCancel(context.WithoutCancel(ctx))
 	s := &Samples{nodes: nodes, exporter: exporter, stopCalls: stopCalls, traces: newRecorder()}
@@ -154,7 +156,8 @@ func (s *Samples) instancesOf(service string) []*instance {
 	return slices.DeleteFunc(slices.Clone(s.instances), func(i *instance) bool { return i.service.name != service })
 }
 
-// sendCalls starts calls at a fixed rate until ctx ends. Slow calls lower the rate only if there are maxCalls of them.
+// sendCalls starts calls at a fixed rate until ctx ends.
+// Slow calls lower the rate only if there are maxCalls of them.
 func (s *Samples) sendCalls(ctx context.Context, callers []*instance) {
 	ticker := time.NewTicker(callInterval)
 	defer ticker.Stop()
@@ -222,12 +225,13 @@ func (s *Samples) Stats() Stats {
 	return stats
 }
 
-// Trace returns the last trace with a retry, if that trace began within maxAge. Otherwise it returns the last trace, or
-// false if there is none yet.
+// Trace returns the last trace with a retry, if that trace began within maxAge. Otherwise it
+// returns the last trace, or false if there is none yet.
 func (s *Samples) Trace(maxAge time.Duration) (Trace, bool) { return s.traces.choose(maxAge) }
 
-// Pause makes an instance of payments hang: it accepts connections, but responds to no request and sends no heartbeat.
-// It returns the ID of the instance, and false if this instance was already paused.
+// Pause makes an instance of payments hang: it accepts connections, but responds to no request and
+// sends no heartbeat. It returns the ID of the instance, and false if this instance was already
+// paused.
 func (s *Samples) Pause() (id string, ok bool) {
 	if s.paused != nil {
 		return s.paused.id, false
@@ -237,8 +241,8 @@ func (s *Samples) Pause() (id string, ok bool) {
 	return s.paused.id, true
 }
 
-// lastCalled returns the working instance of payments that got the latest call. Callers prefer fast instances, so
-// another instance might get no calls, and its fault would have no effect to show.
+// lastCalled returns the working instance of payments that got the latest call. Callers prefer fast
+// instances, so another instance might get no calls, and its fault would have no effect to show.
 func (s *Samples) lastCalled() *instance {
 	isFaulty := func(i *instance) bool { return i == s.paused || i == s.failing }
 	working := slices.DeleteFunc(s.instancesOf("payments"), isFaulty)
@@ -247,8 +251,8 @@ func (s *Samples) lastCalled() *instance {
 	})
 }
 
-// Fail makes an instance of payments respond to all calls with status 500. Its health check still passes.
-// It returns the ID of the instance, and false if this instance was already failing.
+// Fail makes an instance of payments respond to all calls with status 500. Its health check still
+// passes. It returns the ID of the instance, and false if this instance was already failing.
 func (s *Samples) Fail() (id string, ok bool) {
 	if s.failing != nil {
 		return s.failing.id, false
@@ -284,7 +288,8 @@ func (s *Samples) StopCalls() {
 	s.calling.Wait()
 }
 
-// Close stops the calls and the instances. It tries for 2 s to deregister them, even if ctx has ended.
+// Close stops the calls and the instances. It tries for 2 s to deregister them, even if ctx has
+// ended.
 func (s *Samples) Close(ctx context.Context) {
 	s.StopCalls()
 	s.Resume()

@@ -17,8 +17,8 @@ const (
 	clearLine     = "\r\x1b[K"
 )
 
-// screen prints lines and a status, and reads keys. In a terminal, the status is the last line and is updated in place.
-// Without a terminal, the status is printed at intervals.
+// screen prints lines and a status, and reads keys. In a terminal, the status is the last line and
+// is updated in place. Without a terminal, the status is printed at intervals.
 type screen struct {
 	out  io.Writer
 	keys chan rune
@@ -37,7 +37,8 @@ func openScreen(in *os.File, out io.Writer) *screen {
 		s.saved, _ = term.MakeRaw(s.input) // It fails if the input is not a terminal.
 	}
 
-	// A read of the standard input can't be canceled, so this goroutine may end only with the process.
+	// A read of the standard input can't be canceled, so this goroutine may end only with the
+	// process.
 	go func() {
 		reader := bufio.NewReader(in)
 		for {

@@ -21,8 +21,8 @@ const (
 	barWidth = 24         // With this width, a waterfall fits into 80 columns.
 )
 
-// recorder is a span processor that keeps the spans of the calls in progress, of the last call that has ended, and of
-// the last call that had a retry.
+// recorder is a span processor that keeps the spans of the calls in progress, of the last call that
+// has ended, and of the last call that had a retry.
 type recorder struct {
 	mu            sync.Mutex
 	running       map[trace.TraceID]spans // at most maxCalls
@@ -34,8 +34,8 @@ type spans []sdktrace.ReadOnlySpan
 
 func newRecorder() *recorder { return &recorder{running: map[trace.TraceID]spans{}} }
 
-// OnStart records a span at its start and not at its end, because the server of a canceled try may end its span after
-// the root has ended.
+// OnStart records a span at its start and not at its end, because the server of a canceled try may
+// end its span after the root has ended.
 func (r *recorder) OnStart(_ context.Context, s sdktrace.ReadWriteSpan) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,7 +87,8 @@ type Trace struct {
 	Calls []Call // each call is followed by the calls that it has caused
 }
 
-// Call is the root of a trace, or one try to call a service, with the times that the caller has measured.
+// Call is the root of a trace, or one try to call a service, with the times that the caller has
+// measured.
 type Call struct {
 	Depth      int // 0 for the root
 	Service    string
@@ -98,8 +99,8 @@ type Call struct {
 	Failure    string
 }
 
-// calls returns the call that a client span and its server span describe, followed by all calls that the server has
-// caused. The server span is nil if the request has reached no instance.
+// calls returns the call that a client span and its server span describe, followed by all calls
+// that the server has caused. The server span is nil if the request has reached no instance.
 func (all spans) calls(client, server sdktrace.ReadOnlySpan, depth int) []Call {
 	root := all[0]
 	end := client.EndTime()

@@ -59,7 +59,8 @@ less often in a large registry.`,
 	return cmd
 }
 
-// watchCalls prints the calls until ctx ends. After the first response, it continues if a request fails.
+// watchCalls prints the calls until ctx ends. After the first response, it continues if a request
+// fails.
 func watchCalls(ctx context.Context, p *cli.Program, call apiclient.Call[api.CallList], service string) error {
 	client, err := p.Connection.Client()
 	if err != nil {

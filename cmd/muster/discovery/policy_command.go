@@ -142,7 +142,8 @@ func hintReplacedSplit(p *cli.Program, before rollout.Service, now registry.Spli
 	}
 }
 
-// hintAccess warns if a file has changed the access rules, or if the node has ignored the rules in the file.
+// hintAccess warns if a file has changed the access rules, or if the node has ignored the rules in
+// the file.
 func hintAccess(p *cli.Program, old *registry.Access, file json.RawMessage, now *registry.Access) {
 	var sent registry.Policy
 	_ = json.Unmarshal(file, &sent) // The file is valid, because the node has accepted it.

@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// watchTable prints a watch as a growing table: first a row for each instance, then one for each change. It keeps the
-// last known state, so that it prints only differences after the watch was interrupted.
+// watchTable prints a watch as a growing table: first a row for each instance, then one for each
+// change. It keeps the last known state, so that it prints only differences after the watch was
+// interrupted.
 type watchTable struct {
 	stdout, stderr io.Writer
 
@@ -113,8 +114,8 @@ func (t *watchTable) update(i *registry.Instance) {
 	t.rows = append(t.rows, row)
 }
 
-// isUnchanged reports whether an instance is the same as before. The index alone is not enough, because after a reset
-// it may come from another cluster.
+// isUnchanged reports whether an instance is the same as before. The index alone is not enough,
+// because after a reset it may come from another cluster.
 func isUnchanged(old, now *registry.Instance) bool {
 	return old.ModifyIndex == now.ModifyIndex && cli.AddressOf(old) == cli.AddressOf(now)
 }

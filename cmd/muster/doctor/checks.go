@@ -64,7 +64,8 @@ type check struct {
 	group, name string
 	run         func() findings
 
-	// worksWithoutNodes is false for a check that is skipped unless some node has sent its diagnosis.
+	// worksWithoutNodes is false for a check that is skipped unless some node has sent its
+	// diagnosis.
 	worksWithoutNodes bool
 }
 

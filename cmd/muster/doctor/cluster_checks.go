@@ -16,10 +16,12 @@ import (
 const minVoters = 3
 
 func (s *survey) checkReachability() (f findings) {
-	// If no node responds at its own address, this machine is outside their network. That is not a fault.
+	// If no node responds at its own address, this machine is outside their network.
+	// That is not a fault.
 	inside := slices.ContainsFunc(s.nodes, func(n *node) bool { return n.directErr == nil })
 	for _, n := range s.nodes {
-		// A node that responds at an address in --addr need not respond at its own: the user may have a tunnel to it.
+		// A node that responds at an address in --addr need not respond at its own: the user may
+		// have a tunnel to it.
 		isSeed := slices.ContainsFunc(s.seeds, func(seed seed) bool { return seed.self.RaftID == n.RaftID })
 		mustRespondDirectly := inside && !isSeed
 		failsDirectly := mustRespondDirectly && n.directErr != nil

@@ -15,12 +15,13 @@ const (
 	slowSync           = 100 * time.Millisecond // causes a warning
 	maxSync            = 500 * time.Millisecond // causes a failure
 
-	// A disk is nearly full if its free space is less than nearlyFullReserves times the reserve of the node.
+	// A disk is nearly full if its free space is less than nearlyFullReserves times the reserve of
+	// the node.
 	nearlyFullReserves = 2
 )
 
-// checkClocks compares the clock of each node with the median of all nodes. An even number of nodes has two medians.
-// This machine's clock only chooses between those two: the closer one is used.
+// checkClocks compares the clock of each node with the median of all nodes. An even number of nodes
+// has two medians. This machine's clock only chooses between those two: the closer one is used.
 func (s *survey) checkClocks() (f findings) {
 	nodes := s.responding()
 	slices.SortFunc(nodes, func(a, b *node) int { return cmp.Compare(a.clockOffset, b.clockOffset) })

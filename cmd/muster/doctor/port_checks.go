@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/api"
 )
 
-// linkTo returns the results of the node's probes of another node. If it has reported none, the link has no errors.
+// linkTo returns the results of the node's probes of another node.
+// If it has reported none, the link has no errors.
 func (n *node) linkTo(other *node) api.Link {
 	for _, link := range n.diagnosis.Links {
 		if link.RaftID == other.RaftID {
@@ -36,9 +37,9 @@ func (s *survey) checkGossipPorts() findings {
 
 // checkPort reports the running nodes whose port other nodes can't reach.
 //
-// A node with a closed UDP port also gets no responses to its own probes, so the ports of the other nodes look closed
-// to it. To name only the node at fault, checkPort first reports the node that the most nodes can't reach. It then
-// ignores that node's failed probes of those nodes.
+// A node with a closed UDP port also gets no responses to its own probes, so the ports of the other
+// nodes look closed to it. To name only the node at fault, checkPort first reports the node that
+// the most nodes can't reach. It then ignores that node's failed probes of those nodes.
 func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string) (f findings) {
 	blocked := map[*node][]*node{} // for each node, the nodes that can't reach it
 	for _, to := range s.nodes {

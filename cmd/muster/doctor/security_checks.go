@@ -22,8 +22,8 @@ const (
 const tlsAdvice = "Each node needs --tls-dir, with a valid certificate from 'muster tls issue', " +
 	"and a ca.crt that has the CA of all nodes."
 
-// checkCertificates reports the certificates that expire soon. It looks at the nodes' certificates, their CAs, and the
-// operator's certificate that this command uses.
+// checkCertificates reports the certificates that expire soon. It looks at the nodes' certificates,
+// their CAs, and the operator's certificate that this command uses.
 func (s *survey) checkCertificates() (f findings) {
 	var expiries []time.Time
 	checkExpiry := func(expiry time.Time, node, what, advice string) {
@@ -69,7 +69,8 @@ func (s *survey) checkCertificates() (f findings) {
 }
 
 // compareServicesCAs reports if the nodes have different CAs for services.
-// During a correct rotation, the CAs differ, but each node still trusts the issuers of all other nodes.
+// During a correct rotation, the CAs differ, but each node still trusts the issuers of all other
+// nodes.
 func (s *survey) compareServicesCAs() (f findings) {
 	nodes := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.TLS == nil })
 	var described []string

@@ -18,7 +18,8 @@ const (
 	// forgottenAfter is how long a split must be unchanged to count as a forgotten release.
 	forgottenAfter = 24 * time.Hour
 
-	// allCalls is the share of all calls, in percent. It is the rest of a split in which no listed version has a share.
+	// allCalls is the share of all calls, in percent.
+	// It is the rest of a split in which no listed version has a share.
 	allCalls = 100
 )
 
@@ -45,8 +46,9 @@ func (s *survey) checkWeights() (f findings) {
 	return f.orOK("no service mixes the default weights of Consul and Muster")
 }
 
-// checkCalls reports the services whose calls fail. It only warns: scripts use the exit status of muster doctor to
-// decide whether a node may be restarted, and a failing service is no reason against that.
+// checkCalls reports the services whose calls fail. It only warns: scripts use the exit status of
+// muster doctor to decide whether a node may be restarted, and a failing service is no reason
+// against that.
 func (s *survey) checkCalls() (f findings) {
 	if s.callsErr != nil || !s.cluster.Writes.Available {
 		return skip("the calls could not be listed")

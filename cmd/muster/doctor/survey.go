@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// confirmDelay is the time between a survey that found a failure and the next one. An election takes about as long.
+	// confirmDelay is the time between a survey that found a failure and the next one.
+	// An election takes about as long.
 	confirmDelay = 1500 * time.Millisecond
 
 	// clockSamples is how often the clock of a node is read; see [node.readClock].
@@ -27,12 +28,13 @@ const (
 	maxTries = 10
 )
 
-// Run checks the cluster of the nodes at these addresses. One address is enough, and it may be the address of a load
-// balancer. The cluster needs no leader. The client must have been configured with the addresses.
+// Run checks the cluster of the nodes at these addresses. One address is enough, and it may be the
+// address of a load balancer. The cluster needs no leader. The client must have been configured
+// with the addresses.
 //
-// If a check fails, Run checks everything again and returns the second report, so that an election or a lost packet is
-// not reported. It returns an error if no address responds, if the client lacks the permissions of an operator, or if
-// ctx ends.
+// If a check fails, Run checks everything again and returns the second report, so that an election
+// or a lost packet is not reported. It returns an error if no address responds, if the client lacks
+// the permissions of an operator, or if ctx ends.
 func Run(ctx context.Context, client *apiclient.Client, addresses []string) (Report, error) {
 	s, err := takeSurvey(ctx, client, addresses)
 	if err != nil {
@@ -68,7 +70,8 @@ type survey struct {
 	policiesErr error
 }
 
-// seed is an address that the user has given. If it belongs to a load balancer, each request may reach another node.
+// seed is an address that the user has given. If it belongs to a load balancer, each request may
+// reach another node.
 type seed struct {
 	address string
 	err     error
@@ -89,7 +92,8 @@ type node struct {
 	diagnosisErr error
 }
 
-// running reports whether the node responds to this machine or another node, if only with a TLS error.
+// running reports whether the node responds to this machine or another node, if only with a TLS
+// error.
 func (n *node) running() bool {
 	respondsToOthers := n.State != api.StateUnknown || n.Health == api.NodeUnhealthy
 	return n.err == nil || respondsToOthers
@@ -123,7 +127,8 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 	}
 	if s.cluster.Writes.Available {
 		requests.Go(func() {
-			// Without a filter, the node responds with the summaries that it keeps for each service.
+			// Without a filter, the node responds with the summaries that it keeps for each
+			// service.
 			list, err := get(ctx, client, apiclient.ListServices(apiclient.Query{}))
 			s.services = list.Services
 			s.servicesErr = err
@@ -150,7 +155,8 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 	return s, ctx.Err()
 }
 
-// askNode asks a node at its own address. If that fails, it asks the seeds, which relay the requests to the node.
+// askNode asks a node at its own address. If that fails, it asks the seeds, which relay the
+// requests to the node.
 func (s *survey) askNode(ctx context.Context, n *node) error {
 	relayTo := ""
 	if s.sharesAddress() {
@@ -162,7 +168,8 @@ func (s *survey) askNode(ctx context.Context, n *node) error {
 	}
 
 	for _, seed := range s.seeds {
-		// A seed can't relay to a node that the cluster does not reach. Asking would only cost another timeout.
+		// A seed can't relay to a node that the cluster does not reach.
+		// Asking would only cost another timeout.
 		mayRespond := seed.self.RaftID == n.RaftID || n.State != api.StateUnknown
 		if seed.err != nil || !mayRespond {
 			continue
@@ -174,16 +181,17 @@ func (s *survey) askNode(ctx context.Context, n *node) error {
 	return n.directErr
 }
 
-// sharesAddress reports whether several nodes all advertise the same address, which must then belong to a load
-// balancer.
+// sharesAddress reports whether several nodes all advertise the same address, which must then
+// belong to a load balancer.
 func (s *survey) sharesAddress() bool {
 	nodes := s.cluster.Nodes
 	differs := func(n api.Node) bool { return n.HTTP != nodes[0].HTTP }
 	return len(nodes) > 1 && !slices.ContainsFunc(nodes, differs)
 }
 
-// chooseView sets s.cluster to the most recent view that a seed has returned. If the seeds belong to different
-// clusters, the first of these clusters counts. It returns an error if no seed has responded.
+// chooseView sets s.cluster to the most recent view that a seed has returned. If the seeds belong
+// to different clusters, the first of these clusters counts. It returns an error if no seed has
+// responded.
 func (s *survey) chooseView() error {
 	var unreachable apiclient.UnreachableError
 	for _, seed := range s.seeds {
@@ -219,8 +227,9 @@ func (s *seed) ask(ctx context.Context, user *apiclient.Client) error {
 	return err
 }
 
-// ask collects the reports of the node at an address. If relayTo is empty, the node itself must respond there.
-// Otherwise relayTo is the Raft id of the node, and any node at the address relays the requests to it.
+// ask collects the reports of the node at an address. If relayTo is empty, the node itself must
+// respond there. Otherwise relayTo is the Raft id of the node, and any node at the address relays
+// the requests to it.
 func (n *node) ask(ctx context.Context, user *apiclient.Client, address, relayTo string) error {
 	if address == "" {
 		return errors.New("it has not told its address")
@@ -250,8 +259,9 @@ func (n *node) readSelf(ctx context.Context, client *apiclient.Client, relayTo s
 	return nil
 }
 
-// readClock measures the offset of the node's clock. The node reads its clock at some time during a request, so half
-// of the request's duration is the possible error. The fastest of several requests has the smallest error.
+// readClock measures the offset of the node's clock. The node reads its clock at some time during a
+// request, so half of the request's duration is the possible error. The fastest of several requests
+// has the smallest error.
 func (n *node) readClock(ctx context.Context, client *apiclient.Client, relayTo string) error {
 	for i := range clockSamples {
 		start := time.Now()
@@ -267,7 +277,8 @@ func (n *node) readClock(ctx context.Context, client *apiclient.Client, relayTo 
 }
 
 // get sends a request, and repeats it if it is refused.
-// If no node responds, it returns the error of the first try, which does not name the node's address.
+// If no node responds, it returns the error of the first try, which does not name the node's
+// address.
 func get[T any](ctx context.Context, client *apiclient.Client, call apiclient.Call[T]) (T, error) {
 	response, err := apiclient.Do(ctx, client, call)
 	for try := 1; try < maxTries && isRefused(err); try++ {

@@ -29,16 +29,16 @@ func StartNode(ctx context.Context, c server.Config) (RunningServer, error) {
 	return server.Start(ctx, c)
 }
 
-// CloseNode closes a node within a time limit of its own. It ignores the end of ctx, because a signal has usually ended
-// ctx already.
+// CloseNode closes a node within a time limit of its own. It ignores the end of ctx, because a
+// signal has usually ended ctx already.
 func CloseNode(ctx context.Context, n RunningServer) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 	return n.Close(ctx)
 }
 
-// NodeError means that a node can't continue. The process exits without closing the node, because its data may be
-// wrong.
+// NodeError means that a node can't continue. The process exits without closing the node, because
+// its data may be wrong.
 type NodeError struct {
 	Name string // empty if there is only one node
 	Err  error

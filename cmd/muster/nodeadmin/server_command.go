@@ -27,11 +27,13 @@ import (
 	"github.com/musterhq/muster/store/memlimit"
 )
 
-// bootstrapDelay is how long a node listens before it takes part in forming a new cluster. If it has lost its disk,
-// other nodes may still have the data of its cluster. They contact its peer port at least once a second.
+// bootstrapDelay is how long a node listens before it takes part in forming a new cluster. If it
+// has lost its disk, other nodes may still have the data of its cluster. They contact its peer port
+// at least once a second.
 const bootstrapDelay = 2 * time.Second
 
-// Server returns the command 'muster server'. The node reports version as its own. Tests replace startNode.
+// Server returns the command 'muster server'. The node reports version as its own.
+// Tests replace startNode.
 func Server(p *cli.Program, version string, startNode StartFunc) *cobra.Command {
 	c := server.Config{Meta: cli.KeyValues{}}
 	var log cli.LogFlags
@@ -88,7 +90,8 @@ the node listens only on the loopback interface, unless --insecure is set.`,
 
 			c.BootstrapDelay = bootstrapDelay
 			if len(c.Join) == 0 {
-				// Other nodes may have this node in their --join. Such a node contacts it more often while it is alone.
+				// Other nodes may have this node in their --join. Such a node contacts it more
+				// often while it is alone.
 				c.BootstrapDelay /= 2
 			}
 
@@ -114,7 +117,8 @@ the node listens only on the loopback interface, unless --insecure is set.`,
 			}
 			c.TracerProvider = provider
 			if err := runServer(cmd.Context(), p, c, startNode); err != nil {
-				// stopTracing would wait for the collector of traces, and a failed node must not run on meanwhile.
+				// stopTracing would wait for the collector of traces, and a failed node must not
+				// run on meanwhile.
 				return err
 			}
 			stopTracing()
@@ -132,8 +136,8 @@ the node listens only on the loopback interface, unless --insecure is set.`,
 	return ports.WithPprof(cmd, &c.AllowedHosts)
 }
 
-// checkServer is the last step of --check. The process is the owner of the data directory by now, so it can read only
-// what the node can.
+// checkServer is the last step of --check. The process is the owner of the data directory by now,
+// so it can read only what the node can.
 func checkServer(ctx context.Context, p *cli.Program, c server.Config) error {
 	if err := ports.CheckLocal(ctx, listenAddresses(c)); err != nil {
 		return err

@@ -14,12 +14,12 @@ const (
 	// maxPendingOutput limits the output in bytes that waits for a slow reader.
 	maxPendingOutput = 1 << 20
 
-	// auditFactor multiplies maxPendingOutput for lines of the audit log, so that a flood of other lines leaves room
-	// for them.
+	// auditFactor multiplies maxPendingOutput for lines of the audit log, so that a flood of other
+	// lines leaves room for them.
 	auditFactor = 8
 
-	// outputTimeout is how long a write waits for the reader. Without this wait, a panic could terminate the process
-	// before the lines that explain the panic are written.
+	// outputTimeout is how long a write waits for the reader. Without this wait, a panic could
+	// terminate the process before the lines that explain the panic are written.
 	outputTimeout = 10 * time.Millisecond
 
 	// flushTimeout is how long the process waits for the reader before it exits.
@@ -29,8 +29,9 @@ const (
 // LossReport writes to w that lines of the output were lost.
 type LossReport func(w io.Writer, lines int)
 
-// Writer writes to a file whose reader can neither block nor fail the writes. It drops output while too much is pending
-// or the reader is gone, and reports the loss when the reader is back. It is safe for concurrent use.
+// Writer writes to a file whose reader can neither block nor fail the writes. It drops output while
+// too much is pending or the reader is gone, and reports the loss when the reader is back. It is
+// safe for concurrent use.
 type Writer struct {
 	file       io.Writer
 	reportLost LossReport
@@ -47,7 +48,8 @@ func NewWriter(file io.Writer, reportLost LossReport) *Writer {
 	return &Writer{file: file, reportLost: reportLost}
 }
 
-// Write queues text, or drops it if too much is pending. It waits at most outputTimeout, and returns no errors.
+// Write queues text, or drops it if too much is pending.
+// It waits at most outputTimeout, and returns no errors.
 func (w *Writer) Write(text []byte) (int, error) {
 	limit := maxPendingOutput
 	if audit.IsLine(text) {
@@ -79,7 +81,8 @@ func (w *Writer) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// writePending writes until nothing is pending or a write fails. After a failure, the next Write starts it again.
+// writePending writes until nothing is pending or a write fails.
+// After a failure, the next Write starts it again.
 func (w *Writer) writePending() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -37,8 +37,8 @@ func CheckFree(ctx context.Context, addresses ...Address) error {
 	return nil
 }
 
-// CheckLocal is like [CheckFree], for a node that may be running and using its ports. It returns an error if an address
-// belongs to another machine, or is given twice.
+// CheckLocal is like [CheckFree], for a node that may be running and using its ports. It returns an
+// error if an address belongs to another machine, or is given twice.
 func CheckLocal(ctx context.Context, addresses []Address) error {
 	flags := map[string]string{}
 	for _, a := range addresses {
@@ -88,8 +88,8 @@ func (a Address) Explain(err error) error {
 	}
 }
 
-// portOwner returns the name and pid of the process that uses the port of an address, or "another process" if it is
-// unknown. Only root can find the processes of other users.
+// portOwner returns the name and pid of the process that uses the port of an address, or "another
+// process" if it is unknown. Only root can find the processes of other users.
 func portOwner(address string) string {
 	_, port, _ := net.SplitHostPort(address)
 	var sockets []string // as they appear among the file descriptors of a process

@@ -14,11 +14,11 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
-// WithPprof adds the setting --pprof-addr to a command, and returns the command. If it is set, the process serves Go's
-// profiles while the command runs.
+// WithPprof adds the setting --pprof-addr to a command, and returns the command. If it is set, the
+// process serves Go's profiles while the command runs.
 //
-// Profiles have no authentication, show the stacks of the process and slow it down. So only loopback addresses are
-// allowed, even with --insecure.
+// Profiles have no authentication, show the stacks of the process and slow it down. So only
+// loopback addresses are allowed, even with --insecure.
 func WithPprof(cmd *cobra.Command, allowedHosts *[]string) *cobra.Command {
 	var address string
 	cli.AddSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
@@ -45,7 +45,8 @@ func WithPprof(cmd *cobra.Command, allowedHosts *[]string) *cobra.Command {
 	return cmd
 }
 
-// servePprof serves profiles until stop is called, even after ctx has ended: a process may hang while it stops.
+// servePprof serves profiles until stop is called, even after ctx has ended: a process may hang
+// while it stops.
 func servePprof(ctx context.Context, address string, allowedHosts []string) (stop func(), err error) {
 	listener, err := ListenTCP(ctx, address, "--pprof-addr")
 	if err != nil {
@@ -53,8 +54,8 @@ func servePprof(ctx context.Context, address string, allowedHosts []string) (sto
 	}
 	runtime.MemProfileRate = 512 << 10 // Go's default. The function main has turned it off.
 
-	// The import of pprof adds its handlers to http.DefaultServeMux, which nothing serves. The handler for the command
-	// line is left out here, because arguments can be secret.
+	// The import of pprof adds its handlers to http.DefaultServeMux, which nothing serves. The
+	// handler for the command line is left out here, because arguments can be secret.
 	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)

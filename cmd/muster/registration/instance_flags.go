@@ -101,7 +101,8 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	return i, complete.Validate()
 }
 
-// setAddress sets an empty address to the default of --address. That may need a response from a node.
+// setAddress sets an empty address to the default of --address.
+// That may need a response from a node.
 func setAddress(ctx context.Context, p *cli.Program, address *string) error {
 	if *address != "" {
 		return nil

@@ -25,8 +25,8 @@ func registerOnce(ctx context.Context, p *cli.Program, instance registry.Instanc
 		return err
 	}
 	if owner := old.Metadata[registrar.OwnerKey]; owner != "" && old.Lease != nil {
-		// The instance keeps its owner and its lease, so that 'muster sync' goes on updating it. Otherwise it would
-		// still be healthy after its container has stopped.
+		// The instance keeps its owner and its lease, so that 'muster sync' goes on updating it.
+		// Otherwise it would still be healthy after its container has stopped.
 		instance.Metadata[registrar.OwnerKey] = owner
 		instance.Lease = old.Lease
 	}
@@ -40,14 +40,16 @@ func registerOnce(ctx context.Context, p *cli.Program, instance registry.Instanc
 // replacedInstance returns the instance that a registration will replace, or the zero instance.
 func replacedInstance(ctx context.Context, p *cli.Program, instance registry.Instance) (registry.Instance, error) {
 	old, err := cli.Fetch(ctx, &p.Connection, apiclient.GetInstance(instance.Service, instance.Normalize().ID))
-	// A token that may not read may not write either. The error of the write names the missing permission.
+	// A token that may not read may not write either.
+	// The error of the write names the missing permission.
 	if status := cli.ExitStatus(err); status == cli.ExitNotFound || status == cli.ExitDenied {
 		return registry.Instance{}, nil
 	}
 	return old, err
 }
 
-// hintKeptInstance warns if a registration has changed an instance that something else keeps up to date.
+// hintKeptInstance warns if a registration has changed an instance that something else keeps up to
+// date.
 func hintKeptInstance(p *cli.Program, old, now *registry.Instance) {
 	if old.Incarnation == now.Incarnation {
 		return

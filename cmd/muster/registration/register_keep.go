@@ -86,8 +86,8 @@ func (r keptRegistration) awaitSuccess(ctx context.Context, report func(error)) 
 	return false
 }
 
-// reportProblems prints when the registration fails, recovers or had to be repeated, until ctx ends. Unless outlast
-// is set, it also returns when the registration is superseded.
+// reportProblems prints when the registration fails, recovers or had to be repeated, until ctx
+// ends. Unless outlast is set, it also returns when the registration is superseded.
 func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 	i := r.Instance()
 	failing := false

@@ -31,7 +31,8 @@ const (
 	// defaultRunDrain leaves the process most of the 10 s that container runtimes allow for a stop.
 	defaultRunDrain = 3 * time.Second
 
-	// runProxyStop is how long the proxy may take to pass on what the process has sent before it exited.
+	// runProxyStop is how long the proxy may take to pass on what the process has sent before it
+	// exited.
 	runProxyStop = 2 * time.Second
 )
 
@@ -225,8 +226,9 @@ func runRegistered(
 	notYet := func(err error) {
 		fmt.Fprintf(p.Stderr, "muster: not registered yet, retrying: %s%s\n", err, listening.String())
 	}
-	// Rolling restarts wait until systemd is notified. That happens after the first try to register, even if the
-	// registry is down. Otherwise systemd would end the application after its start timeout.
+	// Rolling restarts wait until systemd is notified. That happens after the first try to
+	// register, even if the registry is down. Otherwise systemd would end the application after its
+	// start timeout.
 	ready := sync.OnceFunc(func() { notifyReady(p) })
 	return process.Run(ctx, child, process.Config{
 		Client:      sdk,
@@ -258,8 +260,9 @@ func runRegistered(
 	})
 }
 
-// startTracing returns nil unless there is a proxy and the environment asks for traces. The application reads the same
-// variables, so a value that only the application understands is no error.
+// startTracing returns nil unless there is a proxy and the environment asks for traces. The
+// application reads the same variables, so a value that only the application understands is no
+// error.
 func (r *runFlags) startTracing(
 	ctx context.Context, service string, log *slog.Logger,
 ) (_ trace.TracerProvider, stop func()) {
@@ -274,8 +277,8 @@ func (r *runFlags) startTracing(
 	return tracers, stop
 }
 
-// withoutRegistrationState leaves out the lines of the SDK that [keptRegistration.reportProblems] prints in its own
-// words.
+// withoutRegistrationState leaves out the lines of the SDK that [keptRegistration.reportProblems]
+// prints in its own words.
 type withoutRegistrationState struct{ slog.Handler }
 
 func (h withoutRegistrationState) Handle(ctx context.Context, r slog.Record) error {

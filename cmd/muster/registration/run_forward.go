@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// startForwarder serves the port of an instance for an application at another address. The caller must call stop.
+// startForwarder serves the port of an instance for an application at another address.
+// The caller must call stop.
 func startForwarder(
 	ctx context.Context, sdk *client.Client, i *registry.Instance, application string,
 ) (stop func(), _ error) {
@@ -35,8 +36,8 @@ func startForwarder(
 	return forwarder.Close, nil
 }
 
-// hasOwnPort reports whether the application can listen at its address while the forwarder listens at host and port.
-// An empty host means all addresses.
+// hasOwnPort reports whether the application can listen at its address while the forwarder listens
+// at host and port. An empty host means all addresses.
 func hasOwnPort(application, host string, port int) bool {
 	target, err := net.ResolveTCPAddr("tcp", application)
 	if err != nil || target.Port == 0 {
@@ -46,8 +47,8 @@ func hasOwnPort(application, host string, port int) bool {
 	return !sharesHost || target.Port != port
 }
 
-// warnIfExposed warns if callers can reach the application at the address of its instance, which bypasses the access
-// rules.
+// warnIfExposed warns if callers can reach the application at the address of its instance, which
+// bypasses the access rules.
 func warnIfExposed(ctx context.Context, p *cli.Program, i *registry.Instance, application string) {
 	if application == "" {
 		return

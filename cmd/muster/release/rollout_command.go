@@ -59,8 +59,8 @@ stops with status 1 but without a rollback if somebody else changes the split.`,
 				return err
 			}
 
-			// Callers avoid a single broken instance, so such an instance does not fail the rollout. RecentCalls adds
-			// a hint about it, but only for the format of tables.
+			// Callers avoid a single broken instance, so such an instance does not fail the
+			// rollout. RecentCalls adds a hint about it, but only for the format of tables.
 			p.Connection.Format.Value = cli.FormatTable
 			p.RecentCalls(cmd.Context(), config.Service)
 			return p.Print(nil, "")

@@ -88,8 +88,8 @@ func (f *IdentityFlags) Start(ctx context.Context, sdk *client.Client) (stop fun
 	return stop, nil
 }
 
-// awaitCertificate returns an error if the cluster refuses a certificate. If no node responds, it waits only with
-// --identity-dir, because an application may need the files to start.
+// awaitCertificate returns an error if the cluster refuses a certificate. If no node responds, it
+// waits only with --identity-dir, because an application may need the files to start.
 func (f *IdentityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity) error {
 	for {
 		waiting, cancel := context.WithTimeout(ctx, cli.AccessCheckTimeout)
@@ -111,7 +111,8 @@ func (f *IdentityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity)
 	}
 }
 
-// isRefusal reports whether a request for a certificate has failed in a way that a retry does not repair.
+// isRefusal reports whether a request for a certificate has failed in a way that a retry does not
+// repair.
 func isRefusal(err error) bool {
 	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
 	denied := errors.Is(err, api.ErrForbidden) || errors.Is(err, api.ErrUnauthorized)

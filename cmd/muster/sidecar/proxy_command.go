@@ -21,9 +21,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// proxyGCPercent is the growth of the heap between two garbage collections, unless GOGC is set. The heap of a proxy is
-// so small that Go's default of 100 spends a tenth of the CPU time on collections. `make bench-proxy` shows the effect
-// on CPU time and memory.
+// proxyGCPercent is the growth of the heap between two garbage collections, unless GOGC is set. The
+// heap of a proxy is so small that Go's default of 100 spends a tenth of the CPU time on
+// collections. `make bench-proxy` shows the effect on CPU time and memory.
 const proxyGCPercent = 300
 
 // Proxy returns the command 'muster proxy'.
@@ -122,7 +122,8 @@ application with a proxy.`,
 	return ports.WithPprof(cmd, &flags.AllowedHosts)
 }
 
-// StartProxy starts a proxy. The caller must call stop, which waits up to a limit for open connections.
+// StartProxy starts a proxy. The caller must call stop, which waits up to a limit for open
+// connections.
 func StartProxy(ctx context.Context, c proxy.Config) (stop func(limit time.Duration), err error) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(proxyGCPercent)
@@ -140,8 +141,8 @@ func StartProxy(ctx context.Context, c proxy.Config) (stop func(limit time.Durat
 	}, nil
 }
 
-// announceProxy logs where a proxy listens. With a wrong token or CA, it logs that the proxy has no access. The proxy
-// keeps running in both cases.
+// announceProxy logs where a proxy listens. With a wrong token or CA, it logs that the proxy has no
+// access. The proxy keeps running in both cases.
 func announceProxy(ctx context.Context, p *cli.Program, c proxy.Config) {
 	err := p.Connection.CheckAccess(ctx)
 	if err == nil {

@@ -66,7 +66,8 @@ With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export 
 	return cli.LimitCommonFlags(cmd)
 }
 
-// chooseDemoPorts returns nodes with the ports of muster dev. If port is 0, it looks for free ports.
+// chooseDemoPorts returns nodes with the ports of muster dev.
+// If port is 0, it looks for free ports.
 func chooseDemoPorts(ctx context.Context, p *cli.Program, port int, allowedHosts []string) ([]*demo.Node, error) {
 	const first, last, step = 7300, 9900, 100
 	d := devCommand{nodes: demoNodes, httpPort: port}

@@ -36,7 +36,8 @@ const (
 	portsPerNode = 4  // for HTTP, Raft, gossip and DNS
 	maxPort      = 65535
 
-	// devReadyTimeout limits how long the nodes may take to elect a leader. About one second is normal.
+	// devReadyTimeout limits how long the nodes may take to elect a leader.
+	// About one second is normal.
 	devReadyTimeout = 30 * time.Second
 )
 
@@ -59,7 +60,8 @@ type devCommand struct {
 	exporter *tracing.Exporter // nil if traces are off
 }
 
-// Dev returns the command 'muster dev'. The nodes report version as their own. Tests replace startNode.
+// Dev returns the command 'muster dev'. The nodes report version as their own.
+// Tests replace startNode.
 func Dev(p *cli.Program, version string, startNode nodeadmin.StartFunc) *cobra.Command {
 	d := devCommand{version: version, startNode: startNode}
 	cmd := &cobra.Command{
@@ -259,7 +261,8 @@ func (d *devCommand) restartNode(ctx context.Context, n *devNode) error {
 	return err
 }
 
-// waitForFailure waits until a node fails, or returns nil when ctx ends. It restarts a node whose state is corrupted.
+// waitForFailure waits until a node fails, or returns nil when ctx ends.
+// It restarts a node whose state is corrupted.
 func (d *devCommand) waitForFailure(ctx context.Context, nodes []*devNode) error {
 	waiting, ctx := errgroup.WithContext(ctx)
 	for i, n := range nodes {
@@ -283,7 +286,8 @@ func (d *devCommand) waitForFailure(ctx context.Context, nodes []*devNode) error
 }
 
 // closeNodes closes all nodes at the same time.
-// Otherwise the last node would wait in vain for another one to which it can transfer its leadership.
+// Otherwise the last node would wait in vain for another one to which it can transfer its
+// leadership.
 func closeNodes(ctx context.Context, nodes []*devNode) error {
 	errs := make([]error, len(nodes))
 	var closing sync.WaitGroup
@@ -317,7 +321,8 @@ func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Du
 	return err
 }
 
-// firstSteps returns commands to try. Its arguments are the base URLs of the first and the last node.
+// firstSteps returns commands to try. Its arguments are the base URLs of the first and the last
+// node.
 func firstSteps(first, last string) string {
 	addrFlag := func(url string) string {
 		if url == "http://"+cli.DefaultAddr {

@@ -37,7 +37,8 @@ func (d devTLSDir) issue(nodes int) error {
 	return err
 }
 
-// createToken writes a token for all services to the token file, unless the token of an earlier run still works.
+// createToken writes a token for all services to the token file, unless the token of an earlier run
+// still works.
 func (d devTLSDir) createToken(ctx context.Context, node string) error {
 	earlier := cli.ConnectionFlags{Addr: []string{node}, Timeout: devReadyTimeout}
 	earlier.Credentials = apiclient.Credentials{CAFile: d.file(auth.CAFile), TokenFile: d.tokenFile()}

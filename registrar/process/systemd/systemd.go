@@ -19,12 +19,12 @@ const (
 	notifyTimeout = time.Second
 )
 
-// Report keeps systemd informed about a node until ctx ends, and then reports that the node stops. send delivers a
-// message of the protocol sd_notify(3).
+// Report keeps systemd informed about a node until ctx ends, and then reports that the node stops.
+// send delivers a message of the protocol sd_notify(3).
 //
-// READY=1 means the same as a 200 of /readyz, so the next node may be restarted when `systemctl restart` has returned.
-// A node may wait for the other nodes without a time limit, so its unit must have no start timeout; see
-// deploy/package/muster.service.
+// READY=1 means the same as a 200 of /readyz, so the next node may be restarted when `systemctl
+// restart` has returned. A node may wait for the other nodes without a time limit, so its unit must
+// have no start timeout; see deploy/package/muster.service.
 func Report(ctx context.Context, ready func() error, send func(message string) error, log *slog.Logger) {
 	var delivered string
 	var warnOnce sync.Once
@@ -49,7 +49,8 @@ func Report(ctx context.Context, ready func() error, send func(message string) e
 	}
 }
 
-// statusMessage returns the message for systemd. notReady is the reason why the node is not ready, or nil.
+// statusMessage returns the message for systemd.
+// notReady is the reason why the node is not ready, or nil.
 func statusMessage(notReady error) string {
 	if notReady == nil {
 		return "READY=1\nSTATUS=ready"
