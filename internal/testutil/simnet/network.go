@@ -16,7 +16,7 @@ import (
 // connectionTimeout limits how long a connection between two hosts survives without a link, like TCP_USER_TIMEOUT.
 const connectionTimeout = 11 * time.Second
 
-// packetBytes is how much arrives at a time on a link with a limited rate.
+// packetBytes is the size of a full packet. So much arrives at a time on a link with a limited rate.
 const packetBytes = 1500
 
 var (
@@ -32,12 +32,14 @@ type Network struct {
 	links     map[[2]string]*link // by sender and receiver
 	listeners map[string]*listener
 	streams   map[*stream]bool // open ones
+	filters   map[*filter]bool
 }
 
 // New returns a network without faults.
 func New(random *rand.Rand) *Network {
 	return &Network{
 		random: random, links: map[[2]string]*link{}, listeners: map[string]*listener{}, streams: map[*stream]bool{},
+		filters: map[*filter]bool{},
 	}
 }
 
@@ -165,6 +167,7 @@ func (c *conn) Close() error {
 type stream struct {
 	network  *Network
 	link     *link
+	toPort   bool          // The writer has opened the connection.
 	changed  chan struct{} // wakes the reader
 	segments []segment
 	closed   bool      // by the writer; the reader gets the segments first
@@ -257,6 +260,9 @@ func (s *stream) tryRead(b []byte) (n int, next time.Time, err error) {
 		return 0, s.deadline, nil
 	}
 	first := &s.segments[0]
+	if s.network.drops(packet{from: s.link.from, to: s.link.to, toPort: s.toPort, bytes: len(first.data)}) {
+		return 0, s.deadline, nil
+	}
 	arrives := first.arrives
 	if first.sent.Before(s.link.healed) && arrives.Before(s.link.resent) {
 		arrives = s.link.resent

@@ -127,6 +127,11 @@ func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) 
 	if err != nil {
 		return nil, err
 	}
+	for t.network.dropsDial(t.host, host) {
+		if !concurrent.Sleep(ctx, time.Second) { // TCP tries again.
+			return nil, fmt.Errorf("dial %s: %w", address, ctx.Err())
+		}
+	}
 	if !t.network.pass(ctx, t.host, host) || !t.network.pass(ctx, host, t.host) {
 		return nil, fmt.Errorf("dial %s: %w", address, ctx.Err())
 	}
@@ -163,6 +168,7 @@ func (t *Transport) connect(host, to string) (net.Conn, error) {
 		return nil, fmt.Errorf("dial %s: %w", to, errRefused)
 	}
 	there, back := n.newStream(t.host, host), n.newStream(host, t.host)
+	there.toPort = true
 	local := address(t.host, 40000)
 	l.conns <- &conn{in: there, out: back, local: l.address, remote: local}
 	return &conn{in: back, out: there, local: local, remote: l.address}, nil
@@ -184,6 +190,7 @@ func (t *Transport) WriteTo(b []byte, to string) (time.Time, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delay, lost := n.packet(n.link(t.host, host))
+	lost = lost || n.drops(packet{from: t.host, to: host, toPort: true, bytes: len(b)})
 	if lost || t.closed {
 		return now, nil
 	}
