@@ -71,6 +71,7 @@ func OpenDirectory(
 	callProcess.Handle(d.ForeignCalls(), func(context.Context, rpc.None) (Process, error) {
 		return d.Port.self, nil
 	})
+	d.Port.Handle(callEcho, handleEcho)
 	return d, nil
 }
 

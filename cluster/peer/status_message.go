@@ -82,6 +82,9 @@ type RaftStatus struct {
 	// Leader is the Raft id of the leader, if the node follows that leader and reaches it directly.
 	Leader string `json:"leader,omitempty"`
 
+	// LeaderCallsFail means that a call to the leader that the node follows has failed recently.
+	LeaderCallsFail bool `json:"leader_calls_fail,omitempty"`
+
 	LeaderSince time.Time     `json:"leader_since"` // when the leader last changed
 	LastContact time.Duration `json:"last_contact"` // since the leader's last message, or else since the start
 

@@ -64,6 +64,7 @@ type Entry struct {
 
 	AskedAt    time.Time     // when the last request with a result was sent
 	Err        error         // of the last request
+	FailedAt   time.Time     // when a request has last failed; it stays after a success
 	FailingFor time.Duration // from the first to the last of the requests that have failed in a row
 	ConnectErr error         // of the last try to open a new connection
 
@@ -189,6 +190,9 @@ func (e Entry) withResult(asked time.Time, status Status, err error) Entry {
 	default:
 		e.FailingFor = time.Since(e.failingSince)
 	}
+	if err != nil {
+		e.FailedAt = time.Now()
+	}
 	e.AskedAt = asked
 	e.Err = err
 	return e
@@ -210,16 +214,15 @@ func (t *Table) expireLinksAfterReload(before, after Entry) {
 	}
 }
 
-// Connect tries a call to a member on a new connection, and keeps the result in [Entry.ConnectErr].
+// Connect tries a small and a large call to a member on new connections, and keeps the result in
+// [Entry.ConnectErr].
 func (t *Table) Connect(ctx context.Context, m Member) error {
 	if m.RaftID == t.self.RaftID {
 		return nil
 	}
 	request, cancel := context.WithTimeout(ctx, dialTimeout+t.timeout)
 	defer cancel()
-	to := t.Locate(m).address()
-	to.NewConnection = true
-	_, err := t.askProcess(request, to)
+	err := t.testLink(request, m)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
