@@ -71,6 +71,12 @@ func (m *Machine) Catalog() *catalog.Catalog { return m.catalog }
 // Applied returns the index of the last entry whose effect readers can see.
 func (m *Machine) Applied() uint64 { return m.catalog.State().Index() }
 
+// LastApplied returns the index and the term of the last entry that the state includes, or zeros.
+func (m *Machine) LastApplied() (index, term uint64) {
+	state := m.current.Load()
+	return state.Index, state.Term
+}
+
 // WaitForIndex waits until readers can see the effect of the entry with an index.
 // It returns an error if ctx ends before.
 func (m *Machine) WaitForIndex(ctx context.Context, index uint64) error {

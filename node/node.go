@@ -192,6 +192,16 @@ type Log interface {
 	// reason. The error is a [fault.ErrNotReady] if other nodes do receive new writes.
 	FollowError() error
 
+	// Diverged returns a [fault.ErrNotReady] if this node has applied a write that its leader lacks.
+	Diverged() error
+
+	// MajorityCanCall asks the voters to call this node, and reports whether a majority has done so.
+	MajorityCanCall(ctx context.Context) bool
+
+	// HasResigned reports whether this node has given up its leadership in a term, because it could
+	// not do its work.
+	HasResigned(term uint64) bool
+
 	// VoteError returns a [fault.ErrNotReady] if this node is meant to vote, and its promotion is
 	// not committed.
 	VoteError() error

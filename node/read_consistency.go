@@ -78,7 +78,8 @@ func (n *Node) freshness() (age time.Duration, ready bool) {
 	if age, known := n.log.Age(); known {
 		return age, true
 	}
-	return math.MaxInt64, n.config.AllowStaleStart && n.peers.Removed() == nil
+	canCatchUp := n.peers.Removed() == nil && n.log.Diverged() == nil
+	return math.MaxInt64, n.config.AllowStaleStart && canCatchUp
 }
 
 // view returns the latest state, or an error if it is too old for c.
@@ -216,6 +217,9 @@ func (n *Node) awaitOwnWrite(ctx context.Context, index uint64) {
 }
 
 func (n *Node) notCaughtUp() error {
+	if err := n.log.Diverged(); err != nil {
+		return err
+	}
 	return fmt.Errorf(
 		"%w: this node has not caught up with the cluster since its start; ask another node, or retry soon%s",
 		fault.ErrNotReady, n.whyBehind())

@@ -51,9 +51,13 @@ func (n *Node) MissesWrites() error {
 	return nil
 }
 
-// usable returns an error if this node was removed from the cluster, or if its state is corrupted.
+// usable returns an error if this node was removed from the cluster, or if its state is corrupted
+// or has diverged.
 func (n *Node) usable() error {
 	if err := n.peers.Removed(); err != nil {
+		return err
+	}
+	if err := n.log.Diverged(); err != nil {
 		return err
 	}
 	return n.machine.Healthy()

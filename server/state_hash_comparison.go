@@ -41,6 +41,7 @@ type stateChecker struct {
 	cluster interface {
 		RaftID() string
 		Voters() []string
+		Diverged() error
 		rpc.Caller
 	}
 	machine *fsm.Machine
@@ -94,6 +95,9 @@ func (c *stateChecker) check(ctx context.Context) *stateCheck {
 		}
 		return callStateHash.Call(ctx, c.cluster, id, index)
 	})
+	if c.cluster.Diverged() != nil {
+		return nil // The state differs, but is not corrupted. It must stay until an operator has saved it.
+	}
 	for id, hash := range hashes {
 		check.nodes[hash] = append(check.nodes[hash], id)
 	}
@@ -101,6 +105,9 @@ func (c *stateChecker) check(ctx context.Context) *stateCheck {
 }
 
 func (c *stateChecker) handleHashRequest(ctx context.Context, index uint64) (codec.Hash, error) {
+	if err := c.cluster.Diverged(); err != nil {
+		return codec.Hash{}, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, stateHashWait)
 	defer cancel()
 	if err := c.machine.WaitForIndex(ctx, index); err != nil {

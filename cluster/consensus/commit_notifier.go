@@ -92,7 +92,10 @@ type notifyingMachine struct {
 }
 
 func (n notifyingMachine) ApplyBatch(entries []*raft.Log) []any {
+	n.node.commits.applying.Store(true)
 	responses := n.StateMachine.ApplyBatch(entries)
+	n.node.commits.applying.Store(false)
+
 	last := entries[len(entries)-1]
 	n.node.notifier.committed(last.Index, last.Term)
 	concurrent.Notify(n.node.logGrown)

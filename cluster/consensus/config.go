@@ -73,6 +73,9 @@ type StateMachine interface {
 	// Applied returns the index of the last entry that is visible to readers.
 	Applied() uint64
 
+	// LastApplied returns the index and the term of the last applied command, or zeros.
+	LastApplied() (index, term uint64)
+
 	// WaitForIndex returns when Applied is at least index, or ctx ends.
 	WaitForIndex(ctx context.Context, index uint64) error
 }

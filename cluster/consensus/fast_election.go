@@ -22,6 +22,10 @@ import (
 const callLeaderGone rpc.Method[leaderTerm, pollResponse] = "leader-gone"
 
 const (
+	// silenceTimeout is how long a leader may send nothing until it counts as gone, before the
+	// multiplier. Raft sends a heartbeat every 50 to 100 ms, so a leader survives a pause of 300 ms.
+	silenceTimeout = 400 * time.Millisecond
+
 	// pollTimeout is how long a poll waits for voters that are unresponsive or disagree, before the
 	// multiplier.
 	pollTimeout = 100 * time.Millisecond
@@ -42,22 +46,35 @@ type pollResponse struct {
 	Term      uint64 `json:"term"`
 	LastTerm  uint64 `json:"last_term"`
 	LastIndex uint64 `json:"last_index"`
+	StaysOut  bool   `json:"stays_out"` // see [resignationMonitor]
 }
 
-// watchLeaderProcess starts an election without waiting for Raft's timeout if the process of the
-// leader has exited.
+// watchLeaderLiveness starts an election without waiting for Raft's timeout if the leader is gone:
+// its process has exited, or it is silent. Raft would notice that after 0.5 to 1.5 s on each node.
 //
-// A voter that loses its last Raft connection from the leader polls the other voters. If a majority
-// finds the leader gone, the voter with the most recent log becomes a candidate. The poll takes the
-// place of the pre-vote, which voters refuse while they have a leader. The vote itself is Raft's,
-// so a wrong poll can only cause a needless election. If the poll or the election fails, Raft's
-// timeouts apply.
-func (n *Node) watchLeaderProcess(ctx context.Context) {
-	for concurrent.Receive(ctx, n.peers.Port.RaftDisconnected()) {
-		l := n.currentLeader()
-		isFollower := l.Leader != "" && l.Leader != n.id
-		if isFollower && slices.Contains(n.peers.Voters(), n.id) {
-			n.replaceIfGone(ctx, l)
+// A voter that loses contact with the leader polls the other voters. If a majority finds the leader
+// gone, the voter with the most recent log becomes a candidate. The poll takes the place of the
+// pre-vote, which voters refuse while they have a leader. The vote itself is Raft's, so a wrong poll
+// can only cause a needless election. If the poll or the election fails, Raft's timeouts apply.
+func (n *Node) watchLeaderLiveness(ctx context.Context) {
+	for ctx.Err() == nil {
+		_, leaderChanged := n.Leader()
+		var silenceDue <-chan time.Time
+		if l := n.currentLeader(); l.Leader != "" && l.Leader != n.id {
+			if slices.Contains(n.peers.Voters(), n.id) {
+				n.replaceIfGone(ctx, l)
+			}
+			wait := n.untilSilent(l.Leader)
+			if wait <= 0 {
+				wait = n.Scaled(pollTimeout) // The poll is over. Leave time for the election.
+			}
+			silenceDue = time.After(wait)
+		}
+		select {
+		case <-silenceDue:
+		case <-n.peers.Port.RaftDisconnected():
+		case <-leaderChanged:
+		case <-ctx.Done():
 		}
 	}
 }
@@ -67,16 +84,17 @@ func (n *Node) currentLeader() leaderTerm {
 	return leaderTerm{Leader: string(leader), Term: n.raft.CurrentTerm()}
 }
 
-// replaceIfGone polls the voters until a majority responds, the leader has changed or is connected,
+// replaceIfGone polls the voters until a majority responds, the leader has changed or is back,
 // or Raft's own timeout is due.
 func (n *Node) replaceIfGone(ctx context.Context, l leaderTerm) {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(workaround.HeartbeatTimeout))
 	defer cancel()
-	for n.currentLeader() == l && !n.peers.Port.HasRaftConnection(l.Leader) {
+	for n.currentLeader() == l && n.hasLostContact(l.Leader) {
 		responses := n.poll(ctx, l)
 		_, selfResponded := responses[n.id]
 		if selfResponded && n.isMajority(len(responses)) {
-			if chooseCandidate(responses, l.Term) == n.id && n.currentLeader() == l {
+			stillGone := n.currentLeader() == l && n.hasLostContact(l.Leader)
+			if stillGone && chooseCandidate(responses, l.Term) == n.id {
 				n.becomeCandidate(l)
 			}
 			return
@@ -94,19 +112,22 @@ func (n *Node) isMajority(voters int) bool {
 }
 
 // poll returns the responses of the voters by Raft id. It waits for all voters and not only for a
-// majority, so that every voter that polls chooses the same candidate.
+// majority, so that every voter that polls chooses the same candidate. It leaves out the voters
+// that were unreachable already.
 func (n *Node) poll(ctx context.Context, l leaderTerm) map[string]pollResponse {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(pollTimeout))
 	defer cancel()
-	followers := slices.DeleteFunc(n.peers.Voters(), func(id string) bool { return id == l.Leader })
+	followers := slices.DeleteFunc(n.peers.Voters(), func(id string) bool {
+		return id == l.Leader || n.peers.Get(id).Unreachable()
+	})
 	return concurrent.AskAll(followers, func(id string) (pollResponse, error) {
 		return callLeaderGone.Call(ctx, n.peers, id, l)
 	})
 }
 
-// chooseCandidate returns the voter with the most recent log, and of equal logs the voter with the
-// highest Raft id. It returns "" if a voter is in a later term: an election has begun, and a second
-// candidate would split the votes.
+// chooseCandidate returns the voter with the most recent log. Of equal logs, the priority and then
+// the highest Raft id win. It returns "" if a voter is in a later term: an election has begun, and a
+// second candidate would split the votes.
 func chooseCandidate(responses map[string]pollResponse, term uint64) (candidate string) {
 	for id, response := range responses {
 		if response.Term > term {
@@ -116,6 +137,7 @@ func chooseCandidate(responses map[string]pollResponse, term uint64) (candidate 
 		order := cmp.Or(
 			cmp.Compare(response.LastTerm, best.LastTerm),
 			cmp.Compare(response.LastIndex, best.LastIndex),
+			cmp.Compare(response.priority(), best.priority()),
 			cmp.Compare(id, candidate),
 		)
 		if order > 0 {
@@ -125,7 +147,19 @@ func chooseCandidate(responses map[string]pollResponse, term uint64) (candidate 
 	return candidate
 }
 
+// priority decides between voters with equal logs. It can't come before the log, because a voter
+// refuses a candidate with an older log than its own.
+func (r pollResponse) priority() int {
+	if r.StaysOut {
+		return 0
+	}
+	return 1
+}
+
 func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse, error) {
+	if err := n.Diverged(); err != nil {
+		return pollResponse{}, err
+	}
 	for n.raft.CurrentTerm() <= l.Term && !n.isGone(ctx, l.Leader) {
 		if !concurrent.Sleep(ctx, probeInterval) {
 			return pollResponse{}, ctx.Err()
@@ -135,13 +169,36 @@ func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse
 		Term:      n.raft.CurrentTerm(),
 		LastTerm:  workaround.LastTerm(n.raft),
 		LastIndex: n.raft.LastIndex(),
+		StaysOut:  n.resignation.staysOut.Load(),
 	}, nil
 }
 
-// isGone reports whether the process that was the leader has exited. The leader's port alone does
+// untilSilent returns how much longer a leader must send nothing to count as silent.
+func (n *Node) untilSilent(leader string) time.Duration {
+	return n.Scaled(silenceTimeout) - n.transport.Silence(leader)
+}
+
+func (n *Node) isSilent(leader string) bool { return n.untilSilent(leader) <= 0 }
+
+// hasLostContact reports whether this node has a reason to start a poll about a leader.
+func (n *Node) hasLostContact(leader string) bool {
+	return n.isSilent(leader) || !n.peers.Port.HasRaftConnection(leader)
+}
+
+// isGone reports whether a leader is silent, or its process has exited.
+func (n *Node) isGone(ctx context.Context, leader string) bool {
+	if n.isSilent(leader) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.untilSilent(leader))
+	defer cancel()
+	return n.hasExited(ctx, leader)
+}
+
+// hasExited reports whether the process that was the leader has exited. The leader's port alone does
 // not show that. It can seem closed because a firewall rejects the connections of this node, while
 // the connections of the leader pass. And it can be open because the process has restarted.
-func (n *Node) isGone(ctx context.Context, leader string) bool {
+func (n *Node) hasExited(ctx context.Context, leader string) bool {
 	if n.peers.Port.HasRaftConnection(leader) {
 		return false
 	}
@@ -156,7 +213,7 @@ func (n *Node) isGone(ctx context.Context, leader string) bool {
 // becomeCandidate makes this node start an election. Raft has no method for that, so this node
 // sends itself the TimeoutNow message, with which a leader transfers its leadership.
 func (n *Node) becomeCandidate(l leaderTerm) {
-	n.log.Info("a majority finds that the leader has stopped; this node starts an election",
+	n.log.Info("a majority finds that the leader is gone; this node starts an election",
 		"leader", n.peers.NameOf(l.Leader), "term", l.Term)
 	request := &raft.TimeoutNowRequest{RPCHeader: n.rpcHeader()}
 	err := n.transport.TimeoutNow(raft.ServerID(n.id), peer.OwnRaft, request, new(raft.TimeoutNowResponse))

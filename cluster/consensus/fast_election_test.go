@@ -84,10 +84,12 @@ func TestChooseCandidate(t *testing.T) {
 		a, b pollResponse
 		want string
 	}{
-		"equal logs":             {pollResponse{3, 3, 9}, pollResponse{3, 3, 9}, "b"},
-		"a longer log":           {pollResponse{3, 3, 10}, pollResponse{3, 3, 9}, "a"},
-		"an entry of a new term": {pollResponse{3, 3, 9}, pollResponse{3, 2, 10}, "a"},
-		"an election has begun":  {pollResponse{4, 3, 9}, pollResponse{3, 3, 9}, ""},
+		"equal logs":             {pollResponse{3, 3, 9, false}, pollResponse{3, 3, 9, false}, "b"},
+		"a longer log":           {pollResponse{3, 3, 10, false}, pollResponse{3, 3, 9, false}, "a"},
+		"an entry of a new term": {pollResponse{3, 3, 9, false}, pollResponse{3, 2, 10, false}, "a"},
+		"one stays out":          {pollResponse{3, 3, 9, false}, pollResponse{3, 3, 9, true}, "a"},
+		"only that one can win":  {pollResponse{3, 3, 9, false}, pollResponse{3, 3, 10, true}, "b"},
+		"an election has begun":  {pollResponse{4, 3, 9, false}, pollResponse{3, 3, 9, false}, ""},
 	} {
 		if got := chooseCandidate(map[string]pollResponse{"a": c.a, "b": c.b}, 3); got != c.want {
 			t.Errorf("%s: the candidate is %q, want %q", name, got, c.want)
@@ -177,7 +179,8 @@ func TestFirewallThatRejectsAMinorityCausesNoElection(t *testing.T) {
 }
 
 // One follower loses the leader. The others find its port closed too, but still get its entries.
-func TestLeaderBehindAOneWayFirewallStays(t *testing.T) {
+// So no poll replaces it. It resigns by itself, after it has made sure that there is a successor.
+func TestLeaderBehindAOneWayFirewallIsNotGone(t *testing.T) {
 	t.Parallel()
 	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
 		w.Rejecting = true
@@ -189,9 +192,9 @@ func TestLeaderBehindAOneWayFirewallStays(t *testing.T) {
 		cutOff := slices.MaxFunc(followers, byRaftID)
 		w.Block(leader.config.Name, cutOff.config.Name)
 		time.Sleep(5 * time.Second)
-		if !leader.IsLeader() || leader.Term() != term {
-			t.Errorf("the previous leader is a %s in term %d, want the leader in term %d", leader.RaftState(),
-				leader.Term(), term)
+		if !leader.HasResigned(term) {
+			t.Errorf("the previous leader is a %s in term %d, want that it has resigned in term %d",
+				leader.RaftState(), leader.Term(), term)
 		}
 	})
 }
@@ -205,11 +208,28 @@ func TestUnresponsiveLeaderIsReplacedAfterTheTimeout(t *testing.T) {
 		for _, n := range followers {
 			w.Disconnect(n.config.Name, leader.config.Name)
 		}
-		time.Sleep(workaround.HeartbeatTimeout * 3 / 4) // The last heartbeat was up to a fifth of the timeout ago.
+		time.Sleep(silenceTimeout - 110*time.Millisecond) // The last heartbeat was up to 100 ms ago.
 		if followers[0].Term() != term {
 			t.Errorf("an election began within %s, want none before the timeout", time.Since(start))
 		}
 		c.leaderOf(followers...)
+	})
+}
+
+// The connections stay open, and the write is sent to the silent leader first.
+func TestSilentLeaderIsReplacedWithinHalfASecond(t *testing.T) {
+	t.Parallel()
+	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
+		_, leader, followers := w.settledCluster(voters)
+		if voters == 5 { // The poll must not wait for a voter that has failed long before.
+			w.Firewall(followers[3].host)
+			time.Sleep(5 * time.Second)
+		}
+		for _, n := range followers {
+			defer w.Cut(leader.host, n.host)()
+			defer w.Cut(n.host, leader.host)()
+		}
+		wantFastElection(t, followers[0], leader.Term(), 450*time.Millisecond)
 	})
 }
 

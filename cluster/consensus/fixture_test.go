@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
@@ -237,7 +238,7 @@ func bareNode() *Node {
 	n := &Node{
 		config: Config{Multiplier: 1, Machine: clustertest.NewMachine(), ReadIndexInterval: time.Second}, peers: peers,
 		leadership: newLeadership(), membership: fixedMembership(""), stepDown: &stepDownMonitor{checkCanLead: noError},
-		log: slog.New(slog.DiscardHandler),
+		log: slog.New(slog.DiscardHandler), transport: new(workaround.Transport),
 	}
 	n.transfers.running, n.transfers.lock = semaphore.NewWeighted(1), newTransferLock()
 	return n

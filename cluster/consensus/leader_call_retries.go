@@ -25,6 +25,9 @@ const (
 	// lateResponseWait is how long a call waits for the response of a leader after another node has
 	// become the leader. A leader that transfers leadership responds before that.
 	lateResponseWait = 250 * time.Millisecond
+
+	// silentResponseWait replaces lateResponseWait if the previous leader has fallen silent.
+	silentResponseWait = 25 * time.Millisecond
 )
 
 // CallLeader has the leader handle a request, and returns the response. If this node is the leader,
@@ -74,7 +77,7 @@ func (n *Node) sender(to route) rpc.Sender {
 		case n.id:
 			return n.peers.Call(ctx, to.leader, name, request)
 		}
-		err = untilSuccessor(ctx, n.route, to.leader, func(ctx context.Context) (err error) {
+		err = untilSuccessor(ctx, n.route, n.responseWait, to.leader, func(ctx context.Context) (err error) {
 			response, err = n.callVia(ctx, to, name, request)
 			if errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrRefused) {
 				return fault.ErrNotLeader
@@ -163,13 +166,25 @@ func afterTries(err error, uncertain bool) error {
 	return fault.Unknown(err)
 }
 
-// untilSuccessor runs a call to a leader. It cancels the call some time after another node has
-// become the leader.
-func untilSuccessor(ctx context.Context, routes routeSource, leader string, call func(context.Context) error) error {
+// responseWait returns how long a call still waits for a leader that has just been replaced.
+func (n *Node) responseWait(leader string) time.Duration {
+	if n.transport.Silence(leader) > n.Scaled(lateResponseWait) {
+		return silentResponseWait
+	}
+	return lateResponseWait
+}
+
+// untilSuccessor runs a call to a leader. When another node has become the leader, it cancels the
+// call after the time that responseWait returns.
+func untilSuccessor(
+	ctx context.Context, routes routeSource, responseWait func(leader string) time.Duration,
+	leader string, call func(context.Context) error,
+) error {
 	tryCtx, cancel := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() {
 		if awaitSuccessor(tryCtx, routes, leader) {
+			concurrent.Sleep(tryCtx, responseWait(leader))
 			cancel()
 		}
 	})
@@ -182,13 +197,12 @@ func untilSuccessor(ctx context.Context, routes routeSource, leader string, call
 	return err
 }
 
-// awaitSuccessor waits until another node has been the leader for a moment.
-// It returns false if ctx ends before.
+// awaitSuccessor waits until another node is the leader. It returns false if ctx ends before.
 func awaitSuccessor(ctx context.Context, routes routeSource, leader string) bool {
 	for {
 		current, changed := routes()
 		if current.leader != leader && current.leader != "" {
-			return concurrent.Sleep(ctx, lateResponseWait)
+			return true
 		}
 		if !concurrent.Receive(ctx, changed) {
 			return false

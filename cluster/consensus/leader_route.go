@@ -181,6 +181,9 @@ func (w *routeWatcher) logView(view leaderView) {
 		w.failing = time.Now()
 		return
 	}
+	if w.Diverged() != nil {
+		return // That has been logged, and the network is not at fault.
+	}
 	if text == "" {
 		if w.logged != "" {
 			w.logged = ""

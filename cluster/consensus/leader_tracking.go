@@ -134,6 +134,16 @@ func (l *leadership) LeaderSince() time.Time {
 	return l.since
 }
 
+// leaderlessFor returns for how long this node has followed no leader, or 0 if it follows one.
+func (l *leadership) leaderlessFor() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.leader != "" {
+		return 0
+	}
+	return time.Since(l.since)
+}
+
 // route returns how requests reach the leader. The channel is closed when the route changes.
 func (l *leadership) route() (r route, changed <-chan struct{}) {
 	l.mu.Lock()

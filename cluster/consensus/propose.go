@@ -172,6 +172,9 @@ func (n *Node) appendEntry(ctx context.Context, entry []byte) (any, error) {
 // leaderRefusal returns why this leader takes no writes, or nil.
 // The error is [fault.ErrNotLeader] if another node is about to take over.
 func (n *Node) leaderRefusal() error {
+	if n.HasResigned(n.Term()) {
+		return fault.ErrNotLeader
+	}
 	err := n.stepDown.refusal()
 	if err == nil || errors.Is(err, fault.ErrNotLeader) {
 		return err

@@ -39,18 +39,21 @@ type Node struct {
 	membership Membership
 	started    time.Time
 
-	entries    *batcher // makes log entries on the leader
-	forwards   *batcher // makes calls to the leader on a follower
-	forwarding sync.WaitGroup
-	notifier   *commitNotifier
-	reads      reads
-	transfers  transfers
-	stepDown   *stepDownMonitor
-	stallGuard *workaround.StallGuard
+	entries     *batcher // makes log entries on the leader
+	forwards    *batcher // makes calls to the leader on a follower
+	forwarding  sync.WaitGroup
+	notifier    *commitNotifier
+	reads       reads
+	transfers   transfers
+	stepDown    *stepDownMonitor
+	resignation *resignationMonitor
+	commits     commitProgress
+	stallGuard  *workaround.StallGuard
 
-	logGrown    chan struct{} // has a value if entries were applied; see [Node.limitLog]
-	logRefusals atomic.Uint64 // see [Node.checkLogSpace]
-	slowDisk    atomic.Bool   // see [Node.probeDisk]
+	logGrown    chan struct{}         // has a value if entries were applied; see [Node.limitLog]
+	logRefusals atomic.Uint64         // see [Node.checkLogSpace]
+	slowDisk    atomic.Bool           // see [Node.probeDisk]
+	diverged    atomic.Pointer[error] // see [Node.Diverged]
 
 	stopping atomic.Bool
 	stopped  chan struct{}
@@ -85,9 +88,11 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 		stopped:    make(chan struct{}),
 	}
 	n.transport = workaround.NewTransport(workaround.Config{
-		Stream: peers.RaftLayer(),
-		Spool:  storage.Spool,
-		Logger: RaftLogger(log),
+		Stream:       peers.RaftLayer(),
+		Spool:        storage.Spool,
+		Logger:       RaftLogger(log),
+		CheckRequest: n.checkRaftRequest,
+		MayStand:     n.mayStand,
 	})
 
 	// Each of the two batchers gets a quarter of the memory for calls.
@@ -107,6 +112,7 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 		log:          log,
 		refused:      make(chan struct{}, 1),
 	}
+	n.resignation = &resignationMonitor{node: n}
 	n.stallGuard = workaround.NewStallGuard(n.id, peers, c.Stalls, storage.Sync)
 	n.initReads()
 	n.initTransfers()
@@ -114,6 +120,10 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	callPropose.Handle(peers, n.handlePropose)
 	callRelay.Handle(peers, n.handleRelay)
 	callLeaderGone.Handle(peers, n.handleLeaderGone)
+	callCallBack.Handle(peers, n.handleCallBack)
+	callConnectBack.Handle(peers, n.handleConnectBack)
+	callTrial.Handle(peers, n.handleTrial)
+	callCanVote.Handle(peers, n.handleCanVote)
 	return n
 }
 
@@ -152,7 +162,7 @@ func (n *Node) Run(ctx context.Context, fail func(error)) {
 	routes := &routeWatcher{Node: n}
 	stop := concurrent.Start(ctx,
 		n.watchLeadership,
-		n.watchLeaderProcess,
+		n.watchLeaderLiveness,
 		routes.run,
 		n.entries.run,
 		n.forwards.run,
@@ -160,6 +170,7 @@ func (n *Node) Run(ctx context.Context, fail func(error)) {
 		n.notifier.run,
 		n.keepFresh,
 		n.stepDown.run,
+		n.resignation.run,
 		n.limitLog,
 		n.probeDisk,
 	)

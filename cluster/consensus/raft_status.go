@@ -29,7 +29,7 @@ func (n *Node) Status() peer.RaftStatus {
 		LastIndex:    n.raft.LastIndex(),
 		Current:      caughtUp && age < n.config.ReadIndexInterval+n.Scaled(maxLag),
 		MissesWrites: errors.Is(n.FollowError(), fault.ErrNotReady),
-		CanLead:      n.whyCannotLead() == nil,
+		CanLead:      n.whyCannotLead() == nil && !n.resignation.staysOut.Load(),
 		Transfer:     n.transfers.last.Load(),
 		Disk:         n.config.Disk(),
 	}
@@ -38,6 +38,7 @@ func (n *Node) Status() peer.RaftStatus {
 	}
 
 	leader, _ := n.Leader()
+	s.LeaderCallsFail = n.callsFail(leader)
 	direct := route{leader: leader}
 	if n.currentView().route == direct {
 		s.Leader = leader
@@ -51,6 +52,9 @@ func (n *Node) Status() peer.RaftStatus {
 
 // whyCannotLead returns why this node should not be the leader now, or nil.
 func (n *Node) whyCannotLead() error {
+	if err := n.Diverged(); err != nil {
+		return err
+	}
 	if err := n.config.Stalls.Err(); err != nil {
 		return err
 	}

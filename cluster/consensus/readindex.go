@@ -84,7 +84,7 @@ func (n *Node) MaxCommitIndex(ctx context.Context) (uint64, error) {
 }
 
 func (n *Node) confirmation(ctx context.Context) (confirmation, error) {
-	if err := n.membership.Removed(); err != nil {
+	if err := n.excluded(); err != nil {
 		return confirmation{}, err
 	}
 	wait, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
@@ -93,7 +93,7 @@ func (n *Node) confirmation(ctx context.Context) (confirmation, error) {
 	if err == nil || ctx.Err() != nil {
 		return c, err
 	}
-	if !errors.Is(err, fault.ErrNoLeader) {
+	if !errors.Is(err, fault.ErrNoLeader) && n.Diverged() == nil {
 		err = noLeaderError(n.WriteError(), "has confirmed a read")
 	}
 	return c, err
@@ -103,9 +103,13 @@ func (n *Node) confirmation(ctx context.Context) (confirmation, error) {
 func (n *Node) confirm(ctx context.Context) (confirmation, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
 	defer cancel()
+	applied := n.config.Machine.Applied()
 	c, err := callReadIndex.Send(ctx, n.CallLeaderIdempotent, rpc.None{})
 	if err != nil {
 		return confirmation{}, noLeaderError(n.WriteError(), "has confirmed a read")
+	}
+	if applied > c.Committed {
+		return confirmation{}, n.markDiverged(applied)
 	}
 	return c, nil
 }

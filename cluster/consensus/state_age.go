@@ -24,7 +24,7 @@ type freshness struct {
 // was acknowledged longer ago. It returns false if the node has not caught up since its start.
 func (n *Node) Age() (age time.Duration, ok bool) {
 	asked := n.reads.asked.Load()
-	if asked == nil || n.membership.Removed() != nil {
+	if asked == nil || n.excluded() != nil {
 		return 0, false
 	}
 	return time.Since(*asked), true
@@ -42,7 +42,7 @@ func (n *Node) TargetIndex() uint64 {
 // keepFresh requests read indexes until ctx ends: often until the node has caught up, then at
 // intervals.
 func (n *Node) keepFresh(ctx context.Context) {
-	for n.membership.Removed() == nil {
+	for n.excluded() == nil {
 		n.refresh(ctx)
 		interval := n.config.ReadIndexInterval
 		if _, caughtUp := n.Age(); !caughtUp {

@@ -5,21 +5,16 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
 )
 
-// maxEntryWait is how long a log entry may wait for its commit, before the multiplier. After that,
-// [Node.WriteError] reports that writes fail.
-const maxEntryWait = 5 * time.Second
-
 // WriteError returns nil if a write through this node can succeed now. Otherwise it says why not,
 // and what to do. It does not ask other nodes; what it returns may be a second old.
 func (n *Node) WriteError() error {
-	if err := n.membership.Removed(); err != nil {
+	if err := n.excluded(); err != nil {
 		return err
 	}
 	view := n.currentView()
@@ -36,15 +31,18 @@ func (n *Node) WriteError() error {
 
 func (n *Node) leaderWriteError() error {
 	err := n.leaderRefusal()
-	limit := n.Scaled(maxEntryWait)
-	switch {
-	case errors.Is(err, fault.ErrNotLeader):
-		return nil // Writes wait for the next leader.
-	case err == nil && n.entries.waiting() > limit:
-		return fmt.Errorf("%w: the leader %s has been waiting for more than %s until a majority has stored a write: "+
-			"check the disks of the voters", fault.ErrTimeout, n.peers.Self().Name, limit)
+	if err == nil || errors.Is(err, fault.ErrNotLeader) { // With that error, writes wait for the next leader.
+		return n.commitStallError()
 	}
 	return err
+}
+
+// excluded returns an error if this node takes no part in the cluster any more.
+func (n *Node) excluded() error {
+	if err := n.membership.Removed(); err != nil {
+		return err
+	}
+	return n.Diverged()
 }
 
 // noLeaderError returns the error of a request that no leader has handled. The parameter reason is
@@ -61,9 +59,12 @@ func noLeaderError(reason error, missing string) error {
 // or "".
 func (n *Node) LeaderFault() string { return n.currentView().fault }
 
-// FollowError returns nil if this node is the leader, or receives new writes from it.
+// FollowError returns nil if this node receives new writes from the leader, or commits them itself.
 // Otherwise it says why not.
 func (n *Node) FollowError() error {
+	if err := n.Diverged(); err != nil {
+		return err
+	}
 	leader, _ := n.Leader()
 	if text := n.LeaderFault(); leader == "" && text != "" {
 		return fmt.Errorf("%w: %s", fault.ErrNotReady, text)
@@ -74,7 +75,7 @@ func (n *Node) FollowError() error {
 		return fmt.Errorf("%w: check the disk of this node", err)
 	}
 	if leader != "" {
-		return nil
+		return n.commitStallError()
 	}
 	if err := n.WriteError(); err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/api/fault"
@@ -33,34 +32,6 @@ func TestWriteErrorNamesTheNodesThatDoNotRespond(t *testing.T) {
 		_, err := left.Propose(ctx, EncodedCommand{Data: []byte("x"), Version: 1})
 		if !errors.Is(err, fault.ErrTimeout) || !strings.Contains(err.Error(), want) {
 			t.Errorf("a write fails with %v, want %s", err, want)
-		}
-	})
-}
-
-// The disks of the majority hang. Raft's heartbeats go on, so the leader stays the leader.
-func TestWriteErrorReportsThatNoWriteIsStored(t *testing.T) {
-	t.Parallel()
-	log := &batchLog{delay: time.Minute}
-	batching(t, log, func(t *testing.T, b *batcher) {
-		m := bareNode()
-		m.entries = b
-		done := make(chan struct{})
-		go func() {
-			_, _ = b.propose(t.Context(), EncodedCommand{Data: []byte("x"), Version: 1})
-			close(done)
-		}()
-		time.Sleep(maxEntryWait)
-		if err := m.leaderWriteError(); err != nil {
-			t.Errorf("after %s: %v", maxEntryWait, err)
-		}
-		time.Sleep(time.Second)
-		if err := m.leaderWriteError(); !errors.Is(err, fault.ErrTimeout) || !strings.Contains(err.Error(), "disks") {
-			t.Errorf("a write is not stored for more than %s: %v", maxEntryWait, err)
-		}
-		<-done
-		synctest.Wait() // A batch ends just after its callers have got their results.
-		if err := m.leaderWriteError(); err != nil {
-			t.Errorf("after the write: %v", err)
 		}
 	})
 }

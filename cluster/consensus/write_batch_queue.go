@@ -46,9 +46,9 @@ type batcher struct {
 
 	mu       sync.Mutex
 	queue    []*proposal
-	bytes    int                     // of the commands in the queue
-	inFlight map[*proposal]time.Time // the first command of each batch in progress, and when the batch was made
-	backlog  bool                    // the last batch has left commands in the queue
+	bytes    int  // of the commands in the queue
+	inFlight int  // batches in progress
+	backlog  bool // the last batch has left commands in the queue
 	closed   bool
 	wake     chan struct{} // has a value if the queue may not be empty
 }
@@ -76,7 +76,6 @@ func newBatcher(send func(context.Context, []*proposal), maxKeys, maxBytes int, 
 		maxKeys:  maxKeys,
 		maxBytes: maxBytes,
 		where:    where,
-		inFlight: map[*proposal]time.Time{},
 		wake:     make(chan struct{}, 1),
 	}
 }
@@ -167,7 +166,7 @@ func (b *batcher) run(ctx context.Context) {
 				b.send(ctx, batch)
 				b.mu.Lock()
 				defer b.mu.Unlock()
-				delete(b.inFlight, batch[0])
+				b.inFlight--
 				<-slots
 			})
 
@@ -252,19 +251,16 @@ func (b *batcher) next() []*proposal {
 	b.queue = rest
 	b.backlog = len(rest) > 0
 	if len(batch) > 0 {
-		b.inFlight[batch[0]] = time.Now()
+		b.inFlight++
 	}
 	return batch
 }
 
-// waiting returns for how long the oldest batch has been in progress.
-func (b *batcher) waiting() (longest time.Duration) {
+// busy reports whether a batch is in progress.
+func (b *batcher) busy() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, start := range b.inFlight {
-		longest = max(longest, time.Since(start))
-	}
-	return longest
+	return b.inFlight > 0
 }
 
 // close refuses the commands that are still queued, and all later ones.

@@ -31,7 +31,7 @@ func (l *Lessor) due(limit int) (term uint64, ops []operation.Operation) {
 
 	term = l.term
 	now := l.now()
-	l.followRestore(now)
+	l.updateSuspension(now)
 	if l.suspended {
 		return term, nil
 	}

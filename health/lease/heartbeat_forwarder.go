@@ -64,6 +64,8 @@ type Cluster interface {
 	ReadyTerm() uint64
 	Elected() <-chan struct{}
 	Term() uint64
+	MajorityCanCall(ctx context.Context) bool
+	HasResigned(term uint64) bool
 
 	// ReadIndex must let a quorum confirm the leader, in a round that starts after the call.
 	ReadIndex(ctx context.Context) (uint64, error)

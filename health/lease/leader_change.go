@@ -105,7 +105,7 @@ func (l *Lessor) transfer(term uint64) []leaseAge {
 	l.demoteLocked()
 	l.transferred = true
 	if l.suspended {
-		return nil // The leases have not begun to age, and the next leader may find the restore settled already.
+		return nil // The ages mean nothing, and the next leader may not know of the suspension.
 	}
 
 	ages := make([]leaseAge, 0, len(l.leases))
@@ -202,6 +202,9 @@ type transferredAges struct {
 // requested term. It measures the ages at the first request, so they are a little too low in later
 // responses. That only lets a lease run longer.
 func (m *Manager) handleTransfer(_ context.Context, r transferRequest) ([]leaseAge, error) {
+	if m.cluster.HasResigned(r.Term - 1) {
+		return nil, nil // The ages may include time in which no heartbeat could reach this node.
+	}
 	if r.Offset == 0 {
 		measured := &transferredAges{term: r.Term, ages: m.lessor.transfer(r.Term)}
 		m.transfer.Store(measured)

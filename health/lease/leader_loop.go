@@ -140,7 +140,7 @@ func (m *Manager) lead(ctx context.Context, term uint64) {
 		for range maxDueBatches {
 			dueTerm, ops := m.lessor.due(maxOperations)
 			if len(ops) > 0 {
-				running.Go(func() { m.commit(ctx, dueTerm, ops) })
+				running.Go(func() { m.expire(ctx, dueTerm, ops) })
 			}
 			if len(ops) < maxOperations {
 				break

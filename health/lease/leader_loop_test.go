@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,6 +46,9 @@ type testNode struct {
 	cutOff       chan struct{} // closed when the node can be reached again; nil if it can
 	confirmErr   error         // the result of ReadIndex
 	whileConfirm func()        // runs during ReadIndex
+
+	firewalled   atomic.Bool
+	resignedTerm atomic.Uint64
 }
 
 // testWithCluster runs a test with the nodes n1, n2 and n3. The leader of term 1 is n1.
@@ -174,6 +178,9 @@ func (c *testCluster) renew(node string, ids ...string) {
 
 func (n *testNode) RaftID() string   { return n.id }
 func (n *testNode) Voters() []string { return []string{"n1", "n2", "n3"} }
+
+func (n *testNode) MajorityCanCall(context.Context) bool { return !n.firewalled.Load() }
+func (n *testNode) HasResigned(term uint64) bool         { return n.resignedTerm.Load() == term }
 
 func (n *testNode) Elected() <-chan struct{} { return n.elected }
 

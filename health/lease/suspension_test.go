@@ -22,3 +22,28 @@ func TestLeaderChangeAtTheEndOfARestore(t *testing.T) {
 	transfer(first, 3)
 	f.wantDue(time.Second) // The lease does not get a full TTL twice.
 }
+
+func TestNothingExpiresWhileTheLeaderCannotBeCalled(t *testing.T) {
+	testWithCluster(t, func(_ *testing.T, c *testCluster) {
+		const ttl = 2 * time.Second
+		c.register("a", ttl, 0)
+		c.nodes["n1"].firewalled.Store(true)
+		time.Sleep(time.Minute)
+		c.nodes["n1"].firewalled.Store(false)
+		time.Sleep(ttl - Tick)
+		c.wantExpired("a", false)
+		time.Sleep(pingInterval + 4*Tick)
+		c.wantExpired("a", true)
+	})
+}
+
+func TestLeasesGetAFullTTLAfterAResignation(t *testing.T) {
+	testWithCluster(t, func(_ *testing.T, c *testCluster) {
+		c.register("a", 10*time.Second, 0)
+		time.Sleep(9 * time.Second)
+		c.nodes["n1"].resignedTerm.Store(1)
+		c.elect("n2")
+		time.Sleep(9 * time.Second)
+		c.wantExpired("a", false)
+	})
+}

@@ -225,6 +225,15 @@ func (m *Member) Age() (time.Duration, bool) {
 // VoteError implements [node.Log].
 func (m *Member) VoteError() error { return nil }
 
+// Diverged implements [node.Log]. All members share one log, so none diverges.
+func (m *Member) Diverged() error { return nil }
+
+// MajorityCanCall implements [node.Log]. There is no firewall between the members.
+func (m *Member) MajorityCanCall(context.Context) bool { return true }
+
+// HasResigned implements [node.Log]. No member gives up its leadership by itself.
+func (m *Member) HasResigned(uint64) bool { return false }
+
 // FollowError implements [node.Log].
 func (m *Member) FollowError() error {
 	if leader, _ := m.log.leadership(); leader == nil {

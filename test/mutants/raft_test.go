@@ -87,7 +87,8 @@ var raftMutants = []mutant{
 	{
 		name: "m23", bug: "Raft's main loop reads a snapshot from the network",
 		changes: []patch.SourceChange{
-			inWorkaround("transport.go", "t.running.Go(func() { t.receiveSnapshot(rpc, request) })\n\t\treturn", ""),
+			inWorkaround("transport.go", "t.running.Go(func() { t.receiveSnapshot(rpc, request) })\n\t\treturn",
+				"_ = request"),
 		},
 		tests: []productTest{workaroundTest("TestNodeVotesWhileItReceivesASnapshot")},
 	},

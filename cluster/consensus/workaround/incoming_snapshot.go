@@ -29,6 +29,9 @@ func (t *Transport) receiveSnapshot(rpc raft.RPC, request *raft.InstallSnapshotR
 // configuration. Section 7 of the Raft paper says that a node keeps the entries that follow such a
 // snapshot.
 func (t *Transport) installSnapshot(rpc raft.RPC) {
+	if !t.admit(rpc) {
+		return
+	}
 	request := rpc.Command.(*raft.InstallSnapshotRequest)
 	if t.tryCommit(request) {
 		rpc.Respond(&raft.InstallSnapshotResponse{Term: request.Term, Success: true}, nil)

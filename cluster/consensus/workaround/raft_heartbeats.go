@@ -19,11 +19,15 @@ func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	if t.ctx.Err() != nil {
 		return // The connection is closed without a response.
 	}
+	if !t.admit(rpc) {
+		return
+	}
 
 	request := rpc.Command.(*raft.AppendEntriesRequest)
 	term := t.raft.CurrentTerm()
 	isCurrent := request.Term >= term
 	if isCurrent {
+		t.contacts.record(request.RPCHeader)
 		select {
 		case t.heartbeats <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
 		default: // One heartbeat is waiting already, and the leader will send more.

@@ -15,7 +15,7 @@ const (
 	pausedTimeouts = 4
 )
 
-var errCandidatePauses = errors.New("this node has lost several elections, and lets another one try")
+var errCandidatePauses = errors.New("this node lets another one become the leader")
 
 // candidacy counts the elections that this node has started in consecutive terms.
 type candidacy struct {
@@ -34,7 +34,8 @@ func (t *Transport) RequestVote(
 	return t.NetworkTransport.RequestVote(id, address, request, response)
 }
 
-// RequestPreVote implements [raft.WithPreVote]. It fails while this node pauses.
+// RequestPreVote implements [raft.WithPreVote]. It fails while this node pauses, and while
+// [Config.MayStand] is false.
 //
 // Each vote that a node grants restarts its own timeout. So a candidate whose votes arrive too late
 // would start one election after the other, and no other node would become a candidate.
@@ -42,7 +43,7 @@ func (t *Transport) RequestPreVote(
 	id raft.ServerID, address raft.ServerAddress,
 	request *raft.RequestPreVoteRequest, response *raft.RequestPreVoteResponse,
 ) error {
-	if t.pausesCandidacy() {
+	if t.pausesCandidacy() || !t.config.MayStand() {
 		return errCandidatePauses
 	}
 	return t.NetworkTransport.RequestPreVote(id, address, request, response)

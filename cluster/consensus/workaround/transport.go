@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -19,6 +21,14 @@ type Config struct {
 	// Spool reads a snapshot of size bytes, and keeps a copy until the copy is closed.
 	// It is called concurrently.
 	Spool func(snapshot io.Reader, size int64) (io.ReadCloser, error)
+
+	// CheckRequest gets each request before Raft does, such as a [raft.AppendEntriesRequest]. If it
+	// returns an error, the request is refused. It is called concurrently.
+	CheckRequest func(request any) error
+
+	// MayStand reports whether this node may ask for pre-votes now. It is called concurrently, also
+	// before [Transport.Start].
+	MayStand func() bool
 }
 
 // Transport is a [raft.NetworkTransport] that corrects what Raft sends and receives. It does not
@@ -30,7 +40,9 @@ type Transport struct {
 	raft    *raft.Raft    // set by Start
 	started chan struct{} // closed by Start
 
-	candidacy candidacy
+	candidacy    candidacy
+	contacts     contacts
+	resignedTerm atomic.Uint64 // see [Transport.Resign]
 
 	heartbeats chan raft.RPC // heartbeats to which this node has already responded
 	snapshots  chan raft.RPC // snapshots whose content has arrived completely
@@ -46,6 +58,7 @@ func NewTransport(c Config) *Transport {
 	t := &Transport{
 		config:     c,
 		started:    make(chan struct{}),
+		contacts:   contacts{last: map[string]time.Time{}},
 		heartbeats: make(chan raft.RPC, 1),
 		snapshots:  make(chan raft.RPC),
 		toRaft:     make(chan raft.RPC),
@@ -103,19 +116,33 @@ func (t *Transport) receive() {
 }
 
 func (t *Transport) handleRequest(rpc raft.RPC) {
+	if request, ok := rpc.Command.(*raft.InstallSnapshotRequest); ok {
+		t.running.Go(func() { t.receiveSnapshot(rpc, request) })
+		return
+	}
+	if !t.admit(rpc) {
+		return
+	}
 	switch request := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
+		t.contacts.record(request.RPCHeader)
 		limitCommitIndex(request)
 		skipCommitted(request, t.raft.AppliedIndex())
 	case *raft.RequestPreVoteRequest:
 		t.acceptNewVoter(&request.RPCHeader, request.LastLogTerm, request.LastLogIndex)
 	case *raft.RequestVoteRequest:
 		t.acceptNewVoter(&request.RPCHeader, request.LastLogTerm, request.LastLogIndex)
-	case *raft.InstallSnapshotRequest:
-		t.running.Go(func() { t.receiveSnapshot(rpc, request) })
-		return
 	}
 	t.send(t.toRaft, rpc)
+}
+
+// admit reports whether [Config.CheckRequest] accepts a request. If not, it responds with the error.
+func (t *Transport) admit(rpc raft.RPC) bool {
+	err := t.config.CheckRequest(rpc.Command)
+	if err != nil {
+		rpc.Respond(nil, err)
+	}
+	return err == nil
 }
 
 // send puts a request into a channel, unless the transport is closed first.
@@ -143,12 +170,13 @@ func (t *Transport) servers() []raft.Server {
 	return t.raft.GetConfiguration().Configuration().Servers // neither blocks nor fails
 }
 
-// leads reports whether this node is the leader in a term.
+// leads reports whether this node is the leader in a term, and has not resigned.
 // Raft may call the transport before Start, so leads waits for Start.
 func (t *Transport) leads(term uint64) bool {
 	select {
 	case <-t.started:
-		return t.raft.State() == raft.Leader && t.raft.CurrentTerm() == term
+		isLeader := t.raft.State() == raft.Leader && t.raft.CurrentTerm() == term
+		return isLeader && !t.HasResigned(term)
 	case <-t.ctx.Done():
 		return false
 	}

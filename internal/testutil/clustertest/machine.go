@@ -32,6 +32,7 @@ type Machine struct {
 
 type machineState struct {
 	Applied uint64
+	Term    uint64
 	Entries []string
 }
 
@@ -79,6 +80,7 @@ func (m *Machine) ApplyBatch(entries []*raft.Log) []any {
 		}
 		m.state.Entries = append(m.state.Entries, strings.TrimRight(string(entry.Data), Padding))
 		m.state.Applied = entry.Index
+		m.state.Term = entry.Term
 		responses[i] = entry.Index
 		if commands, ok := bytes.CutPrefix(entry.Data, []byte(CommandPrefix)); ok {
 			var results []any
@@ -137,6 +139,13 @@ func (m *Machine) Applied() uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.state.Applied
+}
+
+// LastApplied implements [consensus.StateMachine].
+func (m *Machine) LastApplied() (index, term uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.state.Applied, m.state.Term
 }
 
 // Entries returns the applied entries.

@@ -1,0 +1,131 @@
+package consensus
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster/consensus/workaround"
+	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/backoff"
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// Raft keeps a leader as long as its heartbeats pass, even if it can't do its work. Such a leader
+// resigns, by these rules:
+//
+//  1. It has a fault: a majority can't call it (leader_reachability.go), or it commits nothing
+//     while entries wait (commit_stall.go).
+//  2. It stays if the other voters find that they would do no better (successor_trial.go).
+//     Otherwise slow disks or links everywhere would cause one election after another.
+//  3. Until it has recovered, it stands for election only if the others elect nobody.
+//  4. If it is elected before it has recovered, it waits twice as long each time before it resigns.
+
+const (
+	// standAgainAfter is how long a node that has resigned waits for the others to elect a leader,
+	// before the multiplier. It leaves time for several split votes.
+	standAgainAfter = 10 * workaround.ElectionTimeout
+
+	// recheckPause is the pause after a leader has tested a fault, and has decided to stay.
+	recheckPause = 2 * time.Second
+
+	// The pauses of rule 4.
+	minResignationPause = 10 * time.Second
+	maxResignationPause = 10 * time.Minute
+)
+
+// resignationMonitor makes this node resign, and finds out when it has recovered.
+type resignationMonitor struct {
+	node *Node
+
+	staysOut atomic.Bool // this node has resigned, and has not recovered yet
+
+	// Used only by run.
+	commitIndex uint64 // at the last resignation
+	pauses      backoff.Backoff
+	pausedUntil time.Time
+}
+
+func (m *resignationMonitor) run(ctx context.Context) {
+	m.pauses = backoff.New(minResignationPause, maxResignationPause).WithJitter(0)
+	for concurrent.Sleep(ctx, canLeadInterval) {
+		m.node.sampleCommits()
+		if m.node.suspectsOwnLeadership() {
+			m.considerResigning(ctx)
+		} else if m.staysOut.Load() && m.hasRecovered(ctx) {
+			m.staysOut.Store(false)
+			m.pauses.Reset()
+			m.pausedUntil = time.Time{}
+			m.node.log.Info("this node can be the leader again")
+		}
+	}
+}
+
+// suspectsOwnLeadership reports whether this node leads, and has a sign of one of the two faults.
+// It asks no other node.
+func (n *Node) suspectsOwnLeadership() bool {
+	if !n.IsLeader() || n.HasResigned(n.Term()) {
+		return false
+	}
+	return n.commitStallError() != nil || n.suspectsLinks()
+}
+
+func (m *resignationMonitor) considerResigning(ctx context.Context) {
+	if time.Now().Before(m.pausedUntil) {
+		return
+	}
+	n := m.node
+	term := n.Term()
+	reason := n.reasonToResign(ctx)
+	stillLeads := n.IsLeader() && n.Term() == term
+	if reason == nil || !stillLeads {
+		m.pausedUntil = time.Now().Add(recheckPause)
+	} else if ctx.Err() == nil {
+		m.resign(term, reason)
+	}
+}
+
+// reasonToResign applies rules 1 and 2. It returns the fault, or nil if this leader should stay.
+func (n *Node) reasonToResign(ctx context.Context) error {
+	if n.suspectsLinks() {
+		unreachable := n.testInboundLinks(ctx)
+		if unreachable != nil && n.mayHaveSuccessor(ctx, peer.ProbeBytes) {
+			return unreachable
+		}
+	}
+
+	if n.commitStallError() == nil {
+		return nil
+	}
+	size := max(n.uncommittedBytes(maxTrialBytes), peer.ProbeBytes)
+	if !n.mayHaveSuccessor(ctx, size) {
+		return nil
+	}
+	return n.commitStallError() // The stall may have ended during the trial.
+}
+
+func (m *resignationMonitor) resign(term uint64, reason error) {
+	m.node.log.Warn("this node can't do its work as the leader, and resigns", "term", term, "reason", reason)
+	m.commitIndex = m.node.raft.CommitIndex()
+	m.pausedUntil = time.Now().Add(m.pauses.Next())
+	m.staysOut.Store(true)
+	m.node.transport.Resign(term)
+}
+
+// hasRecovered reports whether both faults are over: entries have been committed since the
+// resignation, and a majority can connect to this node.
+func (m *resignationMonitor) hasRecovered(ctx context.Context) bool {
+	return m.node.raft.CommitIndex() > m.commitIndex && m.node.testInboundLinks(ctx) == nil
+}
+
+// HasResigned reports whether this node has given up its leadership in a term, because it could not
+// do its work. It remembers only the last such term.
+func (n *Node) HasResigned(term uint64) bool { return n.transport.HasResigned(term) }
+
+// mayStand reports whether this node may start an election after Raft's timeout.
+func (n *Node) mayStand() bool {
+	if n.Diverged() != nil {
+		return false
+	}
+	return !n.resignation.staysOut.Load() || n.leaderlessFor() >= n.Scaled(standAgainAfter)
+}
