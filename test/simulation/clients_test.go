@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -135,17 +136,31 @@ func (s *simulation) writable(nodes []*node, timeout time.Duration) bool {
 	return !slices.ContainsFunc(nodes, func(n *node) bool { return !n.write(timeout) })
 }
 
+// takesLargeWrites is like writable, for writes that do not fit into one packet.
+func (s *simulation) takesLargeWrites(nodes []*node) bool {
+	text := strings.Repeat("x", 900)
+	large := registry.Instance{
+		Service: "probe", ID: "large", Address: "10.0.0.8", Port: 9090, Metadata: map[string]string{"a": text, "b": text},
+	}
+	register := operation.Register{Instance: large.Normalize()}
+	return !slices.ContainsFunc(nodes, func(n *node) bool { return !n.apply(register, 2*time.Second) })
+}
+
 // write reports whether a write through a node succeeds within a time.
 func (n *node) write(timeout time.Duration) bool {
+	return n.apply(toOperation(consistency.Call{
+		Service: "probe", ID: n.config.Self.Name, Kind: consistency.Register, Version: time.Now().String(),
+	}), timeout)
+}
+
+func (n *node) apply(op operation.Operation, timeout time.Duration) bool {
 	p := n.process()
 	if p == nil {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	_, err := p.write(ctx, fsm.Write{Operations: []operation.Operation{toOperation(consistency.Call{
-		Service: "probe", ID: n.config.Self.Name, Kind: consistency.Register, Version: time.Now().String(),
-	})}})
+	_, err := p.write(ctx, fsm.Write{Operations: []operation.Operation{op}})
 	return err == nil
 }
 

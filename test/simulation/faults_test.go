@@ -21,17 +21,24 @@ type scope int
 
 const (
 	oneNode      scope = iota // The other nodes must take writes, if they are a majority.
-	oneFollower               // The same, unless the victim leads. A leader stays as long as its heartbeats pass.
+	oneFollower               // The same, unless the victim leads. A slow leader stays as long as it commits.
 	severalNodes              // Writes may fail.
 )
 
 var (
 	heldMessages  = faultKind{"messages held back", oneFollower, (*simulation).holdMessages}
 	lostResponses = faultKind{"responses lost", oneNode, (*simulation).loseResponses}
+
+	firewalled = faultKind{"node accepts no connections", oneNode, func(s *simulation, n *node) func() {
+		return s.network.Firewall(n.host)
+	}}
+	largeMessagesLost = faultKind{"large messages lost", oneNode, (*simulation).loseLargeMessages}
 )
 
-// faults are all other faults.
+// faults are all faults but heldMessages and lostResponses.
 var faults = []faultKind{
+	firewalled,
+	largeMessagesLost,
 	{"node isolated", oneNode, (*simulation).isolate},
 	{"node sends nothing", oneNode, func(s *simulation, n *node) func() { return s.cutLinks(n, true, false) }},
 	{"node receives nothing", oneNode, func(s *simulation, n *node) func() { return s.cutLinks(n, false, true) }},
@@ -122,6 +129,22 @@ func (s *simulation) cutLinks(n *node, outgoing, incoming bool) (end func()) {
 		}
 		if other != n && incoming {
 			end = both(end, s.network.Cut(other.host, n.host))
+		}
+	}
+	return end
+}
+
+// loseLargeMessages gives the links from a node, those to it, or both a wrong MTU.
+func (s *simulation) loseLargeMessages(n *node) (end func()) {
+	direction := oneOf(s.random, "outgoing", "incoming", "both")
+	s.log.Info("large messages are lost", "direction", direction)
+	end = func() {}
+	for _, other := range s.nodes {
+		if direction != "incoming" {
+			end = both(end, s.network.LoseLargePackets(n.host, other.host))
+		}
+		if direction != "outgoing" {
+			end = both(end, s.network.LoseLargePackets(other.host, n.host))
 		}
 	}
 	return end

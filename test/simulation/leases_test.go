@@ -117,12 +117,16 @@ func (l *leases) setHealthy(healthy bool) {
 	}
 }
 
-// applied observes the changes of all nodes. Nothing but a registration may create an instance.
+// applied observes the changes of all nodes. Nothing but a registration may create an instance, and no live
+// instance may expire.
 func (s *simulation) applied(m *fsm.Machine, changes iter.Seq[operation.Change]) {
 	s.invariants.checkHash(m.State())
 	for c := range changes {
 		if _, registers := c.Op.(operation.Register); c.Old == nil && c.New != nil && c.Op != nil && !registers {
 			s.failf("%T has created %s/%s", c.Op, c.New.Service, c.New.ID)
+		}
+		if c.New != nil && c.New.Service == liveService && c.New.Expired {
+			s.failf("the live instance %s with a TTL of %s has expired", c.New.ID, c.New.Lease.TTL)
 		}
 		if c.Old != nil && c.Old.Service == leaseService {
 			s.leases.changed(c)

@@ -83,6 +83,9 @@ func (n *node) killProcess(p *process, silent bool) {
 	if p == nil || p != n.current {
 		return
 	}
+	if err := p.member.Diverged(); err != nil {
+		n.simulation.failf("%s, although no disk was restored: %v", n.config.Self.Name, err)
+	}
 	n.content, n.current = p.disk.kill(), nil
 	p.kill(silent)
 }

@@ -373,7 +373,7 @@ func (s *simulation) awaitMajority(healthy, mayBlockAsLeader []*node) {
 			p := n.process()
 			return p != nil && p.member.IsLeader()
 		})
-		if !blocked && !s.writable(healthy, 2*time.Second) {
+		if !blocked && !s.takesLargeWrites(healthy) {
 			return errors.New("a healthy majority takes no writes")
 		}
 		return nil
