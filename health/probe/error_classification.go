@@ -38,7 +38,7 @@ const (
 	Timeout
 
 	// Forbidden means that the [Guard] does not allow the address.
-	// Like Error, it says nothing about the instance.
+	// Like Error, it says nothing about the instance. Unlike Error, it lasts.
 	Forbidden
 )
 

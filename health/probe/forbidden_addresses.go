@@ -50,10 +50,18 @@ func (e *ForbiddenError) Error() string {
 	return fmt.Sprintf("checks of %s are forbidden: %s", e.Address, e.Reason)
 }
 
-// Check returns a [ForbiddenError] if the address must not be probed.
+// Check returns a [ForbiddenError] if the address must not be probed. Any other error means that
+// this node can't tell at the moment.
 func (g *Guard) Check(to netip.AddrPort) error {
 	for _, a := range destinations(to.Addr()) {
-		if reason := g.forbids(a, to.Port()); reason != "" {
+		own, err := g.isOwn(a, to.Port())
+		if err != nil {
+			return err
+		}
+		if own {
+			return &ForbiddenError{Address: to, Reason: "the registry itself listens there"}
+		}
+		if reason := g.forbids(a); reason != "" {
 			return &ForbiddenError{Address: to, Reason: reason}
 		}
 	}
@@ -70,10 +78,8 @@ func destinations(a netip.Addr) []netip.Addr {
 }
 
 // forbids returns why an address is forbidden, or "".
-func (g *Guard) forbids(a netip.Addr, port uint16) string {
+func (g *Guard) forbids(a netip.Addr) string {
 	switch {
-	case g.isOwn(a, port):
-		return "the registry itself listens there"
 	case a.IsUnspecified() || thisNetwork.Contains(a):
 		return "the address is unspecified"
 	case a.IsMulticast() || a == broadcast:
@@ -94,36 +100,41 @@ func (g *Guard) forbids(a netip.Addr, port uint16) string {
 }
 
 // isOwn reports whether a node of the registry listens at the address.
-func (g *Guard) isOwn(a netip.Addr, port uint16) bool {
+func (g *Guard) isOwn(a netip.Addr, port uint16) (bool, error) {
 	if g.Own == nil {
-		return false
+		return false, nil
 	}
-	return slices.ContainsFunc(g.Own(), func(own netip.AddrPort) bool {
+	onAllInterfaces := false
+	for _, own := range g.Own() {
 		if own.Port() != port {
-			return false
+			continue
 		}
 		address := own.Addr().WithZone("").Unmap()
 		if address == a {
-			return true
+			return true, nil
 		}
-		return address.IsUnspecified() && isLocal(a)
-	})
+		onAllInterfaces = onAllInterfaces || address.IsUnspecified()
+	}
+	if onAllInterfaces {
+		return isLocal(a)
+	}
+	return false, nil
 }
 
-// isLocal reports whether an address belongs to this machine. If the machine's addresses can't be
-// listed, it returns true, which is the safe answer.
-func isLocal(a netip.Addr) bool {
+// isLocal reports whether an address belongs to this machine. It fails if the process has no free
+// file descriptor.
+func isLocal(a netip.Addr) (bool, error) {
 	if a.IsLoopback() || a.IsUnspecified() {
-		return true
+		return true, nil
 	}
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
-		return true
+		return false, fmt.Errorf("list the addresses of this machine: %w", err)
 	}
 	return slices.ContainsFunc(addresses, func(address net.Addr) bool {
 		p, err := netip.ParsePrefix(address.String())
 		return err == nil && p.Addr().Unmap() == a
-	})
+	}), nil
 }
 
 var (
