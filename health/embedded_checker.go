@@ -54,7 +54,8 @@ func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
 // Start runs the checks until ctx ends, and then returns nil.
 // It returns an error if the checker is already running.
 //
-// Checks may use loopback and private addresses, but no link-local ones.
+// Checks may use loopback and private addresses, but no link-local ones. A check of a forbidden
+// address is unknown.
 func (c *Checker) Start(ctx context.Context) error {
 	if c.running.Swap(true) {
 		return errors.New("the checker is already running")
@@ -90,8 +91,9 @@ func (c *Checker) report(_ context.Context, r check.Run) {
 	switch {
 	case r.Check.Name != "":
 		_ = c.registry.ReportHealth(i.Service, i.ID, r.Check.Name, report)
-	case r.Status == registry.Unknown:
-		// Report nothing, because an instance without a report counts as healthy.
+	case r.Status == registry.Unknown && r.Result.Outcome != probe.Forbidden:
+		// An instance without a report counts as healthy, and a fault of this process must not
+		// change that.
 	case i.Reported.Status != r.Instance.Reported.Status:
 		// The scheduler has derived the result from an outdated status, so the result may only
 		// repeat a manual report that has just ended.

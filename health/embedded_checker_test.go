@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -197,4 +198,24 @@ func TestManualReportHolds(t *testing.T) {
 	}
 	server.Close()
 	waitFor(t, reg, func(i registry.Instance) bool { return i.Reported.Output == "connection refused" })
+}
+
+func TestForbiddenChecksAreUnknown(t *testing.T) {
+	for name, checks := range map[string][]registry.Check{
+		"":    nil,
+		"tcp": {{Name: "tcp", Type: registry.CheckTCP}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			reg := registry.New()
+			i := registry.Instance{Service: "web", ID: "web-1", Address: "169.254.0.1", Port: 80, Checks: checks}
+			if _, err := reg.Register(i); err != nil {
+				t.Fatal(err)
+			}
+			if err := reg.ReportHealth("web", "web-1", name, registry.Report{Status: registry.Healthy}); err != nil {
+				t.Fatal(err)
+			}
+			startChecker(t, reg)
+			waitFor(t, reg, func(i registry.Instance) bool { return i.Status == registry.Unknown })
+		})
+	}
 }

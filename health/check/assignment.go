@@ -61,12 +61,13 @@ func (a *assignment) others(service, id string) []string {
 
 // watchPeers reassigns the instances when nodes start or stop responding, until ctx ends.
 func (c *Checker) watchPeers(ctx context.Context) {
-	for {
-		if c.assignment.setPeers(c.config.Peers()) {
-			c.reassign()
-		}
-		if !concurrent.Sleep(ctx, peersInterval) {
-			return
-		}
+	for concurrent.Sleep(ctx, peersInterval) {
+		c.updatePeers()
+	}
+}
+
+func (c *Checker) updatePeers() {
+	if c.assignment.setPeers(c.config.Peers()) {
+		c.reassign()
 	}
 }

@@ -73,6 +73,8 @@ func NewChecker(c Config) *Checker {
 
 // Run runs the checks until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
+	// Without its peers, this node would begin with their checks, which they may forbid.
+	c.updatePeers()
 	stop := concurrent.Start(ctx, c.watchPeers, c.sendReports)
 	defer stop()
 	c.Scheduler.Run(ctx)

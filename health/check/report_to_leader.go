@@ -63,8 +63,14 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 	}
 
 	switch r.Result.Outcome {
-	case probe.Error, probe.Forbidden:
-		c.reportNotRun(&r, result)
+	case probe.Forbidden:
+		c.reportUnknown(&r, result)
+		return
+	case probe.Error:
+		// A fault of this node changes no status.
+		if r.Check.Status == registry.Unknown {
+			c.reportUnknown(&r, result)
+		}
 		return
 	case probe.Refused, probe.Timeout:
 		if r.Status != registry.Unhealthy {
@@ -77,6 +83,10 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 			return
 		}
 		if !c.confirm(ctx, &r, &result) {
+			return
+		}
+		if result.Status == registry.Unknown {
+			c.reportUnknown(&r, result)
 			return
 		}
 		responded = !result.TimedOut
@@ -101,24 +111,15 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 	}
 }
 
-// reportNotRun handles a check that could not run. If the status is unknown, the output tells users
-// why. Any other status stays, unless the address is forbidden and the status would mislead.
-func (c *Checker) reportNotRun(r *Run, result Result) {
-	unknown := r.Check.Status == registry.Unknown
-	unexplained := unknown && r.Check.Output == ""
-
-	// An instance may have failed the check before its address became forbidden, for example
-	// because a new node of the registry has the address. And a check that may no longer read the
-	// body must not stay healthy.
-	comparedBody := !unknown && r.Check.ExpectBody != ""
-	misleading := r.Check.Status == registry.Unhealthy || comparedBody
-
-	switch {
-	case unexplained, r.Result.Outcome == probe.Forbidden && misleading:
-		result.Status = registry.Unknown
-		c.report(result)
-	case unknown:
+// reportUnknown makes a check unknown, with an output that tells users why.
+func (c *Checker) reportUnknown(r *Run, result Result) {
+	result.Status = registry.Unknown
+	result.TimedOut = false
+	explained := r.Check.Status == registry.Unknown && r.Check.Output != ""
+	if explained {
 		c.refresh(r, result)
+	} else {
+		c.report(result)
 	}
 }
 

@@ -1,8 +1,10 @@
 package check
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/health/probe"
@@ -108,5 +110,62 @@ func TestChangingOutputMakesFewLogEntries(t *testing.T) {
 		if n := c.logEntries() - entries; n != 3 || c.instance("a").ModifyIndex != index {
 			c.Errorf("%d entries in a minute, modify_index %d after %d", n, c.instance("a").ModifyIndex, index)
 		}
+	})
+}
+
+func TestForbiddenCheckIsUnknownUntilItIsAllowed(t *testing.T) {
+	forbidden := probe.Result{Outcome: probe.Forbidden, Output: "forbidden"}
+	for name, own := range map[string]probe.Result{
+		"on all nodes":                    forbidden,
+		"on those that confirm a refusal": refused,
+		"on those that confirm a timeout": timedOut,
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, 3, func(c *testCluster) {
+				c.register(1, tcpCheck())
+				c.setFirst(1, probe.Result{Outcome: probe.Error, Output: "too many open files"})
+				time.Sleep(time.Minute)
+				c.expectNoTransitions()
+
+				before := c.logEntries()
+				c.setResponse(func(node, instance string) probe.Result {
+					if c.nodes[node].checker.assignment.isOwn("payments", instance) {
+						return own
+					}
+					return forbidden
+				})
+				time.Sleep(5 * time.Minute)
+				check := c.instance(instanceID(0)).Checks[0]
+				if check.Status != registry.Unknown || check.Output != forbidden.Output {
+					c.Errorf("%s, %q; want unknown and forbidden", check.Status, check.Output)
+				}
+				if n := c.logEntries() - before; n != 1 {
+					c.Errorf("%d log entries, want 1", n)
+				}
+
+				c.setFirst(0, passed)
+				time.Sleep(2 * checkInterval)
+				c.expect(registry.Healthy, 1)
+			})
+		})
+	}
+}
+
+func TestStartingNodeRunsNoCheckBeforeItKnowsItsPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		peers := make(chan []string)
+		c := NewChecker(Config{
+			Cluster: &testNode{id: "n1", testCluster: &testCluster{}},
+			Peers:   func() []string { return <-peers },
+			Prober:  proberFunc(func(probe.Target) probe.Result { return passed }),
+		})
+		i := registry.Instance{Service: "web", ID: "w1", Checks: []registry.Check{tcpCheck()}}
+		c.SetInstances(slices.Values([]*registry.Instance{new(i.Normalize())}))
+		go c.Run(t.Context())
+		synctest.Wait()
+		if n := c.Outcomes(probe.Passed); n > 0 {
+			t.Errorf("%d checks have run, want none", n)
+		}
+		close(peers)
 	})
 }

@@ -519,6 +519,11 @@ func (s *Scheduler) record(t *task, start time.Time, result probe.Result) (Run, 
 		firstTimeout: cmp.Or(t.firstTimeout, now),
 	}
 	r.Status = t.results.status(&r.Check)
+	if result.Outcome == probe.Forbidden {
+		// No later run would correct the status, so the check starts over.
+		t.results = thresholdCounter{}
+		r.Status = registry.Unknown
+	}
 
 	// A flapping check is not steady, so it keeps the output that explains its damping.
 	steady := now.Sub(t.results.goodSince) >= refreshInterval

@@ -33,7 +33,7 @@ type Confirmation struct {
 }
 
 // confirm asks other nodes to check an instance that this node can't reach, and completes the
-// result. It returns false if no other node could run the check.
+// result. It returns false if no other node could run the check this time.
 func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	result.TimedOut = r.Result.Outcome == probe.Timeout
 	others := c.assignment.others(r.Instance.Service, r.Instance.ID)
@@ -44,9 +44,19 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	}
 
 	c.confirmations.Add(1)
+	asked := others[:min(confirmers, len(others))]
+	confirmations := c.askOthers(ctx, asked, r)
+	if countForbidden(confirmations) == len(asked) {
+		// The failure will never be confirmed, so the check would keep its status for ever.
+		result.Status = registry.Unknown
+		result.Output = confirmations[0].Result.Output
+		result.SeenBy = []string{confirmations[0].Node}
+		return true
+	}
+
 	var reached []string
 	missed := []string{c.config.Name}
-	for _, other := range c.askOthers(ctx, others[:min(confirmers, len(others))], r) {
+	for _, other := range confirmations {
 		switch {
 		case !other.Result.Outcome.Ran():
 			// This result says nothing about the instance.
@@ -71,6 +81,15 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 		strings.Join(reached, ", "), strings.Join(missed, ", "), r.Result.Output)
 	result.SeenBy = slices.Concat(reached, missed)
 	return true
+}
+
+func countForbidden(confirmations []Confirmation) (n int) {
+	for _, c := range confirmations {
+		if c.Result.Outcome == probe.Forbidden {
+			n++
+		}
+	}
+	return n
 }
 
 func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) []Confirmation {
