@@ -180,15 +180,6 @@ func (m *Member) infoOf(raftID string) peer.Info {
 // This node may not be able to reach it.
 func (m *Member) LeaderURL() string { return m.infoOf(m.KnownLeader()).URL() }
 
-// Addresses returns each host:port that a member has reported. Some may be "".
-func (m *Member) Addresses() (addresses []string) {
-	for _, raftID := range append(m.MemberIDs(), m.RaftID()) {
-		info := m.infoOf(raftID)
-		addresses = append(addresses, info.HTTPAddr, info.PeerAddr, info.GossipAddr)
-	}
-	return addresses
-}
-
 func (m *Member) otherMembers() peer.View {
 	return m.View().Filter(func(e peer.Entry) bool { return e.RaftID != m.RaftID() })
 }

@@ -1,10 +1,13 @@
 package server
 
 import (
+	"context"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 )
@@ -32,5 +35,50 @@ func TestChecksAreSharedWithoutGossip(t *testing.T) {
 			t.Errorf("%d nodes run the check, want 1: a node that takes itself for the only one can't get a "+
 				"failure confirmed", assigned)
 		}
+	})
+}
+
+// expectOwn lets a node check addresses now, and expects that it knows them as those of a node.
+func (n *testNode) expectOwn(addresses ...string) {
+	n.t.Helper()
+	ctx, cancel := context.WithTimeout(n.t.Context(), 5*time.Second)
+	defer cancel()
+	i := registry.Instance{Checks: []registry.Check{{Type: registry.CheckTCP}}}
+	for _, address := range addresses {
+		to := netip.MustParseAddrPort(address)
+		target := probe.Target{Address: to.Addr().String(), Port: int(to.Port()), Check: i.Normalize().Checks[0]}
+		got, err := n.checker.HandleConfirm(ctx, target)
+		if err != nil || !strings.Contains(got.Result.Output, "the registry itself") {
+			n.t.Errorf("check of %s: %+v, %v; want it forbidden", address, got, err)
+		}
+	}
+}
+
+func TestNoCheckReachesAMemberAfterAStart(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		portsOf := func(n *testNode) []string {
+			return []string{n.conf.HTTPAddr, n.conf.PeerAddr, n.conf.GossipAddr}
+		}
+		nodes := network.startCluster()
+		nodes[0].expectOwn(portsOf(nodes[1])...)
+
+		joining := network.newNode("n4")
+		joining.conf.Join = nodes[0].conf.Join
+		if err := joining.tryStart(); err != nil {
+			t.Fatal(err)
+		}
+		joining.expectOwn(portsOf(nodes[1])...)
+		nodes[0].register("a") // The node applies this write after the join.
+		nodes[0].expectOwn(portsOf(joining)...)
+
+		// A member that is down only delays the checks.
+		nodes[2].stop()
+		nodes[0].stop()
+		if err := nodes[0].tryStart(); err != nil {
+			t.Fatal(err)
+		}
+		nodes[0].expectOwn(portsOf(nodes[1])...)
+		nodes[0].expectOwn(nodes[2].conf.PeerAddr)
 	})
 }
