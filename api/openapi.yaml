@@ -1985,10 +1985,11 @@ components:
           type: string
           description: >-
             `check_failed`: the instance responded that it is unhealthy, or refused the connection. `check_silent`: it did not respond.
+            `check_not_run`: the check could not run, for example because its address is forbidden.
             `restored`: from a snapshot. `host`: a check of its [host](../guides/consul.md#both-apis). `lease_expired` and `lease_reaped`
             also stand for the `ttl` and the `deregister_after` of a check. `policy`: the policy of the service has changed, and no instance.
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
-            check_silent, restored, host, policy]
+            check_silent, check_not_run, restored, host, policy]
         evidence:
           type: string
           description: >-

@@ -29,6 +29,7 @@ const (
 	RuleRestored     // an operator replaced the whole state with a snapshot
 	RuleHost         // a check of the instance's host has changed
 	RulePolicy       // the policy of the service has changed; the transition has no instance
+	RuleCheckNotRun  // the check could not run, for example because its address is forbidden
 
 	NumRules // one more than the highest rule
 )
@@ -48,6 +49,7 @@ func (r Rule) String() string {
 		RuleRestored:     "restored",
 		RuleHost:         "host",
 		RulePolicy:       "policy",
+		RuleCheckNotRun:  "check_not_run",
 	}[r]
 }
 
@@ -86,6 +88,9 @@ func Explain(change operation.Change) (cause Cause) {
 		}
 	case operation.UpdateCheck:
 		cause = Cause{Rule: RuleCheckPassed, Check: op.Check, Cause: op.Cause}
+		if op.Report.Status == registry.Unknown {
+			cause.Rule = RuleCheckNotRun
+		}
 		if op.Report.Status == registry.Unhealthy {
 			cause.Rule = RuleCheckFailed
 			if op.TimedOut {

@@ -19,6 +19,7 @@ const RULES = {
   check_passed: 'passed a check',
   check_failed: 'failed a check',
   check_silent: 'stopped responding',
+  check_not_run: 'could not be checked',
   restored: 'restored from a snapshot',
   host: 'changed status with its host',
   policy: 'changed',
