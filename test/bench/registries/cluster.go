@@ -121,6 +121,15 @@ func (c *cluster) kill(host string) {
 	_ = c.processes[host].Wait()
 }
 
+// stop sends a signal and waits until the process has exited or is frozen. Call [cluster.kill] afterwards.
+func (c *cluster) stop(host string, signal syscall.Signal) error {
+	process := c.processes[host].Process
+	if err := process.Signal(signal); err != nil {
+		return err
+	}
+	return unix.Waitid(unix.P_PID, process.Pid, new(unix.Siginfo), unix.WEXITED|unix.WSTOPPED|unix.WNOWAIT, nil)
+}
+
 // newService returns the first instance of a service that has none yet.
 func (c *cluster) newService() instance {
 	first := (c.used + serviceSize - 1) / serviceSize * serviceSize

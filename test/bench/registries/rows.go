@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -48,8 +49,10 @@ func groups(d time.Duration) []group {
 	return []group{
 		{rows: []row{
 			{"three idle nodes", state, cores, idleSamples, idle(12 * d)},
-			{"leader killed: next write at a follower", state, p50, killSamples, failover(false)},
-			{"leader killed: next write through the SDK", sdk, p50, killSamples, failover(true)},
+			{"leader killed: next write at a follower", state, p50, killSamples, failover(syscall.SIGKILL, false)},
+			{"leader killed: next write through the SDK", sdk, p50, killSamples, failover(syscall.SIGKILL, true)},
+			{"leader frozen: next write at a follower", state, p50, killSamples, failover(syscall.SIGSTOP, false)},
+			{"leader frozen: next write through the SDK", sdk, p50, killSamples, failover(syscall.SIGSTOP, true)},
 			{"register, 1 client at the leader", writes, p50, loadSamples, registration(1, leader, d)},
 			{"register, 1 client at a follower", forwarding, p50, loadSamples, registration(1, follower, d)},
 			{"register, 16 clients at the leader", writes, rate, loadSamples, registration(16, leader, d)},
@@ -80,15 +83,16 @@ func idle(d time.Duration) measurement {
 	}
 }
 
-func failover(throughSDK bool) measurement {
+func failover(signal syscall.Signal, throughSDK bool) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
-		latency, err := killLeader(ctx, c, throughSDK)
+		latency, err := stopLeader(ctx, c, signal, throughSDK)
 		return summarize([]float64{latency}, 0), err
 	}
 }
 
-// killLeader returns the milliseconds from SIGKILL to the next acknowledged write. It then restarts the node.
-func killLeader(ctx context.Context, c *cluster, throughSDK bool) (float64, error) {
+// stopLeader returns the milliseconds from SIGKILL or SIGSTOP to the next acknowledged write.
+// It then restarts the node.
+func stopLeader(ctx context.Context, c *cluster, signal syscall.Signal, throughSDK bool) (float64, error) {
 	hosts, err := c.leaderFirst(ctx)
 	if err != nil {
 		return 0, err
@@ -117,16 +121,19 @@ func killLeader(ctx context.Context, c *cluster, throughSDK bool) (float64, erro
 	if err := write(first); err != nil {
 		return 0, err
 	}
-	// The kill must not depend on the timers of the nodes.
+	// The signal must not depend on the timers of the nodes.
 	sleep(ctx, 200*time.Millisecond+rand.N(100*time.Millisecond))
 
-	killed := time.Now()
-	c.kill(hosts[leader])
+	stopped := time.Now()
+	if err := c.stop(hosts[leader], signal); err != nil {
+		return 0, err
+	}
 	if err := write(instance{number: first.number + 1}); err != nil {
 		return 0, err
 	}
-	latency := millisecondsSince(killed)
+	latency := millisecondsSince(stopped)
 
+	c.kill(hosts[leader])
 	if err := c.start(hosts[leader]); err != nil {
 		return 0, err
 	}
