@@ -18,6 +18,13 @@ func simulationFinds(failure string) productTest {
 	}
 }
 
+// majoritySimulationFinds is like simulationFinds, for the faults that let Raft's heartbeats pass.
+func majoritySimulationFinds(failure string) productTest {
+	test := simulationFinds(failure)
+	test.name = "TestConnectedMajorityKeepsWorking"
+	return test
+}
+
 func workaroundTest(name string) productTest {
 	return productTest{dir: "cluster/consensus/workaround", name: name}
 }
@@ -30,6 +37,8 @@ var raftHandlesHeartbeats = []patch.SourceChange{
 	inWorkaround("raft_heartbeats.go", "func (*Transport) SetHeartbeatHandler(func(raft.RPC)) {}", ""),
 	inWorkaround("transport.go", "t.NetworkTransport.SetHeartbeatHandler(t.handleHeartbeat)", ""),
 }
+
+var neverResigns = patch.SourceChange{File: "cluster/consensus/raft.go", Old: "n.resignation.run,", New: ""}
 
 // raftMutants each take out one workaround for a fault of hashicorp/raft.
 var raftMutants = []mutant{
@@ -50,6 +59,7 @@ var raftMutants = []mutant{
 		name: "m18", bug: "a leader whose disk hangs stays the leader",
 		changes: []patch.SourceChange{
 			{File: "cluster/member.go", Old: "ctx, m.failStalled", New: "ctx, func(error) {}"},
+			neverResigns,
 		},
 		tests: []productTest{simulationFinds("a healthy majority takes no writes")},
 	},
@@ -165,5 +175,34 @@ var raftMutants = []mutant{
 			{File: "cluster/consensus/startup_replay.go", Old: "return false, nil", New: "return true, nil"},
 		},
 		tests: []productTest{{dir: "cluster/consensus", name: "TestStartAppliesOnlyCommittedEntries"}},
+	},
+	{
+		name: "m36", bug: "a leader that no majority can call stays the leader",
+		changes: []patch.SourceChange{
+			{File: "cluster/consensus/resignation.go", Old: "if n.suspectsLinks() {", New: "if false {"},
+		},
+		tests: []productTest{majoritySimulationFinds("a healthy majority takes no writes")},
+	},
+	{
+		name: "m37", bug: "a leader that no heartbeat reaches expires leases",
+		changes: []patch.SourceChange{{File: "health/lease/leader_loop.go", Old: "m.expire(", New: "m.commit("}},
+		tests:   []productTest{majoritySimulationFinds("the live instance")},
+	},
+	{
+		name: "m38", bug: "a leader resigns although the other voters would do no better",
+		changes: []patch.SourceChange{
+			{File: "cluster/consensus/successor_trial.go", Old: "successors > 0", New: "successors >= 0"},
+		},
+		tests: []productTest{
+			{dir: "cluster/consensus", name: "TestLeaderStaysIfAllLinksAreSlow"},
+			{dir: "cluster/consensus", name: "TestLeaderStaysIfAllDisksAreSlow"},
+		},
+	},
+	{
+		name: "m39", bug: "a node follows a leader that lacks what the node has applied",
+		changes: []patch.SourceChange{
+			{File: "cluster/consensus/divergence.go", Old: "if leaderTerm < n.Term() {", New: "if true {"},
+		},
+		tests: []productTest{{dir: "cluster/consensus", name: "TestNodeNoticesThatItsLeaderLacksAppliedEntries"}},
 	},
 }

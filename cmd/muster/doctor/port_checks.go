@@ -60,6 +60,9 @@ func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string)
 		link := sources[0].linkTo(to)
 		advice := fmt.Sprintf("Allow %s between the %s ports of these nodes in both directions, "+
 			"and check --advertise-%[2]s of %s.", protocol, port, to.ID)
+		if protocol == "TCP" {
+			advice += " If the port is open, check the MTU: the network may lose large packets."
+		}
 		if strings.HasPrefix(link.PeerError, api.TLSErrorPrefix) {
 			advice = tlsAdvice
 		}
