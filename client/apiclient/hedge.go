@@ -25,9 +25,12 @@ const (
 const (
 	// How long a node may be unresponsive before a hedged call also asks the next one.
 	// A short deadline shortens these times.
-	localHedgeDelay  = 250 * time.Millisecond
-	leaderHedgeDelay = time.Second // Each try adds to the leader's load.
-	minHedgeDelay    = 10 * time.Millisecond
+	localHedgeDelay = 250 * time.Millisecond
+	minHedgeDelay   = 10 * time.Millisecond
+
+	// leaderHedgeDelay replaces localHedgeDelay for calls that need the leader. Each try adds to the
+	// leader's load, so the client waits until the nodes have replaced a silent one.
+	leaderHedgeDelay = 450 * time.Millisecond
 
 	// slowClusterTimeout is the least time limit of a try if the client hedges. A try that is given
 	// up closes its connection, and the next one costs a slow node a handshake and the same work
