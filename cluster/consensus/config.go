@@ -106,6 +106,9 @@ type Storage interface {
 	// Sync writes to the disk without changing anything, to show that the disk works.
 	Sync() error
 
+	// TestWrite is like Sync, for size bytes. It may still run when the storage is closed.
+	TestWrite(size int) error
+
 	// Close is called after Raft has stopped.
 	Close() error
 }

@@ -12,8 +12,12 @@ import (
 // majority starts from old copies of its disks (etcd 13509), and Raft does not notice it.
 //
 // A node notices it when the leader names an entry that contradicts what the node has applied, or
-// confirms a commit index below it. The node then takes no more part in Raft, so its files keep the
-// writes that the others have lost. Only an operator can decide which side counts.
+// confirms a commit index below it. The node then takes no more part in Raft until it restarts, so it
+// keeps the writes that the others have lost. Only an operator can decide which side counts.
+//
+// Indexes and terms do not show all cases. If the other side has passed this node's index in a term
+// with the same number, only the comparison of the state hashes finds the difference. If it has also
+// compacted its log, its snapshot replaces this node's state.
 
 // Diverged returns a [fault.ErrNotReady] if this node has applied an entry that its leader lacks.
 // The error says what to do. It stays until the process ends.
@@ -29,8 +33,9 @@ func (n *Node) Diverged() error {
 func (n *Node) markDiverged(applied uint64) error {
 	err := fmt.Errorf("%w: this node has applied writes up to index %d that its leader lacks, "+
 		"probably because voters were restored from old disk snapshots: "+
-		"save this node's state with 'muster snapshot save --stale', then start it with an empty data directory; "+
-		"'muster snapshot restore' brings the saved state back", fault.ErrNotReady, applied)
+		"save each node's state with 'muster snapshot save --stale', "+
+		"start the node that differs from the majority with an empty data directory, restart others with this error, "+
+		"and 'muster snapshot restore' the state that you want to keep", fault.ErrNotReady, applied)
 	if n.diverged.CompareAndSwap(nil, &err) {
 		n.log.Error("the log of this node has diverged from that of the leader", "error", err)
 	}

@@ -60,6 +60,7 @@ type testConfig struct {
 	Name, DataDir  string
 	CommandVersion int
 	syncTime       func() time.Duration // of the next [Storage.Sync]; may be nil
+	largeWriteTime time.Duration        // of [Storage.TestWrite]
 }
 
 // testNode is Raft and the table of peers, without gossip and membership. It can be restarted.
@@ -93,6 +94,11 @@ func (s slowStorage) Sync() error {
 		time.Sleep(s.config.syncTime())
 	}
 	return s.Store.Sync()
+}
+
+func (s slowStorage) TestWrite(size int) error {
+	time.Sleep(s.config.largeWriteTime)
+	return s.Store.TestWrite(size)
 }
 
 // newNode returns a node that does not run yet.

@@ -26,8 +26,10 @@ const (
 	// become the leader. A leader that transfers leadership responds before that.
 	lateResponseWait = 250 * time.Millisecond
 
-	// silentResponseWait replaces lateResponseWait if the previous leader has fallen silent.
+	// silentResponseWait replaces lateResponseWait if the previous leader has sent nothing for more
+	// than maxHeartbeatGap times the multiplier, and so has not transferred its leadership.
 	silentResponseWait = 25 * time.Millisecond
+	maxHeartbeatGap    = 250 * time.Millisecond
 )
 
 // CallLeader has the leader handle a request, and returns the response. If this node is the leader,
@@ -168,7 +170,7 @@ func afterTries(err error, uncertain bool) error {
 
 // responseWait returns how long a call still waits for a leader that has just been replaced.
 func (n *Node) responseWait(leader string) time.Duration {
-	if n.transport.Silence(leader) > n.Scaled(lateResponseWait) {
+	if n.transport.Silence(leader) > n.Scaled(maxHeartbeatGap) {
 		return silentResponseWait
 	}
 	return lateResponseWait

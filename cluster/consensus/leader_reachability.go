@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/cluster/peer"
@@ -20,8 +19,8 @@ import (
 
 const (
 	// callCallBack asks a node to call the node with a Raft id, on the connection on which it
-	// forwards writes and heartbeats. The response is [Node.callsFail].
-	callCallBack rpc.Method[string, bool] = "call-back"
+	// forwards writes and heartbeats. It also fails if such a call has failed recently.
+	callCallBack rpc.Method[string, rpc.None] = "call-back"
 
 	// callConnectBack asks a node to test new connections to the node with a Raft id; see
 	// [peer.Table.Connect].
@@ -36,27 +35,31 @@ const connectBackTimeout = 5 * time.Second
 // It is long enough for a leader that has just begun a [recheckPause].
 const recentFailure = 5 * time.Second
 
-// MajorityCanCall reports whether a majority of the voters can call this leader now. The leader
-// counts as one of them. Without a fault, that takes two round trips. With one, it takes up to 6 s
-// times the Raft multiplier.
+var errCallsFail = errors.New("calls to the leader have failed recently")
+
+// MajorityCanCall reports whether a majority of the voters can call this leader, and could do so in
+// the last seconds. The leader counts as one of them. Without a fault, that takes two round trips.
+// With one, it can take seconds. Concurrent calls share a round.
 func (n *Node) MajorityCanCall(ctx context.Context) bool {
-	running := n.runningVoters()
+	canCall, err := n.callBacks.ask(ctx)
+	return err == nil && canCall
+}
+
+// requestCallBacks is one round of [Node.MajorityCanCall].
+func (n *Node) requestCallBacks(ctx context.Context) (majorityCanCall bool, _ error) {
+	voters := n.runningVoters()
 	calls, cancel := context.WithTimeout(ctx, n.Scaled(confirmTimeout))
 	defer cancel()
-	var trouble atomic.Bool
-	calledBack := concurrent.AskEnough(calls, running, len(running), func(ctx context.Context, e peer.Entry) bool {
-		othersFail, err := callCallBack.Call(ctx, n.peers, e.RaftID, n.id)
-		if othersFail || err != nil {
-			trouble.Store(true)
-		}
+	calledBack := concurrent.AskEnough(calls, voters, len(voters), func(ctx context.Context, e peer.Entry) bool {
+		_, err := callCallBack.Call(ctx, n.peers, e.RaftID, n.id)
 		return err == nil
 	})
 	if !n.isMajority(calledBack) {
-		return false
+		return false, nil
 	}
 
-	// These calls were small. If one voter has trouble, large calls may fail from all of them.
-	return !trouble.Load() || n.testInboundLinks(ctx) == nil
+	// These calls were small. If one voter has failed, large calls may fail from all of them.
+	return calledBack == len(voters) || n.testInboundLinks(ctx) == nil, nil
 }
 
 // testInboundLinks returns nil if a majority of the voters can open new connections to this node,
@@ -91,9 +94,12 @@ func (n *Node) majorityAgrees(ctx context.Context, agrees func(ctx context.Conte
 	return concurrent.AskEnough(ctx, voters, majority, agrees) >= majority
 }
 
-func (n *Node) handleCallBack(ctx context.Context, raftID string) (bool, error) {
-	_, err := callTerm.Call(ctx, n.peers, raftID, rpc.None{}) // Any call would do.
-	return n.callsFail(raftID), err
+func (n *Node) handleCallBack(ctx context.Context, leader string) (rpc.None, error) {
+	if n.callHasFailed(leader) {
+		return rpc.None{}, errCallsFail
+	}
+	_, err := callTerm.Call(ctx, n.peers, leader, rpc.None{}) // Any call would do.
+	return rpc.None{}, err
 }
 
 func (n *Node) handleConnectBack(ctx context.Context, raftID string) (rpc.None, error) {
@@ -121,8 +127,8 @@ func (n *Node) runningVoters() peer.View {
 	return n.peers.View().Filter(func(e peer.Entry) bool { return e.Voter && !e.Unreachable() })
 }
 
-// callsFail reports whether a call of this node to a member has failed recently.
-func (n *Node) callsFail(raftID string) bool {
-	e := n.peers.Get(raftID)
-	return e.ConnectErr != nil || time.Since(e.FailedAt) < n.Scaled(recentFailure)
+// callHasFailed reports whether a call of this node to its leader has failed recently.
+func (n *Node) callHasFailed(leader string) bool {
+	failedAt := n.peers.Get(leader).FailedAt
+	return failedAt.After(n.LeaderSince()) && time.Since(failedAt) < n.Scaled(recentFailure)
 }

@@ -48,6 +48,7 @@ type Node struct {
 	stepDown    *stepDownMonitor
 	resignation *resignationMonitor
 	commits     commitProgress
+	callBacks   *coalescer[bool] // for [Node.MajorityCanCall]
 	stallGuard  *workaround.StallGuard
 
 	logGrown    chan struct{}         // has a value if entries were applied; see [Node.limitLog]
@@ -113,6 +114,7 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 		refused:      make(chan struct{}, 1),
 	}
 	n.resignation = &resignationMonitor{node: n}
+	n.callBacks = newCoalescer(n.requestCallBacks)
 	n.stallGuard = workaround.NewStallGuard(n.id, peers, c.Stalls, storage.Sync)
 	n.initReads()
 	n.initTransfers()
@@ -123,7 +125,7 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	callCallBack.Handle(peers, n.handleCallBack)
 	callConnectBack.Handle(peers, n.handleConnectBack)
 	callTrial.Handle(peers, n.handleTrial)
-	callCanVote.Handle(peers, n.handleCanVote)
+	callTestDisk.Handle(peers, n.handleTestDisk)
 	return n
 }
 
@@ -181,6 +183,7 @@ func (n *Node) Run(ctx context.Context, fail func(error)) {
 	}
 	<-ctx.Done()
 	n.reads.close()
+	n.callBacks.close()
 }
 
 // Bootstrap starts a new cluster of these voters, unless this node has a log already.

@@ -38,7 +38,7 @@ func (n *Node) Status() peer.RaftStatus {
 	}
 
 	leader, _ := n.Leader()
-	s.LeaderCallsFail = n.callsFail(leader)
+	s.LeaderCallsFail = n.callHasFailed(leader) || n.peers.Get(leader).ConnectErr != nil
 	direct := route{leader: leader}
 	if n.currentView().route == direct {
 		s.Leader = leader

@@ -17,9 +17,13 @@ import (
 //  1. It has a fault: a majority can't call it (leader_reachability.go), or it commits nothing
 //     while entries wait (commit_stall.go).
 //  2. It stays if the other voters find that they would do no better (successor_trial.go).
-//     Otherwise slow disks or links everywhere would cause one election after another.
-//  3. Until it has recovered, it stands for election only if the others elect nobody.
-//  4. If it is elected before it has recovered, it waits twice as long each time before it resigns.
+//     Otherwise slow disks or links everywhere would cause one election after another. If it can't
+//     even ask them, it resigns.
+//  3. Until it has recovered, it campaigns only if the others elect nobody, or if a fast election
+//     finds that it alone has the most recent log.
+//  4. Until it has recovered, the least time between two of its resignations doubles each time.
+//
+// A leader whose disk is full does not resign. It transfers its leadership (full_disk_stepdown.go).
 
 const (
 	// standAgainAfter is how long a node that has resigned waits for the others to elect a leader,
@@ -112,10 +116,14 @@ func (m *resignationMonitor) resign(term uint64, reason error) {
 	m.node.transport.Resign(term)
 }
 
-// hasRecovered reports whether both faults are over: entries have been committed since the
-// resignation, and a majority can connect to this node.
+// hasRecovered reports whether entries have been committed since the resignation, and the disk and
+// the links of this node work.
 func (m *resignationMonitor) hasRecovered(ctx context.Context) bool {
-	return m.node.raft.CommitIndex() > m.commitIndex && m.node.testInboundLinks(ctx) == nil
+	n := m.node
+	if n.raft.CommitIndex() <= m.commitIndex {
+		return false
+	}
+	return n.testInboundLinks(ctx) == nil && n.testDisk(ctx, 0) == nil
 }
 
 // HasResigned reports whether this node has given up its leadership in a term, because it could not

@@ -223,3 +223,48 @@ func TestLinkThatLosesLargePacketsIsNamed(t *testing.T) {
 		}
 	})
 }
+
+func TestTrialWritesAsMuchAsTheLeaderMust(t *testing.T) {
+	t.Parallel()
+	for writeTime, want := range map[time.Duration]bool{0: true, maxCommitWait / 2: false} {
+		simulate(t, func(t *testing.T, w *testNetwork) {
+			leader := w.startCluster(3, func(c *testConfig) { c.largeWriteTime = writeTime }).leader()
+			if got := leader.mayHaveSuccessor(t.Context(), 1<<20); got != want {
+				t.Errorf("if a large write takes %s on all disks, the result is %t, want %t", writeTime, got, want)
+			}
+			time.Sleep(writeTime) // The writes end before their directories are removed.
+		})
+	}
+}
+
+func TestMajorityCanCall(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c, leader, followers := w.settledCluster(3)
+		want := func(want bool, when string) {
+			t.Helper()
+			if got := leader.MajorityCanCall(t.Context()); got != want {
+				t.Errorf("%s: got %t, want %t", when, got, want)
+			}
+		}
+		heal := w.Firewall(leader.host)
+		want(false, "behind a firewall")
+		time.Sleep(1500 * time.Millisecond)
+		heal()
+		want(false, "before the heartbeats can have caught up")
+		time.Sleep(2 * recentFailure)
+
+		w.Block(followers[0].config.Name, leader.config.Name)
+		want(true, "with one broken link")
+		w.Reconnect()
+		time.Sleep(2 * recentFailure)
+
+		for _, from := range c.nodes {
+			for _, to := range c.others(from) {
+				w.BlockNew(from.config.Name, to.config.Name)
+			}
+		}
+		time.Sleep(time.Minute)
+		want(true, "if only new connections fail")
+	})
+}

@@ -21,7 +21,8 @@ type freshness struct {
 }
 
 // Age returns an upper bound of the age of this node's state: the node has applied every write that
-// was acknowledged longer ago. It returns false if the node has not caught up since its start.
+// was acknowledged longer ago. It returns false if the node has not caught up since its start,
+// was removed or has diverged.
 func (n *Node) Age() (age time.Duration, ok bool) {
 	asked := n.reads.asked.Load()
 	if asked == nil || n.excluded() != nil {

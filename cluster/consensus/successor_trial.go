@@ -2,21 +2,23 @@ package consensus
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
 const (
 	// callTrial asks a voter whether it could commit an entry without the leader. The voter finds
-	// that out by doing the same work: it sends as many bytes to the others, and has them write to
-	// their disks.
+	// that out by exchanging as many bytes with the others. Each of them also writes that much to
+	// its disk.
 	callTrial rpc.Method[trialRequest, bool] = "successor-trial"
 
-	// callCanVote asks a node whether it takes part in elections, and its disk is fast enough.
-	callCanVote rpc.Method[rpc.None, bool] = "can-vote"
+	// callTestDisk asks a node for the result of [Node.testDisk] with a number of bytes.
+	callTestDisk rpc.Method[int, rpc.None] = "test-disk"
 )
 
 const (
@@ -45,7 +47,7 @@ func (n *Node) mayHaveSuccessor(ctx context.Context, size int) bool {
 			return false
 		}
 		passed, err := callTrial.Call(ctx, n.peers, id, trialRequest{Leader: n.id, Bytes: size})
-		if err != nil {
+		if errors.Is(err, peer.ErrNoResponse) || errors.Is(err, peer.ErrUnreachable) {
 			unresponsive.Add(1)
 		}
 		return passed
@@ -56,12 +58,12 @@ func (n *Node) mayHaveSuccessor(ctx context.Context, size int) bool {
 func (n *Node) handleTrial(ctx context.Context, request trialRequest) (passed bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(trialTimeout))
 	defer cancel()
-	canLead := n.whyCannotLead() == nil && n.canVote(ctx)
+	size := clampTrialBytes(request.Bytes)
+	canLead := n.whyCannotLead() == nil && n.testDisk(ctx, size) == nil
 	if !canLead {
 		return false, nil
 	}
 
-	size := min(max(request.Bytes, 0), maxTrialBytes)
 	return n.majorityAgrees(ctx, func(ctx context.Context, id string) bool {
 		switch id {
 		case n.id:
@@ -79,18 +81,37 @@ func (n *Node) couldReplicateTo(ctx context.Context, raftID string, size int) bo
 	if err != nil || n.peers.Probe(ctx, m, size) != nil {
 		return false
 	}
-	canVote, err := callCanVote.Call(ctx, n.peers, raftID, rpc.None{})
-	return err == nil && canVote
+	_, err = callTestDisk.Call(ctx, n.peers, raftID, size)
+	return err == nil
 }
 
-func (n *Node) handleCanVote(ctx context.Context, _ rpc.None) (bool, error) {
-	return n.canVote(ctx), nil
+func (n *Node) handleTestDisk(ctx context.Context, size int) (rpc.None, error) {
+	if err := n.Diverged(); err != nil {
+		return rpc.None{}, err // This node stores no entries.
+	}
+	return rpc.None{}, n.testDisk(ctx, clampTrialBytes(size))
 }
 
-// canVote writes to the disk, and reports whether this node could store a vote in time.
-func (n *Node) canVote(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, n.Scaled(slowSync))
+func clampTrialBytes(size int) int { return min(max(size, 0), maxTrialBytes) }
+
+// testDisk returns nil if this node could store a vote in time for an election, and an entry of
+// size bytes before ctx ends.
+func (n *Node) testDisk(ctx context.Context, size int) error {
+	vote, cancel := context.WithTimeout(ctx, n.Scaled(slowSync))
 	defer cancel()
-	_, err := n.MeasureDisk(ctx)
-	return err == nil && n.Diverged() == nil
+	if _, err := n.MeasureDisk(vote); err != nil {
+		return err
+	}
+	if size <= peer.ProbeBytes {
+		return nil // The vote was about as much work.
+	}
+
+	written := make(chan error, 1)
+	go func() { written <- n.storage.TestWrite(size) }() // A write can't be canceled.
+	select {
+	case err := <-written:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }

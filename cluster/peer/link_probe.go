@@ -13,7 +13,8 @@ const callEcho = "echo"
 const ProbeBytes = 10 << 10
 
 // errLargeMessagesLost describes a path that drops large packets, such as a tunnel with a wrong MTU.
-var errLargeMessagesLost = errors.New("small messages pass, but large ones do not: check the MTU of the network")
+var errLargeMessagesLost = errors.New(
+	"small messages pass, but large ones get no response in time: check the MTU and the bandwidth")
 
 func handleEcho(_ context.Context, request []byte) ([]byte, error) { return request, nil }
 

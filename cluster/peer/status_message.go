@@ -98,7 +98,7 @@ type RaftStatus struct {
 	// MissesWrites means that other nodes get new writes from a leader, and this node does not.
 	MissesWrites bool `json:"misses_writes,omitempty"`
 
-	CanLead    bool            `json:"can_lead"`              // the node's disk and state allow it to be the leader
+	CanLead    bool            `json:"can_lead"`              // the node knows no reason not to be the leader
 	WriteError *EncodedError   `json:"write_error,omitempty"` // why writes through the node fail
 	Transfer   *Transfer       `json:"transfer,omitempty"`    // the last transfer that has not failed
 	Disk       diskspace.Usage `json:"disk"`

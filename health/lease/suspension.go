@@ -17,26 +17,27 @@ func (m *Manager) expire(ctx context.Context, term uint64, ops []operation.Opera
 		return
 	}
 
-	resume := m.lessor.suspend()
-	defer resume()
+	first := m.lessor.unreachableLeader.CompareAndSwap(false, true)
 	m.lessor.proposalDone(term, ops, true)
+	if !first {
+		return // Another call waits for the majority already.
+	}
+	defer m.lessor.unreachableLeader.Store(false)
+	if m.cluster.ReadyTerm() == term && ctx.Err() == nil {
+		m.logger.Warn("no majority of the voters can call this leader, so no lease expires")
+	}
 	for concurrent.Sleep(ctx, pingInterval) {
 		if m.cluster.MajorityCanCall(ctx) {
+			m.logger.Info("a majority can call this leader again; all leases get a full TTL")
 			return
 		}
 	}
 }
 
-// suspend suspends all deadlines from the next tick on, until resume is called. Calls may overlap.
-func (l *Lessor) suspend() (resume func()) {
-	l.suspensions.Add(1)
-	return func() { l.suspensions.Add(-1) }
-}
-
-// updateSuspension suspends all deadlines while a restore is recent, or [Lessor.suspend] is in
-// effect. When that ends, every running lease gets a full TTL.
+// updateSuspension suspends all deadlines while a restore is recent, or no majority can call this
+// leader. When that ends, every running lease gets a full TTL.
 func (l *Lessor) updateSuspension(now time.Duration) {
-	suspended := l.recentlyRestored() || l.suspensions.Load() > 0
+	suspended := l.recentlyRestored() || l.unreachableLeader.Load()
 	if l.suspended && !suspended {
 		for _, lease := range l.leases {
 			switch {

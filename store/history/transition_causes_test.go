@@ -82,3 +82,10 @@ func TestExplainNamesEveryField(t *testing.T) {
 		})
 	}
 }
+
+func TestExplainCheckThatCouldNotRun(t *testing.T) {
+	op := operation.UpdateCheck{Report: registry.Report{Status: registry.Unknown}}
+	if got := Explain(operation.Change{Op: op}).Rule; got != RuleCheckNotRun {
+		t.Errorf("the rule is %s, want %s", got, RuleCheckNotRun)
+	}
+}

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -242,6 +243,24 @@ func (s *snapshotSink) remove(cause error) error {
 // [fault.ErrDiskFull] unless the disk has room for the file, and for the snapshot that Raft makes
 // of it. It can be called concurrently.
 func (s *Store) Spool(snapshot io.Reader, size int64) (io.ReadCloser, error) {
+	file, err := s.spool(snapshot, size)
+	if err != nil {
+		return nil, err
+	}
+	return file, nil
+}
+
+// TestWrite writes size bytes to a file without a name, and syncs it. The caller can time that to
+// learn the throughput of the disk. It can be called concurrently, also with [Store.Close].
+func (s *Store) TestWrite(size int) error {
+	file, err := s.spool(rand.Reader, int64(size)) // A file system might compress zeros.
+	if err != nil {
+		return err
+	}
+	return errors.Join(file.Sync(), file.Close())
+}
+
+func (s *Store) spool(snapshot io.Reader, size int64) (*os.File, error) {
 	if err := s.snapshots.checkFreeSpace(2 * size); err != nil {
 		return nil, err
 	}

@@ -372,5 +372,6 @@ func (d *disk) StartRaft(config *raft.Config, machine raft.BatchingFSM, transpor
 // The simulated log has no limit in bytes.
 func (*disk) LogBytes(_, _ uint64) int64        { return 0 }
 func (d *disk) NewestSnapshot() (uint64, int64) { return d.newestSnapshot().Index, 0 }
+func (d *disk) TestWrite(int) error             { return d.Sync() }
 func (*disk) NeedsSnapshot() bool               { return false }
 func (*disk) TrimLog(int64) error               { return nil }
