@@ -47,7 +47,7 @@ func (n *Node) MajorityCanCall(ctx context.Context) bool {
 
 // requestCallBacks is one round of [Node.MajorityCanCall].
 func (n *Node) requestCallBacks(ctx context.Context) (majorityCanCall bool, _ error) {
-	voters := n.runningVoters()
+	voters := n.reachableVoters()
 	calls, cancel := context.WithTimeout(ctx, n.Scaled(confirmTimeout))
 	defer cancel()
 	calledBack := concurrent.AskEnough(calls, voters, len(voters), func(ctx context.Context, e peer.Entry) bool {
@@ -117,13 +117,13 @@ func (n *Node) handleConnectBack(ctx context.Context, raftID string) (rpc.None, 
 // One running voter that can't call it is enough. If only large packets are lost, the other voters
 // notice nothing until they send one.
 func (n *Node) suspectsLinks() bool {
-	running := n.runningVoters()
+	reachable := n.reachableVoters()
 	reportsFailure := func(e peer.Entry) bool { return e.Status.LeaderCallsFail }
-	return !n.isMajority(len(running)) || slices.ContainsFunc(running, reportsFailure)
+	return !n.isMajority(len(reachable)) || slices.ContainsFunc(reachable, reportsFailure)
 }
 
-// runningVoters returns the voters that respond to this node, including itself.
-func (n *Node) runningVoters() peer.View {
+// reachableVoters returns the voters that respond to this node, including itself.
+func (n *Node) reachableVoters() peer.View {
 	return n.peers.View().Filter(func(e peer.Entry) bool { return e.Voter && !e.Unreachable() })
 }
 

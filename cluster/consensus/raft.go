@@ -93,7 +93,7 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 		Spool:        storage.Spool,
 		Logger:       RaftLogger(log),
 		CheckRequest: n.checkRaftRequest,
-		MayStand:     n.mayStand,
+		MayCampaign:  n.mayCampaign,
 	})
 
 	// Each of the two batchers gets a quarter of the memory for calls.

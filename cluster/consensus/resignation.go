@@ -26,9 +26,9 @@ import (
 // A leader whose disk is full does not resign. It transfers its leadership (full_disk_stepdown.go).
 
 const (
-	// standAgainAfter is how long a node that has resigned waits for the others to elect a leader,
+	// campaignAgainAfter is how long a node that has resigned waits for the others to elect a leader,
 	// before the multiplier. It leaves time for several split votes.
-	standAgainAfter = 10 * workaround.ElectionTimeout
+	campaignAgainAfter = 10 * workaround.ElectionTimeout
 
 	// recheckPause is the pause after a leader has tested a fault, and has decided to stay.
 	recheckPause = 2 * time.Second
@@ -130,10 +130,10 @@ func (m *resignationMonitor) hasRecovered(ctx context.Context) bool {
 // do its work. It remembers only the last such term.
 func (n *Node) HasResigned(term uint64) bool { return n.transport.HasResigned(term) }
 
-// mayStand reports whether this node may start an election after Raft's timeout.
-func (n *Node) mayStand() bool {
+// mayCampaign reports whether this node may start an election after Raft's timeout.
+func (n *Node) mayCampaign() bool {
 	if n.Diverged() != nil {
 		return false
 	}
-	return !n.resignation.staysOut.Load() || n.leaderlessFor() >= n.Scaled(standAgainAfter)
+	return !n.resignation.staysOut.Load() || n.leaderlessFor() >= n.Scaled(campaignAgainAfter)
 }

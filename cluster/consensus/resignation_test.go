@@ -108,7 +108,7 @@ func TestNodeThatHasResignedLetsOthersWin(t *testing.T) {
 		w.loseLargePackets(faulty, others...)
 		others[0].must(others[0].writeBytes(largeWrite, 15*time.Second))
 		time.Sleep(time.Second)
-		if faulty.mayStand() {
+		if faulty.mayCampaign() {
 			t.Error("the node may stand although the others have a leader")
 		}
 
@@ -130,7 +130,7 @@ func TestNodeThatHasResignedStandsAgainIfNobodyIsElected(t *testing.T) {
 		leader.logs.WaitFor(t, "and resigns")
 		w.Disconnect(followers[0].config.Name, followers[1].config.Name)
 
-		time.Sleep(standAgainAfter - time.Second)
+		time.Sleep(campaignAgainAfter - time.Second)
 		if leader.Term() != term {
 			t.Error("the node has not waited for the others")
 		}

@@ -107,7 +107,7 @@ func (w testNetwork) startWith(disk testDisk, address string, change ...func(*ra
 	n := &testNode{machine: new(testMachine), disk: disk}
 	n.transport = NewTransport(Config{
 		Stream: stream, Logger: config.Logger, Spool: spoolInMemory,
-		CheckRequest: func(any) error { return nil }, MayStand: func() bool { return true },
+		CheckRequest: func(any) error { return nil }, MayCampaign: func() bool { return true },
 	})
 	// fails after a restart
 	_ = raft.BootstrapCluster(config, disk, disk, disk.snapshots, n.transport, voters(n1, n2, n3))

@@ -35,7 +35,7 @@ func (t *Transport) RequestVote(
 }
 
 // RequestPreVote implements [raft.WithPreVote]. It fails while this node pauses, and while
-// [Config.MayStand] is false.
+// [Config.MayCampaign] is false.
 //
 // Each vote that a node grants restarts its own timeout. So a candidate whose votes arrive too late
 // would start one election after the other, and no other node would become a candidate.
@@ -43,7 +43,7 @@ func (t *Transport) RequestPreVote(
 	id raft.ServerID, address raft.ServerAddress,
 	request *raft.RequestPreVoteRequest, response *raft.RequestPreVoteResponse,
 ) error {
-	if t.pausesCandidacy() || !t.config.MayStand() {
+	if t.pausesCandidacy() || !t.config.MayCampaign() {
 		return errCandidatePauses
 	}
 	return t.NetworkTransport.RequestPreVote(id, address, request, response)

@@ -26,9 +26,9 @@ type Config struct {
 	// returns an error, the request is refused. It is called concurrently.
 	CheckRequest func(request any) error
 
-	// MayStand reports whether this node may ask for pre-votes now. It is called concurrently, also
+	// MayCampaign reports whether this node may ask for pre-votes now. It is called concurrently, also
 	// before [Transport.Start].
-	MayStand func() bool
+	MayCampaign func() bool
 }
 
 // Transport is a [raft.NetworkTransport] that corrects what Raft sends and receives. It does not
