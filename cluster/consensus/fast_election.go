@@ -175,7 +175,7 @@ func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse
 
 // untilSilent returns how much longer a leader must send nothing to count as silent.
 func (n *Node) untilSilent(leader string) time.Duration {
-	return n.Scaled(silenceTimeout) - n.transport.Silence(leader)
+	return n.Scaled(silenceTimeout) - n.peers.Port.RaftSilence(leader)
 }
 
 func (n *Node) isSilent(leader string) bool { return n.untilSilent(leader) <= 0 }

@@ -170,7 +170,7 @@ func afterTries(err error, uncertain bool) error {
 
 // responseWait returns how long a call still waits for a leader that has just been replaced.
 func (n *Node) responseWait(leader string) time.Duration {
-	if n.transport.Silence(leader) > n.Scaled(maxHeartbeatGap) {
+	if n.peers.Port.RaftSilence(leader) > n.Scaled(maxHeartbeatGap) {
 		return silentResponseWait
 	}
 	return lateResponseWait

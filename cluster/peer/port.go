@@ -123,7 +123,11 @@ func Open(ctx context.Context, c Config) (*Port, error) {
 		listener: listener,
 		raft:     concurrent.NewConnQueue(listener.Addr()),
 		calls:    concurrent.NewConnQueue(listener.Addr()),
-		senders:  raftSenders{disconnected: make(chan struct{}, 1), open: map[string]int{}},
+		senders: raftSenders{
+			disconnected: make(chan struct{}, 1),
+			open:         map[string]int{},
+			lastRead:     map[string]time.Time{},
+		},
 		refusals: ratelog.New(c.Log),
 		handlers: map[string]Handler{},
 	}

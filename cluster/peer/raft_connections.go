@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"io"
+	"maps"
 	"net"
 	"sync"
 	"time"
@@ -91,12 +92,27 @@ func (p *Port) HasRaftConnection(raftID string) bool {
 // has been closed. It is for one receiver.
 func (p *Port) RaftDisconnected() <-chan struct{} { return p.senders.disconnected }
 
-// raftSenders counts the Raft connections that other nodes have opened.
+// RaftSilence returns for how long no byte has arrived on the Raft connections that a node has
+// opened to this one. For an unknown node, it returns the longest possible duration.
+//
+// Unlike [raft.Raft.LastContact], it does not depend on this node's disk. And a part of a message
+// counts, because a large entry on a slow link can crowd out the heartbeats.
+func (p *Port) RaftSilence(raftID string) time.Duration {
+	p.senders.mu.Lock()
+	defer p.senders.mu.Unlock()
+	return time.Since(p.senders.lastRead[raftID])
+}
+
+// forgetSenderAfter is how long [Port.RaftSilence] knows a silent node at least.
+const forgetSenderAfter = time.Minute
+
+// raftSenders tracks the Raft connections that other nodes have opened.
 type raftSenders struct {
 	disconnected chan struct{}
 
-	mu   sync.Mutex
-	open map[string]int // by Raft id
+	mu       sync.Mutex
+	open     map[string]int       // by Raft id
+	lastRead map[string]time.Time // by Raft id
 }
 
 // add counts a connection until the returned one is closed.
@@ -104,6 +120,7 @@ func (s *raftSenders) add(raftID string, conn net.Conn) net.Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open[raftID]++
+	maps.DeleteFunc(s.lastRead, func(_ string, at time.Time) bool { return time.Since(at) > forgetSenderAfter })
 
 	uncount := sync.OnceFunc(func() {
 		s.mu.Lock()
@@ -114,7 +131,25 @@ func (s *raftSenders) add(raftID string, conn net.Conn) net.Conn {
 			concurrent.Notify(s.disconnected)
 		}
 	})
-	return countedConn{Conn: conn, uncount: uncount}
+	timed := timedConn{Conn: conn, senders: s, raftID: raftID}
+	return countedConn{Conn: timed, uncount: uncount}
+}
+
+// timedConn notes the time of each read, for [Port.RaftSilence].
+type timedConn struct {
+	net.Conn
+	senders *raftSenders
+	raftID  string
+}
+
+func (c timedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.senders.mu.Lock()
+		defer c.senders.mu.Unlock()
+		c.senders.lastRead[c.raftID] = time.Now()
+	}
+	return n, err
 }
 
 type countedConn struct {

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"io"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -124,6 +125,21 @@ func TestIdleRaftConnectionStaysOpen(t *testing.T) {
 		time.AfterFunc(24*time.Hour, func() { _, _ = conn.Write([]byte("x")) })
 		if _, err := taken.Read(make([]byte, 1)); err != nil {
 			t.Errorf("after a day: %v", err)
+		}
+	})
+}
+
+func TestEachByteEndsTheSilenceOfASender(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &Port{senders: raftSenders{open: map[string]int{}, lastRead: map[string]time.Time{}}}
+		sender, receiver := net.Pipe()
+		go func() { _, _ = io.Copy(io.Discard, p.senders.add("leader", receiver)) }()
+		_, _ = sender.Write([]byte{0})
+		time.Sleep(time.Second)
+		_ = sender.Close()
+		synctest.Wait()
+		if got := p.RaftSilence("leader"); got != time.Second {
+			t.Errorf("the silence is %s, want 1s", got)
 		}
 	})
 }

@@ -23,7 +23,6 @@
 //	slow_link_deadlines.go          a large message never passes a slow link
 //	election_timeouts.go    634     a short pause of the leader causes an election
 //	resign.go                       a leader whose heartbeats pass can't step down without a successor
-//	leader_silence.go               a follower can't tell a silent leader from its own slow disk
 //
 // Most pieces belong to [Transport], which sees every message between this node's Raft and the
 // others.

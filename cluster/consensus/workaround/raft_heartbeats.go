@@ -27,7 +27,6 @@ func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	term := t.raft.CurrentTerm()
 	isCurrent := request.Term >= term
 	if isCurrent {
-		t.contacts.record(request.RPCHeader)
 		select {
 		case t.heartbeats <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
 		default: // One heartbeat is waiting already, and the leader will send more.

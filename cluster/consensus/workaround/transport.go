@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -41,7 +40,6 @@ type Transport struct {
 	started chan struct{} // closed by Start
 
 	candidacy    candidacy
-	contacts     contacts
 	resignedTerm atomic.Uint64 // see [Transport.Resign]
 
 	heartbeats chan raft.RPC // heartbeats to which this node has already responded
@@ -58,7 +56,6 @@ func NewTransport(c Config) *Transport {
 	t := &Transport{
 		config:     c,
 		started:    make(chan struct{}),
-		contacts:   contacts{last: map[string]time.Time{}},
 		heartbeats: make(chan raft.RPC, 1),
 		snapshots:  make(chan raft.RPC),
 		toRaft:     make(chan raft.RPC),
@@ -125,7 +122,6 @@ func (t *Transport) handleRequest(rpc raft.RPC) {
 	}
 	switch request := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		t.contacts.record(request.RPCHeader)
 		limitCommitIndex(request)
 		skipCommitted(request, t.raft.AppliedIndex())
 	case *raft.RequestPreVoteRequest:
