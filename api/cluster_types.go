@@ -179,6 +179,9 @@ type Link struct {
 	PeerError      string `json:"peer_error,omitempty"`
 	GossipTCPError string `json:"gossip_tcp_error,omitempty"`
 	GossipUDPError string `json:"gossip_udp_error,omitempty"`
+
+	// Alive means that the other node runs: it responds to a probe, or has just called this node.
+	Alive bool `json:"alive,omitempty"`
 }
 
 // TLSErrorPrefix starts an error of a [Link] whose cause is a certificate.

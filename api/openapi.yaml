@@ -2243,6 +2243,7 @@ components:
               peer_error: {type: string}
               gossip_tcp_error: {type: string}
               gossip_udp_error: {type: string}
+              alive: {type: boolean, description: "The other node runs: it responds to a probe, or has just called this node."}
     ClusterEventList:
       type: object
       required: [events]

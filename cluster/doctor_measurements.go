@@ -68,6 +68,10 @@ func (m *Member) Diagnose(ctx context.Context) api.Diagnosis {
 	d.DiskError = peer.DescribeError(err)
 
 	probes.Wait()
+	for i, link := range d.Links {
+		responds := link.PeerError == "" || link.GossipUDPError == ""
+		d.Links[i].Alive = responds || m.HasJustCalled(link.RaftID)
+	}
 	return d
 }
 

@@ -50,3 +50,18 @@ func TestBlockedUDPIsLoggedOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestDiagnosisTellsAFirewallFromAStoppedNode(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		w.Firewall(c.nodes[1].host)
+		c.nodes[2].stop()
+		links := c.nodes[0].Diagnose(t.Context()).Links
+		for _, link := range links {
+			if link.PeerError == "" || link.Alive != (link.ID == "n2") {
+				t.Errorf("the link is %+v, want an error, and that only n2 is alive", link)
+			}
+		}
+	})
+}

@@ -32,10 +32,11 @@ func (n *Node) Diverged() error {
 // [Node.Diverged].
 func (n *Node) markDiverged(applied uint64) error {
 	err := fmt.Errorf("%w: this node has applied writes up to index %d that its leader lacks, "+
-		"probably because voters were restored from old disk snapshots: "+
-		"save each node's state with 'muster snapshot save --stale', "+
-		"start the node that differs from the majority with an empty data directory, restart others with this error, "+
-		"and 'muster snapshot restore' the state that you want to keep", fault.ErrNotReady, applied)
+		"probably because voters were restored from old disk snapshots. "+
+		"Save the state of each node with 'muster snapshot save --stale'. "+
+		"Then start the nodes that were not restored with empty data directories, "+
+		"and restart any other node with this error. "+
+		"'muster snapshot restore' brings back the state that you want to keep", fault.ErrNotReady, applied)
 	if n.diverged.CompareAndSwap(nil, &err) {
 		n.log.Error("the log of this node has diverged from that of the leader", "error", err)
 	}

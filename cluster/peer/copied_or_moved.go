@@ -47,6 +47,7 @@ func (d *Directory) RefusedAsCopy() error {
 // admitMember decides about a process that has the Raft id of a member.
 func (d *Directory) admitMember(ctx context.Context, p Process, m Member) error {
 	d.mu.Lock()
+	d.lastCalls[p.RaftID] = time.Now()
 	member := d.processes[p.RaftID]
 	refused := d.copies[p.RaftID]
 	d.mu.Unlock()

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"errors"
+	"time"
 )
 
 // callEcho returns its request, which is any bytes.
@@ -39,4 +40,12 @@ func (d *Directory) testLink(ctx context.Context, m Member) error {
 		return errLargeMessagesLost
 	}
 	return err
+}
+
+// HasJustCalled reports whether a member has called this node within the last [StatusInterval].
+// That tells a node behind a firewall from one that is down.
+func (d *Directory) HasJustCalled(raftID string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return time.Since(d.lastCalls[raftID]) <= StatusInterval
 }

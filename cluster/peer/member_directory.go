@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/sync/singleflight"
@@ -40,6 +41,7 @@ type Directory struct {
 
 	mu        sync.Mutex
 	processes map[string]Process     // of the members, by Raft id
+	lastCalls map[string]time.Time   // when each member has last called this node, by Raft id
 	copies    map[string]refusedCopy // the last refused process of each Raft id
 	claims    map[string]string      // unchecked addresses that gossip has named for members, by Raft id
 }
@@ -57,6 +59,7 @@ func OpenDirectory(
 		started:   make(chan struct{}),
 		wake:      make(chan struct{}, 1),
 		processes: map[string]Process{},
+		lastCalls: map[string]time.Time{},
 		copies:    map[string]refusedCopy{},
 		claims:    map[string]string{},
 	}

@@ -58,6 +58,10 @@ func TestChecks(t *testing.T) {
 		"healthy":   {func(*survey) {}, ""},
 		"one node":  {func(s *survey) { s.nodes = s.nodes[:1] }, "warning quorum"},
 		"dead node": {func(s *survey) { kill(s, 2) }, "failed reachability n3, warning quorum"},
+		"firewall before all ports": {
+			func(s *survey) { kill(s, 2); s.nodes[2].seenAlive = true },
+			"failed reachability n3, warning quorum, failed peer_port n3, failed gossip_port n3",
+		},
 		"no quorum": {
 			func(s *survey) { kill(s, 0, 1); loseLeader(s) },
 			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, " +

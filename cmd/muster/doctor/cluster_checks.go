@@ -98,6 +98,9 @@ func (s *survey) checkQuorum() (f findings) {
 			"Repair the other failures in this report. 'muster cluster events' shows what has happened.")
 	case voters < minVoters:
 		f.add(Warning, "", count+": writes fail if one node fails", "Run three or five voters in production.")
+	case available < quorum:
+		f.add(Warning, "", count+": writes still succeed, but may fail at any time",
+			"Repair the failures in this report, and do not stop a node.")
 	case s.cluster.FailureTolerance == 0:
 		f.add(Warning, "", count+": writes fail if one more fails",
 			"Do not stop a node until all voters are available.")
@@ -121,7 +124,7 @@ func (s *survey) checkReplication() (f findings) {
 		return skip("the cluster has no leader")
 	}
 	for _, n := range s.nodes {
-		cutOff := n.Health == api.NodeUnreachable && n.running()
+		cutOff := n.Health == api.NodeUnreachable && n.err == nil
 		if n.Health == api.NodeCatchingUp || cutOff {
 			applied := cmp.Or(n.AppliedIndex, n.self.AppliedIndex)
 			message := fmt.Sprintf("%s lags or is cut off: it has applied index %d of %d",

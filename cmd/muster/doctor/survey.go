@@ -21,6 +21,10 @@ const (
 	// An election takes about as long.
 	confirmDelay = 1500 * time.Millisecond
 
+	// viewTimeout limits the request for a seed's view of the cluster. That response is large, so it
+	// never passes a wrong MTU, and the other checks need the time.
+	viewTimeout = 3 * time.Second
+
 	// clockSamples is how often the clock of a node is read; see [node.readClock].
 	clockSamples = 3
 
@@ -82,6 +86,7 @@ type seed struct {
 // node is a member of the cluster. The fields after err are valid if err is nil.
 type node struct {
 	api.Node
+	seenAlive bool  // by another node; see [api.Link.Alive]
 	directErr error // why it does not respond at the address that it advertises
 	err       error // why it does not respond through the seeds either
 
@@ -93,10 +98,11 @@ type node struct {
 }
 
 // running reports whether the node responds to this machine or another node, if only with a TLS
-// error.
+// error, or calls another node.
 func (n *node) running() bool {
 	respondsToOthers := n.State != api.StateUnknown || n.Health == api.NodeUnhealthy
-	return n.err == nil || respondsToOthers
+	seenByOthers := respondsToOthers || n.seenAlive
+	return n.err == nil || seenByOthers
 }
 
 func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []string) (*survey, error) {
@@ -151,6 +157,7 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 		if errors.Is(n.diagnosisErr, api.ErrForbidden) {
 			return nil, n.diagnosisErr
 		}
+		n.seenAlive = slices.ContainsFunc(s.diagnosed(), func(other *node) bool { return other.linkTo(n).Alive })
 	}
 	return s, ctx.Err()
 }
@@ -223,6 +230,8 @@ func (s *seed) ask(ctx context.Context, user *apiclient.Client) error {
 	if s.self, err = get(ctx, client, apiclient.GetSelf("")); err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
+	defer cancel()
 	s.view, err = get(ctx, client, apiclient.GetCluster())
 	return err
 }
