@@ -71,7 +71,8 @@ func TestNodeNoticesThatItsLeaderLacksAppliedEntries(t *testing.T) {
 				time.Sleep(10 * time.Second)
 
 				_, readErr := survivor.ReadIndex(t.Context())
-				for _, err := range []error{readErr, survivor.FollowError(), survivor.WriteError(), survivor.Problem()} {
+				errs := []error{readErr, survivor.FollowError(), survivor.WriteError(), survivor.Problem()}
+				for _, err := range errs {
 					if !errors.Is(err, fault.ErrNotReady) || !errors.Is(err, survivor.Diverged()) {
 						t.Errorf("got %v, want that the node has diverged", err)
 					}

@@ -91,7 +91,7 @@ func TestLeaderCall(t *testing.T) {
 					if !errors.Is(c.old, noResponse) {
 						return c.old
 					}
-					return untilSuccessor(ctx, cluster.route, afterTransfer, to.leader, func(ctx context.Context) error {
+					return untilSuccessor(ctx, cluster.route, lateWait, to.leader, func(ctx context.Context) error {
 						<-ctx.Done()
 						return errLost
 					})
@@ -140,7 +140,7 @@ func TestLeaderCallWaitsForItsResponseUntilAnotherNodeLeads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeLeaderSource("leader")
-		err := untilSuccessor(t.Context(), cluster.route, afterTransfer, "leader", func(ctx context.Context) error {
+		err := untilSuccessor(t.Context(), cluster.route, lateWait, "leader", func(ctx context.Context) error {
 			cluster.elect("")
 			time.Sleep(10 * lateResponseWait)
 			cluster.elect("leader")
@@ -153,4 +153,4 @@ func TestLeaderCallWaitsForItsResponseUntilAnotherNodeLeads(t *testing.T) {
 	})
 }
 
-func afterTransfer(string) time.Duration { return lateResponseWait }
+func lateWait(string) time.Duration { return lateResponseWait }

@@ -31,7 +31,7 @@ const (
 // itself, so that the other node keeps the result in its table.
 const connectBackTimeout = 5 * time.Second
 
-// recentFailure is how long a follower reports a failed call to its leader, before the multiplier.
+// recentFailure is how long a follower reports a failed call to its leader.
 // It is long enough for a leader that has just begun a [recheckPause].
 const recentFailure = 5 * time.Second
 
@@ -130,5 +130,5 @@ func (n *Node) reachableVoters() peer.View {
 // callHasFailed reports whether a call of this node to its leader has failed recently.
 func (n *Node) callHasFailed(leader string) bool {
 	failedAt := n.peers.Get(leader).FailedAt
-	return failedAt.After(n.LeaderSince()) && time.Since(failedAt) < n.Scaled(recentFailure)
+	return failedAt.After(n.LeaderSince()) && time.Since(failedAt) < recentFailure
 }

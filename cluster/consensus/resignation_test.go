@@ -54,6 +54,7 @@ func (n *testNode) wantLeaderIn(term uint64) {
 	}
 }
 
+// test/simulation also tries five voters.
 func TestLeaderThatCannotWorkResigns(t *testing.T) {
 	t.Parallel()
 	for name, inject := range map[string]func(w *testNetwork, leader *testNode, followers []*testNode) (heal func()){
@@ -76,13 +77,13 @@ func TestLeaderThatCannotWorkResigns(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
-				c, leader, followers := w.settledCluster(voters)
+			simulate(t, func(t *testing.T, w *testNetwork) {
+				c, leader, followers := w.settledCluster(3)
 				term := leader.Term()
 				heal := inject(w, leader, followers)
 				followers[0].must(followers[0].writeBytes(largeWrite, 12*time.Second))
 
-				time.Sleep(15 * time.Second)
+				time.Sleep(8 * time.Second)
 				if leader.Status().CanLead {
 					t.Error("the previous leader reports that it can lead, although its fault lasts")
 				}
@@ -135,15 +136,15 @@ func TestNodeThatHasResignedStandsAgainIfNobodyIsElected(t *testing.T) {
 			t.Error("the node has not waited for the others")
 		}
 		c.leader()
-		time.Sleep(time.Minute)
+		time.Sleep(3 * minResignationPause)
 		leader.wantLeaderIn(term + 1)
 	})
 }
 
 func TestLeaderStaysIfAllLinksAreSlow(t *testing.T) {
 	t.Parallel()
-	forVoters(t, func(t *testing.T, w *testNetwork, voters int) {
-		c, leader, _ := w.settledCluster(voters)
+	simulate(t, func(_ *testing.T, w *testNetwork) {
+		c, leader, _ := w.settledCluster(3)
 		term := leader.Term()
 		slow := simnet.Normal()
 		slow.BytesPerSecond = 40 << 10
@@ -264,7 +265,7 @@ func TestMajorityCanCall(t *testing.T) {
 				w.BlockNew(from.config.Name, to.config.Name)
 			}
 		}
-		time.Sleep(time.Minute)
+		time.Sleep(35 * time.Second) // The table of peers has tested the links.
 		want(true, "if only new connections fail")
 	})
 }

@@ -36,7 +36,7 @@ func (d *Directory) testLink(ctx context.Context, m Member) error {
 		return err
 	}
 	err := d.Probe(ctx, m, ProbeBytes)
-	if errors.Is(err, ErrNoResponse) && ctx.Err() != nil {
+	if errors.Is(err, ErrNoResponse) {
 		return errLargeMessagesLost
 	}
 	return err

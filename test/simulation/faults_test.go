@@ -30,7 +30,7 @@ var (
 	lostResponses = faultKind{"responses lost", oneNode, (*simulation).loseResponses}
 
 	firewalled = faultKind{"node accepts no connections", oneNode, func(s *simulation, n *node) func() {
-		return s.network.Firewall(n.host)
+		return both(s.expectResignation(), s.network.Firewall(n.host))
 	}}
 	largeMessagesLost = faultKind{"large messages lost", oneNode, (*simulation).loseLargeMessages}
 )
@@ -134,11 +134,16 @@ func (s *simulation) cutLinks(n *node, outgoing, incoming bool) (end func()) {
 	return end
 }
 
+func (s *simulation) expectResignation() (end func()) {
+	s.resigning++
+	return func() { s.resigning-- }
+}
+
 // loseLargeMessages gives the links from a node, those to it, or both a wrong MTU.
 func (s *simulation) loseLargeMessages(n *node) (end func()) {
 	direction := oneOf(s.random, "outgoing", "incoming", "both")
 	s.log.Info("large messages are lost", "direction", direction)
-	end = func() {}
+	end = s.expectResignation()
 	for _, other := range s.nodes {
 		if direction != "incoming" {
 			end = both(end, s.network.LoseLargePackets(n.host, other.host))

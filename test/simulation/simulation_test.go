@@ -142,6 +142,8 @@ type simulation struct {
 	logLines   *logBuffer
 	stats      *statistics
 
+	resigning int // running faults with which a node can win an election, and must then resign
+
 	versions *consistency.Versions
 	leases   *leases
 	watchers *workload.Watchers
@@ -361,7 +363,9 @@ func (s *simulation) eventually(limit time.Duration, check func() error) {
 // awaitMajority waits until the nodes without a fault take writes. A leader whose disk hangs must end first.
 func (s *simulation) awaitMajority(healthy, mayBlockAsLeader []*node) {
 	s.stats.majorities.Add(1)
-	limit := s.recoveryTime() + 5*time.Second
+	// The faulty nodes may be elected one after the other. Each waits for its commit, and tests its links.
+	resignationTime := time.Duration(7*s.mix.multiplier+8) * time.Second
+	limit := max(s.recoveryTime()+5*time.Second, time.Duration(s.resigning)*resignationTime)
 	if slices.ContainsFunc(s.members(), func(n *node) bool {
 		p := n.process()
 		return p != nil && p.disk.hangsFor() > 0
