@@ -192,10 +192,12 @@ type Log interface {
 	// reason. The error is a [fault.ErrNotReady] if other nodes do receive new writes.
 	FollowError() error
 
-	// Diverged returns a [fault.ErrNotReady] if this node has applied a write that its leader lacks.
+	// Diverged returns a [fault.ErrNotReady] if this node has applied a write that its leader
+	// lacks.
 	Diverged() error
 
-	// MajorityCanCall asks the voters to call this node, and reports whether a majority has done so.
+	// MajorityCanCall asks the voters to call this node, and reports whether a majority has done
+	// so.
 	MajorityCanCall(ctx context.Context) bool
 
 	// HasResigned reports whether this node has given up its leadership in a term, because it could

@@ -28,8 +28,8 @@ const (
 	localHedgeDelay = 250 * time.Millisecond
 	minHedgeDelay   = 10 * time.Millisecond
 
-	// leaderHedgeDelay replaces localHedgeDelay for calls that need the leader. Each try adds to the
-	// leader's load, so the client waits until the nodes have replaced a silent one.
+	// leaderHedgeDelay replaces localHedgeDelay for calls that need the leader. Each try adds to
+	// the leader's load, so the client waits until the nodes have replaced a silent one.
 	leaderHedgeDelay = 450 * time.Millisecond
 
 	// slowClusterTimeout is the least time limit of a try if the client hedges. A try that is given

@@ -12,12 +12,12 @@ import (
 // majority starts from old copies of its disks (etcd 13509), and Raft does not notice it.
 //
 // A node notices it when the leader names an entry that contradicts what the node has applied, or
-// confirms a commit index below it. The node then takes no more part in Raft until it restarts, so it
-// keeps the writes that the others have lost. Only an operator can decide which side counts.
+// confirms a commit index below it. The node then takes no more part in Raft until it restarts, so
+// it keeps the writes that the others have lost. Only an operator can decide which side counts.
 //
 // Indexes and terms do not show all cases. If the other side has passed this node's index in a term
-// with the same number, only the comparison of the state hashes finds the difference. If it has also
-// compacted its log, its snapshot replaces this node's state.
+// with the same number, only the comparison of the state hashes finds the difference. If it has
+// also compacted its log, its snapshot replaces this node's state.
 
 // Diverged returns a [fault.ErrNotReady] if this node has applied an entry that its leader lacks.
 // The error says what to do. It stays until the process ends.

@@ -23,7 +23,8 @@ const callLeaderGone rpc.Method[leaderTerm, pollResponse] = "leader-gone"
 
 const (
 	// silenceTimeout is how long a leader may send nothing until it counts as gone, before the
-	// multiplier. Raft sends a heartbeat every 50 to 100 ms, so a leader survives a pause of 300 ms.
+	// multiplier. Raft sends a heartbeat every 50 to 100 ms, so a leader survives a pause of 300
+	// ms.
 	silenceTimeout = 400 * time.Millisecond
 
 	// pollTimeout is how long a poll waits for voters that are unresponsive or disagree, before the
@@ -54,8 +55,9 @@ type pollResponse struct {
 //
 // A voter that loses contact with the leader polls the other voters. If a majority finds the leader
 // gone, the voter with the most recent log becomes a candidate. The poll takes the place of the
-// pre-vote, which voters refuse while they have a leader. The vote itself is Raft's, so a wrong poll
-// can only cause a needless election. If the poll or the election fails, Raft's timeouts apply.
+// pre-vote, which voters refuse while they have a leader. The vote itself is Raft's, so a wrong
+// poll can only cause a needless election. If the poll or the election fails, Raft's timeouts
+// apply.
 func (n *Node) watchLeaderLiveness(ctx context.Context) {
 	for ctx.Err() == nil {
 		_, leaderChanged := n.Leader()
@@ -126,8 +128,8 @@ func (n *Node) poll(ctx context.Context, l leaderTerm) map[string]pollResponse {
 }
 
 // chooseCandidate returns the voter with the most recent log. Of equal logs, the priority and then
-// the highest Raft id win. It returns "" if a voter is in a later term: an election has begun, and a
-// second candidate would split the votes.
+// the highest Raft id win. It returns "" if a voter is in a later term: an election has begun, and
+// a second candidate would split the votes.
 func chooseCandidate(responses map[string]pollResponse, term uint64) (candidate string) {
 	for id, response := range responses {
 		if response.Term > term {
@@ -195,9 +197,9 @@ func (n *Node) isGone(ctx context.Context, leader string) bool {
 	return n.hasExited(ctx, leader)
 }
 
-// hasExited reports whether the process that was the leader has exited. The leader's port alone does
-// not show that. It can seem closed because a firewall rejects the connections of this node, while
-// the connections of the leader pass. And it can be open because the process has restarted.
+// hasExited reports whether the process that was the leader has exited. The leader's port alone
+// does not show that. It can seem closed because a firewall rejects the connections of this node,
+// while the connections of the leader pass. And it can be open because the process has restarted.
 func (n *Node) hasExited(ctx context.Context, leader string) bool {
 	if n.peers.Port.HasRaftConnection(leader) {
 		return false

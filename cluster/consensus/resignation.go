@@ -26,8 +26,8 @@ import (
 // A leader whose disk is full does not resign. It transfers its leadership (full_disk_stepdown.go).
 
 const (
-	// campaignAgainAfter is how long a node that has resigned waits for the others to elect a leader,
-	// before the multiplier. It leaves time for several split votes.
+	// campaignAgainAfter is how long a node that has resigned waits for the others to elect a
+	// leader, before the multiplier. It leaves time for several split votes.
 	campaignAgainAfter = 10 * workaround.ElectionTimeout
 
 	// recheckPause is the pause after a leader has tested a fault, and has decided to stay.

@@ -75,7 +75,8 @@ func (n *Node) handleTrial(ctx context.Context, request trialRequest) (passed bo
 	}), nil
 }
 
-// couldReplicateTo reports whether a voter could elect this node, and store its entry of size bytes.
+// couldReplicateTo reports whether a voter could elect this node, and store its entry of size
+// bytes.
 func (n *Node) couldReplicateTo(ctx context.Context, raftID string, size int) bool {
 	m, err := n.peers.Member(raftID)
 	if err != nil || n.peers.Probe(ctx, m, size) != nil {

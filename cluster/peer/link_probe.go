@@ -13,7 +13,8 @@ const callEcho = "echo"
 // fits into a packet, even with jumbo frames of 9,000 bytes.
 const ProbeBytes = 10 << 10
 
-// errLargeMessagesLost describes a path that drops large packets, such as a tunnel with a wrong MTU.
+// errLargeMessagesLost describes a path that drops large packets, such as a tunnel with a wrong
+// MTU.
 var errLargeMessagesLost = errors.New(
 	"small messages pass, but large ones get no response in time: check the MTU and the bandwidth")
 

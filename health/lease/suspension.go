@@ -9,8 +9,8 @@ import (
 )
 
 // expire commits operations that [Lessor.due] has returned, if a majority can call this leader.
-// Otherwise the missing heartbeats say nothing about the instances. Then it drops the operations, and
-// suspends all deadlines until a majority can call again, or ctx ends.
+// Otherwise the missing heartbeats say nothing about the instances. Then it drops the operations,
+// and suspends all deadlines until a majority can call again, or ctx ends.
 func (m *Manager) expire(ctx context.Context, term uint64, ops []operation.Operation) {
 	if m.cluster.MajorityCanCall(ctx) {
 		m.commit(ctx, term, ops)

@@ -140,7 +140,8 @@ func (s *simulation) writable(nodes []*node, timeout time.Duration) bool {
 func (s *simulation) takesLargeWrites(nodes []*node) bool {
 	text := strings.Repeat("x", 900)
 	large := registry.Instance{
-		Service: "probe", ID: "large", Address: "10.0.0.8", Port: 9090, Metadata: map[string]string{"a": text, "b": text},
+		Service: "probe", ID: "large", Address: "10.0.0.8", Port: 9090,
+		Metadata: map[string]string{"a": text, "b": text},
 	}
 	register := operation.Register{Instance: large.Normalize()}
 	return !slices.ContainsFunc(nodes, func(n *node) bool { return !n.apply(register, 2*time.Second) })

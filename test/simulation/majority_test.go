@@ -16,9 +16,9 @@ import (
 // liveService has the instances that never stop sending heartbeats. None of them may expire; see [simulation.applied].
 const liveService = "live"
 
-// A minority, which mostly includes the leader, gets a fault that lets Raft's heartbeats pass. The other nodes must take
-// writes and keep their next leader, and the instances that send heartbeats to them must not expire.
-// The test runs a quarter as long as [TestConsistencyUnderFaultsInVirtualTime].
+// A minority, which mostly includes the leader, gets a fault that lets Raft's heartbeats pass. The other nodes must
+// take writes and keep their next leader, and the instances that send heartbeats to them must not expire. The test runs
+// a quarter as long as [TestConsistencyUnderFaultsInVirtualTime].
 func TestConnectedMajorityKeepsWorking(t *testing.T) {
 	simulateClusters(t, timeLimit(t)/4, func(s *simulation) {
 		defer s.stop()
@@ -63,7 +63,8 @@ func (s *simulation) checkConnectedMajority() {
 func (s *simulation) startLiveInstance(n *node, id string) (stop func()) {
 	ttl := oneOf(s.random, 2*time.Second, 5*time.Second, 10*time.Second, 15*time.Second)
 	i := registry.Instance{
-		Service: liveService, ID: id, Address: "10.0.0.8", Port: 9090, Lease: &registry.Lease{TTL: registry.Duration(ttl)},
+		Service: liveService, ID: id, Address: "10.0.0.8", Port: 9090,
+		Lease: &registry.Lease{TTL: registry.Duration(ttl)},
 	}
 	write := func(op operation.Operation) {
 		s.eventually(s.recoveryTime(), func() error {

@@ -5,7 +5,8 @@ package workaround
 // [LeaderLeaseTimeout]. To Raft this looks like a partition, so it is safe at any time.
 //
 // Raft itself can only transfer a leadership, for which the next leader needs the whole log. A
-// leader whose entries are lost on the network would stay the leader as long as its heartbeats pass.
+// leader whose entries are lost on the network would stay the leader as long as its heartbeats
+// pass.
 func (t *Transport) Resign(term uint64) { t.resignedTerm.Store(term) }
 
 // HasResigned reports whether the last call of [Transport.Resign] was for a term.

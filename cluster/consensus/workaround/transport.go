@@ -25,8 +25,8 @@ type Config struct {
 	// returns an error, the request is refused. It is called concurrently.
 	CheckRequest func(request any) error
 
-	// MayCampaign reports whether this node may ask for pre-votes now. It is called concurrently, also
-	// before [Transport.Start].
+	// MayCampaign reports whether this node may ask for pre-votes now. It is called concurrently,
+	// also before [Transport.Start].
 	MayCampaign func() bool
 }
 
@@ -132,7 +132,8 @@ func (t *Transport) handleRequest(rpc raft.RPC) {
 	t.send(t.toRaft, rpc)
 }
 
-// admit reports whether [Config.CheckRequest] accepts a request. If not, it responds with the error.
+// admit reports whether [Config.CheckRequest] accepts a request. If not, it responds with the
+// error.
 func (t *Transport) admit(rpc raft.RPC) bool {
 	err := t.config.CheckRequest(rpc.Command)
 	if err != nil {

@@ -21,8 +21,8 @@ const (
 	// An election takes about as long.
 	confirmDelay = 1500 * time.Millisecond
 
-	// viewTimeout limits the request for a seed's view of the cluster. That response is large, so it
-	// never passes a wrong MTU, and the other checks need the time.
+	// viewTimeout limits the request for a seed's view of the cluster. That response is large, so
+	// it never passes a wrong MTU, and the other checks need the time.
 	viewTimeout = 3 * time.Second
 
 	// clockSamples is how often the clock of a node is read; see [node.readClock].
