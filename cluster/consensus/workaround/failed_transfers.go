@@ -42,19 +42,11 @@ func (t *Transport) TransferLeadership(ctx context.Context, header raft.RPCHeade
 func (t *Transport) transfer(ctx context.Context, header raft.RPCHeader, to raft.Server) error {
 	term := t.raft.CurrentTerm()
 	for t.leads(term) {
-		// A request without entries succeeds if the receiver has the previous entry.
-		// A leader's last entry is of its own term.
-		request := &raft.AppendEntriesRequest{
-			RPCHeader:    header,
-			Term:         term,
-			PrevLogEntry: t.raft.LastIndex(),
-			PrevLogTerm:  term,
-		}
-		var response raft.AppendEntriesResponse
-		if err := t.NetworkTransport.AppendEntries(to.ID, to.Address, request, &response); err != nil {
+		caughtUp, err := t.hasWholeLog(header, term, to)
+		if err != nil {
 			return err
 		}
-		if response.Success && ctx.Err() == nil {
+		if caughtUp && ctx.Err() == nil {
 			startElection := &raft.TimeoutNowRequest{RPCHeader: header}
 			return t.TimeoutNow(to.ID, to.Address, startElection, new(raft.TimeoutNowResponse))
 		}
@@ -63,4 +55,24 @@ func (t *Transport) transfer(ctx context.Context, header raft.RPCHeader, to raft
 		}
 	}
 	return raft.ErrNotLeader
+}
+
+// hasWholeLog asks a voter whether it has the last entry of this node, which leads in a term.
+func (t *Transport) hasWholeLog(header raft.RPCHeader, term uint64, to raft.Server) (bool, error) {
+	// The request must name an entry that exists, or the voter would find that the logs have
+	// diverged. The last entry is of this term from when the leader has stored its first one, until
+	// its leadership ends.
+	if LastTerm(t.raft) != term {
+		return false, nil
+	}
+	last := t.raft.LastIndex()
+	if !t.leads(term) {
+		return false, raft.ErrNotLeader
+	}
+
+	// A request without entries succeeds if the receiver has the previous entry.
+	request := &raft.AppendEntriesRequest{RPCHeader: header, Term: term, PrevLogEntry: last, PrevLogTerm: term}
+	var response raft.AppendEntriesResponse
+	err := t.NetworkTransport.AppendEntries(to.ID, to.Address, request, &response)
+	return response.Success, err
 }
