@@ -17,7 +17,7 @@ import (
 //
 // Indexes and terms do not show all cases. If the other side has passed this node's index in a term
 // with the same number, only the comparison of the state hashes finds the difference. If it has
-// also compacted its log, its snapshot replaces this node's state.
+// compacted its log past that index, its snapshot can replace this node's state unnoticed.
 
 // Diverged returns a [fault.ErrNotReady] if this node has applied an entry that its leader lacks.
 // The error says what to do. It stays until the process ends.
@@ -34,7 +34,7 @@ func (n *Node) markDiverged(applied uint64) error {
 	err := fmt.Errorf("%w: this node has applied writes up to index %d that its leader lacks, "+
 		"probably because voters were restored from old disk snapshots. "+
 		"Save the state of each node with 'muster snapshot save --stale'. "+
-		"Then start the nodes that were not restored with empty data directories, "+
+		"Then give each node that was not restored an empty data directory, "+
 		"and restart any other node with this error. "+
 		"'muster snapshot restore' brings back the state that you want to keep", fault.ErrNotReady, applied)
 	if n.diverged.CompareAndSwap(nil, &err) {
