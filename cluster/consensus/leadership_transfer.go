@@ -73,8 +73,9 @@ func (n *Node) transferToVoter(ctx context.Context, raftID, reason string) error
 	return err
 }
 
-// transferCandidates returns the other voters that run. Healthy voters come first. Within each of
-// the two groups, the longest log comes first, because that voter can take over soonest.
+// transferCandidates returns the other voters that run. Those that are healthy and can lead come
+// first. Within each of the two groups, the longest log comes first, because that voter can take
+// over soonest.
 func (n *Node) transferCandidates(members peer.View) peer.View {
 	others := members.Filter(func(e peer.Entry) bool {
 		isOtherVoter := e.Voter && e.RaftID != n.id
@@ -86,9 +87,9 @@ func (n *Node) transferCandidates(members peer.View) peer.View {
 	})
 
 	health := members.Health()
-	isHealthy := func(e peer.Entry) bool { return health[e.RaftID].State == api.NodeHealthy }
-	healthy := others.Filter(isHealthy)
-	return append(healthy, slices.DeleteFunc(others, isHealthy)...)
+	isPreferred := func(e peer.Entry) bool { return health[e.RaftID].State == api.NodeHealthy && e.Status.CanLead }
+	preferred := others.Filter(isPreferred)
+	return append(preferred, slices.DeleteFunc(others, isPreferred)...)
 }
 
 // drainTimeout is how long a transfer waits for entries that are being replicated.

@@ -141,6 +141,44 @@ func TestNodeThatHasResignedStandsAgainIfNobodyIsElected(t *testing.T) {
 	})
 }
 
+// An operator returns the leadership to the node again and again, although its fault lasts.
+func TestNodeThatHasResignedWaitsLongerEachTime(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c, faulty, others := w.settledCluster(3)
+		w.loseLargePackets(faulty, others...)
+		leadAndResign := func() time.Time {
+			faulty.must(c.leader().transferToVoter(t.Context(), faulty.id, "a test"))
+			others[0].must(others[0].writeBytes(largeWrite, time.Minute))
+			return time.Now()
+		}
+
+		leadAndResign()
+		second := leadAndResign()
+		third := leadAndResign()
+		if pause, want := third.Sub(second), 2*minResignationPause; pause < want-time.Second {
+			t.Errorf("the third resignation came %s after the second, want %s", pause, want)
+		}
+	})
+}
+
+func TestTransferPrefersVoterThatCanLead(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		_, leader, followers := w.settledCluster(3)
+		for _, resigned := range followers {
+			members := leader.peers.View()
+			for i := range members {
+				members[i].Status.CanLead = members[i].RaftID != resigned.id
+			}
+			candidates := leader.transferCandidates(members)
+			if len(candidates) != 2 || candidates[1].RaftID != resigned.id {
+				t.Errorf("%s can't lead, but is not the last of two candidates", resigned.config.Name)
+			}
+		}
+	})
+}
+
 func TestLeaderStaysIfAllLinksAreSlow(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(_ *testing.T, w *testNetwork) {

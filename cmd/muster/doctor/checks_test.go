@@ -167,6 +167,15 @@ func TestChecks(t *testing.T) {
 	}
 }
 
+func TestNoQuorumIsNotReportedWhileWritesSucceed(t *testing.T) {
+	s := healthySurvey()
+	s.nodes[1].Health = api.NodeUnreachable
+	s.nodes[2].Health = api.NodeUnreachable
+	if got := fmt.Sprint(s.checkQuorum()); !strings.Contains(got, "writes still succeed") {
+		t.Errorf("got %s, want a warning that writes still succeed", got)
+	}
+}
+
 func TestManyServicesWithMixedWeightsGiveOneShortWarning(t *testing.T) {
 	s := healthySurvey()
 	for n := range 1000 {
