@@ -322,6 +322,22 @@ func TestHedgedWriteLeavesAnUnresponsiveNodeBehind(t *testing.T) {
 	})
 }
 
+func TestWriteIsHedgedSoonerAfterAQuickResponse(t *testing.T) {
+	for latency, want := range map[time.Duration]time.Duration{0: failoverHedgeDelay, quickLatency: leaderHedgeDelay} {
+		synctest.Test(t, func(t *testing.T) {
+			first, second := serve(t, unresponsive), serve(t, respondOK)
+			c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true})
+			c.latencies.responded(heartbeat, latency, false)
+
+			began := time.Now()
+			do(t, c, Deregister("payments", "p1", 0))
+			if took := time.Since(began); took != want {
+				t.Errorf("after a response in %s, the write took %s, want %s", latency, took, want)
+			}
+		})
+	}
+}
+
 func TestWritesWithoutKeyAreNotHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := serve(t, unresponsive), serve(t, respondOK)

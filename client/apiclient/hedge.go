@@ -25,12 +25,15 @@ const (
 const (
 	// How long a node may be unresponsive before a hedged call also asks the next one.
 	// A short deadline shortens these times.
-	localHedgeDelay = 250 * time.Millisecond
-	minHedgeDelay   = 10 * time.Millisecond
+	localHedgeDelay  = 250 * time.Millisecond
+	leaderHedgeDelay = time.Second // Each try adds to the leader's load.
+	minHedgeDelay    = 10 * time.Millisecond
 
-	// leaderHedgeDelay replaces localHedgeDelay for calls that need the leader. Each try adds to
-	// the leader's load, so the client waits until the nodes have replaced a silent one.
-	leaderHedgeDelay = 450 * time.Millisecond
+	// failoverHedgeDelay limits the first delay if the last response took less than quickLatency.
+	// The nodes have replaced a silent leader by then. A new client does not use it, because
+	// thousands that start at once would only delay each other.
+	failoverHedgeDelay = 450 * time.Millisecond
+	quickLatency       = 100 * time.Millisecond
 
 	// slowClusterTimeout is the least time limit of a try if the client hedges. A try that is given
 	// up closes its connection, and the next one costs a slow node a handshake and the same work
@@ -61,12 +64,16 @@ func (c *Client) planHedges(ctx context.Context, call request, nodes []*endpoint
 	if deadline, ok := ctx.Deadline(); ok {
 		half = min(half, time.Until(deadline)/2)
 	}
-	delay := max(min(call.hedgeDelay, half/time.Duration(len(nodes))), 2*c.latencies.expected(call.kind), minHedgeDelay)
+	least := max(2*c.latencies.expected(call.kind), minHedgeDelay)
+	delay := max(min(call.hedgeDelay, half/time.Duration(len(nodes))), least)
 	plan := hedgePlan{
 		delay:       delay,
 		laterDelay:  delay,
 		repeatAfter: max(half, delay*time.Duration(len(nodes))),
 		repeated:    nodes[:1],
+	}
+	if c.latencies.lastWasQuick() {
+		plan.delay = max(min(delay, failoverHedgeDelay), least)
 	}
 	// Heartbeats are most of the load, so they get fewer hedged tries if their lease has the time.
 	if call.kind == heartbeat && delay > overloadLatency && !c.endpoints.mayBeBalancer() {
@@ -88,6 +95,7 @@ func (c *Client) tryTimeout(call request) time.Duration {
 type latencies struct {
 	mu     sync.Mutex
 	last   time.Duration // of the last response of any kind
+	quick  bool          // there has been a response, and the last took less than quickLatency
 	byKind [callKinds]latency
 }
 
@@ -110,6 +118,12 @@ func (l *latencies) expected(kind callKind) time.Duration {
 	}
 }
 
+func (l *latencies) lastWasQuick() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.quick
+}
+
 // responded records how long a response took, and whether it came before those of hedged tries.
 func (l *latencies) responded(kind callKind, took time.Duration, hedgedInVain bool) {
 	l.mu.Lock()
@@ -119,6 +133,7 @@ func (l *latencies) responded(kind callKind, took time.Duration, hedgedInVain bo
 		clear(l.byKind[:]) // The speed of the cluster has changed, probably for all kinds.
 	}
 	l.last = took
+	l.quick = took < quickLatency
 	l.byKind[kind] = latency{took, time.Now()}
 }
 
