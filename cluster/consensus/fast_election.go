@@ -48,6 +48,7 @@ type pollResponse struct {
 	LastTerm  uint64 `json:"last_term"`
 	LastIndex uint64 `json:"last_index"`
 	StaysOut  bool   `json:"stays_out"` // see [resignationMonitor]
+	NoLeader  bool   `json:"no_leader"` // Raft's timeout has passed, so this voter no longer polls
 }
 
 // watchLeaderLiveness starts an election without waiting for Raft's timeout if the leader is gone:
@@ -152,10 +153,14 @@ func chooseCandidate(responses map[string]pollResponse, term uint64) (candidate 
 // priority decides between voters with equal logs. It can't come before the log, because a voter
 // refuses a candidate with an older log than its own.
 func (r pollResponse) priority() int {
-	if r.StaysOut {
+	switch {
+	case r.StaysOut:
 		return 0
+	case r.NoLeader: // It would not learn that it is the candidate.
+		return 1
+	default:
+		return 2
 	}
-	return 1
 }
 
 func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse, error) {
@@ -172,6 +177,7 @@ func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse
 		LastTerm:  workaround.LastTerm(n.raft),
 		LastIndex: n.raft.LastIndex(),
 		StaysOut:  n.resignation.staysOut.Load(),
+		NoLeader:  n.currentLeader().Leader == "",
 	}, nil
 }
 

@@ -84,12 +84,12 @@ func TestChooseCandidate(t *testing.T) {
 		a, b pollResponse
 		want string
 	}{
-		"equal logs":             {pollResponse{3, 3, 9, false}, pollResponse{3, 3, 9, false}, "b"},
-		"a longer log":           {pollResponse{3, 3, 10, false}, pollResponse{3, 3, 9, false}, "a"},
-		"an entry of a new term": {pollResponse{3, 3, 9, false}, pollResponse{3, 2, 10, false}, "a"},
-		"one stays out":          {pollResponse{3, 3, 9, false}, pollResponse{3, 3, 9, true}, "a"},
-		"only that one can win":  {pollResponse{3, 3, 9, false}, pollResponse{3, 3, 10, true}, "b"},
-		"an election has begun":  {pollResponse{4, 3, 9, false}, pollResponse{3, 3, 9, false}, ""},
+		"equal logs":             {pollResponse{3, 3, 9, false, false}, pollResponse{3, 3, 9, false, false}, "b"},
+		"a longer log":           {pollResponse{3, 3, 10, false, false}, pollResponse{3, 3, 9, false, false}, "a"},
+		"an entry of a new term": {pollResponse{3, 3, 9, false, false}, pollResponse{3, 2, 10, false, false}, "a"},
+		"one stays out":          {pollResponse{3, 3, 9, false, false}, pollResponse{3, 3, 9, true, false}, "a"},
+		"only that one can win":  {pollResponse{3, 3, 9, false, false}, pollResponse{3, 3, 10, true, false}, "b"},
+		"an election has begun":  {pollResponse{4, 3, 9, false, false}, pollResponse{3, 3, 9, false, false}, ""},
 	} {
 		if got := chooseCandidate(map[string]pollResponse{"a": c.a, "b": c.b}, 3); got != c.want {
 			t.Errorf("%s: the candidate is %q, want %q", name, got, c.want)
@@ -230,6 +230,23 @@ func TestSilentLeaderIsReplacedWithinHalfASecond(t *testing.T) {
 			defer w.Cut(n.host, leader.host)()
 		}
 		wantFastElection(t, followers[0], leader.Term(), 450*time.Millisecond)
+	})
+}
+
+// The voter that is cut off first has the highest id. It has no leader any more when the other one polls.
+func TestPartitionThatReachesOneVoterFirstDelaysNoElection(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		_, leader, followers := w.settledCluster(3)
+		slices.SortFunc(followers, byRaftID)
+		first, second := followers[1], followers[0]
+		defer w.Cut(leader.host, first.host)()
+		defer w.Cut(first.host, leader.host)()
+		time.Sleep(2 * time.Second)
+
+		defer w.Cut(leader.host, second.host)()
+		defer w.Cut(second.host, leader.host)()
+		wantFastElection(t, second, leader.Term(), 450*time.Millisecond)
 	})
 }
 
