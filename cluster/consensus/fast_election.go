@@ -172,12 +172,15 @@ func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse
 			return pollResponse{}, ctx.Err()
 		}
 	}
+
+	// A new candidate has no leader either. Its term tells the two apart, and so is read second.
+	noLeader := n.currentLeader().Leader == ""
 	return pollResponse{
-		Term:      n.raft.CurrentTerm(),
+		Term:      max(n.raft.CurrentTerm(), n.candidateTerm.Load()),
 		LastTerm:  workaround.LastTerm(n.raft),
 		LastIndex: n.raft.LastIndex(),
 		StaysOut:  n.resignation.staysOut.Load(),
-		NoLeader:  n.currentLeader().Leader == "",
+		NoLeader:  noLeader,
 	}, nil
 }
 
@@ -223,9 +226,11 @@ func (n *Node) hasExited(ctx context.Context, leader string) bool {
 func (n *Node) becomeCandidate(l leaderTerm) {
 	n.log.Info("a majority finds that the leader is gone; this node starts an election",
 		"leader", n.peers.NameOf(l.Leader), "term", l.Term)
+	n.candidateTerm.Store(l.Term + 1)
 	request := &raft.TimeoutNowRequest{RPCHeader: n.rpcHeader()}
 	err := n.transport.TimeoutNow(raft.ServerID(n.id), peer.OwnRaft, request, new(raft.TimeoutNowResponse))
 	if err != nil {
+		n.candidateTerm.Store(0)
 		n.log.Debug("the election did not start", "error", err)
 	}
 }

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )
@@ -247,6 +250,41 @@ func TestPartitionThatReachesOneVoterFirstDelaysNoElection(t *testing.T) {
 		defer w.Cut(leader.host, second.host)()
 		defer w.Cut(second.host, leader.host)()
 		wantFastElection(t, second, leader.Term(), 450*time.Millisecond)
+	})
+}
+
+// slowCandidate delays Raft just before it stores the term of its election.
+type slowCandidate struct{ hclog.Logger }
+
+func (slowCandidate) Info(message string, _ ...any) {
+	if message == "entering candidate state" {
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+// A candidate has no leader, and is still in the old term until its disk has stored the new one.
+func TestCandidateReportsItsTermBeforeItIsStored(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3, func(c *testConfig) {
+			c.TuneRaft = func(r *raft.Config) { r.Logger = slowCandidate{r.Logger} }
+		})
+		leader := c.leader()
+		time.Sleep(time.Second)
+		gone := leader.currentLeader()
+		candidate := slices.MaxFunc(c.others(leader), byRaftID)
+		for _, n := range c.others(leader) {
+			defer w.Cut(leader.host, n.host)()
+		}
+		for candidate.currentLeader() == gone {
+			time.Sleep(time.Millisecond)
+		}
+
+		response, err := candidate.handleLeaderGone(t.Context(), gone)
+		if err != nil || response.Term != gone.Term+1 {
+			t.Errorf("got %+v, %v, want term %d, which keeps other voters from standing", response, err, gone.Term+1)
+		}
+		time.Sleep(time.Second)
 	})
 }
 

@@ -59,6 +59,10 @@ type Node struct {
 	stopping atomic.Bool
 	stopped  chan struct{}
 	stopErr  error
+
+	// candidateTerm is the term of the last fast election that this node has started. Raft reports
+	// that term only after it is on disk.
+	candidateTerm atomic.Uint64
 }
 
 // Membership tells a [Node] whether it is a member of a cluster, and if not, why.
