@@ -338,6 +338,21 @@ func TestWriteIsHedgedSoonerAfterAQuickResponse(t *testing.T) {
 	}
 }
 
+func TestDrainIsNotHedgedWhileTheNodeMayWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first, second := serve(t, unresponsive), serve(t, respondOK)
+		c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true})
+		c.latencies.responded(heartbeat, 0, false)
+
+		const drain = time.Second
+		began := time.Now()
+		do(t, c, Deregister("payments", "p1", drain))
+		if took := time.Since(began); took < drain {
+			t.Errorf("the second node was asked after %s, want at least %s", took, drain)
+		}
+	})
+}
+
 func TestWritesWithoutKeyAreNotHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := serve(t, unresponsive), serve(t, respondOK)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/api"
 )
 
 // One unresponsive node and a slow cluster look the same at first, but need opposite reactions. A
@@ -72,7 +74,8 @@ func (c *Client) planHedges(ctx context.Context, call request, nodes []*endpoint
 		repeatAfter: max(half, delay*time.Duration(len(nodes))),
 		repeated:    nodes[:1],
 	}
-	if c.latencies.lastWasQuick() {
+	waitsOnlyForLeader := call.kind == leaderCall && !call.query.Has(api.ParamDrain)
+	if waitsOnlyForLeader && c.latencies.lastWasQuick() {
 		plan.delay = max(min(delay, failoverHedgeDelay), least)
 	}
 	// Heartbeats are most of the load, so they get fewer hedged tries if their lease has the time.
