@@ -31,9 +31,9 @@ const (
 	leaderHedgeDelay = time.Second // Each try adds to the leader's load.
 	minHedgeDelay    = 10 * time.Millisecond
 
-	// failoverHedgeDelay limits the first delay if the last response took less than quickLatency.
-	// The nodes have replaced a silent leader by then. A new client does not use it, because
-	// thousands that start at once would only delay each other.
+	// failoverHedgeDelay replaces leaderHedgeDelay before the first hedged try, if the last
+	// response took less than quickLatency. The nodes have replaced a silent leader by then. A new
+	// client does not use it, because thousands that start at once would only delay each other.
 	failoverHedgeDelay = 450 * time.Millisecond
 	quickLatency       = 100 * time.Millisecond
 
