@@ -49,6 +49,8 @@ type fleetResult struct {
 	memory               float64 // in MiB
 	drain                time.Duration
 	confirmed            int
+
+	restElections, drainElections int
 }
 
 // phase is a disturbance, up to the end of the next leases.
@@ -69,7 +71,10 @@ func measureFleet(ctx context.Context, c *cluster, clients int, minute time.Dura
 	if r.coldStart, err = f.measurePhase(ctx, "cold start", f.startClients); err != nil || r.coldStart.missing > 0 {
 		return r, err
 	}
-	if err := cmp.Or(f.measureRest(ctx, &r), f.measureDrain(ctx, &r)); err != nil {
+	if r.restElections, err = f.electionsDuring(func() error { return f.measureRest(ctx, &r) }); err != nil {
+		return r, err
+	}
+	if r.drainElections, err = f.electionsDuring(func() error { return f.measureDrain(ctx, &r) }); err != nil {
 		return r, err
 	}
 	if r.outage, err = f.measurePhase(ctx, "outage", f.restartNodes); err != nil || r.outage.missing > 0 {
@@ -122,17 +127,38 @@ func (f *fleet) status(since time.Time) (sum workerStatus, err error) {
 
 // counts returns the connections since the start of the clients, and the other counts since the start of the nodes.
 func (f *fleet) counts(ctx context.Context) (p phase, err error) {
-	for _, host := range f.hosts {
-		text, err := os.ReadFile(f.dataDir(host) + ".log")
-		if err != nil {
-			return p, err
-		}
-		p.elections += bytes.Count(text, []byte("this node is the leader"))
+	if p.elections, err = f.elections(); err != nil {
+		return p, err
 	}
 	s, statusErr := f.status(time.Now())
 	metrics, err := f.metrics(ctx)
 	p.connections, p.expired = s.Connections, int(sumOf(metrics, "muster_leases_expired_total"))
 	return p, cmp.Or(statusErr, err)
+}
+
+// elections returns how often a node has become the leader since the start of the nodes.
+func (f *fleet) elections() (count int, _ error) {
+	for _, host := range f.hosts {
+		text, err := os.ReadFile(f.dataDir(host) + ".log")
+		if err != nil {
+			return 0, err
+		}
+		count += bytes.Count(text, []byte("this node is the leader"))
+	}
+	return count, nil
+}
+
+// electionsDuring returns how often a node becomes the leader while measure runs.
+func (f *fleet) electionsDuring(measure func() error) (int, error) {
+	before, err := f.elections()
+	if err != nil {
+		return 0, err
+	}
+	if err := measure(); err != nil {
+		return 0, err
+	}
+	after, err := f.elections()
+	return after - before, err
 }
 
 // metrics returns the metrics of all nodes in Prometheus's text format.
@@ -302,6 +328,14 @@ func fleetTable(results []fleetResult) string {
 	measured := func(name, unit string, of func(fleetResult) float64) {
 		add(name, func(r fleetResult) string { return figure{unit: unit}.format(of(r)) })
 	}
+	countedIfDrained := func(name string, count func(fleetResult) int) {
+		add(name, func(r fleetResult) string {
+			if r.drain == 0 {
+				return ""
+			}
+			return strconv.Itoa(count(r))
+		})
+	}
 	addPhase := func(name string, of func(fleetResult) phase) {
 		add(name+": until all clients work", func(r fleetResult) string {
 			if p := of(r); p.missing > 0 {
@@ -328,8 +362,10 @@ func fleetTable(results []fleetResult) string {
 	measured("at rest: CPU of all nodes", cores.unit, func(r fleetResult) float64 { return 100 * r.cores })
 	measured("at rest: CPU of the leader", cores.unit, func(r fleetResult) float64 { return 100 * r.leaderCores })
 	measured("at rest: memory", memory.unit, func(r fleetResult) float64 { return r.memory })
+	countedIfDrained("at rest: elections", func(r fleetResult) int { return r.restElections })
 	measured("drain: time", " s", func(r fleetResult) float64 { return r.drain.Seconds() })
 	measured("drain: confirmations", "", func(r fleetResult) float64 { return float64(r.confirmed) })
+	countedIfDrained("drain: elections", func(r fleetResult) int { return r.drainElections })
 	addPhase("outage", func(r fleetResult) phase { return r.outage })
 	addPhase("flood", func(r fleetResult) phase { return r.flood })
 	measured("flood: responses to it", "/s", func(r fleetResult) float64 { return r.floodRate })
