@@ -115,7 +115,8 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	s.body = pieceWriter{w: w, nextPiece: func() { s.beginPiece(pieceSize) }}
 	defer h.node.OnShutdown(s.interrupt)()
 	defer h.node.OnRevoked(w.caller, func(error) { s.interrupt() })()
-	if err := opened.Run(r.Context(), s.send); w.status == 0 {
+	waitInQueue := func() { w.waitInQueue(0) } // The size of the events is not known yet.
+	if err := opened.Run(r.Context(), s.send, waitInQueue); w.status == 0 {
 		return err // Nothing was sent, for example because a limit has refused the first events.
 	}
 

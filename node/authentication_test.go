@@ -152,7 +152,7 @@ func (c cluster) openWatch(t *testing.T, secret auth.Secret) (id string, lose fu
 			hello <- strings.Split(string(events[0].Data), `"`)[3]
 		}
 		return nil
-	})
+	}, func() {})
 	synctest.Wait()
 	return <-hello, w.Close
 }

@@ -45,7 +45,11 @@ const (
 
 // Run sends events until send fails, ctx ends, the caller's token is revoked or expires, or the
 // node shuts down or misses writes. It returns the reason. The caller can then resume on any node.
-func (w *Watch) Run(ctx context.Context, send Send) error {
+//
+// Whenever the watch wakes up, it calls waitInQueue before it creates events. That function blocks
+// until it is the turn of the caller's connection. One change can wake thousands of watches, and
+// Raft would miss its timeouts if it ran after all of them.
+func (w *Watch) Run(ctx context.Context, send Send, waitInQueue func()) error {
 	ctx, cancel := w.node.untilShutdown(ctx)
 	defer cancel()
 	ctx, release := w.node.untilRevoked(ctx, w.caller)
@@ -91,6 +95,7 @@ func (w *Watch) Run(ctx context.Context, send Send) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+		waitInQueue()
 	}
 }
 

@@ -208,7 +208,7 @@ func TestCallsAboutOneNodeAreRelayed(t *testing.T) {
 		var hello api.Hello
 		_ = opened.Run(ctx, func(events ...watch.Event) error {
 			return errors.Join(io.EOF, json.Unmarshal(events[0].Data, &hello))
-		})
+		}, func() {})
 		want := func(what string, got, want error) {
 			t.Helper()
 			if !errors.Is(got, want) {
