@@ -53,7 +53,7 @@ func main() {
 		"compare the CPU time of Consul's API and of DNS with Consul instead")
 	flag.StringVar(&o.sizes, "sizes", "10000,100000,1000000", "numbers of instances for -growth, in rising order")
 	flag.BoolVar(&o.clients, "clients", false, "measure many SDK clients instead; the outage lasts 240 times -duration")
-	flag.StringVar(&o.fleets, "fleets", "5000,5000+tls", "numbers of clients for -clients")
+	flag.StringVar(&o.fleets, "fleets", "5000,3500+tls", "numbers of clients for -clients")
 	flag.BoolVar(&o.worker, "worker", false, "run clients for another process with -clients")
 	flag.StringVar(&o.docs, "docs", "",
 		"output directory; by default docs/explanation, unless a flag limits or changes the measurements")
