@@ -19,8 +19,8 @@ const (
 	// queue would delay the heartbeats of other clients. scripts/long.sh flood measures this.
 	nodeSlots = 32
 
-	// smallWrite is the size in bytes up to which a write is small.
-	smallWrite = 2 << 10
+	// SmallWrite is the size in bytes up to which a write is small.
+	SmallWrite = 2 << 10
 )
 
 // queue is where connections wait for the CPUs.
@@ -81,7 +81,7 @@ func (c *Conn) wait(threshold int64) {
 // BeforeWrite waits until bytes may be sent. The front end calls it for a response or events,
 // before it copies or encrypts them. So waiting connections hold no buffers.
 func (c *Conn) BeforeWrite(bytes int) {
-	if bytes > smallWrite {
+	if bytes > SmallWrite {
 		c.wait(fewConnections)
 	} else {
 		c.wait(manyConnections)

@@ -39,7 +39,7 @@ func TestConnectionsOfABusyAddressAreQueued(t *testing.T) {
 			connect(cs, "127.0.0.1")
 		}
 		write := func(bytes int) func() { return func() { c.BeforeWrite(bytes) } }
-		if waits(write(smallWrite)) || !waits(write(smallWrite+1)) {
+		if waits(write(SmallWrite)) || !waits(write(SmallWrite+1)) {
 			t.Error("want that only a large write waits for a slot")
 		}
 		if waits(read) {
