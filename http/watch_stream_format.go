@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/quota"
 	"github.com/musterhq/muster/node/watch"
 )
 
@@ -115,8 +116,7 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	s.body = pieceWriter{w: w, nextPiece: func() { s.beginPiece(pieceSize) }}
 	defer h.node.OnShutdown(s.interrupt)()
 	defer h.node.OnRevoked(w.caller, func(error) { s.interrupt() })()
-	waitInQueue := func() { w.waitInQueue(0) } // The size of the events is not known yet.
-	if err := opened.Run(r.Context(), s.send, waitInQueue); w.status == 0 {
+	if err := opened.Run(r.Context(), s.send, s.waitInQueue); w.status == 0 {
 		return err // Nothing was sent, for example because a limit has refused the first events.
 	}
 
@@ -135,6 +135,8 @@ type stream struct {
 	format  string // the content type
 	metrics *metrics
 	buffer  []byte
+
+	hasWaited bool // the next piece need not wait in the queue again, unless it is large
 
 	kind    api.EventType // of the last event
 	counter prometheus.Counter
@@ -193,8 +195,17 @@ func (s *stream) send(events ...watch.Event) error {
 	return err
 }
 
+// waitInQueue waits for the turn of events that do not exist yet. It expects them to be small.
+func (s *stream) waitInQueue() {
+	s.w.waitInQueue(quota.SmallWrite)
+	s.hasWaited = true
+}
+
 func (s *stream) beginPiece(bytes int) {
-	s.w.waitInQueue(bytes)
+	if !s.hasWaited || bytes > quota.SmallWrite {
+		s.w.waitInQueue(bytes)
+	}
+	s.hasWaited = false
 	s.renewDeadline()
 }
 
