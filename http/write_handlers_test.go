@@ -285,7 +285,7 @@ func (f *fixture) openGateway() string {
 				first <- events[0].Data
 			}
 			return nil
-		})
+		}, func() {})
 	}()
 	var hello api.Hello
 	if err := json.Unmarshal(<-first, &hello); err != nil {
