@@ -116,7 +116,7 @@ func (h *handler) watch(w *response, r *nethttp.Request) error {
 	s.body = pieceWriter{w: w, nextPiece: func() { s.beginPiece(pieceSize) }}
 	defer h.node.OnShutdown(s.interrupt)()
 	defer h.node.OnRevoked(w.caller, func(error) { s.interrupt() })()
-	if err := opened.Run(r.Context(), s.send, s.waitInQueue); w.status == 0 {
+	if err := opened.Run(r.Context(), s.send, s.beforeEvents); w.status == 0 {
 		return err // Nothing was sent, for example because a limit has refused the first events.
 	}
 
@@ -195,8 +195,8 @@ func (s *stream) send(events ...watch.Event) error {
 	return err
 }
 
-// waitInQueue waits for the turn of events that do not exist yet. It expects them to be small.
-func (s *stream) waitInQueue() {
+// beforeEvents waits as for a small write, because the size of the next events is not known yet.
+func (s *stream) beforeEvents() {
 	s.w.waitInQueue(quota.SmallWrite)
 	s.hasWaited = true
 }

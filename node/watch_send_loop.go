@@ -46,9 +46,9 @@ const (
 // Run sends events until send fails, ctx ends, the caller's token is revoked or expires, or the
 // node shuts down or misses writes. It returns the reason. The caller can then resume on any node.
 //
-// Whenever the watch wakes up, it calls waitInQueue before it creates events. That function blocks
-// until it is the turn of the caller's connection. One change can wake thousands of watches, and
-// Raft would miss its timeouts if it ran after all of them.
+// Before Run creates events, except for the first ones, it calls waitInQueue. That function waits
+// in the queue of the connections. One change can wake thousands of watches, and Raft would miss
+// its timeouts if it ran after all of them.
 func (w *Watch) Run(ctx context.Context, send Send, waitInQueue func()) error {
 	ctx, cancel := w.node.untilShutdown(ctx)
 	defer cancel()
@@ -121,8 +121,8 @@ func (w *Watch) start(ctx context.Context, send Send) error {
 	return err
 }
 
-// pendingEvents returns the events up to the latest state. It waits in the queue for the CPUs
-// unless they are cheap to create. Transitions never are.
+// pendingEvents returns the events up to the latest state. It uses [Watch.computeEvents] unless
+// they are cheap to create. Transitions never are.
 func (w *Watch) pendingEvents(ctx context.Context, bookmark bookmarkKind) ([]watch.Event, error) {
 	if !w.request.Transitions {
 		events, err := w.nextEvents(ctx, bookmark, w.cursor.AdvanceIfCheap)

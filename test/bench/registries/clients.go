@@ -330,7 +330,7 @@ func fleetTable(results []fleetResult) string {
 	}
 	countedIfDrained := func(name string, count func(fleetResult) int) {
 		add(name, func(r fleetResult) string {
-			if r.drain == 0 {
+			if r.drain == 0 { // The run has ended before the drain.
 				return ""
 			}
 			return strconv.Itoa(count(r))
