@@ -79,7 +79,8 @@ func (c *Conn) wait(threshold int64) {
 }
 
 // BeforeWrite waits until bytes may be sent. The front end calls it for a response or events,
-// before it creates, copies or encrypts them. So waiting connections hold no buffers.
+// before it copies or encrypts them. So waiting connections hold no buffers. A watch calls it even
+// before it creates its events.
 func (c *Conn) BeforeWrite(bytes int) {
 	if bytes > SmallWrite {
 		c.wait(fewConnections)
