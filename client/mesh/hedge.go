@@ -3,7 +3,6 @@ package mesh
 import (
 	"cmp"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/client/outcome"
@@ -29,17 +28,18 @@ const minSlowResponse = 50 * time.Millisecond
 // hedgeGroup is a try together with the hedges that start because its response is late. There are
 // two reasons for a hedge: the delay of [WithHedging] has passed, or a GET or HEAD is slow.
 type hedgeGroup struct {
-	call          *call
-	firstReturned sync.WaitGroup // unlike channels, these need no allocation
-	decided       sync.WaitGroup
+	call     *call
+	first    *try
+	timer    *time.Timer   // calls [hedgeGroup.run]
+	returned chan *try     // each try, when it has failed or has its response headers
+	decided  chan struct{} // closed when best is final
 
 	// The goroutine of [hedgeGroup.run] owns the rest, and the call.
-	delay    time.Duration // until the next hedge
-	forSlow  bool          // whether the next hedge is for a slow response, and counts as a retry
-	hedges   int           // of [WithHedging]
-	running  []*try
-	returned chan *try
-	best     *try
+	delay   time.Duration // until the next hedge
+	forSlow bool          // whether the next hedge is for a slow response, and counts as a retry
+	hedges  int           // of [WithHedging]
+	running []*try
+	best    *try
 }
 
 // sendWithHedges sends a try that has its connection. It returns that try or a better one. The try
@@ -49,19 +49,38 @@ func (c *call) sendWithHedges(first *try) *try {
 		first.send()
 		return first
 	}
-	g := &hedgeGroup{call: c}
+	g := c.transport.unusedHedgeGroup()
+	g.call = c
+	g.first = first
 	g.planHedgeAfter(first, first.connectedAt)
-	g.firstReturned.Add(1)
-	g.decided.Add(1)
-	timer := time.AfterFunc(g.delay, func() { g.run(first) })
+	g.timer.Reset(g.delay)
 	first.send()
-	if timer.Stop() {
+	if g.timer.Stop() {
+		c.transport.keepUnused(g)
 		return first
 	}
 	first.complete()
-	g.firstReturned.Done()
-	g.decided.Wait()
+	g.returned <- first
+	<-g.decided
 	return g.best
+}
+
+// unusedHedgeGroup returns a group that has never run. Few calls need a hedge, and a new timer for
+// each would add 2% to the CPU time of the proxy.
+func (t *Transport) unusedHedgeGroup() *hedgeGroup {
+	if g, ok := t.hedgeGroups.Get().(*hedgeGroup); ok {
+		return g
+	}
+	g := &hedgeGroup{returned: make(chan *try), decided: make(chan struct{})}
+	g.timer = time.AfterFunc(never, g.run)
+	return g
+}
+
+// keepUnused keeps a group whose timer was stopped in time for another call.
+func (t *Transport) keepUnused(g *hedgeGroup) {
+	g.call = nil
+	g.first = nil
+	t.hedgeGroups.Put(g)
 }
 
 // canHedge reports whether a request may be sent to several instances at the same time. The caller
@@ -92,15 +111,9 @@ func (g *hedgeGroup) planHedgeAfter(t *try, start time.Time) {
 }
 
 // run starts hedges until the best try is known, and then ends the others.
-func (g *hedgeGroup) run(first *try) {
-	defer g.decided.Done()
-	g.running = []*try{first}
-	g.returned = make(chan *try)
-	go func() {
-		g.firstReturned.Wait()
-		g.returned <- first
-	}()
-
+func (g *hedgeGroup) run() {
+	defer close(g.decided)
+	g.running = []*try{g.first}
 	due := g.addHedge()
 	for {
 		select {

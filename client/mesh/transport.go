@@ -69,8 +69,9 @@ type Transport struct {
 	telemetry *telemetry
 	counter   *traffic.Counter // nil unless the source reports calls
 
-	services sync.Map // name to *service, for the services that are in use
-	closed   atomic.Bool
+	services    sync.Map  // name to *service, for the services that are in use
+	hedgeGroups sync.Pool // of *hedgeGroup; see [Transport.unusedHedgeGroup]
+	closed      atomic.Bool
 }
 
 // service holds what all calls to a service share.
