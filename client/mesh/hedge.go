@@ -65,8 +65,8 @@ func (c *call) sendWithHedges(first *try) *try {
 	return g.best
 }
 
-// unusedHedgeGroup returns a group that has never run. Few calls need a hedge, and a new timer for
-// each would add 2% to the CPU time of the proxy.
+// unusedHedgeGroup returns a group that has never run. Few calls need a hedge, so the others
+// pass on their timer and channels.
 func (t *Transport) unusedHedgeGroup() *hedgeGroup {
 	if g, ok := t.hedgeGroups.Get().(*hedgeGroup); ok {
 		return g
