@@ -65,8 +65,8 @@ func (c *call) sendWithHedges(first *try) *try {
 	return g.best
 }
 
-// unusedHedgeGroup returns a group that has never run. Few calls need a hedge, so the others
-// pass on their timer and channels.
+// unusedHedgeGroup returns a group that has never run. Most calls need no hedge, so their groups
+// are reused. That saves the allocation of a timer and two channels.
 func (t *Transport) unusedHedgeGroup() *hedgeGroup {
 	if g, ok := t.hedgeGroups.Get().(*hedgeGroup); ok {
 		return g
@@ -76,7 +76,7 @@ func (t *Transport) unusedHedgeGroup() *hedgeGroup {
 	return g
 }
 
-// keepUnused keeps a group whose timer was stopped in time for another call.
+// keepUnused keeps a group for another call. Its timer must have been stopped before it fired.
 func (t *Transport) keepUnused(g *hedgeGroup) {
 	g.call = nil
 	g.first = nil
