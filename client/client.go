@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/internal/span"
+	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/mtls"
 )
 

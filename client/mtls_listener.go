@@ -11,9 +11,9 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )

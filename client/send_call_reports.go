@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/client/traffic"
+	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/traffic"
+	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -1,6 +1,6 @@
 // Package callreport has the rules for the reports in which clients tell the nodes about their
 // calls to services: intervals, limits, validation and the buckets of latencies. Package
-// client/traffic writes the reports, and package node/calls keeps and merges them.
+// lb/traffic writes the reports, and package node/calls keeps and merges them.
 package callreport
 
 import "time"

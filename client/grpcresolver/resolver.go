@@ -24,10 +24,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/lb/expired"
+	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client/outcome"
-	"github.com/musterhq/muster/client/traffic"
+	"github.com/musterhq/muster/lb/traffic"
 )
 
 // This file counts calls and tries for the reports to the registry.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client/mesh/proxied"
-	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/lb/traffic"
 )
 
 const grpcStatusHeader = "Grpc-Status"

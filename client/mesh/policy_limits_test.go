@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
+	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

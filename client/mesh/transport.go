@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/client/traffic"
 	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/client/outcome"
-	"github.com/musterhq/muster/client/traffic"
+	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

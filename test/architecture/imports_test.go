@@ -145,7 +145,7 @@ func TestCheckImport(t *testing.T) {
 		{"registry", "api", false},
 		{"client/mesh", "server", false},
 		{"registrar", "store/codec", false},
-		{"node", "client/traffic", false},
+		{"node", "lb/traffic", false},
 		{"mtls", "store", false},
 		{"internal/backoff", "registry", false},
 		{"node", "internal/testutil/sample", false},

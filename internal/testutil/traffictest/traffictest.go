@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
-	"github.com/musterhq/muster/client/traffic"
+	"github.com/musterhq/muster/lb/traffic"
 )
 
 // Want takes the next report of a source, and compares it with a text such as "0 of 1 failed, 1 retries, 1 5xx, 1
