@@ -15,9 +15,8 @@ import (
 // error says why. The client keeps trying.
 var ErrNoCertificate = mtls.ErrNoCertificate
 
-// identityHolder lets packages mesh and grpcresolver use the identity.
-// The alias keeps the embedded field unexported.
-type identityHolder = mtls.Holder
+// Identity implements [lb.Source]. Applications use [Client.IdentityStatus].
+func (c *Client) Identity() *mtls.Identity { return c.identity }
 
 // openIdentity returns nil if the configuration has no identity.
 func (c Config) openIdentity() (_ *mtls.Identity, err error) {
@@ -65,7 +64,7 @@ type IdentityStatus struct {
 
 // IdentityStatus returns the current status. It is zero if the client has no identity.
 func (c *Client) IdentityStatus() (status IdentityStatus) {
-	if id := mtls.IdentityOf(c); id != nil {
+	if id := c.identity; id != nil {
 		s := id.State()
 		status.Failures = s.Failures
 		status.Err = s.Err

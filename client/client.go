@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/span"
+	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/mtls"
 )
@@ -77,13 +78,15 @@ type Client struct {
 	tracer        callTracer
 	cache         *cache
 	registrations *registrations
-	counting      //nolint:unused // traffic.CounterOf uses it.
-	identityHolder
+	counter       *traffic.Counter
+	identity      *mtls.Identity // nil without [Config.Identity]
 
 	ctx     context.Context // of the background work; ends with the cause [ErrClosed]
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 }
+
+var _ lb.Source = (*Client)(nil)
 
 // New returns a client. It reads the files of the configuration, but does not connect to the
 // registry, which may be down.
@@ -108,17 +111,15 @@ func New(config Config) (*Client, error) {
 	}
 	tracer := callTracer{config.TracerProvider.Tracer(span.Scope)}
 	c := &Client{
-		config: config, calls: calls, tracer: tracer, identityHolder: mtls.Hold(identity),
+		config: config, calls: calls, tracer: tracer, identity: identity,
+		counter:       &traffic.Counter{ReportSoon: make(chan struct{}, 1), Identity: config.Identity},
 		cache:         newCache(config.Linger, config.Logger),
 		registrations: newRegistrations(calls, rand.Text(), config.Logger, tracer),
 	}
 	ctx, stop := context.WithCancelCause(context.Background())
 	c.ctx = ctx
 	c.stop = stop
-	counter := traffic.CounterOf(c)
-	counter.ReportSoon = make(chan struct{}, 1)
-	counter.Identity = config.Identity
-	c.registrations.reportSoon = counter.ReportSoon
+	c.registrations.reportSoon = c.counter.ReportSoon
 	if config.CacheFile != "" {
 		c.loadCacheFile()
 		c.running.Go(func() { c.saveCacheFile(ctx) })

@@ -49,8 +49,8 @@ type Config struct {
 
 	// Identity is the service as which this application calls and is called with mutual TLS; see
 	// docs/guides/mutual-tls.md. It needs a secure cluster, and a token with the permission
-	// identity. The client gets a certificate and renews it. Packages mesh and grpcresolver use it
-	// if their source is the client or embeds it. Servers use [Client.Listener].
+	// identity. The client gets a certificate and renews it. Packages mesh and grpcresolver call with
+	// it. Servers use [Client.Listener].
 	Identity string
 
 	// IdentityDir is a directory in which the client keeps tls.crt, tls.key and ca.crt for its

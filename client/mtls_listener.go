@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
@@ -37,11 +36,11 @@ const rulesInterval = 500 * time.Millisecond
 // The connections are not of the type [net.TCPConn], and the local address of one with TLS is not a
 // [net.TCPAddr]; see [CallerAt].
 func (c *Client) Listener(l net.Listener) net.Listener {
-	id := mtls.IdentityOf(c)
+	id := c.identity
 	if id == nil {
 		return l
 	}
-	server := mtls.NewServer(id, traffic.CounterOf(c).ReportSoon, c.config.Logger)
+	server := mtls.NewServer(id, c.counter.ReportSoon, c.config.Logger)
 	if c.registrations.server.CompareAndSwap(nil, server) {
 		c.registrations.addIdentity(id.Name())
 		c.cache.mu.Lock() // so that no goroutine starts after Close has begun to wait

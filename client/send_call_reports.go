@@ -18,9 +18,8 @@ import (
 // doubles from there up to the one that the node asks for, or else [callreport.ReportInterval].
 const firstCallReport = 3 * time.Second
 
-// counting lets packages mesh and grpcresolver count their calls.
-// The alias keeps the embedded field unexported.
-type counting = traffic.Counting //nolint:unused // traffic.CounterOf uses it.
+// CallCounter implements [lb.Source]. Applications use [Client.RecordCall].
+func (c *Client) CallCounter() *traffic.Counter { return c.counter }
 
 // RecordCall counts a call to a service, so that the registry can show which applications call the
 // service. Packages mesh and grpcresolver do this for their calls; use it for other protocols. A
@@ -29,13 +28,13 @@ type counting = traffic.Counting //nolint:unused // traffic.CounterOf uses it.
 // RecordCall does not block. The client reports the sums every 5 s to every minute, as the registry
 // asks. Calls are lost if a report fails, or if the client is closed before the next report.
 func (c *Client) RecordCall(service string, latency time.Duration, failed bool) {
-	traffic.CounterOf(c).AddCall(registry.FoldName(service), latency, failed)
+	c.counter.AddCall(registry.FoldName(service), latency, failed)
 }
 
 // reportCalls reports the recorded calls, and the callers of the listener, until ctx ends. Reports
 // have requests of their own, so that they can't delay a heartbeat or make it fail.
 func (c *Client) reportCalls(ctx context.Context) {
-	counter := traffic.CounterOf(c)
+	counter := c.counter
 	var interval time.Duration
 	var due, checkLeader <-chan time.Time // nil until the first call
 	var leader string                     // at the last report

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -36,7 +35,7 @@ func delayed(d time.Duration) func(http.ResponseWriter, *http.Request) bool {
 
 // firstSnapshot returns an error unless a watch, as the mesh uses it, begins with one instance.
 func firstSnapshot(ctx context.Context, c *Client) error {
-	for s, err := range lb.Watch(ctx, c, "payments") {
+	for s, err := range c.Watch(ctx, "payments") {
 		if err == nil && len(s.Instances) != 1 {
 			return fmt.Errorf("%d instances", len(s.Instances))
 		}

@@ -18,12 +18,15 @@ func TestSDKAndEmbeddedRegistryMatchNamesInAnyCase(t *testing.T) {
 	if _, err := sdk.Register(t.Context(), instance); err != nil || embeddedErr != nil {
 		t.Fatal(err, embeddedErr)
 	}
-	for name, source := range map[string]lb.Source{"SDK": sdk, "embedded": lb.Local(embedded)} {
-		found, err := source.Discover(t.Context(), "ORDERAPI")
-		if err != nil || found[0].Service != "orderapi" || found[0].Spelling() != "OrderApi" {
-			t.Fatalf("%s: got %+v, %v, want the instance", name, found, err)
+	fromSDK, _ := sdk.Discover(t.Context(), "ORDERAPI")
+	fromEmbedded, _ := embedded.Discover("ORDERAPI")
+	for name, found := range map[string][]registry.Instance{"SDK": fromSDK, "embedded": fromEmbedded} {
+		if len(found) != 1 || found[0].Service != "orderapi" || found[0].Spelling() != "OrderApi" {
+			t.Fatalf("%s: got %+v, want the instance", name, found)
 		}
-		for snapshot, err := range lb.Watch(t.Context(), source, "orderAPI") {
+	}
+	for name, source := range map[string]lb.Source{"SDK": sdk, "embedded": lb.Local(embedded)} {
+		for snapshot, err := range source.Watch(t.Context(), "orderAPI") {
 			if len(snapshot.Instances) != 1 || snapshot.Service != "orderapi" {
 				t.Fatalf("%s: the watch has %+v, %v, want the instance", name, snapshot, err)
 			}

@@ -175,6 +175,7 @@ type Service struct {
 // SetSnapshot replaces the instances and the policy, for a balancer without a source. Calls use
 // them when it returns. Do not change them afterwards.
 func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
+	snapshot.Next = nil // There is no source to ask for the next snapshot.
 	if current, err := s.balancer.sessionOf(s.name); err == nil {
 		current.apply(snapshot, nil)
 	}

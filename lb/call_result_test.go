@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -240,7 +241,7 @@ func TestIdleStreamsAreNoLoad(t *testing.T) {
 func TestErrorsNameTheLastFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log eventLog
-		b := newBalancer(t, "round-robin", fixedSource(instances(2)), sensitiveBreaker(),
+		b := newBalancer(t, "round-robin", sourcetest.Fixed(instances(2)), sensitiveBreaker(),
 			lb.WithEjection(lb.Ejection{ConsecutiveFailures: 3}), lb.WithOnChange(log.add))
 		s := b.Service("payments")
 		for range 6 {

@@ -20,7 +20,7 @@ type candidates struct {
 	others  sync.Map // viewKey to *selection: what other queries have asked for
 	ejected int      // instances that are no candidates because they are ejected
 	session *session
-	next    *registry.Change // makes the candidates outdated; nil without a [Snapshotter]
+	next    *registry.Change // makes the candidates outdated; nil unless the source is [Local]
 }
 
 // pool is a list of endpoints with the state of the strategy for them.
@@ -42,7 +42,7 @@ type poolKey struct {
 // publish updates the ejections and publishes the candidates that result.
 // The caller must hold s.mu.
 func (s *session) publish() {
-	c := &candidates{ejected: s.updateEjections(s.balancer.now()), session: s, next: s.next}
+	c := &candidates{ejected: s.updateEjections(s.balancer.now()), session: s, next: s.snapshot.Next}
 	c.home = s.newSelection(viewKey{zone: s.options.zone})
 	s.candidates.Store(c)
 }

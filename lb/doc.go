@@ -19,7 +19,7 @@
 //   - With the default strategy, a weight is a share of the calls. An instance that fails or hangs
 //     loses its calls, even if it has the highest weight, or fails faster than the others respond.
 //   - With every strategy, a version gets the share that the policy of its service gives it, as
-//     long as it accepts calls. A source that is no [Watcher] has no policies.
+//     long as it accepts calls.
 //   - If all circuit breakers are open, a call fails at once only if the instances do not respond.
 //   - All state of a service is freed when the service is idle.
 //

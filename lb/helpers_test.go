@@ -11,45 +11,51 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
 
 var errDown = errors.New("down")
 
-// fixedSource is a source whose instances do not change.
-type fixedSource []registry.Instance
-
-func (s fixedSource) Discover(context.Context, string) ([]registry.Instance, error) { return s, nil }
-
-func (s fixedSource) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
-	return func(yield func(registry.Snapshot, error) bool) {
-		if yield(registry.Snapshot{Service: service, Index: 1, Instances: s}, nil) {
-			<-ctx.Done()
-		}
-	}
-}
-
-// polledSource is a source that can't be watched.
-type polledSource struct {
-	requests atomic.Int64
+// settableSource yields what the test has last set. It supports one watch at a time.
+type settableSource struct {
+	lb.Source
+	started, running atomic.Int64 // watches
+	changed          chan struct{}
 
 	mu        sync.Mutex
 	instances []registry.Instance
 	err       error
 }
 
-func (s *polledSource) set(instances []registry.Instance, err error) {
+func newSettableSource(instances []registry.Instance, err error) *settableSource {
+	return &settableSource{Source: sourcetest.Empty(), changed: make(chan struct{}, 1), instances: instances, err: err}
+}
+
+func (s *settableSource) set(instances []registry.Instance, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.instances, s.err = instances, err
+	concurrent.Notify(s.changed)
 }
 
-func (s *polledSource) Discover(context.Context, string) ([]registry.Instance, error) {
-	s.requests.Add(1)
+func (s *settableSource) get() (registry.Snapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.instances, s.err
+	return registry.Snapshot{Instances: s.instances}, s.err
+}
+
+func (s *settableSource) Watch(ctx context.Context, _ string) iter.Seq2[registry.Snapshot, error] {
+	return func(yield func(registry.Snapshot, error) bool) {
+		s.started.Add(1)
+		s.running.Add(1)
+		defer s.running.Add(-1)
+		for yield(s.get()) && concurrent.Receive(ctx, s.changed) {
+			continue
+		}
+	}
 }
 
 // instances returns n healthy instances with the IDs i0000, i0001 and so on.
@@ -113,7 +119,7 @@ func newBalancer(tb testing.TB, strategy string, source lb.Source, opts ...lb.Op
 // newService returns the handle of a service whose instances do not change.
 func newService(tb testing.TB, strategy string, instances []registry.Instance, opts ...lb.Option) *lb.Service {
 	tb.Helper()
-	return newBalancer(tb, strategy, fixedSource(instances), opts...).Service("payments")
+	return newBalancer(tb, strategy, sourcetest.Fixed(instances), opts...).Service("payments")
 }
 
 func acquire(tb testing.TB, s *lb.Service) lb.Call {

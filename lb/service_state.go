@@ -21,6 +21,9 @@ import (
 // dropped.
 const idleTimeout = 5 * time.Minute
 
+// restartDelay is the pause before a watch that has ended is started again.
+const restartDelay = time.Second
+
 // forever is a time that never comes.
 const forever time.Duration = math.MaxInt64
 
@@ -41,10 +44,8 @@ type session struct {
 	inFlight   inFlight
 
 	mu        sync.Mutex
-	err       error               // why the instances are not known yet
-	instances []registry.Instance // as the source has reported them
-	policy    *registry.Policy    // can be nil
-	next      *registry.Change    // from the last snapshot of a [Snapshotter]
+	err       error             // why the instances are not known yet
+	snapshot  registry.Snapshot // as the source has reported it
 	keeper    expired.Keeper
 	endpoints map[string]*endpoint // all registered instances by ID
 	healthy   []*endpoint          // sorted by ID
@@ -89,8 +90,8 @@ func (b *Balancer) sessionOf(service string) (*session, error) {
 		ready: make(chan struct{}), failed: make(chan struct{}), wake: make(chan struct{}, 1),
 		keeper: expired.Keeper{Service: service, Filter: b.Filter()}, rotations: map[poolKey]*rotation{},
 	}
-	if cache, ok := b.source.(Cache); ok {
-		s.keeper.Logger = cache.Logger()
+	if b.source != nil {
+		s.keeper.Logger = b.source.Logger()
 	}
 	s.ctx, s.cancel = context.WithCancel(b.ctx)
 	b.sessions.Store(service, s)
@@ -111,13 +112,13 @@ func (s *session) end() {
 	s.cancel()
 }
 
-// current returns the candidates, or nil. It updates them first if a [Snapshotter] has changed.
+// current returns the candidates, or nil. It updates them first if a local registry has changed.
 func (s *session) current() *candidates {
 	if c := s.candidates.Load(); c != nil && c.next.Happened() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.next.Happened() { // Another call may have been faster.
-			s.setInstances(nil, nil)
+		if s.snapshot.Next.Happened() { // Another call may have been faster.
+			s.setSnapshot(s.snapshot)
 		}
 	}
 	return s.candidates.Load()
@@ -149,10 +150,10 @@ func (s *session) awaitInstances(ctx context.Context) error {
 // follow applies the changes that the source reports, until the session ends.
 func (s *session) follow() {
 	for s.ctx.Err() == nil {
-		for snapshot, err := range Watch(s.ctx, s.balancer.source, s.name) {
+		for snapshot, err := range s.balancer.source.Watch(s.ctx, s.name) {
 			s.apply(snapshot, err)
 		}
-		concurrent.Sleep(s.ctx, pollInterval)
+		concurrent.Sleep(s.ctx, restartDelay)
 	}
 }
 
@@ -161,9 +162,8 @@ func (s *session) apply(snapshot registry.Snapshot, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case err == nil || isEmpty(err):
-		s.policy = snapshot.Policy
-		s.setInstances(snapshot.Instances, err)
+	case err == nil:
+		s.setSnapshot(snapshot)
 	case s.candidates.Load() == nil && s.ctx.Err() == nil:
 		if s.err == nil {
 			close(s.failed)
@@ -181,35 +181,38 @@ func (s *session) connectionFailed(e *endpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := e.instance.Load(); i.Expired && i.Discoverable() {
-		s.setInstances(s.instances, nil)
+		s.setSnapshot(s.snapshot)
 	}
 }
 
-// setInstances replaces the instances of the service. If there are none, calls fail with emptyErr
-// or an error that describes why. A [Snapshotter] is asked for the instances, because those of the
-// watch may be older than those that a call has fetched. The caller must hold s.mu.
-func (s *session) setInstances(instances []registry.Instance, emptyErr error) {
+// newest returns a snapshot, or the current one if a local registry has changed since. So a call
+// does not wait for the watch, and the watch never undoes what a call has seen.
+func (s *session) newest(snapshot registry.Snapshot) registry.Snapshot {
+	if !snapshot.Next.Happened() {
+		return snapshot
+	}
+	for current, err := range s.balancer.source.Watch(s.ctx, s.name) {
+		if err != nil {
+			break
+		}
+		return current
+	}
+	return snapshot
+}
+
+// setSnapshot replaces the instances and the policy of the service. The caller must hold s.mu.
+func (s *session) setSnapshot(snapshot registry.Snapshot) {
 	if s.ctx.Err() != nil {
 		return
 	}
-	if source, ok := s.balancer.source.(Snapshotter); ok {
-		if snapshot, next := source.CurrentSnapshot(s.name); next != nil {
-			instances = snapshot.Instances
-			s.policy = snapshot.Policy
-			s.next = next
-		}
-	}
-	s.instances = instances
-	instances = s.keeper.Apply(instances, func(id string) bool {
+	s.snapshot = s.newest(snapshot)
+	instances := s.keeper.Apply(s.snapshot.Instances, func(id string) bool {
 		return s.endpoints[id] == nil || s.endpoints[id].measured().unreachable
 	})
-	instances = s.policy.AccessRules().Callable(instances)
+	instances = s.snapshot.Policy.AccessRules().Callable(instances)
 	s.options.onInstances(s.name, instances, true)
 	s.setEndpoints(instances)
-	s.emptyErr = emptyErr
-	if emptyErr == nil {
-		s.emptyErr = fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name)
-	}
+	s.emptyErr = fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name)
 	if len(instances) > 0 {
 		s.emptyErr = s.noHealthyInstances(selector{filter: s.options.compiledFilter})
 	}

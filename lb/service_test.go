@@ -16,12 +16,13 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
 
 func TestInvalidOptions(t *testing.T) {
-	_, err := lb.New("fastest", fixedSource{})
+	_, err := lb.New("fastest", sourcetest.Empty())
 	if !errors.Is(err, lb.ErrInvalid) || !strings.Contains(err.Error(), "adaptive, round-robin") {
 		t.Errorf("unknown strategy: %v, want ErrInvalid with the list of strategies", err)
 	}
@@ -29,7 +30,7 @@ func TestInvalidOptions(t *testing.T) {
 		lb.WithBreaker(breaker.Config{}),
 		lb.WithEjection(lb.Ejection{MaxShare: 2}), lb.WithEjection(lb.Ejection{Time: -1}),
 	} {
-		if _, err := lb.New("random", fixedSource{}, o); !errors.Is(err, lb.ErrInvalid) {
+		if _, err := lb.New("random", sourcetest.Empty(), o); !errors.Is(err, lb.ErrInvalid) {
 			t.Errorf("option %d: %v, want %v", n, err, lb.ErrInvalid)
 		}
 	}
@@ -38,7 +39,7 @@ func TestInvalidOptions(t *testing.T) {
 func TestFirstCallWaitsForSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refused := errors.New("connection refused")
-		source := &polledSource{err: refused}
+		source := newSettableSource(nil, refused)
 		b := newBalancer(t, "random", source)
 		if _, err := b.SelectInstance(context.Background(), "payments"); !errors.Is(err, refused) {
 			t.Errorf("without a deadline: %v, want %v", err, refused)
@@ -61,22 +62,22 @@ func TestFirstCallWaitsForSource(t *testing.T) {
 
 func TestConcurrentFirstCallsStartOneWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := &polledSource{instances: instances(1)}
+		source := newSettableSource(instances(1), nil)
 		b := newBalancer(t, "random", source)
 		var wg sync.WaitGroup
 		for range 100 {
 			wg.Go(func() { _, _ = b.SelectInstance(t.Context(), "payments") })
 		}
 		wg.Wait()
-		if n := source.requests.Load(); n != 1 {
-			t.Errorf("%d requests to the source, want 1", n)
+		if n := source.started.Load(); n != 1 {
+			t.Errorf("%d watches, want 1", n)
 		}
 	})
 }
 
 func TestIdleServiceIsNotWatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := &polledSource{instances: instances(1)}
+		source := newSettableSource(instances(1), nil)
 		s := newBalancer(t, "random", source).Service("payments")
 		for range 4 {
 			acquire(t, s)
@@ -87,9 +88,7 @@ func TestIdleServiceIsNotWatched(t *testing.T) {
 		}
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
-		requests := source.requests.Load()
-		time.Sleep(time.Hour)
-		if source.requests.Load() != requests || s.Endpoints() != nil {
+		if source.running.Load() != 0 || s.Endpoints() != nil {
 			t.Error("an idle service is still watched")
 		}
 		acquire(t, s)
@@ -99,7 +98,7 @@ func TestIdleServiceIsNotWatched(t *testing.T) {
 // If the maintenance loop did not wait for the source, the time of this test would stand still.
 func TestCallOfEndedWatchFailsBeforeSourceResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := &polledSource{instances: instances(1)}
+		source := newSettableSource(instances(1), nil)
 		s := newBalancer(t, "random", source, lb.WithEjection(lb.Ejection{ConsecutiveFailures: 1})).Service("payments")
 		call := acquire(t, s)
 		time.Sleep(time.Hour)
@@ -114,7 +113,7 @@ func TestCallOfEndedWatchFailsBeforeSourceResponds(t *testing.T) {
 
 func TestCloseStopsAllGoroutines(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	for _, source := range []lb.Source{lb.Local(newRegistry(t, "a")), &polledSource{instances: instances(1)}} {
+	for _, source := range []lb.Source{lb.Local(newRegistry(t, "a")), newSettableSource(instances(1), nil)} {
 		b := newBalancer(t, "adaptive", source, lb.WithBreaker(breaker.DefaultConfig()), lb.WithEjection(lb.Ejection{}))
 		s := b.Service("payments")
 		call := acquire(t, s)
@@ -131,7 +130,7 @@ func TestCloseStopsAllGoroutines(t *testing.T) {
 
 func TestSourceErrorsKeepTheInstances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source := &polledSource{instances: instances(3)}
+		source := newSettableSource(instances(3), nil)
 		b := newBalancer(t, "round-robin", source)
 		check := func(want error) {
 			t.Helper()
@@ -143,10 +142,8 @@ func TestSourceErrorsKeepTheInstances(t *testing.T) {
 		check(nil)
 		source.set(nil, errors.New("connection refused"))
 		check(nil)
-		for _, empty := range []error{registry.ErrServiceNotFound, registry.ErrNoHealthyInstances} {
-			source.set(nil, fmt.Errorf("wrapped: %w", empty))
-			check(empty)
-		}
+		source.set(nil, nil)
+		check(registry.ErrServiceNotFound)
 		source.set(instances(1), nil)
 		check(nil)
 	})
@@ -187,15 +184,16 @@ func TestOnlyHealthyInstancesAreChosen(t *testing.T) {
 
 // removalSource removes half of its instances. It tells when the balancer has asked for the next snapshot.
 type removalSource struct {
-	fixedSource
+	lb.Source
+	all               []registry.Instance
 	remove, confirmed chan struct{}
 }
 
 func (s removalSource) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	return func(yield func(registry.Snapshot, error) bool) {
-		yield(registry.Snapshot{Service: service, Index: 1, Instances: s.fixedSource}, nil)
+		yield(registry.Snapshot{Service: service, Index: 1, Instances: s.all}, nil)
 		<-s.remove
-		yield(registry.Snapshot{Service: service, Index: 2, Instances: s.fixedSource[:len(s.fixedSource)/2]}, nil)
+		yield(registry.Snapshot{Service: service, Index: 2, Instances: s.all[:len(s.all)/2]}, nil)
 		close(s.confirmed)
 		<-ctx.Done()
 	}
@@ -203,7 +201,7 @@ func (s removalSource) Watch(ctx context.Context, service string) iter.Seq2[regi
 
 func TestRemovedInstanceIsNotChosenAfterConfirmation(t *testing.T) {
 	for _, strategy := range lb.Strategies() {
-		source := removalSource{instances(20), make(chan struct{}), make(chan struct{})}
+		source := removalSource{sourcetest.Empty(), instances(20), make(chan struct{}), make(chan struct{})}
 		s := newBalancer(t, strategy, source).Service("payments")
 		countCalls(t, s, 1)
 		close(source.remove)
@@ -271,7 +269,7 @@ func TestMovedInstanceHasNoMeasurements(t *testing.T) {
 
 // TestDoneCountsOnce also checks that a late done function does not end another call that reuses its memory.
 func TestDoneCountsOnce(t *testing.T) {
-	b := newBalancer(t, "least-connections", fixedSource(instances(1)))
+	b := newBalancer(t, "least-connections", sourcetest.Fixed(instances(1)))
 	s := b.Service("payments")
 	_, first, err := b.Pick(t.Context(), "payments")
 	if err != nil {

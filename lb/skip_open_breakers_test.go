@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -77,7 +78,7 @@ func TestProbeThatNeverEnds(t *testing.T) {
 
 func TestAllBreakersOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBalancer(t, "adaptive", fixedSource(instances(3)),
+		b := newBalancer(t, "adaptive", sourcetest.Fixed(instances(3)),
 			lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1, OpenFor: time.Minute}))
 		s := b.Service("payments")
 		for range 3 {

@@ -13,37 +13,38 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
 
-// watchedSource is what a client is to a balancer.
-type watchedSource interface {
-	lb.Source
-	lb.Watcher
-}
+// taggedSource leaves out the instances without tags.
+type taggedSource struct{ lb.Source }
 
-// taggedSource leaves out instances in Discover, and inherits Watch.
-type taggedSource struct{ watchedSource }
-
-func (s taggedSource) Discover(ctx context.Context, service string) ([]registry.Instance, error) {
-	all, err := s.watchedSource.Discover(ctx, service)
-	return slices.DeleteFunc(all, func(i registry.Instance) bool { return len(i.Tags) == 0 }), err
+func (s taggedSource) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
+	return func(yield func(registry.Snapshot, error) bool) {
+		for snapshot, err := range s.Source.Watch(ctx, service) {
+			hasNoTags := func(i registry.Instance) bool { return len(i.Tags) == 0 }
+			snapshot.Instances = slices.DeleteFunc(snapshot.Instances, hasNoTags)
+			if !yield(snapshot, err) {
+				return
+			}
+		}
+	}
 }
 
 func withTag(tag string) func(*registry.Instance) {
 	return func(i *registry.Instance) { i.Tags = []string{tag} }
 }
 
-func TestSourceThatOverridesOnlyDiscover(t *testing.T) {
+func TestAllInstancesComeThroughTheWatchOfAWrapper(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg := newRegistry(t, "a", "b")
-		s := newBalancer(t, "round-robin", taggedSource{lb.Local(reg).(watchedSource)}).Service("payments")
-		if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, registry.ErrNoHealthyInstances) {
-			t.Errorf("without tagged instances: %v, want %v", err, registry.ErrNoHealthyInstances)
+		s := newBalancer(t, "round-robin", taggedSource{lb.Local(reg)}).Service("payments")
+		if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, registry.ErrServiceNotFound) {
+			t.Errorf("without tagged instances: %v, want %v", err, registry.ErrServiceNotFound)
 		}
 		register(t, reg, "c", withTag("v2"))
-		synctest.Wait()
 		if calls := countCalls(t, s, 10); calls["c"] != 10 {
 			t.Errorf("calls: %v, want 10 for c", calls)
 		}
@@ -95,7 +96,7 @@ func TestFilter(t *testing.T) {
 }
 
 func TestFilterErrors(t *testing.T) {
-	if _, err := lb.New("random", fixedSource(instances(1)), lb.WithFilter("tags ==")); !errors.Is(err, lb.ErrInvalid) {
+	if _, err := lb.New("random", sourcetest.Fixed(instances(1)), lb.WithFilter("tags ==")); !errors.Is(err, lb.ErrInvalid) {
 		t.Errorf("invalid filter of a balancer: %v, want %v", err, lb.ErrInvalid)
 	}
 	s := newService(t, "random", instances(3))
@@ -119,39 +120,6 @@ func TestFilterUsesEjectedInstances(t *testing.T) {
 		}
 		if _, err := s.Acquire(t.Context(), lb.Query{Filter: `"v2" in tags`}); err != nil {
 			t.Error(err)
-		}
-	})
-}
-
-// emptySource says that no instance is healthy, and returns the unhealthy one with that error.
-type emptySource struct{}
-
-func (emptySource) Discover(context.Context, string) ([]registry.Instance, error) {
-	return []registry.Instance{{ID: "a", Status: registry.Unhealthy}}, registry.ErrNoHealthyInstances
-}
-
-// emptiedWatcher yields the instances of another source, and then the same with an error that says that there are none.
-type emptiedWatcher struct{ lb.Source }
-
-func (w emptiedWatcher) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
-	return func(yield func(registry.Snapshot, error) bool) {
-		instances, err := w.Discover(ctx, service)
-		if snapshot := (registry.Snapshot{Instances: instances}); yield(snapshot, err) &&
-			yield(snapshot, registry.ErrNoHealthyInstances) {
-			<-ctx.Done()
-		}
-	}
-}
-
-func TestErrorOfASourceWithoutInstancesEmptiesTheService(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		for _, source := range []lb.Source{emptySource{}, emptiedWatcher{lb.Local(newRegistry(t, "a"))}} {
-			s := newBalancer(t, "round-robin", source).Service("payments")
-			_, _ = s.Acquire(t.Context(), lb.Query{}) // starts the watch
-			synctest.Wait()
-			if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, registry.ErrNoHealthyInstances) {
-				t.Errorf("%T: %v, want %v", source, err, registry.ErrNoHealthyInstances)
-			}
 		}
 	})
 }

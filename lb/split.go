@@ -37,14 +37,14 @@ const restGroup = "\x00rest"
 
 // divide groups healthy endpoints as the policy says. The caller must hold s.mu.
 func (s *session) divide(key viewKey, endpoints []*endpoint) *selection {
-	selected := &selection{policy: s.policy}
-	if s.policy != nil && len(s.policy.Split) > 0 {
+	selected := &selection{policy: s.snapshot.Policy}
+	if s.snapshot.Policy != nil && len(s.snapshot.Policy.Split) > 0 {
 		selected.groups = s.groupsWithShares(key, endpoints)
 	}
 	if len(selected.groups) == 0 { // If all instances have a share of 0, they are better than none.
 		selected.groups = []group{{view: s.newView(key, "", endpoints)}}
 	}
-	if s.policy != nil && s.policy.PinHeader != "" {
+	if s.snapshot.Policy != nil && s.snapshot.Policy.PinHeader != "" {
 		selected.versions = map[string]*view{}
 		for version, members := range groupBy(endpoints, (*registry.Instance).Version) {
 			selected.versions[version] = s.newView(key, "pinned "+version, members)
@@ -54,7 +54,7 @@ func (s *session) divide(key viewKey, endpoints []*endpoint) *selection {
 }
 
 func (s *session) groupsWithShares(key viewKey, endpoints []*endpoint) (groups []group) {
-	split := s.policy.Split
+	split := s.snapshot.Policy.Split
 	groupOf := func(i *registry.Instance) string {
 		if _, listed := split[i.Version()]; listed {
 			return i.Version()

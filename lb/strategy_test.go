@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -19,7 +20,7 @@ import (
 func TestRandomStrategiesAreFair(t *testing.T) {
 	for _, strategy := range []string{"random", "least-connections", "adaptive", "rendezvous"} {
 		for _, n := range []int{2, 3, 7, 40} {
-			b := newBalancer(t, strategy, fixedSource(instances(n)))
+			b := newBalancer(t, strategy, sourcetest.Fixed(instances(n)))
 			calls := map[string]int{}
 			for range 1000 * n {
 				i, err := b.SelectInstance(t.Context(), "payments")

@@ -143,20 +143,3 @@ func (id *Identity) verify(ctx context.Context, sent []*x509.Certificate, usage 
 	}
 	return peer, nil
 }
-
-// Holder gives an identity to the type that embeds it, and adds nothing to the public API of that
-// type. The client of the SDK embeds it.
-type Holder struct{ id *Identity }
-
-// Hold returns a holder. id may be nil.
-func Hold(id *Identity) Holder { return Holder{id} }
-
-func (h *Holder) identity() *Identity { return h.id }
-
-// IdentityOf returns the identity of a source of instances, or nil.
-func IdentityOf(source any) *Identity {
-	if s, ok := source.(interface{ identity() *Identity }); ok {
-		return s.identity()
-	}
-	return nil
-}

@@ -128,7 +128,7 @@ func (s *services) reportUnknown(service string) {
 		return
 	}
 	s.unknown[strings.Clone(service)] = time.Now()
-	traffic.CounterOf(s.client).AddTry(service, traffic.NoInstance())
+	s.client.CallCounter().AddTry(service, traffic.NoInstance())
 	s.client.RecordCall(service, traffic.NotMeasured, true)
 }
 

@@ -13,7 +13,6 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/metric"
-	"github.com/musterhq/muster/mtls"
 )
 
 // durationBuckets are in seconds.
@@ -42,7 +41,7 @@ func newMetrics(c *client.Client, connections func() int, cacheAge func() time.D
 			"Time since a node last confirmed the instances of the services in use.", nil,
 			func() float64 { return cacheAge().Seconds() }),
 	)
-	if mtls.IdentityOf(c) != nil {
+	if c.Identity() != nil {
 		registry.MustRegister(
 			metric.Gauge("muster_proxy_certificate_expiry_time_seconds",
 				"When the certificate of the identity expires, in seconds since 1970.", nil,

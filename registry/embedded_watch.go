@@ -18,7 +18,13 @@ type Snapshot struct {
 	Index uint64
 
 	Instances []Instance // with any status, sorted by ID
-	Policy    *Policy    // nil if the service has no policy or no instances; shared like the tags
+
+	// Policy is nil if the service has none. A [Registry] also leaves it out while the service has no
+	// instances. It is shared like the tags.
+	Policy *Policy
+
+	// Next tells a balancer that the snapshot is outdated before a watch does. Only lb.Local sets it.
+	Next *Change `json:"-"`
 }
 
 // Change is a future change of a [Registry]. It is safe for concurrent use.

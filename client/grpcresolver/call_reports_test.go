@@ -12,21 +12,15 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/musterhq/muster/client/grpcresolver"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
-	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
-
-type countingSource struct {
-	lb.Source
-	traffic.Counting
-}
 
 func TestCallsAreReported(t *testing.T) {
 	for _, interceptor := range []bool{false, true} {
 		reg := registry.New()
-		source := &countingSource{Source: lb.Local(reg)}
+		source := sourcetest.Counting(reg)
 		dialing := []grpc.DialOption{}
 		if interceptor {
 			dialing = append(dialing, grpc.WithChainUnaryInterceptor(grpcresolver.UnaryInterceptor))
@@ -59,7 +53,7 @@ func TestCallThatWaitsInVainIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg := registry.New()
 		startServers(t, reg, "a")
-		source := &countingSource{Source: lb.Local(reg)}
+		source := sourcetest.Counting(reg)
 		hang := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()

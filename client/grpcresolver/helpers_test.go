@@ -2,7 +2,6 @@ package grpcresolver_test
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"net"
 	"net/netip"
@@ -22,6 +21,7 @@ import (
 	"github.com/musterhq/muster/client/grpcresolver"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil/memnet"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -207,6 +207,7 @@ func waitForServers(t testing.TB, client healthpb.HealthClient, servers ...*serv
 
 // manualSource is a source whose snapshots a test sends.
 type manualSource struct {
+	lb.Source
 	events chan sourceEvent
 	next   chan struct{}
 }
@@ -217,7 +218,7 @@ type sourceEvent struct {
 }
 
 func newManualSource() *manualSource {
-	return &manualSource{events: make(chan sourceEvent), next: make(chan struct{})}
+	return &manualSource{Source: sourcetest.Empty(), events: make(chan sourceEvent), next: make(chan struct{})}
 }
 
 // send returns when the next snapshot is asked for, which confirms this one.
@@ -230,10 +231,6 @@ func (s *manualSource) send(err error, servers ...*server) {
 	}
 	s.events <- sourceEvent{instances, err}
 	<-s.next
-}
-
-func (s *manualSource) Discover(context.Context, string) ([]registry.Instance, error) {
-	return nil, errors.ErrUnsupported
 }
 
 func (s *manualSource) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {

@@ -36,13 +36,13 @@ type mutualTLS struct {
 
 // mutualTLS returns the attribute for now. The caller must hold r.mu.
 func (r *serviceResolver) mutualTLS() mutualTLS {
-	id := mtls.IdentityOf(r.source)
+	id := r.source.Identity()
 	return mutualTLS{id, r.service, id.Generation(), r.policy.AccessRules().Refuses(id.Name())}
 }
 
 // followIdentity updates the addresses after each renewal, until ctx ends.
 func (r *serviceResolver) followIdentity(ctx context.Context) {
-	id := mtls.IdentityOf(r.source)
+	id := r.source.Identity()
 	if id == nil {
 		return
 	}

@@ -117,7 +117,7 @@ func (b *builder) explainDeadline(
 // With [grpc.WithDisableServiceConfig], all calls fail: use [DialOptions] then.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: lb.Strategies()[0]}
-	o.counter = traffic.CounterOf(source)
+	o.counter = source.CallCounter()
 	for _, opt := range opts {
 		opt(o)
 	}
@@ -176,10 +176,7 @@ func (b *builder) Build(
 		return nil, config.Err
 	}
 	r := &serviceResolver{builder: b, service: service, cc: cc, config: config}
-	r.keeper = expired.Keeper{Service: service, Filter: b.filter}
-	if cache, ok := b.source.(lb.Cache); ok {
-		r.keeper.Logger = cache.Logger()
-	}
+	r.keeper = expired.Keeper{Service: service, Filter: b.filter, Logger: b.source.Logger()}
 	r.stop = concurrent.Start(context.Background(), r.run, r.followIdentity)
 	return r, nil
 }
@@ -210,7 +207,6 @@ type serviceResolver struct {
 	mu        sync.Mutex          // held during an update
 	instances []registry.Instance // as the source has reported them
 	policy    *registry.Policy    // can be nil
-	emptyErr  error               // why the source has none; can be nil
 	keeper    expired.Keeper
 }
 
@@ -225,15 +221,12 @@ const restartDelay = time.Second
 func (r *serviceResolver) run(ctx context.Context) {
 	known := false
 	for ctx.Err() == nil {
-		for snapshot, err := range lb.Watch(ctx, r.source, r.service) {
+		for snapshot, err := range r.source.Watch(ctx, r.service) {
 			switch {
-			case err == nil,
-				errors.Is(err, registry.ErrServiceNotFound),
-				errors.Is(err, registry.ErrNoHealthyInstances):
+			case err == nil:
 				r.mu.Lock()
 				r.instances = snapshot.Instances
 				r.policy = snapshot.Policy
-				r.emptyErr = err
 				known = true
 				r.mu.Unlock()
 				r.update()
@@ -264,11 +257,7 @@ func (r *serviceResolver) isUnreachable(id string) bool {
 func (r *serviceResolver) healthy() ([]registry.Instance, error) {
 	all := r.policy.AccessRules().Callable(r.keeper.Apply(r.instances, r.isUnreachable))
 	healthy := slices.DeleteFunc(slices.Clone(all), func(i registry.Instance) bool { return !i.Discoverable() })
-	switch _, watched := r.source.(lb.Watcher); {
-	case r.emptyErr != nil:
-		return nil, r.emptyErr
-	case len(all) == 0 && !watched: // A source that is polled leaves out the unhealthy instances.
-		return nil, fmt.Errorf("%w: service %q", registry.ErrNoHealthyInstances, r.service)
+	switch {
 	case len(all) == 0:
 		return nil, fmt.Errorf("%w: %q", registry.ErrServiceNotFound, r.service)
 	case len(healthy) == 0:

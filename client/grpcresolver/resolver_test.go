@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"strings"
 	"sync"
@@ -24,6 +23,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/client/grpcresolver"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -79,25 +79,6 @@ func TestSourceErrorsKeepTheInstances(t *testing.T) {
 	}
 	source.send(nil, a)
 	waitForServers(t, client, a)
-}
-
-// polledSource can't be watched.
-type polledSource struct {
-	instances []registry.Instance
-	err       error
-}
-
-func (s polledSource) Discover(context.Context, string) ([]registry.Instance, error) {
-	return s.instances, s.err
-}
-
-func TestSourceIsPolledIfItCannotBeWatched(t *testing.T) {
-	a := startServer(t, "a")
-	instances := []registry.Instance{{Service: "payments", Address: a.instance().Address, Port: a.instance().Port}}
-	waitForServers(t, newClient(t, polledSource{instances: instances}), a)
-	checkUnavailable(t, newClient(t, polledSource{err: registry.ErrNoHealthyInstances}), "no healthy")
-	checkUnavailable(t, newClient(t, polledSource{}), "no healthy", "payments")
-	checkUnavailable(t, newClient(t, polledSource{err: errors.New("no route")}), "not known yet", "no route")
 }
 
 func TestTargetsNameServices(t *testing.T) {
@@ -193,7 +174,7 @@ func TestDialOptionsDoNotChangeOtherTargets(t *testing.T) {
 		})
 		other := manual.NewBuilderWithScheme("other")
 		other.InitialState(resolver.State{Addresses: []resolver.Address{{Addr: a.address}, {Addr: b.address}}})
-		client := dialWithOptions(t, "other:///host", polledSource{},
+		client := dialWithOptions(t, "other:///host", sourcetest.Empty(),
 			[]grpc.DialOption{inMemory, grpc.WithResolvers(other)},
 			grpcresolver.WithServiceConfig(`{"methodConfig":[{"name":[{}],"timeout":"1s"}]}`))
 		for range 10 {
@@ -217,7 +198,7 @@ func TestOnlyOtherTargetsUseTheProxy(t *testing.T) {
 	serve(t, "a", listener)
 	port := listener.Addr().(*net.TCPAddr).Port
 	const host = "0.0.0.0" // reaches the listener, but is not exempt from proxies like 127.0.0.1
-	source := polledSource{instances: []registry.Instance{{Service: "payments", Address: host, Port: port}}}
+	source := sourcetest.Fixed([]registry.Instance{{Address: host, Port: port, Status: registry.Healthy}})
 	if _, err := call(t.Context(), dialWithOptions(t, "muster:///payments", source, nil)); err != nil {
 		t.Errorf("a service: %v, want success without the proxy", err)
 	}
@@ -453,11 +434,9 @@ func TestFilterAndZone(t *testing.T) {
 
 type outdatedSource struct {
 	lb.Source
-	lb.Cache
 }
 
 func (outdatedSource) CacheError(service string) error { return errors.New(service + " is outdated") }
-func (outdatedSource) Logger() *slog.Logger            { return slog.Default() }
 
 func TestDeadlineCarriesTheErrorOfTheCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

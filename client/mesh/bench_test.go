@@ -55,8 +55,7 @@ func BenchmarkReports(b *testing.B) {
 		s.serve(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })
 	}
 	with, _ := s.reportingTransport()
-	// The balancer treats an unwrapped local source differently.
-	without := NewTransport(struct{ lb.Source }{lb.Local(s.registry)})
+	without := NewTransport(lb.Local(s.registry))
 	defer without.Close()
 	for _, callers := range []int{1, 16} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {

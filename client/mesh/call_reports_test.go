@@ -10,21 +10,15 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client/mesh/proxied"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/lb/traffic"
 )
 
 const grpcStatusHeader = "Grpc-Status"
 
-type countingSource struct {
-	lb.Source
-	lb.Watcher
-	traffic.Counting
-}
-
-func (s *testService) reportingTransport(opts ...Option) (*Transport, *countingSource) {
-	source := &countingSource{Source: lb.Local(s.registry), Watcher: s.registry}
+func (s *testService) reportingTransport(opts ...Option) (*Transport, lb.Source) {
+	source := sourcetest.Counting(s.registry)
 	transport := NewTransport(source, opts...)
 	s.t.Cleanup(func() { _ = transport.Close() })
 	return transport, source

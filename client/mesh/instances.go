@@ -25,8 +25,8 @@ func endpointOf(i *registry.Instance) endpoint { return endpoint{i.Address, i.Po
 // instances are the instances that a transport can call. It is safe for concurrent use.
 type instances struct {
 	base     *http.Transport // has the settings of the connections
-	cache    lb.Cache        // nil unless the source is one
-	identity *mtls.Identity  // of the caller; can be nil
+	source   lb.Source
+	identity *mtls.Identity // of the caller; can be nil
 
 	mu       sync.Mutex
 	services map[string]map[endpoint]*instance // an instance is nil until it is called
@@ -139,8 +139,8 @@ const maxDrainTime = 5 * time.Second
 func (i *instance) delayDrain() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.waiting > 0 && i.all.cache != nil {
-		i.acknowledge = sync.OnceFunc(i.all.cache.DelayAcknowledgement(i.service))
+	if i.waiting > 0 {
+		i.acknowledge = sync.OnceFunc(i.all.source.DelayAcknowledgement(i.service))
 		time.AfterFunc(maxDrainTime, i.acknowledge)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -21,6 +20,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -55,32 +55,9 @@ func TestRunningCallSurvivesRemoval(t *testing.T) {
 	checkResponse(t, r, nil, 200, "begin end")
 }
 
-// addressSource can only be polled, and returns nothing but addresses.
-type addressSource struct{ registry *registry.Registry }
-
-func (s addressSource) Discover(_ context.Context, service string) (addresses []registry.Instance, _ error) {
-	instances, err := s.registry.Discover(service)
-	for _, i := range instances {
-		addresses = append(addresses, registry.Instance{Address: i.Address, Port: i.Port})
-	}
-	return addresses, err
-}
-
-func TestPoolOfPolledInstanceWithoutServiceIsClosed(t *testing.T) {
-	inVirtualTime(t, "removed", func(t *testing.T, s *testService, p *protocol) {
-		base := s.serveInMemory(p, func(http.ResponseWriter, *http.Request) {})
-		tr := NewTransport(addressSource{s.registry}, WithBase(base))
-		defer tr.Close()
-		r, err := (&http.Client{Transport: tr}).Get(p.url())
-		checkResponse(t, r, err, 200, "")
-		s.deregister("p1")
-		waitForNoPools(t, tr)
-	})
-}
-
 // poolsWithInstance returns pools that know one instance of payments.
 func poolsWithInstance(base *http.Transport) *instances {
-	p := &instances{base: base, services: map[string]map[endpoint]*instance{}}
+	p := &instances{base: base, source: sourcetest.Empty(), services: map[string]map[endpoint]*instance{}}
 	p.update("payments", []registry.Instance{{Address: "10.0.0.1", Port: 80, Status: registry.Healthy}})
 	return p
 }
@@ -339,7 +316,7 @@ type confirmingSource struct {
 
 func (s *confirmingSource) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	return func(yield func(registry.Snapshot, error) bool) {
-		for snapshot, err := range s.Source.(lb.Watcher).Watch(ctx, service) {
+		for snapshot, err := range s.Source.Watch(ctx, service) {
 			if !yield(snapshot, err) {
 				return
 			}
@@ -352,10 +329,6 @@ func (s *confirmingSource) DelayAcknowledgement(string) func() {
 	s.delayed.Add(1)
 	return func() { s.delayed.Add(-1) }
 }
-
-func (s *confirmingSource) CacheError(string) error { return nil }
-
-func (s *confirmingSource) Logger() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 func (s *confirmingSource) confirmed(index uint64) bool {
 	return s.handled.Load() >= index && s.delayed.Load() == 0

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testutil/traffictest"
-	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -157,7 +156,7 @@ func TestReportsTellPinnedCallsAndRetries(t *testing.T) {
 		s.setPolicy(registry.Policy{Split: registry.Split{"p2": 0}, PinHeader: "Pin"})
 		callAndRead(transport, newRequest(t, "GET", p.url(), nil))
 		callAndRead(transport, newRequest(t, "GET", p.url(), nil, "Pin", "p2"))
-		tries, retries := traffic.CounterOf(source).TakeReports("shop")[0].Tries, 0
+		tries, retries := source.CallCounter().TakeReports("shop")[0].Tries, 0
 		for _, r := range tries {
 			if r.Policy != s.registry.Index() || r.Pinned != (r.Version == "p2") {
 				t.Errorf("got %+v", r)

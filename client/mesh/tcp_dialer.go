@@ -42,7 +42,7 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mesh: %w", err)
 	}
-	return &Dialer{source: source, balancer: b, counter: traffic.CounterOf(source)}, nil
+	return &Dialer{source: source, balancer: b, counter: source.CallCounter()}, nil
 }
 
 // DialContext connects to an address, which is a host with or without a port. [WithServices] tells
@@ -216,7 +216,7 @@ func (d *Dialer) connect(ctx context.Context, network, service string, call *lb.
 	if err != nil {
 		return nil, err
 	}
-	id, done := mtls.IdentityOf(d.source), sync.OnceFunc(func() { call.Done(lb.Outcome{Result: lb.Neutral}) })
+	id, done := d.source.Identity(), sync.OnceFunc(func() { call.Done(lb.Outcome{Result: lb.Neutral}) })
 	if id == nil || !call.Instance().Identity {
 		return &serviceConn{raw.(*net.TCPConn), done}, nil
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/lb/traffic"
-	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -100,11 +99,11 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	t := &Transport{options: o, source: source}
 	t.instances = &instances{
 		base:     o.base.Clone(),
-		identity: mtls.IdentityOf(source),
+		source:   source,
+		identity: source.Identity(),
 		services: map[string]map[endpoint]*instance{},
 	}
-	t.instances.cache, _ = source.(lb.Cache)
-	t.counter = traffic.CounterOf(source)
+	t.counter = source.CallCounter()
 	var err error
 	if t.telemetry, err = newTelemetry(&o, t.instances.identity, t.calledServices); err != nil {
 		return nil, err

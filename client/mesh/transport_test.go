@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -15,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -143,21 +145,23 @@ func TestCallIsInFlightUntilBodyEnds(t *testing.T) {
 	}
 }
 
-// unresponsiveSource closes itself when it is asked, and does not respond.
-type unresponsiveSource chan struct{}
+// unresponsiveSource closes a channel when it is asked, and does not respond.
+type unresponsiveSource struct {
+	lb.Source
+	asked chan struct{}
+}
 
-func (s unresponsiveSource) Discover(ctx context.Context, _ string) ([]registry.Instance, error) {
-	close(s)
-	<-ctx.Done()
-	return nil, ctx.Err()
+func (s unresponsiveSource) Watch(ctx context.Context, _ string) iter.Seq2[registry.Snapshot, error] {
+	close(s.asked)
+	return func(func(registry.Snapshot, error) bool) { <-ctx.Done() }
 }
 
 func TestCancelBeforeInstancesAreKnown(t *testing.T) {
-	source := make(unresponsiveSource)
+	source := unresponsiveSource{sourcetest.Empty(), make(chan struct{})}
 	tr := NewTransport(source)
 	defer tr.Close()
 	ctx, cancel := context.WithCancel(t.Context())
-	go func() { <-source; cancel() }()
+	go func() { <-source.asked; cancel() }()
 	body := newStreamBody("")
 	r, err := tr.RoundTrip(newRequest(t, "POST", "http://payments/charge", body).WithContext(ctx))
 	if err == nil {
@@ -292,7 +296,7 @@ func TestWhereHostsGo(t *testing.T) {
 // TestOtherHostsDoNotNeedTheSource: it would panic.
 func TestOtherHostsDoNotNeedTheSource(t *testing.T) {
 	var dialed dialLog
-	tr := NewTransport(struct{ lb.Source }{}, WithBase(dialed.base()))
+	tr := NewTransport(unresponsiveSource{Source: sourcetest.Empty()}, WithBase(dialed.base()))
 	defer tr.Close()
 	if address, err := dialed.get(t, tr, "http://api.example.com/"); address != "api.example.com:80" {
 		t.Errorf("got %q, %v, want %q", address, err, "api.example.com:80")

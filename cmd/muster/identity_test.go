@@ -232,7 +232,7 @@ func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
 
 	beforeHTTP, beforeGRPC := overHTTP(), overGRPC()
 	for _, name := range []string{"payments", "ledger", "shop"} {
-		mtls.IdentityOf(clients[name]).Update(testutil.ServiceCertificate(t, next, name), nil)
+		clients[name].Identity().Update(testutil.ServiceCertificate(t, next, name), nil)
 	}
 	m.await(func() string {
 		return fmt.Sprint("moved: ", overHTTP() != beforeHTTP, overGRPC() != beforeGRPC)
@@ -296,7 +296,7 @@ func TestInstanceWithAnExpiredCertificateLosesItsLease(t *testing.T) {
 	must(t, err)
 	expired := testutil.ServiceCertificate(t, m.pki, "web")
 	expired.Pair.Leaf.NotAfter = time.Now()
-	mtls.IdentityOf(c).Update(expired, errors.New("no renewal"))
+	c.Identity().Update(expired, errors.New("no renewal"))
 	m.await(func() string { return m.operator("enforce web on --force").stderr }, "keep their old rules")
 }
 

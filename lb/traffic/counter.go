@@ -15,21 +15,6 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Counting gives a [Counter] to the type that embeds it, and adds nothing to the public API of that
-// type. The client of the SDK embeds it.
-type Counting struct{ calls Counter }
-
-func (c *Counting) counter() *Counter { return &c.calls }
-
-// CounterOf returns the counter of a source of instances, or nil unless the source embeds
-// [Counting].
-func CounterOf(source any) *Counter {
-	if s, ok := source.(interface{ counter() *Counter }); ok {
-		return s.counter()
-	}
-	return nil
-}
-
 // NotMeasured is the latency of a call whose duration says nothing about the service, such as a
 // stream.
 const NotMeasured time.Duration = -1

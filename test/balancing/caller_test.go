@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -49,7 +50,7 @@ func runCaller(in *json.Decoder, out *json.Encoder) error {
 	// Retries, breakers, ejection and timeouts would hide the effect of the strategy.
 	noBreaker := breaker.DefaultConfig()
 	noBreaker.ConsecutiveFailures, noBreaker.FailureRate = 1<<30, 0
-	transport, err := mesh.New(instances(c.Instances), mesh.WithStrategy(c.Strategy), mesh.WithRetries(0),
+	transport, err := mesh.New(sourcetest.Fixed(c.Instances), mesh.WithStrategy(c.Strategy), mesh.WithRetries(0),
 		mesh.WithTryTimeout(0),
 		mesh.WithBalancer(lb.WithBreaker(noBreaker), lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1})))
 	if err != nil {
@@ -61,10 +62,6 @@ func runCaller(in *json.Decoder, out *json.Encoder) error {
 	}
 	return out.Encode(results)
 }
-
-type instances []registry.Instance
-
-func (i instances) Discover(context.Context, string) ([]registry.Instance, error) { return i, nil }
 
 // makeCalls makes calls at random times, like many independent users, and does not wait for earlier calls.
 func (c callerConfig) makeCalls(client *http.Client) (results calls) {

@@ -10,15 +10,15 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
-	"github.com/musterhq/muster/lb/traffic"
+	"github.com/musterhq/muster/lb"
 )
 
 // Want takes the next report of a source, and compares it with a text such as "0 of 1 failed, 1 retries, 1 5xx, 1
 // success, p1: status 503".
-func Want(t testing.TB, source any, want string) {
+func Want(t testing.TB, source lb.Source, want string) {
 	t.Helper()
 	var parts []string
-	reports := traffic.CounterOf(source).TakeReports("caller")
+	reports := source.CallCounter().TakeReports("caller")
 	for _, r := range reports {
 		parts = append(parts, fmt.Sprintf("%d of %d failed", r.Failed, r.Count))
 		if r.Retries > 0 {

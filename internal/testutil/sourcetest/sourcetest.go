@@ -1,0 +1,40 @@
+// Package sourcetest has sources of instances for tests.
+package sourcetest
+
+import (
+	"context"
+	"iter"
+
+	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/lb/traffic"
+	"github.com/musterhq/muster/registry"
+)
+
+// Empty returns a source without services. Embed it in a source that has its own Watch.
+func Empty() lb.Source { return lb.Local(registry.New()) }
+
+// Fixed returns a source in which every service has these instances. They need not be valid.
+func Fixed(instances []registry.Instance) lb.Source { return fixed{Empty(), instances} }
+
+type fixed struct {
+	lb.Source
+	instances []registry.Instance
+}
+
+func (s fixed) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
+	return func(yield func(registry.Snapshot, error) bool) {
+		if yield(registry.Snapshot{Service: service, Index: 1, Instances: s.instances}, nil) {
+			<-ctx.Done()
+		}
+	}
+}
+
+// Counting returns a source for a registry that counts calls, as the client does.
+func Counting(reg *registry.Registry) lb.Source { return &counting{Source: lb.Local(reg)} }
+
+type counting struct {
+	lb.Source
+	counter traffic.Counter
+}
+
+func (s *counting) CallCounter() *traffic.Counter { return &s.counter }
