@@ -457,6 +457,18 @@ paths:
           in: query
           description: Resume after the event with this id. Also send the `cluster` that the id is from.
           schema: {$ref: '#/components/schemas/Index'}
+        - name: join
+          in: query
+          description: >-
+            Further services to watch. Each begins with a snapshot, even if the watch resumes. They count towards the limit of `service`,
+            and follow it in the `position` of an error.
+          schema: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Name'}}
+        - name: checksum
+          in: query
+          description: >-
+            End the first set of events with a bookmark that has a [checksum](api-concepts.md#watches). It covers all instances of the
+            named services, whatever the other parameters select. Not with `all`.
+          schema: {type: boolean}
         - name: Last-Event-ID
           in: header
           description: Like `index`, and takes precedence. Browsers send it when they reconnect.
@@ -1933,6 +1945,12 @@ components:
         index: {$ref: '#/components/schemas/Index'}
         age: {$ref: '#/components/schemas/Duration', description: How stale the state of the node may be.}
         ack: {type: boolean, description: A drain waits until you acknowledge this event.}
+        checksum:
+          type: integer
+          format: int64
+          description: >-
+            The sum modulo 2^32 of a 32-bit FNV-1a hash for each instance and policy. The hashed text has these fields, joined by spaces:
+            `modify_index service id address port status` of an instance, and `modify_index service` of a policy.
     Hello:
       type: object
       required: [watch]

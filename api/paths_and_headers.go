@@ -136,6 +136,8 @@ const (
 	ParamPolicy      = "policy"      // of tries: the modify index of the policy
 	ParamLimit       = "limit"       // the maximum number of results
 	ParamAll         = "all"         // of a watch: all services
+	ParamJoin        = "join"        // of a watch: like [ParamService], but it begins with a snapshot despite an index
+	ParamChecksum    = "checksum"    // of a watch: the first events end with a [Bookmark] that has a checksum
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events
 	ParamTransitions = "transitions" // of a watch: also send [EventTransitions]
 	ParamCaller      = "caller"      // of a watch: the name of the application, for the list of watchers

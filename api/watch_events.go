@@ -50,6 +50,10 @@ type Bookmark struct {
 	Index uint64             `json:"index"`         // of the whole state
 	Age   *registry.Duration `json:"age,omitempty"` // of the node's state; see [HeaderAge]
 	Ack   bool               `json:"ack,omitempty"` // a drain waits until the client acknowledges this event
+
+	// Checksum is the sum of [InstanceChecksum] and [PolicyChecksum] for all watched services, modulo
+	// 2^32. Only the first bookmark of a watch with [ParamChecksum] has it.
+	Checksum *uint32 `json:"checksum,omitempty"`
 }
 
 // AckRequest is the body of POST /v1/watch/{id}/ack: the client has applied all events up to Index.

@@ -249,7 +249,7 @@ func jsonType(t reflect.Type) string {
 	}
 	return map[reflect.Kind]string{
 		reflect.String: "string", reflect.Bool: "boolean", reflect.Int: "integer", reflect.Uint64: "integer",
-		reflect.Float64: "number",
-		reflect.Slice:   "array", reflect.Map: "object", reflect.Struct: "object",
+		reflect.Uint32: "integer", reflect.Float64: "number",
+		reflect.Slice: "array", reflect.Map: "object", reflect.Struct: "object",
 	}[t.Kind()]
 }

@@ -169,8 +169,8 @@ func (p *params) name(name string) string {
 func (p *params) service(name string) string { return registry.FoldName(p.name(name)) }
 
 // services takes the names of services, and returns them in lower case. It does not validate them.
-func (p *params) services() (names []string) {
-	for _, name := range p.list(api.ParamService) {
+func (p *params) services(parameter string) (names []string) {
+	for _, name := range p.list(parameter) {
 		names = append(names, registry.FoldName(name))
 	}
 	return names

@@ -26,7 +26,7 @@ type targetGroup struct {
 // it.
 func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	services := p.services()
+	services := p.services(api.ParamService)
 	query := h.query(w, r, p)
 	query.Status = p.status()
 	if query.Status == "" {

@@ -106,7 +106,7 @@ func (h *handler) calls(w *response, r *nethttp.Request) error {
 // callSeries returns the calls to some services over time. It needs neither a leader nor the state.
 func (h *handler) callSeries(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	services := p.services()
+	services := p.services(api.ParamService)
 	if err := p.err(); err != nil {
 		return err
 	}

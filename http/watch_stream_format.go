@@ -21,8 +21,15 @@ import (
 
 func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.WatchRequest, error) {
 	p := newParams(r)
+	joining := p.services(api.ParamJoin)
 	req := node.WatchRequest{
-		Selection:   watch.Selection{All: p.flag(api.ParamAll), Services: p.services(), Query: h.query(w, r, p)},
+		Selection: watch.Selection{
+			All:      p.flag(api.ParamAll),
+			Services: append(p.services(api.ParamService), joining...),
+			Joining:  joining,
+			Checksum: p.flag(api.ParamChecksum),
+			Query:    h.query(w, r, p),
+		},
 		Consistency: p.minIndex(),
 		Transitions: p.flag(api.ParamTransitions),
 		Application: p.service(api.ParamCaller),

@@ -97,8 +97,8 @@ func (v View) Instance(service, id string) (*registry.Instance, error) {
 // Services yields the services, sorted by name.
 func (v View) Services() iter.Seq[*catalog.Service] { return v.readable(v.state.Services()) }
 
-// RemovedServices yields the services that have lost their last instance, as far as this node
-// remembers them.
+// RemovedServices yields the services without instances that this node remembers; see
+// [catalog.State.Tombstone].
 func (v View) RemovedServices() iter.Seq[*catalog.Service] { return v.readable(v.state.Tombstones()) }
 
 func (v View) readable(services iter.Seq[*catalog.Service]) iter.Seq[*catalog.Service] {

@@ -47,6 +47,8 @@ func (r WatchRequest) validate() error {
 	switch {
 	case r.All && len(r.Services) > 0:
 		return invalid(api.ParamAll, "can't be combined with %s", api.ParamService)
+	case r.All && r.Checksum:
+		return invalid(api.ParamAll, "can't be combined with %s", api.ParamChecksum)
 	case !r.All && len(r.Services) == 0:
 		return invalid(api.ParamService, "is missing: name one or more services, or set %s=true", api.ParamAll)
 	case len(r.Services) > maxWatchedServices:
@@ -202,9 +204,7 @@ func (w *Watch) Close() {
 	w.unlist()
 	w.changes.Close()
 	w.memory.Release()
-	if w.ack != nil && w.ack.Close() {
-		time.AfterFunc(drain.Retention, w.ackMemory.Release)
-	} else {
-		w.ackMemory.Release()
+	if w.ack != nil {
+		w.ack.Close(w.ackMemory.Release)
 	}
 }

@@ -61,7 +61,23 @@ type serviceWatches struct {
 // If one of them has acknowledged an index, the client has.
 type lostWatch struct {
 	acknowledged uint64
-	at           time.Time // of the last loss
+	at           time.Time   // of the last loss
+	memory       *lostMemory // of the last of these watches
+}
+
+// lostMemory is the memory that a lost watch has reserved. A client opens its watch again for each
+// service that it adds. It would soon exceed its quota if all those watches counted.
+type lostMemory struct {
+	services int // for which no later watch of the same name was lost
+	release  func()
+}
+
+// replaceService records that a later watch pays for one of the services.
+func (m *lostMemory) replaceService() {
+	m.services--
+	if m.services == 0 {
+		m.release()
+	}
 }
 
 // Watch is an acknowledging watch. All methods are safe for concurrent use.
@@ -232,24 +248,31 @@ func (w *Watch) Sent(index uint64) {
 // being asked, but that costs a request for each change and each client.
 func (w *Watch) Notify() <-chan struct{} { return w.notify }
 
-// Close ends the watch because its connection was lost, and reports whether it is now remembered.
-// It does nothing after the first call or after [Watchers.Remove].
-func (w *Watch) Close() (remembered bool) {
+// Close ends the watch because its connection was lost. It changes nothing after the first call or
+// after [Watchers.Remove]. The function forgotten is called once, when nothing is remembered of the
+// watch any more. It must not call methods of this package.
+func (w *Watch) Close(forgotten func()) {
 	ws := w.watchers
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if w.closed {
-		return false
+		forgotten()
+		return
 	}
+	memory := &lostMemory{services: len(w.services), release: sync.OnceFunc(forgotten)}
+	time.AfterFunc(Retention, memory.release)
 	for _, service := range w.services {
-		lost := ws.services[service].lost[w.name]
+		earlier, found := ws.services[service].lost[w.name]
+		if found {
+			earlier.memory.replaceService()
+		}
 		ws.services[service].lost[w.name] = lostWatch{
-			acknowledged: max(lost.acknowledged, w.acknowledged),
+			acknowledged: max(earlier.acknowledged, w.acknowledged),
 			at:           time.Now(),
+			memory:       memory,
 		}
 	}
 	w.close()
-	return true
 }
 
 func (w *Watch) close() {

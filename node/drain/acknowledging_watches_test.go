@@ -85,7 +85,7 @@ func TestProgress(t *testing.T) {
 	acknowledge(t, a, 7)
 	acknowledge(t, a, 3) // late
 	wantProgress(t, ws, 7, watchProgress{Acknowledged: 3})
-	all.Close()
+	all.Close(func() {})
 	wantProgress(t, ws, 8, watchProgress{Acknowledged: 1, Pending: []string{"a"}, Lost: []string{"all"}})
 }
 
@@ -94,8 +94,8 @@ func TestLostWatchIsForgottenAfterRetention(t *testing.T) {
 		ws := oldWatchers()
 		w := add(t, ws, "a", "payments")
 		acknowledge(t, w, 6)
-		w.Close()
-		w.Close()
+		w.Close(func() {})
+		w.Close(func() {})
 		time.Sleep(Retention - time.Millisecond)
 		wantProgress(t, ws, 7, watchProgress{Lost: []string{"a"}})
 		wantProgress(t, ws, 6, watchProgress{Acknowledged: 1})
@@ -111,7 +111,7 @@ func TestLostWatchIsForgottenAfterRetention(t *testing.T) {
 func TestLostWatchWithTheNameOfAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ws := oldWatchers()
-		add(t, ws, "a", "payments").Close()
+		add(t, ws, "a", "payments").Close(func() {})
 		resumed := add(t, ws, "a", "payments")
 		wantProgress(t, ws, 7, watchProgress{Pending: []string{"a"}, Lost: []string{"a"}})
 		acknowledge(t, resumed, 7)
@@ -119,10 +119,10 @@ func TestLostWatchWithTheNameOfAnother(t *testing.T) {
 		second := add(t, ws, "a", "payments")
 		acknowledge(t, second, 7)
 		wantProgress(t, ws, 7, watchProgress{Acknowledged: 2})
-		second.Close()
-		resumed.Close()
+		second.Close(func() {})
+		resumed.Close(func() {})
 		time.Sleep(Retention / 2)
-		add(t, ws, "a", "payments").Close() // has acknowledged nothing
+		add(t, ws, "a", "payments").Close(func() {}) // has acknowledged nothing
 		wantProgress(t, ws, 7, watchProgress{Acknowledged: 1})
 		time.Sleep(Retention / 2)
 		wantProgress(t, ws, 8, watchProgress{Lost: []string{"a"}})
@@ -136,7 +136,7 @@ func TestFoundNames(t *testing.T) {
 	acknowledge(t, add(t, ws, "open", "payments"), 7)
 	lost := add(t, ws, "lost", "payments")
 	acknowledge(t, lost, 7)
-	lost.Close()
+	lost.Close(func() {})
 	acknowledge(t, add(t, ws, "other service", "orders"), 7)
 	add(t, ws, "pending", "payments")
 	wantProgress(t, ws, 7,
@@ -167,7 +167,7 @@ func TestInvalidAcknowledgements(t *testing.T) {
 	if err := ws.Acknowledge("", w.ID()+"x", 7); !errors.Is(err, api.ErrWatchNotFound) {
 		t.Errorf("an unknown ID: %v; want that the watch is not found", err)
 	}
-	w.Close()
+	w.Close(func() {})
 	if err := ws.Acknowledge("", w.ID(), 7); !errors.Is(err, api.ErrWatchNotFound) {
 		t.Errorf("a watch that has ended: %v; want that the watch is not found", err)
 	}
@@ -192,7 +192,7 @@ func TestWatchNames(t *testing.T) {
 func TestRemovedWatchIsNotWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ws := oldWatchers()
-		add(t, ws, "a", "payments").Close()
+		add(t, ws, "a", "payments").Close(func() {})
 		a := add(t, ws, "a", "payments", "orders")
 		acknowledge(t, add(t, ws, "b", "payments"), 7)
 		result := startProgress(t.Context(), ws, 7)
@@ -202,7 +202,7 @@ func TestRemovedWatchIsNotWaitedFor(t *testing.T) {
 		if p, _ := result(); p.Acknowledged != 1 || !p.complete() {
 			t.Errorf("%+v; want a complete progress with 1 acknowledgement", p)
 		}
-		a.Close() // The connection ends later.
+		a.Close(func() {}) // The connection ends later.
 		wantProgress(t, ws, 9, watchProgress{Pending: []string{"b"}})
 		if len(ws.services) != 1 {
 			t.Errorf("%d services, want one", len(ws.services))
@@ -255,7 +255,7 @@ func TestProgressWaits(t *testing.T) {
 		}
 		acknowledge(t, a, 7)
 		acknowledge(t, b, 6)
-		lost.Close()
+		lost.Close(func() {})
 		time.Sleep(time.Second)
 		acknowledge(t, b, 8)
 		want := watchProgress{Acknowledged: 2, Pending: []string{"late"}, Lost: []string{"lost"}}

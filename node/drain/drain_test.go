@@ -165,13 +165,13 @@ func TestDrainReturnsPendingWatchesAfterTheTimeout(t *testing.T) {
 
 func TestDrainFindsClientsThatMovedToAnotherNode(t *testing.T) {
 	testWithCluster(t, func(c *testCluster) {
-		c.add("R2", "moved").Close()
-		c.add("R1", "moved too").Close()
+		c.add("R2", "moved").Close(func() {})
+		c.add("R1", "moved too").Close(func() {})
 		acknowledge(t, c.add("R3", "moved"), 7)
 		acknowledge(t, c.add("R3", "moved too"), 7)
 		c.wantDrained(time.Minute, 0, 2)
 
-		c.add("R2", "late").Close()
+		c.add("R2", "late").Close(func() {})
 		c.wantDrained(5*time.Second, 5*time.Second, 2, "late")
 		time.AfterFunc(time.Second, func() { acknowledge(t, c.add("R1", "late"), 7) })
 		start := time.Now()
@@ -184,7 +184,7 @@ func TestDrainFindsClientsThatMovedToAnotherNode(t *testing.T) {
 
 func TestDrainForgetsLostWatches(t *testing.T) {
 	testWithCluster(t, func(c *testCluster) {
-		c.add("R2", "lost").Close()
+		c.add("R2", "lost").Close(func() {})
 		time.Sleep(Retention - time.Second)
 		start := time.Now()
 		drained := c.drainers["R1"].Drain(c.Context(), []string{"payments"}, 7, 5*time.Second)

@@ -37,11 +37,11 @@ func encode(body any) []byte {
 
 // bookmark returns an event without changes. The age tells how long the node has not confirmed its
 // state with the leader.
-func bookmark(index uint64, age time.Duration, ack bool) Event {
-	rounded := registry.Duration(age.Truncate(time.Millisecond))
-	e := NewEvent(api.EventBookmark, api.Bookmark{Index: index, Age: &rounded, Ack: ack})
+func bookmark(body api.Bookmark, age time.Duration) Event {
+	body.Age = new(registry.Duration(age.Truncate(time.Millisecond)))
+	e := NewEvent(api.EventBookmark, body)
 	e.Last = true
-	e.ID = index
+	e.ID = body.Index
 	return e
 }
 

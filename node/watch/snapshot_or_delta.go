@@ -21,6 +21,12 @@ type Selection struct {
 	Services []string       // unless All is set; they may not exist yet
 	Query    registry.Query // selects instances; an empty status means [registry.StatusAny]
 
+	// Joining are those of Services for which a client that resumes has no data yet.
+	Joining []string
+
+	// Checksum ends the first events with a bookmark that has the checksum of Services.
+	Checksum bool
+
 	// Visible reports whether All includes a service.
 	// If Visible is nil, All includes every service.
 	Visible func(service string) bool
@@ -54,6 +60,7 @@ func New(s Selection) *Cursor {
 		s.Reserve = func(*catalog.Encoding) error { return nil }
 	}
 	s.Services = slices.Compact(slices.Sorted(slices.Values(s.Services)))
+	s.Joining = slices.Sorted(slices.Values(s.Joining))
 	return &Cursor{Selection: s, key: hashOf(s.Query), reset: s.All}
 }
 
@@ -104,19 +111,32 @@ func (c *Cursor) Advance(ctx context.Context, state *catalog.State, age time.Dur
 	c.synced = true
 	c.reset = false
 	c.started = true
+	c.Joining = nil
 
 	switch last := len(events) - 1; {
+	case firstCall && c.Checksum:
+		events = append(events, bookmark(api.Bookmark{Index: c.position, Checksum: new(c.checksum(state))}, age))
 	case last < 0 && !firstCall:
 		// Nothing has changed for the client.
 	case last < 0, events[last].Kind == api.EventReset:
 		// The client needs an event with an ID, and a reset never has one.
-		events = append(events, bookmark(c.position, age, false))
+		events = append(events, bookmark(api.Bookmark{Index: c.position}, age))
 	default:
 		events[last].Last = true
 		events[last].ID = c.position
 	}
 	return events, nil
 }
+
+func (c *Cursor) checksum(state *catalog.State) (sum uint32) {
+	for _, name := range c.Services {
+		sum += state.Checksum(name)
+	}
+	return sum
+}
+
+// hasAllServices reports whether the client has each service as of the position.
+func (c *Cursor) hasAllServices() bool { return c.synced && len(c.Joining) == 0 }
 
 const (
 	// fewServices is the number of services up to which it is cheap to look up each of them. With
@@ -136,7 +156,7 @@ var ErrNotCheap = errors.New("the events need more than a few lookups")
 // service. Otherwise it returns [ErrNotCheap].
 func (c *Cursor) AdvanceIfCheap(ctx context.Context, state *catalog.State, age time.Duration) ([]Event, error) {
 	watchesFew := !c.All && len(c.Services) <= fewServices
-	needsCostlyWork := !c.synced || c.Query.Filter != nil // for snapshots, or for the filter
+	needsCostlyWork := !c.hasAllServices() || c.Query.Filter != nil // for snapshots, or for the filter
 	if !watchesFew || needsCostlyWork {
 		return nil, ErrNotCheap
 	}
@@ -150,7 +170,7 @@ func (c *Cursor) AdvanceIfCheap(ctx context.Context, state *catalog.State, age t
 // acknowledgement.
 func (c *Cursor) Bookmark(index uint64, age time.Duration, ack bool) Event {
 	c.position = max(c.position, index)
-	return bookmark(c.position, age, ack)
+	return bookmark(api.Bookmark{Index: c.position, Ack: ack}, age)
 }
 
 // events returns the events of Advance, without an ID.
@@ -193,7 +213,7 @@ func (c *Cursor) events(ctx context.Context, state *catalog.State) (events []Eve
 // namedEvents appends the events of the services that are watched by name.
 func (c *Cursor) namedEvents(ctx context.Context, state *catalog.State, events []Event) ([]Event, error) {
 	names := c.Services
-	if c.synced && len(names) > fewServices {
+	if c.hasAllServices() && len(names) > fewServices {
 		names = state.ChangedAmong(names, c.position)
 	}
 	for _, name := range names {
@@ -215,16 +235,27 @@ func (c *Cursor) named(ctx context.Context, state *catalog.State, name string) (
 	if s == nil {
 		s = state.Tombstone(name)
 	}
+	_, joins := slices.BinarySearch(c.Joining, name)
+	clientHasIt := c.synced && !joins
 	switch {
-	case s != nil && c.synced:
+	case s != nil && clientHasIt:
 		return c.changes(ctx, s)
 	case s != nil:
 		return c.snapshot(ctx, s)
-	case !c.synced || c.position < state.ChangeLogFloor():
+	case !clientHasIt || c.position < state.ChangeLogFloor():
 		// The service does not exist. The client may still have instances if they disappeared
 		// before the change log begins.
-		return NewEvent(api.EventSnapshot,
-			api.DiscoverResponse{Index: state.Index(), Service: name, Instances: []*registry.Instance{}}), nil
+		empty := api.DiscoverResponse{
+			Index:     state.Index(),
+			Service:   name,
+			Instances: []*registry.Instance{},
+			Policy:    state.Policy(name),
+		}
+		e := NewEvent(api.EventSnapshot, empty)
+		if empty.Policy == nil {
+			return e, nil
+		}
+		return e, c.Reserve(&catalog.Encoding{Data: e.Data})
 	default:
 		return Event{}, nil
 	}

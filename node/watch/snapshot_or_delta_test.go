@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
@@ -215,6 +216,57 @@ func TestResumeBeforeHistoryIsSnapshot(t *testing.T) {
 	c := watch.Resume(of("a", "c"), 2)
 	advance(t, c, s)
 	wantEvents(t, c, apply(t, s, register("c", "2")), "delta 7 c 2=7 id:7")
+}
+
+func TestOnlyAJoiningServiceBeginsWithASnapshot(t *testing.T) {
+	s := apply(t, catalog.NewState(), register("known", "k"), register("new", "n"))
+	selection := of("known", "new", "a", "b", "c", "d", "e", "f", "g")
+	selection.Joining = []string{"new"}
+	c := watch.Resume(selection, s.Index())
+	events := mustAdvance(t, c, s, 0)
+	if len(events) != 1 || events[0].Kind != api.EventSnapshot || decode(t, events[0]).Service != "new" {
+		t.Errorf("got %+v, want a snapshot of the new service", events)
+	}
+	wantEvents(t, c, s)
+}
+
+func TestPolicyOfAServiceWithoutInstancesIsSent(t *testing.T) {
+	s, c := catalog.NewState(), watch.New(of("web"))
+	mustAdvance(t, c, s, 0)
+	for _, policy := range []*registry.Policy{{Service: "web", Retries: new(1)}, nil} {
+		txn := s.Txn()
+		txn.SetIndex(s.Index() + 1)
+		if err := txn.SetPolicy(s.Index()+1, "web", policy); err != nil {
+			t.Fatal(err)
+		}
+		s = txn.Commit()
+		for name, cursor := range map[string]*watch.Cursor{"running": c, "new": watch.New(of("web"))} {
+			events := mustAdvance(t, cursor, s, 0)
+			if len(events) != 1 || strings.Contains(string(events[0].Data), `"retries":1`) != (policy != nil) {
+				t.Errorf("the %s watch got %+v, want a snapshot with the policy %v", name, events, policy)
+			}
+		}
+	}
+}
+
+// A node that has loaded its state from the disk has no tombstones.
+func TestPolicyOfAServiceWithoutATombstoneIsSent(t *testing.T) {
+	txn := catalog.NewState().Txn()
+	for n := range 5000 {
+		if err := txn.SetPolicy(2, fmt.Sprint("s", n), nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := txn.SetPolicy(2, "web", &registry.Policy{Service: "web", Retries: new(1)}); err != nil {
+		t.Fatal(err)
+	}
+	txn.SetIndex(2)
+	s := txn.Commit()
+	for _, c := range []*watch.Cursor{watch.New(of("web")), watch.Resume(of("web"), 1)} {
+		if e := last(t, c, s); s.Tombstone("web") != nil || !strings.Contains(string(e.Data), `"retries":1`) {
+			t.Errorf("got %s, want the policy without a tombstone", e.Data)
+		}
+	}
 }
 
 func TestReset(t *testing.T) {

@@ -11,9 +11,12 @@ import (
 	"github.com/musterhq/muster/store/table"
 )
 
-// A policy reaches watchers in the snapshots of its service, while the service has instances. So
-// the change log of a service begins again when its policy changes, and when a service with a
-// policy gets its first instance. A watch then can't send a delta, and sends a snapshot.
+// A policy reaches watchers in the snapshots of its service. So the change log of a service begins
+// again when its policy changes. A watch then can't send a delta, and sends a snapshot. A service
+// without instances gets a tombstone for that purpose.
+//
+// The change log also begins again when a service with a policy gets its first instance, because a
+// watch of all services does not begin with those that have no instances.
 
 // Policy returns the policy of a service, or nil. The service need not exist.
 // Do not change the result.
@@ -25,13 +28,8 @@ func (s *State) Policy(service string) *registry.Policy {
 // Policies yields all policies, sorted by service.
 func (s *State) Policies() iter.Seq[*registry.Policy] { return values(s.policies) }
 
-// Policy returns the policy of the service. It is nil if there is none, and for a tombstone.
-func (s *Service) Policy() *registry.Policy {
-	if s.len == 0 {
-		return nil
-	}
-	return s.policy
-}
+// Policy returns the policy of the service, or nil.
+func (s *Service) Policy() *registry.Policy { return s.policy }
 
 // Policy returns the current policy of a service in the transaction, or nil.
 func (t *Txn) Policy(service string) *registry.Policy { return t.next.Policy(service) }
@@ -43,9 +41,12 @@ func (t *Txn) SetPolicy(index uint64, service string, p *registry.Policy) error 
 		return err
 	}
 	t.changedPolicies = append(t.changedPolicies, service)
-	if s := t.services[service]; s != nil {
-		t.restoreService(s, index)
+	s := t.service(service)
+	if s.len > 0 { // The time of a tombstone says when the last instance left.
+		s.changedAt = t.now
 	}
+	t.resetChangeLog(s, index)
+	t.hashService(s)
 	return nil
 }
 

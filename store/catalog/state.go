@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/codec"
 )
@@ -105,8 +106,19 @@ type serviceInfo struct {
 	leases    int
 	expired   int
 	checked   int
+	checksum  uint32 // the sum of [api.InstanceChecksum]
 	policy    *registry.Policy
 	changes   changeLog[instanceChange]
+}
+
+// Checksum returns the checksum of the instances and the policy of a service, which need not exist;
+// see [api.Bookmark].
+func (s *State) Checksum(name string) uint32 {
+	checksum := api.PolicyChecksum(s.Policy(name))
+	if service := s.Service(name); service != nil {
+		checksum += service.checksum
+	}
+	return checksum
 }
 
 // Name returns the name of the service.

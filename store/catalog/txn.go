@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 )
@@ -284,6 +285,7 @@ func (s *serviceInfo) count(i *registry.Instance, by int) {
 		return
 	}
 	s.len += by
+	s.checksum += uint32(by) * api.InstanceChecksum(i)
 	if i.Discoverable() {
 		s.healthy += by
 	}

@@ -56,8 +56,9 @@ type InstanceDiff struct {
 // The state does not know which services disappeared before this index.
 func (s *State) ChangeLogFloor() uint64 { return s.log.floor }
 
-// Tombstone returns a service that lost its last instance after the [State.ChangeLogFloor], or nil.
-// It has no instances, but an index and a change log.
+// Tombstone returns a service that has no instances, but an index and a change log. It is nil unless
+// the service has lost its last instance, or its policy has changed, after the
+// [State.ChangeLogFloor].
 func (s *State) Tombstone(name string) *Service {
 	service, _ := s.log.tombstones.Get(name)
 	return service
