@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"log/slog"
 	"sync"
@@ -109,17 +108,18 @@ func New(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	tracer := callTracer{config.TracerProvider.Tracer(span.Scope)}
-	c := &Client{
-		config: config, calls: calls, tracer: tracer, identity: identity,
-		counter:       &traffic.Counter{ReportSoon: make(chan struct{}, 1), Identity: config.Identity},
-		cache:         newCache(config.Linger, config.Logger),
-		registrations: newRegistrations(calls, rand.Text(), config.Logger, tracer),
-	}
 	ctx, stop := context.WithCancelCause(context.Background())
-	c.ctx = ctx
-	c.stop = stop
-	c.registrations.reportSoon = c.counter.ReportSoon
+	c := &Client{
+		config:   config,
+		calls:    calls,
+		tracer:   callTracer{config.TracerProvider.Tracer(span.Scope)},
+		cache:    newCache(config.Linger, config.Logger),
+		counter:  &traffic.Counter{ReportSoon: make(chan struct{}, 1), Identity: config.Identity},
+		identity: identity,
+		ctx:      ctx,
+		stop:     stop,
+	}
+	c.registrations = newRegistrations(c)
 	if config.CacheFile != "" {
 		c.loadCacheFile()
 		c.running.Go(func() { c.saveCacheFile(ctx) })
@@ -141,11 +141,11 @@ func New(config Config) (*Client, error) {
 // Drains no longer wait for this client, so first stop everything that calls instances which the
 // client has discovered. The error is always nil.
 func (c *Client) Close() error {
-	c.registrations.close()
 	c.endWatch()
 	c.cache.mu.Lock() // so that no refresh starts after this
 	c.stop(ErrClosed)
 	c.cache.mu.Unlock()
+	c.registrations.wait()
 	c.running.Wait()
 	c.calls.Close()
 	return nil

@@ -65,8 +65,8 @@ func TestDelayedRegistrationIsNotAppliedAfterClose(t *testing.T) {
 	})
 }
 
-// Here the earlier registration was given up, could not be rolled back, and was retried.
-func TestDelayedEarlierRegistrationIsNotAppliedAfterClose(t *testing.T) {
+// Here the registration was given up, so no retry has used up its idempotency key.
+func TestLeaseRemovesARegistrationThatArrivesAfterClose(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.set(func() {
 			f.onRequest = func(r *http.Request, body string) error {
@@ -80,7 +80,8 @@ func TestDelayedEarlierRegistrationIsNotAppliedAfterClose(t *testing.T) {
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := c.Register(ctx, payments("p1")); !errors.Is(err, context.DeadlineExceeded) {
+		_, err := c.Register(ctx, payments("p1"), WithDeregisterAfter(time.Minute))
+		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want %v", err, context.DeadlineExceeded)
 		}
 		time.Sleep(2 * closeTimeout)
@@ -89,8 +90,12 @@ func TestDelayedEarlierRegistrationIsNotAppliedAfterClose(t *testing.T) {
 			t.Error(err)
 		}
 		time.Sleep(2 * time.Minute)
+		if i, err := f.state().Instance("payments", "p1"); err != nil || i.Discoverable() {
+			t.Errorf("got %+v, %v, want the late registration with an expired lease", i, err)
+		}
+		time.Sleep(time.Minute)
 		if f.has("p1") {
-			t.Error("the instance was registered again")
+			t.Error("the instance is still registered")
 		}
 	})
 }
@@ -99,7 +104,10 @@ func TestDelayedEarlierRegistrationIsNotAppliedAfterClose(t *testing.T) {
 func TestRegisterFailsIfTheClientIsClosedMeanwhile(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.set(func() {
-			f.onApplied = func(*http.Request, string) error { return c.Close() }
+			f.onApplied = func(r *http.Request, _ string) error {
+				go func() { _ = c.Close() }()
+				return hang(r.Context())
+			}
 		})
 		if _, err := c.Register(t.Context(), payments("p1")); !errors.Is(err, ErrClosed) {
 			t.Errorf("got %v, want %v", err, ErrClosed)
@@ -250,6 +258,26 @@ func TestFailedDrainCanBeRetried(t *testing.T) {
 		}
 		if err := r.Drain(t.Context()); err != nil || f.has("p1") {
 			t.Errorf("got %v, want a deregistered instance", err)
+		}
+	})
+}
+
+// The owner has deregistered the instance after the first Drain gave up.
+func TestSecondDrainWaitsForTheWatches(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		startWatchers(t, f.nodes[0], 10*time.Second, "slow")
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		began := time.Now()
+		if err := r.Drain(ended); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v, want %v", err, context.Canceled)
+		}
+		if synctest.Wait(); f.has("p1") {
+			t.Error("the instance is still registered")
+		}
+		if err := r.Drain(t.Context()); err != nil || time.Since(began) < 10*time.Second {
+			t.Errorf("got %v after %s, want success after the watcher", err, time.Since(began))
 		}
 	})
 }

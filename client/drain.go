@@ -51,59 +51,67 @@ func (e *DrainError) Unwrap() error { return e.Err }
 // A [*DrainError] means that the instance is deregistered, but not all watches have acknowledged
 // it. After any other error, the instance may still be registered, and Drain or Close may be called
 // again.
-func (r *Registration) Drain(ctx context.Context) (err error) {
+func (r *Registration) Drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, api.MaxDrain)
 	defer cancel()
-	r.stopHeartbeats()
-	if err := r.lock(ctx); err != nil {
+	err := r.closeWith(ctx, func(o *owner) error { return o.traced(ctx, "muster.Drain", o.drain) })
+	if _, isDeregistered := errors.AsType[*DrainError](err); err == nil || isDeregistered {
 		return err
 	}
-	defer r.unlock()
-	if !r.needsDeregistration() {
+	return fmt.Errorf("drain %s %s: %w", r.owner.name.Service, r.owner.name.ID, err)
+}
+
+// drain is the owner's part of [Registration.Drain]. The context must have a deadline.
+func (o *owner) drain(ctx context.Context) error {
+	o.wantDocument(nil)
+	// After a failed Drain, the owner deregisters the instance without waiting for the watches.
+	isUnfinished := o.key != ""
+	if !o.claim.mayExist && !isUnfinished {
+		o.finish()
 		return nil
 	}
-	ctx, end := r.group.tracer.start(ctx, "muster.Drain", r.name.Service, r.name.ID)
-	defer end(&err)
+
 	var result *DrainError // nil until the instance is deregistered
 	waits := backoff.New(minDrainWait, maxDrainWait).WithJitter(0)
-	wait := waits.Next()
-	deadline, _ := ctx.Deadline()
-	err = r.retryDeregistration(ctx, func() error {
-		for {
-			// The last node may be asked after half of the time, and has to respond before the
-			// deadline, too.
-			response, err := r.sendDeregistration(ctx, min(wait, max(time.Until(deadline)/3, time.Millisecond)))
-			switch {
-			case isNotFound(err), isSuperseded(err):
-				if result == nil {
-					result = &DrainError{Err: err}
-				}
-				return nil
-			case err != nil:
-				return err
-			case response.DrainResult == nil:
-				result = &DrainError{Index: response.Index, Err: errors.New("the node did not report any watches")}
-				return nil
-			}
-			result = &DrainError{
-				Index:       response.Index,
-				Confirmed:   response.Confirmed,
-				Unconfirmed: response.Unconfirmed,
-			}
-			if len(result.Unconfirmed) == 0 {
-				return nil
-			}
-			if wait = waits.Next(); !concurrent.Sleep(ctx, drainPause) {
-				return nil
-			}
+	for {
+		next, err := o.drainOnce(ctx, waits.Next())
+		if err != nil && result == nil {
+			return err
 		}
-	})
-	if result == nil {
-		return fmt.Errorf("drain %s %s: %w", r.name.Service, r.name.ID, err)
+		if err != nil {
+			break
+		}
+		result = next
+		if len(result.Unconfirmed) == 0 || !concurrent.Sleep(ctx, drainPause) {
+			break
+		}
 	}
-	r.deregistered(result.Index)
+	o.finish()
 	if result.Err == nil && len(result.Unconfirmed) == 0 {
 		return nil
 	}
 	return result
+}
+
+// drainOnce deregisters the instance, and lets a node wait for the watches for up to a time.
+func (o *owner) drainOnce(ctx context.Context, wait time.Duration) (*DrainError, error) {
+	deadline, _ := ctx.Deadline()
+	var response api.DeregisterResponse
+	err := retry(ctx, func(ctx context.Context) (err error) {
+		// The last node may be asked after half of the time, and has to respond before the
+		// deadline, too.
+		limit := max(time.Until(deadline)/3, time.Millisecond)
+		response, err = o.sendDeregistration(ctx, min(wait, limit))
+		return err
+	})
+	switch {
+	case isNotFound(err), isSuperseded(err):
+		return &DrainError{Err: err}, nil
+	case err != nil:
+		return nil, err
+	case response.DrainResult == nil:
+		return &DrainError{Index: response.Index, Err: errors.New("the node did not report any watches")}, nil
+	default:
+		return &DrainError{Index: response.Index, Confirmed: response.Confirmed, Unconfirmed: response.Unconfirmed}, nil
+	}
 }

@@ -11,40 +11,59 @@ import (
 
 // Report reports the health of the instance. With [registry.Unhealthy], the instance is no longer
 // discovered, but stays registered. If the instance has to be registered again, the client resends
-// the last report. It also does so if Report returns an error, unless the registry refused the
-// report.
+// the last report. It also does so if Report returns an error, unless that is [registry.ErrInvalid]
+// or [ErrClosed].
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
-	ctx, end := r.group.tracer.start(ctx, "muster.Report", r.name.Service, r.name.ID)
+	g, name := r.owner.group, r.owner.name
+	ctx, end := g.tracer.start(ctx, "muster.Report", name.Service, name.ID)
 	defer end(&err)
-	if err := r.lock(ctx); err != nil {
-		return err
+
+	report := registry.Report{Status: status, Output: output}.Normalize()
+	err = report.Validate("")
+	if err == nil {
+		err = r.whileOpen(ctx, func(o *owner) error { return o.report(ctx, &report) })
 	}
-	defer r.unlock()
-	r.group.mu.Lock()
-	previous := r.report
-	r.report = &api.HealthReport{Status: status, Output: output, RegistrationID: r.group.id}
-	r.group.mu.Unlock()
-	if err := r.sendReport(ctx, previous); err != nil {
-		return fmt.Errorf("report %s %s: %w", r.name.Service, r.name.ID, err)
+	if err != nil {
+		return fmt.Errorf("report %s %s: %w", name.Service, name.ID, err)
 	}
 	return nil
 }
 
-// sendReport sends the last report. If the registry refuses its content, fallback takes its place.
-// The caller must have locked r.
-func (r *Registration) sendReport(ctx context.Context, fallback *api.HealthReport) error {
-	_, err := apiclient.Do(ctx, r.group.calls, apiclient.ReportHealth(r.name.Service, r.name.ID, *r.report))
-	r.group.mu.Lock()
-	defer r.group.mu.Unlock()
-	r.reportPending = err != nil
-	switch {
-	case isSuperseded(err):
-		if r.wasRegistered() { // Otherwise the instance is still that of an older process.
-			r.superseded()
+// report is the owner's part of [Registration.Report].
+func (o *owner) report(ctx context.Context, report *registry.Report) error {
+	if o.group.ctx.Err() != nil {
+		return ErrClosed
+	}
+	ctx, release := o.group.untilClosed(ctx)
+	defer release()
+
+	o.wanted.report = report
+	if o.successor != nil {
+		return registry.ErrSuperseded
+	}
+	if o.lease == nil {
+		if err := o.writeDocument(ctx); err != nil {
+			return err
 		}
-	case isRefused(err) && !isNotFound(err):
-		r.report = fallback
-		r.reportPending = false
+	}
+	return o.writeReport(ctx)
+}
+
+// writeReport tries once to write the wanted report.
+func (o *owner) writeReport(ctx context.Context) error {
+	report := o.wanted.report
+	body := api.HealthReport{Status: report.Status, Output: report.Output, RegistrationID: o.group.id}
+	response, err := apiclient.Do(ctx, o.group.calls, apiclient.ReportHealth(o.name.Service, o.name.ID, body))
+	switch {
+	case err == nil:
+		o.confirmed.report = report
+		o.group.written(o.name.Service, response.Cluster, response.Body.ModifyIndex)
+	case isSuperseded(err):
+		o.markSuperseded()
+	case isNotFound(err):
+		o.markLost(ErrForgotten)
+	case isRefused(err):
+		o.group.logger.Warn("health report refused", "service", o.name.Service, "id", o.name.ID, "error", err)
 	}
 	return err
 }

@@ -3,13 +3,17 @@ package client
 import (
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/backoff"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -21,179 +25,175 @@ const (
 	// because names can be long and the size of the body is limited.
 	maxHeartbeats = 2_500
 
-	// maxFirstRetry limits the delay after the first failed round, for long leases.
+	// maxFirstRetry limits the delay after the first failure, for long leases.
 	maxFirstRetry = 2 * time.Second
 
-	// Limits of [heartbeatLoop.timeout].
-	minLoopTimeout = 2 * time.Second
-	maxLoopTimeout = 12 * time.Second
+	// Limits of [requestTimeout].
+	minRequestTimeout = 2 * time.Second
+	maxRequestTimeout = 12 * time.Second
 )
 
-// heartbeatLoop sends the heartbeats for all registrations with the same TTL in one call, and
-// registers them if necessary.
-//
-// While no node responds, the loop starts no more calls than usual. So clients cause no burst of
-// calls when the registry comes back, and it has received all heartbeats after about a third of the
-// TTL.
-type heartbeatLoop struct {
-	group         *registrations
-	ttl           time.Duration
-	registrations map[*Registration]struct{} // guarded by group.mu
-	wake          chan struct{}              // a registration is due
-	stopped       chan struct{}              // closed when the last registration is removed
-
-	failedAt time.Time // the end of the last round that failed; only run uses it
-}
-
-func newHeartbeatLoop(group *registrations, ttl time.Duration) *heartbeatLoop {
-	return &heartbeatLoop{
-		group: group, ttl: ttl, registrations: map[*Registration]struct{}{},
-		wake: make(chan struct{}, 1), stopped: make(chan struct{}),
-	}
-}
-
-func (l *heartbeatLoop) interval() time.Duration { return l.ttl / heartbeatsPerTTL }
-
-// timeout returns how long the heartbeats or the registrations of a round may take: about the rest
+// requestTimeout returns how long a heartbeat or a write in the background may take: about the rest
 // of a lease. If all clients gave up early on overloaded nodes and tried again, no request would
 // ever succeed.
-func (l *heartbeatLoop) timeout() time.Duration {
-	return min(max(l.ttl-l.interval(), minLoopTimeout), maxLoopTimeout)
+func requestTimeout(ttl time.Duration) time.Duration {
+	return min(max(ttl-ttl/heartbeatsPerTTL, minRequestTimeout), maxRequestTimeout)
 }
 
-// run sends heartbeats until the last registration is removed or ctx ends.
-func (l *heartbeatLoop) run(ctx context.Context) {
+// newRetryDelays returns the delays after failed heartbeats or writes. They soon reach the usual
+// interval of heartbeats, so that clients cause no burst of calls when the registry comes back.
+func newRetryDelays(ttl time.Duration) backoff.Backoff {
+	interval := ttl / heartbeatsPerTTL
+	return backoff.New(min(interval/4, maxFirstRetry), interval).WithJitter(0.1)
+}
+
+// lease asks for the heartbeats of one successful registration. The next registration has a new
+// lease, so a late response about the old document reaches nobody. A lease is immutable.
+type lease struct {
+	heartbeat api.Heartbeat
+	ttl       time.Duration
+
+	// results has the result of the latest heartbeat: nil, [ErrForgotten], [ErrReplaced],
+	// [registry.ErrSuperseded], or why the heartbeat has failed.
+	results chan error
+}
+
+// deliver replaces a result that the owner has not taken yet. Only the loop of the TTL calls it.
+func (l *lease) deliver(result error) {
+	select {
+	case <-l.results:
+	default:
+	}
+	l.results <- result
+}
+
+// heartbeats renews leases. Those with the same TTL share a goroutine and a request. It is safe for
+// concurrent use.
+type heartbeats struct {
+	ctx        context.Context // ends when the client is closed
+	calls      *apiclient.Client
+	listenerOf func(service string) *mtls.Server
+	running    sync.WaitGroup
+
+	mu    sync.Mutex
+	byTTL map[time.Duration]map[*lease]struct{} // has an entry for each goroutine
+}
+
+func (h *heartbeats) add(l *lease) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ctx.Err() != nil {
+		return
+	}
+	if h.byTTL[l.ttl] == nil {
+		h.byTTL[l.ttl] = map[*lease]struct{}{}
+		h.running.Go(func() { h.run(l.ttl) })
+	}
+	h.byTTL[l.ttl][l] = struct{}{}
+}
+
+func (h *heartbeats) remove(l *lease) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	delete(h.byTTL[l.ttl], l)
+}
+
+// wait waits for the goroutines after the client was closed.
+func (h *heartbeats) wait() {
+	h.mu.Lock() // An add that has begun before must start its goroutine first.
+	clear(h.byTTL)
+	h.mu.Unlock()
+	h.running.Wait()
+}
+
+// run renews the leases with a TTL until there are none, or the client is closed.
+func (h *heartbeats) run(ttl time.Duration) {
+	interval := ttl / heartbeatsPerTTL
+	retryDelays := newRetryDelays(ttl)
 	// The first delay is random, so that processes that start together spread their heartbeats.
-	timer := time.NewTimer(l.interval()/4 + rand.N(l.interval()*3/4))
-	defer timer.Stop()
-	// The delay soon reaches the usual interval, because in an outage all clients of the registry
-	// retry at the same time.
-	retryDelays := backoff.New(min(l.interval()/4, maxFirstRetry), l.interval()).WithJitter(0.1)
-	failing := false
-	for {
-		heartbeatsDue := false
-		select {
-		case <-ctx.Done():
+	delay := interval/4 + rand.N(interval*3/4)
+	for concurrent.Sleep(h.ctx, delay) {
+		leases := h.leasesOrStop(ttl)
+		if len(leases) == 0 {
 			return
-		case <-l.stopped:
-			return
-		case <-timer.C:
-			heartbeatsDue = true
-		case <-l.wake:
-			select {
-			case <-timer.C:
-				heartbeatsDue = true
-			default:
-			}
 		}
-		var err error
-		if heartbeatsDue {
-			err = l.sendHeartbeats(ctx)
-		}
-		sent := time.Now()
-		if err == nil {
-			err = l.registerOutdated(ctx)
-		}
-		if err != nil {
-			l.failedAt = time.Now()
-		}
-		switch {
-		case err != nil && (heartbeatsDue || !failing):
-			timer.Reset(retryDelays.Next())
-			failing = true
-		case err == nil && heartbeatsDue:
-			timer.Reset(jitter(l.interval()) - min(time.Since(sent), l.oldestRenewal()))
+		leases = failLeases(leases, ErrNoCertificate, h.lacksCertificate)
+		if err := h.renew(leases, requestTimeout(ttl)); err != nil {
+			delay = retryDelays.Next()
+		} else {
+			delay = jitter(interval)
 			retryDelays.Reset()
-			failing = false
 		}
 	}
 }
 
-// oldestRenewal returns the longest time since a lease was renewed. A registration renews it, too.
-func (l *heartbeatLoop) oldestRenewal() (age time.Duration) {
-	l.group.mu.Lock()
-	defer l.group.mu.Unlock()
-	for r := range l.registrations {
-		age = max(age, time.Since(r.status.LastHeartbeat))
+// leasesOrStop returns the leases with a TTL. If there are none, their goroutine must end.
+func (h *heartbeats) leasesOrStop(ttl time.Duration) []*lease {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.byTTL[ttl]) == 0 {
+		delete(h.byTTL, ttl)
 	}
-	return age
+	return slices.Collect(maps.Keys(h.byTTL[ttl]))
 }
 
-// sendHeartbeats sends a heartbeat for each registration that is neither superseded nor waiting to
-// be registered.
-func (l *heartbeatLoop) sendHeartbeats(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, l.timeout())
+// lacksCertificate reports whether a lease must expire, because its listener accepts nothing.
+func (h *heartbeats) lacksCertificate(l *lease) bool {
+	listener := h.listenerOf(l.heartbeat.Service)
+	return listener != nil && !listener.HasCertificate()
+}
+
+// renew sends a heartbeat for each lease, and delivers the results.
+func (h *heartbeats) renew(leases []*lease, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(h.ctx, timeout)
 	defer cancel()
-	var due []api.Heartbeat
-	l.group.mu.Lock()
-	for r := range l.registrations {
-		switch server := l.group.server.Load(); {
-		case r.outdated != nil || r.status.State == Superseded:
-		// The listener accepts nothing, so the lease must expire.
-		case r.document.Identity && server != nil && !server.HasCertificate():
-			r.failed(ErrNoCertificate)
-		default:
-			due = append(due, api.Heartbeat{
-				Service:        r.name.Service,
-				ID:             r.name.ID,
-				Digest:         r.digest,
-				RegistrationID: l.group.id,
+	for len(leases) > 0 {
+		batch := make([]api.Heartbeat, min(len(leases), maxHeartbeats))
+		for n := range batch {
+			batch[n] = leases[n].heartbeat
+		}
+		response, err := apiclient.Do(ctx, h.calls, apiclient.SendHeartbeats(timeout, batch...))
+		refused, namesOne := failedItem(err, len(batch))
+		switch {
+		case namesOne && errors.Is(err, ErrForbidden): // The leases of the other services must not expire.
+			leases = failLeases(leases, err, func(l *lease) bool {
+				return l.heartbeat.Service == batch[refused].Service
 			})
-		}
-	}
-	l.group.mu.Unlock()
-	for len(due) > 0 {
-		batch := due[:min(len(due), maxHeartbeats)]
-		response, err := apiclient.Do(ctx, l.group.calls, apiclient.SendHeartbeats(l.timeout(), batch...))
-		// The leases of the other services must not expire.
-		if n, ok := failedItem(err, len(batch)); ok && errors.Is(err, ErrForbidden) {
-			service := batch[n].Service
-			refused := slices.DeleteFunc(slices.Clone(due), func(h api.Heartbeat) bool { return h.Service != service })
-			l.handleHeartbeatResponse(refused, response.Body, err)
-			due = slices.DeleteFunc(due, func(h api.Heartbeat) bool { return h.Service == service })
-			continue
-		}
-		if err != nil {
-			l.handleHeartbeatResponse(due, response.Body, err)
+		case err != nil:
+			failLeases(leases, err, func(*lease) bool { return true })
 			return err
+		default:
+			deliverResponse(leases[:len(batch)], response.Body)
+			leases = leases[len(batch):]
 		}
-		l.handleHeartbeatResponse(batch, response.Body, nil)
-		due = due[len(batch):]
 	}
 	return nil
 }
 
-// handleHeartbeatResponse records the response to heartbeats, or their error.
-func (l *heartbeatLoop) handleHeartbeatResponse(heartbeats []api.Heartbeat, response api.HeartbeatResponse, err error) {
-	l.group.mu.Lock()
-	defer l.group.mu.Unlock()
-	outdated := make(map[api.InstanceName]error, len(response.Missing)+len(response.Differs))
+// failLeases delivers an error to the affected leases, and returns the others.
+func failLeases(leases []*lease, err error, isAffected func(*lease) bool) (others []*lease) {
+	for _, l := range leases {
+		if isAffected(l) {
+			l.deliver(err)
+		} else {
+			others = append(others, l)
+		}
+	}
+	return others
+}
+
+func deliverResponse(leases []*lease, response api.HeartbeatResponse) {
+	results := map[api.InstanceName]error{}
 	for _, name := range response.Missing {
-		outdated[name] = ErrForgotten
+		results[name] = ErrForgotten
 	}
 	for _, name := range response.Differs {
-		outdated[name] = ErrReplaced
+		results[name] = ErrReplaced
 	}
 	for _, name := range response.Conflict {
-		outdated[name] = registry.ErrSuperseded
+		results[name] = registry.ErrSuperseded
 	}
-	for _, h := range heartbeats {
-		name := api.InstanceName{Service: h.Service, ID: h.ID}
-		switch r, reason := l.group.byName[name], outdated[name]; {
-		// The response is out of date.
-		case r == nil || r.closing || r.status.State == Superseded || r.digest != h.Digest:
-		case err != nil:
-			r.failed(err)
-		case errors.Is(reason, registry.ErrSuperseded):
-			r.superseded()
-		case reason != nil:
-			r.outdated = reason
-			r.retryAt = time.Time{}
-		default:
-			r.status.LastHeartbeat = time.Now()
-			if r.status.State != Registered && r.outdated == nil {
-				r.setState(Registered, nil)
-			}
-		}
+	for _, l := range leases {
+		l.deliver(results[api.InstanceName{Service: l.heartbeat.Service, ID: l.heartbeat.ID}])
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -41,8 +40,8 @@ func (c *Client) Listener(l net.Listener) net.Listener {
 		return l
 	}
 	server := mtls.NewServer(id, c.counter.ReportSoon, c.config.Logger)
-	if c.registrations.server.CompareAndSwap(nil, server) {
-		c.registrations.addIdentity(id.Name())
+	if c.registrations.listener.CompareAndSwap(nil, server) {
+		c.registrations.wakeAll()
 		c.cache.mu.Lock() // so that no goroutine starts after Close has begun to wait
 		defer c.cache.mu.Unlock()
 		if c.ctx.Err() == nil {
@@ -50,7 +49,7 @@ func (c *Client) Listener(l net.Listener) net.Listener {
 			c.running.Go(func() { server.FollowCAs(c.ctx) })
 		}
 	}
-	return c.registrations.server.Load().Listen(l)
+	return c.registrations.listener.Load().Listen(l)
 }
 
 // CallerOf returns the service that has sent a request to a [Client.Listener], as its certificate
@@ -121,41 +120,29 @@ func (c *Client) lastRules() *registry.Access {
 	return nil
 }
 
-// addIdentity registers the instances of a service again, with an identity.
-func (g *registrations) addIdentity(service string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, r := range g.byName {
-		if r.name.Service == service && r.loop != nil && !r.closing && r.status.State != Superseded {
-			document := r.document
-			document.Identity = true
-			g.replaceDocument(r, document)
-		}
-	}
-}
-
-// awaitListener returns an error if a call would register an instance whose listener accepts
-// nothing.
-func (g *registrations) awaitListener(ctx context.Context, rc *registerCall) error {
-	server := g.server.Load()
-	if server == nil || !slices.ContainsFunc(rc.targets, func(t target) bool { return t.document.Identity }) {
+// listenerOf returns the listener of a service, or nil if it has none.
+func (g *registrations) listenerOf(service string) *mtls.Server {
+	if service != g.identity {
 		return nil
 	}
-	return server.Await(ctx)
+	return g.listener.Load()
 }
 
 // listenerReports returns a request for each instance that has a listener.
 func (g *registrations) listenerReports() (calls []apiclient.Call[api.HeartbeatResponse]) {
-	server := g.server.Load()
+	server := g.listener.Load()
 	if server == nil {
 		return nil
 	}
 	report := server.Report()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, r := range g.byName {
-		if r.name.Service == report.Service && r.stored.Identity && !r.closing {
-			report.ID = r.name.ID
+	for name, o := range g.owners {
+		r := o.inbox.latest
+		isRegistered := !r.status.LastHeartbeat.IsZero() && !r.closed
+		usesListener := name.Service == report.Service && r.instance.Identity
+		if isRegistered && usesListener {
+			report.ID = name.ID
 			report.RegistrationID = g.id
 			calls = append(calls, apiclient.ReportListener(report))
 		}

@@ -28,6 +28,15 @@ func TestLeaseWithoutTTLHasDefault(t *testing.T) {
 	})
 }
 
+func TestInstanceOfADeadMachineIsNotKeptForEver(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, _ *faultyNetwork, c *Client) {
+		lease := mustRegister(t, c, payments("p1")).Instance().Lease
+		if time.Duration(lease.DeregisterAfter) != 72*time.Hour {
+			t.Errorf("the registry has the lease %+v, want a deregistration after 72 h", lease)
+		}
+	})
+}
+
 func TestRegisterInBackgroundWithoutRegistry(t *testing.T) {
 	withRegistry(t, 3, func(t *testing.T, f *faultyNetwork, c *Client) {
 		f.down(true)
@@ -175,9 +184,9 @@ func TestRefusedRegistrationIsRetriedSlowly(t *testing.T) {
 			t.Errorf("got %+v, want Refused with an error", s)
 		}
 		if s := good.Status(); s.State != Registered {
-			t.Errorf("other registration of the batch: %+v", s)
+			t.Errorf("the other registration: %+v", s)
 		}
-		if n := f.count("instances", began) + f.count("batch", began); n > 24 {
+		if n := f.count("instances", began); n > 24 {
 			t.Errorf("%d tries in ten minutes, want at most 24", n)
 		}
 		if _, err := c.Register(t.Context(), payments("p1")); err != nil || r.Status().State != Registered {

@@ -4,11 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
+	"slices"
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
@@ -53,13 +52,19 @@ func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
 			mustRegister(t, c, payments(fmt.Sprint("p", n)), InBackground(), WithTTL(ttl))
 		}
 		time.Sleep(10 * ttl)
-		kept := c.registrations.byName[api.InstanceName{Service: "payments", ID: "p0"}]
+		kept := mustRegister(t, c, payments("p0"), WithTTL(ttl))
+		f.set(func() {
+			f.onRequest = func(*http.Request, string) error {
+				time.Sleep(20 * time.Millisecond)
+				return nil
+			}
+		})
 		f.forgetAll("p0")
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
-			// The interval varies by a tenth, and registrations can take another half.
-			if s := kept.Status(); time.Since(s.LastHeartbeat) > ttl/3*7/4 {
-				t.Fatalf("no heartbeat for %s, want at most %v", time.Since(s.LastHeartbeat), ttl/3*7/4)
+			// The interval varies by a tenth.
+			if s := kept.Status(); time.Since(s.LastHeartbeat) > ttl/3*5/4 {
+				t.Fatalf("no heartbeat for %s, want at most %v", time.Since(s.LastHeartbeat), ttl/3*5/4)
 			}
 		}
 		if f.state().Len() != 2500 {
@@ -68,19 +73,23 @@ func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
 	})
 }
 
-func TestRegistrationsShareCalls(t *testing.T) {
+func TestManyRegistrationsShareHeartbeatsAndTakeTurns(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
 	withRegistry(t, 3, func(t *testing.T, f *faultyNetwork, c *Client) {
-		began := time.Now()
+		running, most := 0, 0
+		f.onRequest = func(r *http.Request, _ string) error {
+			if r.Method == http.MethodPut {
+				f.set(func() { running++; most = max(most, running) })
+				time.Sleep(10 * time.Millisecond)
+				f.set(func() { running-- })
+			}
+			return nil
+		}
 		for i := range 1000 {
 			mustRegister(t, c, payments(fmt.Sprint("p", i)), InBackground())
 		}
-		time.Sleep(beat)
-		if n := f.count("batch", began); n < 10 || n > 11 {
-			t.Errorf("%d batches, want 10 to 11", n)
-		}
-		time.Sleep(beat)
-		began = time.Now()
+		time.Sleep(2 * beat)
+		began := time.Now()
 		time.Sleep(10 * beat)
 		if n := f.count("", began); n < 9 || n > 12 {
 			t.Errorf("%d calls in ten heartbeat intervals, want 9 to 12", n)
@@ -94,30 +103,12 @@ func TestRegistrationsShareCalls(t *testing.T) {
 			t.Errorf("%d tries at three nodes in 40 heartbeat intervals, want at most 240", n)
 		}
 		f.down(false)
-		began = time.Now()
 		time.Sleep(2 * beat)
-		if f.state().Len() != 1000 {
-			t.Errorf("%d of 1,000 instances are registered after two heartbeat intervals", f.state().Len())
-		}
-		calls, batches := f.count("", began), f.count("batch", began)
-		if calls > 14 {
-			t.Errorf("%d calls, want at most 14", calls)
-		}
-		first, last := time.Time{}, time.Time{}
 		f.set(func() {
-			for _, a := range f.asked {
-				if strings.Contains(a.path, "batch") && a.at.After(began) {
-					if first.IsZero() {
-						first = a.at
-					}
-					last = a.at
-				}
+			if f.state().Len() != 1000 || most > 8 {
+				t.Errorf("%d instances were registered, %d at a time; want 1,000 and 8", f.state().Len(), most)
 			}
 		})
-		t.Logf("back after %s: %d calls, %d of them batches, over %s", last.Sub(began), calls, batches, last.Sub(first))
-		if last.Sub(first) < 9*batchDelay*9/10 {
-			t.Errorf("1,000 registrations within %s, want at least %v", last.Sub(first), 9*batchDelay*9/10)
-		}
 	})
 }
 
@@ -200,10 +191,11 @@ func TestFirstProcessReturnsWhenItsSuccessorIsGone(t *testing.T) {
 			if end == "crash" {
 				_ = successor.Close()
 				f.expire()
+				time.Sleep(DefaultTTL + time.Second)
 			} else if err := second.Close(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(DefaultTTL * 5 / 2)
+			time.Sleep(2 * time.Second)
 			i, err := f.state().Instance("payments", "p1")
 			if s := first.Status(); err != nil || i.Port != 8080 || i.Expired || i.Reported.Output != "busy" ||
 				s.State != Registered {
@@ -219,13 +211,17 @@ func TestFirstProcessLeavesARunningSuccessorAlone(t *testing.T) {
 		if n := f.count("instances", time.Time{}); n != 2 {
 			t.Errorf("%d writes, want only the two registrations", n)
 		}
+		// If the registry loses the instance, the process that notices it first has it from then on.
 		for range 20 {
 			f.forgetAll()
 			time.Sleep(2 * DefaultTTL)
+			states := []State{first.Status().State, second.Status().State}
+			if !slices.Contains(states, Registered) || !slices.Contains(states, Superseded) {
+				t.Fatalf("after the registry has lost the instance: %v, want Registered and Superseded", states)
+			}
 		}
-		if a, b := first.Status(), second.Status(); a.State != Superseded || a.Reregistered != 0 ||
-			b.State != Registered {
-			t.Errorf("after the registry has lost the instance: %+v and %+v, want Superseded and Registered", a, b)
+		if n := first.Status().Reregistered + second.Status().Reregistered; n != 20 {
+			t.Errorf("%d registrations after 20 losses", n)
 		}
 	})
 }

@@ -1,0 +1,179 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registry"
+)
+
+// State is the state of a [Registration].
+type State string
+
+// The states. Deregistered and Abandoned are final, and so is Superseded after Close or Drain.
+const (
+	Registering  State = "registering"  // not acknowledged yet
+	Registered   State = "registered"   // acknowledged, and heartbeats succeed
+	Retrying     State = "retrying"     // no node accepted the last try; another one follows
+	Refused      State = "refused"      // the registry refused the instance; another try follows every 30 s
+	Deregistered State = "deregistered" // after Close or Drain
+	Abandoned    State = "abandoned"    // the client was closed, so the lease expires
+
+	// Superseded means that a newer process has registered the instance.
+	// The client waits until that process is gone.
+	Superseded State = "superseded"
+)
+
+// Reasons for another registration; see [Status.Reason].
+var (
+	ErrForgotten = errors.New("the instance was not registered any more")
+	ErrReplaced  = errors.New("another document was registered for the instance")
+)
+
+// Status describes a [Registration] at one moment.
+type Status struct {
+	State         State
+	Since         time.Time // start of the state
+	LastHeartbeat time.Time // last acknowledged heartbeat or registration; zero if none
+	Err           error     // of the last try; nil if it succeeded
+	Index         uint64    // at which the last registration or the deregistration was committed
+	Created       bool      // the last registration created the instance; false if it existed
+	Reregistered  int       // how often the client had to register the instance again
+	Reason        error     // why it last had to: [ErrForgotten] or [ErrReplaced]
+}
+
+// Registration is an instance that the client keeps registered. It is safe for concurrent use.
+type Registration struct {
+	owner *owner
+	mu    *sync.Mutex // that of [registrations]; guards the following fields
+
+	closed bool // the application has called Close or Drain
+
+	// What the owner has published.
+	instance *registry.Instance
+	status   Status
+	changed  chan struct{} // closed when the status changes; nil once it is final
+}
+
+func newRegistration(o *owner) *Registration {
+	return &Registration{
+		owner:   o,
+		mu:      &o.group.mu,
+		status:  Status{State: Registering, Since: time.Now()},
+		changed: make(chan struct{}),
+	}
+}
+
+// Instance returns the instance as stored by the last registration, or as given if there was none.
+// The caller may change it.
+func (r *Registration) Instance() registry.Instance {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return *r.instance.Clone()
+}
+
+// Status returns the current status.
+func (r *Registration) Status() Status {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.status
+}
+
+// Changes yields the current status, and the new status after each change, until ctx ends or the
+// state is final. A slow consumer misses intermediate changes. Successful heartbeats are not a
+// change.
+func (r *Registration) Changes(ctx context.Context) iter.Seq[Status] {
+	return func(yield func(Status) bool) {
+		for {
+			r.mu.Lock()
+			status, changed := r.status, r.changed
+			final := changed == nil
+			r.mu.Unlock()
+			if !yield(status) || final {
+				return
+			}
+			if !concurrent.Receive(ctx, changed) {
+				return
+			}
+		}
+	}
+}
+
+func (r *Registration) isClosed() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.closed
+}
+
+// Only the goroutine of the owner calls the following methods.
+
+// publishRegistration publishes a successful registration. lost is why it was needed, or nil if the
+// application has asked for it.
+func (r *Registration) publishRegistration(response apiclient.Response[registry.Instance], lost error) {
+	r.publish(Registered, nil, func() {
+		r.instance = &response.Body
+		r.status.LastHeartbeat = time.Now()
+		r.status.Index = response.Index
+		r.status.Created = response.Created
+		if lost != nil {
+			r.status.Reregistered++
+			r.status.Reason = lost
+		}
+	})
+}
+
+func (r *Registration) publishHeartbeat() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.status.LastHeartbeat = time.Now()
+}
+
+func (r *Registration) publishIndex(index uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.status.Index = index
+}
+
+func (r *Registration) publishState(state State, err error) { r.publish(state, err, func() {}) }
+
+// publishEnd publishes a final state. A superseded registration stays so after Close or Drain.
+func (r *Registration) publishEnd(state State) {
+	var err error
+	if last := r.Status(); last.State == Superseded && state == Deregistered {
+		state = Superseded
+		err = last.Err
+	}
+	r.publish(state, err, func() { r.changed = nil })
+}
+
+// publish changes the state, calls alsoChange under the same lock, and wakes [Registration.Changes].
+func (r *Registration) publish(state State, err error, alsoChange func()) {
+	r.mu.Lock()
+	isNew := state != r.status.State
+	if isNew {
+		r.status.Since = time.Now()
+	}
+	r.status.State = state
+	r.status.Err = err
+	if r.changed != nil {
+		close(r.changed)
+		r.changed = make(chan struct{})
+	}
+	alsoChange()
+	r.mu.Unlock()
+	if !isNew {
+		return
+	}
+
+	logger := r.owner.group.logger.With("service", r.owner.name.Service, "id", r.owner.name.ID, "state", state)
+	if err != nil {
+		logger.Warn("registration state changed", "error", err)
+	} else {
+		logger.Info("registration state changed")
+	}
+}
