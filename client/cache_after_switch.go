@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -26,33 +25,35 @@ var errNotRegisteredAgain = errors.New(
 
 // awaitRegistrations keeps the cache in use after the cluster was replaced, as if no node
 // responded. An empty registry would fail calls to instances that work. It returns when each
-// service of the subscription has as many healthy instances as in the cache, after
-// registrationTime, or when the subscription ends.
-func (c *Client) awaitRegistrations(sub *subscription) {
-	ctx, cancel := context.WithDeadline(sub.ctx, c.calls.ReplacedAt().Add(registrationTime))
+// service on the stream has as many healthy instances as in the cache, after
+// registrationTime, or when ctx ends.
+func (c *Client) awaitRegistrations(ctx context.Context) {
+	ctx, cancel := context.WithDeadline(ctx, c.calls.ReplacedAt().Add(registrationTime))
 	defer cancel()
 	for ctx.Err() == nil {
-		c.cache.setOutdated(errNotRegisteredAgain)
 		c.cache.setUnavailable(errNotRegisteredAgain)
 		response, err := apiclient.Do(ctx, c.calls, apiclient.ListServices(apiclient.Query{}))
-		if err == nil && !c.cache.hasMoreHealthy(sub, response.Body.Services) {
+		if err == nil && !c.cache.hasMoreHealthy(response.Body.Services) {
 			return
 		}
 		concurrent.Sleep(ctx, jitter(registrationPoll))
 	}
 }
 
-// hasMoreHealthy reports whether a service of a subscription has more healthy instances in the
+// hasMoreHealthy reports whether a service on the stream has more healthy instances in the
 // cache than in a list.
-func (c *cache) hasMoreHealthy(sub *subscription, list []api.ServiceSummary) bool {
+func (c *cache) hasMoreHealthy(list []api.ServiceSummary) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	healthy := map[string]int{}
 	for _, s := range list {
 		healthy[s.Name] = s.Healthy
 	}
-	return slices.ContainsFunc(sub.names, func(name string) bool {
-		data := sub.services[name].data
-		return data != nil && len(data.healthy) > healthy[name]
-	})
+	for name, s := range c.services {
+		hasFallback := s.isOnStream() && s.data != nil
+		if hasFallback && len(s.data.healthy) > healthy[name] {
+			return true
+		}
+	}
+	return false
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -25,103 +24,7 @@ func knownOf(index uint64, ids ...string) *serviceData {
 	for _, id := range ids {
 		instances = append(instances, &registry.Instance{Service: "payments", ID: id, Status: registry.Healthy})
 	}
-	return newServiceData("payments", index, valuesOf(instances))
-}
-
-func TestCacheIncludesOwnWrites(t *testing.T) {
-	cache := newCache(time.Minute, slog.Default())
-	e, _ := cache.use("payments")
-	cache.store(e, knownOf(5, "p1"), version{index: 5, cluster: "C1"})
-	e.streamed = true
-	if _, current := cache.get(e, "C1", 5); !current {
-		t.Error("data at index 5 was not used after a write at 5")
-	}
-	if _, current := cache.get(e, "C1", 6); current {
-		t.Error("data at index 5 was used after a write at 6")
-	}
-	cache.setUnavailable(errors.New("no node responds"))
-	if _, current := cache.get(e, "C1", 6); !current {
-		t.Error("cached data was not used while no node responds")
-	}
-}
-
-// A delayed response, or one of a node that is behind, must not restore removed instances.
-func TestOlderDataDoesNotReplaceNewerData(t *testing.T) {
-	cache := newCache(time.Minute, slog.Default())
-	cache.load(savedService{Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1"})
-	e, _ := cache.use("payments")
-	cache.store(e, knownOf(5, "gone"), version{index: 8, cluster: "C1"})
-	if ids := idsOf(e.data.snapshot.Instances); len(ids) > 0 || e.version.index != 9 {
-		t.Errorf("older data replaced newer data: %v at %d, want nothing at 9", ids, e.version.index)
-	}
-	cache.store(e, knownOf(10, "new"), version{index: 10, cluster: "C1"})
-	if ids := idsOf(e.data.snapshot.Instances); !slices.Equal(ids, []string{"new"}) || e.version.index != 10 {
-		t.Errorf("%v as of %d, want [new] as of 10", ids, e.version.index)
-	}
-}
-
-// Indexes of two clusters cannot be compared.
-func TestDataOfAnotherClusterIsANewHistory(t *testing.T) {
-	for _, carried := range []bool{true, false} {
-		cache := newCache(time.Minute, slog.Default())
-		watch, err := cache.addWatcher("payments")
-		if err != nil {
-			t.Fatal(err)
-		}
-		e := watch.service
-		cache.store(e, knownOf(9, "p1"), version{index: 9, cluster: "C1"})
-		e.subscribed = carried
-		cache.store(e, knownOf(3, "q1"), version{index: 3, cluster: "C2"})
-		ids := fmt.Sprint(idsOf(e.data.snapshot.Instances))
-		if carried && (ids != "[p1]" || e.version.cluster != "C1" || watch.newHistory) {
-			t.Errorf("subscribed: %s of cluster %s; new history: %v", ids, e.version.cluster, watch.newHistory)
-		}
-		if !carried && (ids != "[q1]" || e.version.cluster != "C2" || !watch.newHistory) {
-			t.Errorf("not subscribed: %s of cluster %s; new history: %v", ids, e.version.cluster, watch.newHistory)
-		}
-	}
-}
-
-// A replaced stream may still deliver events for services that have left.
-func TestReplacedSubscriptionChangesNothing(t *testing.T) {
-	cache := newCache(time.Minute, slog.Default())
-	e, _ := cache.use("payments")
-	e.subscribed = true
-	cache.resubscribe(t.Context())
-	old := cache.currentSubscription()
-	cache.resubscribe(t.Context())
-	if old.ctx.Err() == nil {
-		t.Error("the replaced subscription was not canceled")
-	}
-	late := []event{{kind: api.EventSnapshot, Delta: api.Delta{Service: "payments", Index: 3}}}
-	if _, err := cache.apply(old, 3, "C1", late); !errors.Is(err, errReplaced) || e.data != nil || e.streamed {
-		t.Errorf("%v; known: %v, covered: %v, want errReplaced and no data", err, e.data, e.streamed)
-	}
-	if _, err := cache.apply(cache.currentSubscription(), 3, "C1", late); err != nil || e.data == nil {
-		t.Errorf("the new stream: %v; known: %v, want data", err, e.data)
-	}
-	cache.currentSubscription().cancel()
-}
-
-// The stream starts at the lowest version of its services, so for the others it repeats older events.
-func TestOlderEventsAreIgnored(t *testing.T) {
-	cache := newCache(time.Minute, slog.Default())
-	payments, _ := cache.use("payments")
-	orders, _ := cache.use("orders")
-	payments.subscribed, orders.subscribed = true, true
-	cache.store(payments, knownOf(10, "p1"), version{index: 10, cluster: "C1"})
-	cache.store(orders, newServiceData("orders", 5, nil), version{index: 5, cluster: "C1"})
-	cache.resubscribe(t.Context())
-	defer cache.currentSubscription().cancel()
-	past := []event{{kind: api.EventDelta, Delta: api.Delta{Service: "payments", Index: 7, Removed: []string{"p1"}}}}
-	if _, err := cache.apply(cache.currentSubscription(), 7, "C1", past); err != nil {
-		t.Fatal(err)
-	}
-	if ids := idsOf(payments.data.snapshot.Instances); !slices.Equal(ids, []string{"p1"}) ||
-		payments.version.index != 10 ||
-		orders.version.index != 7 {
-		t.Errorf("payments: %v as of %d; orders as of %d", ids, payments.version.index, orders.version.index)
-	}
+	return newServiceData("payments", index, valuesOf(instances), receivedPolicy{})
 }
 
 func TestCallersGetTheirOwnSlices(t *testing.T) {
@@ -249,10 +152,7 @@ func (o *observed) do(s step) {
 		cancel()
 	case "fetch": // as after a write: the response can be ahead of the stream
 		ctx, cancel := context.WithTimeout(o.ctx, 100*time.Millisecond)
-		e, _ := o.c.cache.use(s.Service)
-		if k, v, err := o.c.fetch(ctx, s.Service); err == nil {
-			o.c.cache.store(e, k, v)
-		}
+		_, _ = o.c.DiscoverWith(ctx, s.Service, Linearizable())
 		cancel()
 	case "watch":
 		if o.leave[s.Service] == nil {
@@ -289,27 +189,26 @@ func (o *observed) watch(ctx context.Context, service string) {
 	}
 }
 
-// look checks that the cached data of each service is exactly the state at its version, and that versions never
-// decrease.
+// look checks that each streamed service is exactly the state at the position, and that this never decreases.
 func (o *observed) look() {
 	t := o.c.cache
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, name := range storyServices {
 		e := t.services[name]
-		if e == nil || e.data == nil {
+		if e == nil || e.state != streamed {
 			delete(o.seen, name)
 			continue
 		}
-		if e.version.index < o.seen[name] {
+		if t.position.Index < o.seen[name] {
 			o.wrong = append(
 				o.wrong,
-				fmt.Errorf("the version of %s went back to %d from %d", name, e.version.index, o.seen[name]),
+				fmt.Errorf("the version of %s went back to %d from %d", name, t.position.Index, o.seen[name]),
 			)
 		}
-		o.seen[name] = e.version.index
-		if got, want := described(e.data.snapshot.Instances), o.at(name, e.version.index); !slices.Equal(got, want) {
-			o.wrong = append(o.wrong, fmt.Errorf("%s at %d is cached as %v, want %v", name, e.version.index, got, want))
+		o.seen[name] = t.position.Index
+		if got, want := described(e.data.snapshot.Instances), o.at(name, t.position.Index); !slices.Equal(got, want) {
+			o.wrong = append(o.wrong, fmt.Errorf("%s at %d is cached as %v, want %v", name, t.position.Index, got, want))
 		}
 	}
 }
@@ -361,10 +260,11 @@ func (o *observed) end() {
 	}
 }
 
-// At every moment, the cached data of a service is exactly the state of the registry at the cached version.
+// At every moment, the cached data of a service is exactly the state of the registry at the position of the stream.
 func TestCacheIsAlwaysConsistent(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		all := steps().Draw(r, "steps")
+		linger := rapid.SampledFrom([]time.Duration{200 * time.Millisecond, 5 * time.Minute}).Draw(r, "linger")
 		var wrong error
 		synctest.Test(t, func(t *testing.T) {
 			cluster := newCluster(t, "C1")
@@ -375,7 +275,7 @@ func TestCacheIsAlwaysConsistent(t *testing.T) {
 				seen:    map[string]uint64{},
 			}
 			o.ctx = t.Context()
-			o.c = newClient(t, func(c *Config) { c.Linger = 5 * time.Minute }, o.nodes...)
+			o.c = newClient(t, func(c *Config) { c.Linger = linger }, o.nodes...)
 			for _, s := range all {
 				o.do(s)
 			}

@@ -12,12 +12,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
 const (
-	cacheFileFormat  = 1
+	cacheFileFormat  = 2
 	cacheFileDelay   = time.Second // time to collect changes before the file is written
 	maxCacheFileSize = 256 << 20   // bytes
 )
@@ -32,16 +33,14 @@ type savedService struct {
 	Service    string              `json:"service"`
 	Index      uint64              `json:"index"` // of the service
 	Instances  []registry.Instance `json:"instances"`
-	Policy     json.RawMessage     `json:"policy"` // null for none
-	Cluster    string              `json:"cluster"`
-	StateIndex uint64              `json:"state_index"` // of the whole state
+	Policy     json.RawMessage     `json:"policy"`      // null for none
+	Cluster    string              `json:"cluster"`     // of the stream
+	StateIndex uint64              `json:"state_index"` // the position of the stream
 	VerifiedAt time.Time           `json:"verified_at"`
-
-	ListenerRules *registry.Access `json:"listener_rules,omitempty"`
 }
 
 // loadCacheFile loads the cache file. An invalid file is ignored.
-func (c *Client) loadCacheFile() {
+func (c *Client) loadCacheFile(policies policyDecoder) {
 	services, err := readCacheFile(c.config.CacheFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
@@ -52,7 +51,7 @@ func (c *Client) loadCacheFile() {
 	}
 	for _, s := range services {
 		c.calls.Observe(s.Cluster, s.StateIndex)
-		c.cache.load(s)
+		c.cache.load(s, policies.decode(s.Service, s.Policy))
 	}
 }
 
@@ -91,23 +90,20 @@ func readCacheFile(path string) ([]savedService, error) {
 	return services, nil
 }
 
-// load adds a service from the cache file.
-func (c *cache) load(saved savedService) {
+// load adds a service from the cache file. Its data is a fallback.
+func (c *cache) load(saved savedService, policy receivedPolicy) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	validName := registry.ValidName(saved.Service) && saved.Service == registry.FoldName(saved.Service)
 	if !validName || len(c.services) >= maxServices {
 		return
 	}
-	c.services[saved.Service] = &cachedService{
-		name:     saved.Service,
-		data:     c.withPolicy(newServiceData(saved.Service, saved.Index, saved.Instances), saved.Policy),
-		version:  version{cluster: saved.Cluster, index: saved.StateIndex, verifiedAt: saved.VerifiedAt},
-		watchers: map[*watcher]struct{}{},
-		lastUsed: time.Now().Add(-c.linger), // not used by this process yet
-
-		listenerRules: saved.ListenerRules,
-	}
+	s := newCachedService(saved.Service)
+	s.data = newServiceData(saved.Service, saved.Index, saved.Instances, policy)
+	s.verifiedAt = saved.VerifiedAt
+	s.lastUsed = time.Now().Add(-c.linger) // not used by this process yet
+	c.services[s.name] = s
+	c.position = apiclient.Position{Known: true, Index: saved.StateIndex, Cluster: saved.Cluster}
 }
 
 // saved returns the services for the cache file.
@@ -118,14 +114,13 @@ func (c *cache) saved() []savedService {
 	for _, s := range c.services {
 		if s.data != nil {
 			services = append(services, savedService{
-				Service:       s.name,
-				Index:         s.data.snapshot.Index,
-				Instances:     s.data.snapshot.Instances,
-				Policy:        s.data.encodedPolicy,
-				Cluster:       s.version.cluster,
-				StateIndex:    s.version.index,
-				VerifiedAt:    s.version.verifiedAt,
-				ListenerRules: s.listenerRules,
+				Service:    s.name,
+				Index:      s.data.snapshot.Index,
+				Instances:  s.data.snapshot.Instances,
+				Policy:     s.data.policy.encoded,
+				Cluster:    c.position.Cluster,
+				StateIndex: c.position.Index,
+				VerifiedAt: s.verifiedAt,
 			})
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -44,7 +45,7 @@ func TestCacheFileServesReadsWhileNoNodeResponds(t *testing.T) {
 		c := newClient(t, func(c *Config) { c.CacheFile, c.Timeout = file, 300*time.Millisecond }, n)
 		began := time.Now()
 		found, err := c.Discover(limited(t), "payments")
-		if err != nil || len(found) != 1 || time.Since(began) > 2*refreshTimeout {
+		if err != nil || len(found) != 1 || time.Since(began) > 2*joinTimeout {
 			t.Fatalf("%v, %v, after %s, want one instance within 2 s", found, err, time.Since(began))
 		}
 		if age, ok := c.Age("payments"); !ok || age <= 0 || age > time.Minute {
@@ -75,8 +76,8 @@ func TestLastChangesAreSavedOnClose(t *testing.T) {
 	for range 20 { // select chooses one of two signals at random
 		file := filepath.Join(t.TempDir(), "cache")
 		cache := newCache(time.Minute, slog.Default())
-		e, _ := cache.use("payments")
-		cache.store(e, knownOf(5, "p1"), version{index: 5, cluster: "C1"})
+		cache.load(savedService{Service: "payments", StateIndex: 5, Cluster: "C1"}, receivedPolicy{})
+		concurrent.Notify(cache.unsaved)
 		c := &Client{config: Config{CacheFile: file, Logger: slog.New(slog.DiscardHandler)}, cache: cache}
 		c.saveCacheFile(closed)
 		if kept, err := readCacheFile(file); err != nil || len(kept) != 1 || kept[0].StateIndex != 5 {
@@ -85,7 +86,7 @@ func TestLastChangesAreSavedOnClose(t *testing.T) {
 	}
 }
 
-func TestStreamContinuesFromCacheFile(t *testing.T) {
+func TestCacheFileIsNotUsedWhileANodeResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")
 		cluster.put("payments", "p1", registry.Healthy)
@@ -98,12 +99,10 @@ func TestStreamContinuesFromCacheFile(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if len(s.Instances) == 2 {
-				break
+			if len(s.Instances) != 2 {
+				t.Errorf("the first snapshot has %v, want p1 and p2", idsOf(s.Instances))
 			}
-		}
-		if all := streams(n); !strings.Contains(all[len(all)-1], "index=") {
-			t.Errorf("got %v, want the last stream to continue from an index", all)
+			break
 		}
 	})
 }

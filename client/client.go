@@ -120,13 +120,13 @@ func New(config Config) (*Client, error) {
 		stop:     stop,
 	}
 	c.registrations = newRegistrations(c)
+	stream := newStream(c)
 	if config.CacheFile != "" {
-		c.loadCacheFile()
+		c.loadCacheFile(stream.policies)
 		c.running.Go(func() { c.saveCacheFile(ctx) })
 	}
 	c.running.Go(func() { apiclient.KeepEndpointsFresh(ctx, calls) })
-	c.running.Go(func() { c.manageSubscriptions(ctx) })
-	c.running.Go(func() { c.stream(ctx) })
+	c.running.Go(func() { stream.run(ctx) })
 	c.running.Go(func() { c.reportCalls(ctx) })
 	if identity != nil {
 		c.running.Go(func() { identity.KeepRenewed(ctx, c.renewCertificate, config.Logger) })
@@ -142,7 +142,7 @@ func New(config Config) (*Client, error) {
 // client has discovered. The error is always nil.
 func (c *Client) Close() error {
 	c.endWatch()
-	c.cache.mu.Lock() // so that no refresh starts after this
+	c.cache.mu.Lock() // so that Listener starts no goroutine after this
 	c.stop(ErrClosed)
 	c.cache.mu.Unlock()
 	c.registrations.wait()

@@ -124,12 +124,7 @@ func TestTooManyServices(t *testing.T) {
 		c.cache.mu.Lock()
 		for n := range maxServices {
 			name := "s" + time.Duration(n).String()
-			c.cache.services[name] = &cachedService{
-				name:       name,
-				subscribed: true,
-				lastUsed:   time.Now(),
-				watchers:   map[*watcher]struct{}{},
-			}
+			c.cache.services[name] = &cachedService{name: name, state: streamed, lastUsed: time.Now()}
 		}
 		c.cache.mu.Unlock()
 		for _, err := range watchUntilBreak(t, c, "payments") {
@@ -141,9 +136,9 @@ func TestTooManyServices(t *testing.T) {
 			t.Errorf("got %v, %v, want one instance", found, err)
 		}
 		c.cache.mu.Lock()
-		c.cache.services["s1ns"].subscribed, c.cache.services["s1ns"].lastUsed = false, time.Time{}
-		c.cache.mu.Unlock()
-		if _, watched := c.cache.use("payments"); !watched {
+		defer c.cache.mu.Unlock()
+		c.cache.services["s1ns"].state = unused
+		if _, err := c.cache.use("payments"); err != nil {
 			t.Error("the unused service was not evicted")
 		}
 	})

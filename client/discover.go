@@ -6,22 +6,16 @@ import (
 	"fmt"
 	"time"
 
-	"go.opentelemetry.io/otel/trace"
-
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
-
-// refreshTimeout limits the wait for a service that is in the cache, but may be outdated.
-// After that, the cached data is used.
-const refreshTimeout = time.Second
 
 // Discover returns the healthy instances of a service that are not in maintenance, ordered by id.
 // It ignores the split of a policy; package lb follows it.
 //
-// The first call asks a node and starts to watch the service. Later calls are served from the
-// cache; see [Config.Linger]. The result always includes the client's own writes. If no node
+// The first call starts to watch the service, and waits for its instances. Later calls are served
+// from the cache; see [Config.Linger]. The result includes the client's own writes. If no node
 // responds, Discover returns what the cache holds; [Client.Age] tells how old that is.
 //
 // If the service has no instances, the error is [registry.ErrServiceNotFound]; if none is healthy,
@@ -32,117 +26,69 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 	if err := c.checkRead(service); err != nil {
 		return nil, err
 	}
-	cluster, written := c.calls.LastWrite()
-	s, cached := c.cache.use(service)
-	old, current := c.cache.get(s, cluster, written)
-	if current {
-		return old.discover()
+	if data := c.cache.get(service); data != nil {
+		return data.discover()
 	}
-	if old != nil {
-		return c.discoverOutdated(ctx, s, old)
+	return c.discoverSlowly(ctx, service)
+}
+
+// discoverSlowly waits until the stream has delivered a service. If the stream is full or has no
+// node, it asks for the service directly.
+func (c *Client) discoverSlowly(ctx context.Context, service string) (_ []registry.Instance, err error) {
+	ctx, end := c.tracer.start(ctx, "muster.Discover", service, "")
+	defer end(&err)
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.config.Timeout)
+		defer cancel()
 	}
-	data, v, err := c.fetch(ctx, service)
+
+	data, err := c.awaitData(ctx, service)
+	if errors.Is(err, ErrTooMany) || errors.Is(err, ErrLost) {
+		var instances []registry.Instance
+		instances, err = c.askNode(ctx, service, apiclient.Query{Status: registry.StatusAny})
+		data = newServiceData(service, 0, instances, receivedPolicy{})
+	}
 	if err != nil {
 		return nil, err
-	}
-	if cached {
-		c.cache.store(s, data, v)
 	}
 	return data.discover()
 }
 
-// discoverOutdated asks a node for a service whose cached data may be outdated.
-// It uses that data if no node responds in time.
-func (c *Client) discoverOutdated(
-	ctx context.Context, s *cachedService, old *serviceData,
-) ([]registry.Instance, error) {
-	cause := fmt.Errorf("no node has responded within %s", refreshTimeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, refreshTimeout, cause)
-	defer cancel()
-	switch r := c.refresh(ctx, s); {
-	case !concurrent.Receive(ctx, r.done):
-		if !errors.Is(ctx.Err(), context.Canceled) {
-			c.cache.setOutdated(context.Cause(ctx))
-		}
-	case r.err == nil:
-		return r.data.discover()
-	case excludesService(r.err):
-		return nil, r.err
-	default:
-		c.cache.setOutdated(r.err)
+// awaitData returns the first data or error that a watch of a service would yield.
+// If ctx ends before, it returns the fallback.
+func (c *Client) awaitData(ctx context.Context, service string) (*serviceData, error) {
+	w, err := c.cache.addWatcher(service)
+	if err != nil {
+		return nil, err
 	}
-	return old.discover()
+	defer c.cache.removeWatcher(w)
+	c.readmit(ctx, w.service)
+
+	if data, err := c.awaitNext(ctx, w); data != nil || err != nil {
+		return data, err
+	}
+	if data := c.cache.fallback(w); data != nil {
+		return data, nil
+	}
+	err = context.Cause(ctx)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("%w: %w", fault.ErrTimeout, err)
+	}
+	return nil, fmt.Errorf("no node has sent the instances of %q: %w", service, err)
 }
 
-// refresh is a fetch of a cached service in the background. Callers share it, and it continues when
-// they stop waiting. Otherwise a slow cluster would get a request for each call of Discover, and
-// could finish none.
-type refresh struct {
-	seen uint64        // the index that the client had seen at the start
-	done chan struct{} // closed when data or err are set
-	data *serviceData
-	err  error
-}
-
-// refresh returns a refresh whose result includes the writes and the direct reads of the client.
-// It uses ctx only for the trace.
-func (c *Client) refresh(ctx context.Context, s *cachedService) *refresh {
-	_, written := c.calls.LastWrite()
-	_, seen := c.calls.LastSeen()
-	c.cache.mu.Lock()
-	defer c.cache.mu.Unlock()
-	if s.refresh != nil && s.refresh.seen >= max(written, s.minIndex) {
-		return s.refresh
+// askNode reads instances from a node. Later reads from the cache are not older.
+func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query) ([]registry.Instance, error) {
+	response, err := apiclient.Retry(ctx, c.calls, apiclient.Discover(service, q))
+	if errors.Is(err, registry.ErrServiceNotFound) {
+		c.cache.requireEmpty(service, response.Cluster, response.Index)
 	}
-	r := &refresh{seen: seen, done: make(chan struct{}), err: context.Cause(c.ctx)}
-	if r.err == nil && time.Now().Before(s.retryAt) {
-		r.err = s.excluded
+	if err != nil {
+		return nil, err
 	}
-	if r.err != nil {
-		close(r.done)
-		return r
-	}
-	s.refresh = r
-	c.running.Go(func() {
-		defer close(r.done)
-		var v version
-		if r.data, v, r.err = c.fetch(trace.ContextWithSpan(c.ctx, trace.SpanFromContext(ctx)), s.name); r.err == nil {
-			c.cache.store(s, r.data, v)
-		} else if excludesService(r.err) {
-			c.cache.exclude(c.ctx, s, r.err)
-		}
-		c.cache.mu.Lock()
-		defer c.cache.mu.Unlock()
-		if s.refresh == r {
-			s.refresh = nil
-		}
-	})
-	return r
-}
-
-// fetch asks a node for all instances of a service.
-// If the service does not exist, the result has no instances.
-func (c *Client) fetch(ctx context.Context, service string) (*serviceData, version, error) {
-	start := time.Now()
-	response, err := c.askNode(ctx, service, apiclient.Query{Status: registry.StatusAny})
-	v := version{cluster: response.Cluster, index: response.Index, verifiedAt: start.Add(-response.Age)}
-	switch {
-	case err == nil:
-		data := newServiceData(service, response.Body.Index, valuesOf(response.Body.Instances))
-		return c.cache.withPolicy(data, response.Body.Policy), v, nil
-	case errors.Is(err, registry.ErrServiceNotFound) && response.Index > 0:
-		return newServiceData(service, response.Index, nil), v, nil
-	default:
-		return nil, v, err
-	}
-}
-
-func (c *Client) askNode(
-	ctx context.Context, service string, q apiclient.Query,
-) (_ apiclient.Response[apiclient.Discovered], err error) {
-	ctx, end := c.tracer.start(ctx, "muster.Discover", service, "")
-	defer end(&err)
-	return apiclient.Retry(ctx, c.calls, apiclient.DiscoverEncoded(service, q))
+	c.cache.require(service, response.Cluster, response.Body.Index)
+	return valuesOf(response.Body.Instances), nil
 }
 
 // Age returns the time since the cached data of a service was last verified. While nodes respond,
@@ -151,7 +97,7 @@ func (c *Client) Age(service string) (time.Duration, bool) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
 	if s := c.cache.services[registry.FoldName(service)]; s != nil && s.data != nil {
-		return max(time.Since(s.version.verifiedAt), 0), true
+		return max(time.Since(s.verifiedAt), 0), true
 	}
 	return 0, false
 }
@@ -191,14 +137,12 @@ func (c *Client) DiscoverWith(ctx context.Context, service string, options ...Re
 	for _, option := range options {
 		option(&q)
 	}
-	response, err := c.askNode(ctx, service, apiclient.Query(q))
-	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
-		c.cache.directRead(service, response.Cluster, response.Index, response.Body.Index)
-	}
+	ctx, end := c.tracer.start(ctx, "muster.Discover", service, "")
+	instances, err := c.askNode(ctx, service, apiclient.Query(q))
+	end(&err)
 	if err != nil {
 		return nil, err
 	}
-	instances := valuesOf(response.Body.Instances)
 	if len(instances) == 0 && q.Status == "" {
 		return nil, fmt.Errorf("%w: service %q", registry.ErrNoHealthyInstances, service)
 	}

@@ -22,7 +22,7 @@ func awaitCovered(t *testing.T, c *Client, service string) {
 	testutil.Eventually(t, 10*time.Second, func() error {
 		c.cache.mu.Lock()
 		defer c.cache.mu.Unlock()
-		if e := c.cache.services[service]; e == nil || !e.streamed {
+		if e := c.cache.services[service]; e == nil || e.state != streamed {
 			return errors.New("not delivered yet: " + service)
 		}
 		return nil
@@ -165,6 +165,7 @@ func TestInvalidResponsesDoNotEmptyTheCache(t *testing.T) {
 			savedService{
 				Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1", Instances: []registry.Instance{p1},
 			},
+			receivedPolicy{},
 		)
 		for _, body := range []string{
 			"", "{}", `{"code": "no_leader", "status": 503}`,

@@ -3,42 +3,78 @@ package client
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/client/apiclient"
 )
 
-// tooLargeRetryDelay is the delay before a service that was too large is fetched again.
-const tooLargeRetryDelay = 30 * time.Second
+const (
+	// exclusionCheckInterval is how often a watch asks whether its excluded service can be read again.
+	exclusionCheckInterval = time.Second
 
-// excludesService reports whether an error concerns one service, and would end the stream for all.
-func excludesService(err error) bool {
-	return errors.Is(err, ErrForbidden) || errors.Is(err, ErrTooLarge)
+	// tooLargeRetryDelay is the delay before the client asks again for a service that was too large.
+	tooLargeRetryDelay = 30 * time.Second
+)
+
+// exclusion says why a service was taken off the stream: it would end the stream for all others.
+type exclusion struct {
+	reason  error     // [ErrForbidden] or [ErrTooLarge]; [ErrUnauthorized] for a client without a token
+	retryAt time.Time // no node is asked before
 }
 
-// exclude removes a service from the stream, so that the stream can carry the others.
-// The service joins again after it was fetched.
-func (c *cache) exclude(ctx context.Context, s *cachedService, reason error) {
+// failedService returns the service because of which a stream has failed, or "".
+func failedService(request apiclient.WatchRequest, err error) string {
+	if tooLarge, ok := errors.AsType[*apiclient.TooLargeError](err); ok {
+		return tooLarge.Service
+	}
+	names := slices.Concat(request.Services, request.Joining)
+	lacksPermission := errors.Is(err, ErrForbidden) || errors.Is(err, ErrUnauthorized)
+	if n, ok := failedItem(err, len(names)); ok && lacksPermission {
+		return names[n]
+	}
+	return ""
+}
+
+// exclude takes a service off the stream, and reports whether it has done so.
+func (c *cache) exclude(service string, reason error) bool {
 	c.mu.Lock()
-	before := s.excluded
-	s.excluded = reason
-	s.streamed = false
-	s.overdue = false
-	s.retryAt = time.Now()
+	defer c.mu.Unlock()
+	s := c.services[service]
+	if s == nil {
+		return false
+	}
+	if errors.Is(reason, ErrUnauthorized) && s.data != nil {
+		return false // The client has lost its access. That is like an outage, so the data stays in use.
+	}
+	s.state = excluded
+	s.exclusion = exclusion{reason: reason}
 	if errors.Is(reason, ErrTooLarge) {
-		s.retryAt = s.retryAt.Add(jitter(tooLargeRetryDelay))
+		s.exclusion.retryAt = time.Now().Add(jitter(tooLargeRetryDelay))
 	}
-	for w := range s.watchers {
-		concurrent.Notify(w.wake)
+	s.wakeWatchers()
+	c.requestReopen()
+	return true
+}
+
+// readmit lets an excluded service join the stream again if a direct read shows that the client may
+// read it. To find that out with the stream would interrupt the other services each time.
+func (c *Client) readmit(ctx context.Context, s *cachedService) {
+	c.cache.mu.Lock()
+	isDue := s.state == excluded && !time.Now().Before(s.exclusion.retryAt)
+	c.cache.mu.Unlock()
+	if !isDue {
+		return
 	}
-	if s.subscribed {
-		s.subscribed = false
-		c.resubscribe(ctx)
-	}
-	concurrent.Notify(c.subscriptionsChanged)
-	c.mu.Unlock()
-	if before == nil {
-		c.logger.Warn("a service can't be watched; its cached instances may be outdated",
-			"service", s.name, "error", reason)
+	_, err := apiclient.Do(ctx, c.calls, apiclient.Discover(s.name, apiclient.Query{}))
+
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	switch {
+	case s.state != excluded: // Another reader was faster.
+	case err == nil || isNotFound(err):
+		c.cache.join(s)
+	case errors.Is(err, ErrTooLarge):
+		s.exclusion.retryAt = time.Now().Add(jitter(tooLargeRetryDelay))
 	}
 }

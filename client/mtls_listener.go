@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -10,15 +9,12 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/mtls"
-	"github.com/musterhq/muster/registry"
 )
 
-// rulesInterval is how often a listener asks for its access rules while its service has no
-// instances. A watch has no policy then.
-const rulesInterval = 500 * time.Millisecond
+// rulesRetryDelay is the delay before a listener asks again for room on a stream that was full.
+const rulesRetryDelay = 10 * time.Second
 
 // Listener returns a listener that accepts mutual TLS as [Config.Identity], and follows the access
 // rules of that service. Serve HTTP, gRPC or another protocol on it, without TLS. It also accepts
@@ -65,59 +61,18 @@ func CallerAt(local net.Addr) string { return mtls.CallerAt(local) }
 // followRules passes the access rules to the listeners until ctx ends.
 // A change is acknowledged when it has taken effect.
 func (c *Client) followRules(ctx context.Context, server *mtls.Server) {
-	stopPolling := func() {}
-	defer func() { stopPolling() }()
-	for snapshot, err := range c.Watch(ctx, c.config.Identity) {
-		switch {
-		case len(snapshot.Instances) > 0:
-			stopPolling()
-			c.setRules(server, snapshot.Policy.AccessRules())
-		case err == nil || errors.Is(err, ErrTooLarge) || errors.Is(err, ErrTooMany): // The watch brings no policy.
-			stopPolling()
-			stopPolling = concurrent.Start(ctx, func(ctx context.Context) { c.pollRules(ctx, server) })
-		case errors.Is(err, ErrForbidden):
-			c.config.Logger.ErrorContext(ctx, "the listener can't follow the access rules of its service",
-				"service", c.config.Identity, "error", err)
-		}
-	}
-	<-ctx.Done() // The watch ends after ErrTooMany.
-}
-
-func (c *Client) pollRules(ctx context.Context, server *mtls.Server) {
-	delays := backoff.New(rulesInterval, 10*rulesInterval)
 	for ctx.Err() == nil {
-		response, err := apiclient.Do(ctx, c.calls, apiclient.GetPolicy(c.config.Identity, apiclient.Query{}))
-		if err == nil || errors.Is(err, registry.ErrPolicyNotFound) {
-			c.setRules(server, response.Body.Access)
-			delays.Reset()
-		} else if last := c.lastRules(); last != nil && ctx.Err() == nil {
-			server.SetRules(last)
+		for snapshot, err := range c.Watch(ctx, c.config.Identity) {
+			switch {
+			case err == nil:
+				server.SetRules(snapshot.Policy.AccessRules())
+			case errors.Is(err, ErrForbidden), errors.Is(err, ErrTooLarge), errors.Is(err, ErrTooMany):
+				c.config.Logger.ErrorContext(ctx, "the listener can't follow the access rules of its service",
+					"service", c.config.Identity, "error", err)
+			}
 		}
-		delays.Wait(ctx)
+		concurrent.Sleep(ctx, rulesRetryDelay)
 	}
-}
-
-// setRules also keeps the rules for the cache file, which has no policy of a service without
-// instances.
-func (c *Client) setRules(server *mtls.Server, rules *registry.Access) {
-	server.SetRules(rules)
-	c.cache.mu.Lock()
-	defer c.cache.mu.Unlock()
-	s := c.cache.services[c.config.Identity]
-	if s != nil && (s.listenerRules == nil || s.listenerRules.String() != rules.String()) {
-		s.listenerRules = cmp.Or(rules, &registry.Access{})
-		concurrent.Notify(c.cache.unsaved)
-	}
-}
-
-// lastRules returns nil if no rules are known.
-func (c *Client) lastRules() *registry.Access {
-	c.cache.mu.Lock()
-	defer c.cache.mu.Unlock()
-	if s := c.cache.services[c.config.Identity]; s != nil {
-		return s.listenerRules
-	}
-	return nil
 }
 
 // listenerOf returns the listener of a service, or nil if it has none.

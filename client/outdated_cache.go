@@ -18,14 +18,16 @@ func (c *Client) CacheError(service string) error {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
 	s := c.cache.services[registry.FoldName(service)]
-	if s == nil || s.data == nil || (s.excluded == nil && c.cache.outdated == nil) {
+	switch {
+	case s == nil || s.data == nil:
+		return nil
+	case s.state == excluded:
+		return &outdatedError{service, time.Since(s.verifiedAt), s.exclusion.reason}
+	case c.cache.outdated != nil:
+		return &outdatedError{service, time.Since(s.verifiedAt), c.cache.outdated}
+	default:
 		return nil
 	}
-	reason := s.excluded
-	if reason == nil {
-		reason = c.cache.outdated
-	}
-	return &outdatedError{service, time.Since(s.version.verifiedAt), reason}
 }
 
 type outdatedError struct {
@@ -46,19 +48,41 @@ func (e *outdatedError) Is(target error) bool {
 	case ErrUnauthorized, ErrForbidden, ErrTooLarge:
 		return errors.Is(e.reason, target)
 	default:
-		return target == ErrLost && !excludesService(e.reason)
+		affectsOneService := errors.Is(e.reason, ErrForbidden) || errors.Is(e.reason, ErrTooLarge)
+		return target == ErrLost && !affectsOneService
 	}
 }
 
-// setOutdated records why the whole cache may be outdated, or nil if it is current again.
-// It logs only the change.
-func (c *cache) setOutdated(reason error) {
-	c.mu.Lock()
-	before := c.outdated
+// setUnavailable records that no node serves the stream. Readers then get what the cache holds.
+func (c *cache) setUnavailable(reason error) {
+	c.changeOutdated(func() {
+		c.markOutdated(reason)
+		c.unavailable = reason
+		for _, s := range c.services {
+			if s.state == joining {
+				s.state = overdue
+			}
+			s.missing = 0
+			s.wakeWatchers()
+		}
+	})
+}
+
+// markOutdated records why the whole cache may be outdated. Call it within [cache.changeOutdated].
+func (c *cache) markOutdated(reason error) {
 	// A node that is down must not hide that the others refuse the token.
-	if reason == nil || !errors.Is(before, ErrUnauthorized) {
+	if !errors.Is(c.outdated, ErrUnauthorized) {
 		c.outdated = reason
 	}
+}
+
+// changeOutdated calls change under the lock, and then logs if the cache has become outdated or
+// current. A logger that blocks must not block readers.
+func (c *cache) changeOutdated(change func()) {
+	c.mu.Lock()
+	before := c.outdated
+	change()
+	reason := c.outdated
 	c.mu.Unlock()
 	switch {
 	case reason != nil && before == nil:

@@ -3,25 +3,36 @@ package client
 import (
 	"bytes"
 	"encoding/json"
+	"log/slog"
+
+	"github.com/musterhq/muster/registry"
 )
 
-// withPolicy sets the policy of new data, from the JSON that a node has sent.
-// The JSON is empty or null if there is no policy.
-//
-// A newer node can send fields that this SDK does not know.
-// They are ignored, and each problem is logged once.
-func (c *cache) withPolicy(d *serviceData, encoded json.RawMessage) *serviceData {
+// receivedPolicy is a policy as a node has sent it. The zero value means that there is none.
+type receivedPolicy struct {
+	decoded *registry.Policy
+	encoded json.RawMessage // for the cache file, with unknown fields: a newer SDK may read the file
+}
+
+// policyDecoder decodes policies. A newer node can send fields that this SDK does not know. They are
+// ignored, and each problem is logged once. It must not be used concurrently.
+type policyDecoder struct {
+	logger *slog.Logger
+	logged map[string]bool
+}
+
+// decode takes the JSON of a policy, which is empty or null if there is none.
+func (d policyDecoder) decode(service string, encoded json.RawMessage) receivedPolicy {
 	if len(encoded) == 0 {
-		return d
+		return receivedPolicy{}
 	}
-	d.encodedPolicy = encoded
+	policy := receivedPolicy{encoded: encoded}
 	decoder := json.NewDecoder(bytes.NewReader(encoded))
 	decoder.DisallowUnknownFields() // It still decodes the other fields.
-	if err := decoder.Decode(&d.snapshot.Policy); err != nil {
-		if _, logged := c.policyProblems.LoadOrStore(err.Error(), true); !logged {
-			c.logger.Warn("a part of a policy is ignored; upgrade this caller to follow it",
-				"service", d.snapshot.Service, "error", err)
-		}
+	if err := decoder.Decode(&policy.decoded); err != nil && !d.logged[err.Error()] {
+		d.logged[err.Error()] = true
+		d.logger.Warn("a part of a policy is ignored; upgrade this caller to follow it",
+			"service", service, "error", err)
 	}
-	return d
+	return policy
 }

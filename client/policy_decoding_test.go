@@ -29,10 +29,7 @@ func (c *testCluster) setRetries(n int) {
 
 func (c *testCluster) requirePolicyIn(client *Client) {
 	c.t.Helper()
-	var want *registry.Policy
-	if c.state().Service("payments") != nil {
-		want = c.state().Policy("payments")
-	}
+	want := c.state().Policy("payments")
 	for snapshot, err := range watchUntilBreak(c.t, client, "payments") {
 		if err != nil || !reflect.DeepEqual(snapshot.Policy, want) {
 			c.t.Fatalf("got %+v and the error %v, want %+v", snapshot.Policy, err, want)
@@ -83,12 +80,11 @@ func TestCacheFileKeepsThePolicy(t *testing.T) {
 
 func TestUnknownFieldOfAPolicyIsLoggedOnce(t *testing.T) {
 	var log testutil.LogBuffer
-	c := newCache(time.Minute, slog.New(slog.NewTextHandler(&log, nil)))
+	d := policyDecoder{logger: slog.New(slog.NewTextHandler(&log, nil)), logged: map[string]bool{}}
 	for range 3 {
-		d := c.withPolicy(newServiceData("payments", 1, nil),
-			json.RawMessage(`{"mirror": {"to": "x"}, "split": {"2": 5}}`))
-		if d.snapshot.Policy.Split["2"] != 5 {
-			t.Errorf("got %+v, want the known fields", d.snapshot.Policy)
+		policy := d.decode("payments", json.RawMessage(`{"mirror": {"to": "x"}, "split": {"2": 5}}`)).decoded
+		if policy.Split["2"] != 5 {
+			t.Errorf("got %+v, want the known fields", policy)
 		}
 	}
 	if strings.Count(log.String(), "mirror") != 1 {

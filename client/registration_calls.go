@@ -54,7 +54,7 @@ func newRegistrations(c *Client) *registrations {
 		logger:     c.config.Logger,
 		tracer:     c.tracer,
 		writeSlots: make(chan struct{}, maxBackgroundWrites),
-		written:    func(string, string, uint64) {},
+		written:    c.cache.require,
 		identity:   c.config.Identity,
 		reportSoon: c.counter.ReportSoon,
 		owners:     map[api.InstanceName]*owner{},

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"time"
@@ -11,9 +13,10 @@ import (
 )
 
 // Watch yields a snapshot of a service with instances of every status, and another one after each
-// change, until ctx ends. If the service does not exist, the snapshot is empty. A slow consumer
-// misses intermediate snapshots, but never the newest. If no node responds within a second, the
-// first snapshot is what the cache holds.
+// change, until ctx ends. If the service does not exist, the snapshot has no instances, but can
+// have a policy. A slow consumer misses intermediate snapshots, but never the newest. The first
+// snapshot includes the client's own writes. If no node responds within a second, it is what the
+// cache holds.
 //
 // Watch also yields errors, and continues afterwards:
 //
@@ -41,58 +44,78 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 			return
 		}
 		defer c.cache.removeWatcher(w)
-		overdue := time.After(refreshTimeout)
 		for {
-			snapshot, ok, err := c.cache.next(w)
+			data, err := c.awaitNext(ctx, w)
 			if ctx.Err() != nil {
 				return
 			}
-			if c.ctx.Err() != nil {
-				yield(registry.Snapshot{}, ErrClosed)
+			var snapshot registry.Snapshot
+			if data != nil {
+				snapshot = data.copySnapshot()
+			}
+			if !yield(snapshot, err) || errors.Is(err, ErrClosed) {
 				return
-			}
-			if ok {
-				if !yield(snapshot, err) {
-					return
-				}
-				continue
-			}
-			select {
-			case <-w.wake:
-			case <-overdue:
-				if _, written := c.calls.LastWrite(); c.cache.stopWaiting(w.service, written) {
-					c.cache.setOutdated(fmt.Errorf("no node has responded for %q within %s", service, refreshTimeout))
-				}
-			case <-ctx.Done():
-			case <-c.ctx.Done():
 			}
 		}
 	}
 }
 
-// watcher is a running watch of a service. Its fields are guarded by the lock of the cache.
-type watcher struct {
-	service    *cachedService
-	wake       chan struct{}
-	changed    bool // there is a snapshot that the consumer has not seen
-	newHistory bool // the next snapshot is from another history
-
-	lossReported, refusalReported bool
-
-	// The lowest index of a change that waits for the consumer, and of one that the consumer
-	// handles now. 0 means none.
-	waiting, handling uint64
+// awaitNext returns the next data or error for a watcher, or neither if ctx ends first.
+func (c *Client) awaitNext(ctx context.Context, w *watcher) (*serviceData, error) {
+	for c.ctx.Err() == nil {
+		if data, err := c.cache.next(w); data != nil || err != nil {
+			return data, err
+		}
+		var checkExclusion <-chan time.Time
+		if w.reported == serviceExcluded {
+			checkExclusion = time.After(jitter(exclusionCheckInterval))
+		}
+		select {
+		case <-w.wake:
+		case <-checkExclusion:
+			c.readmit(ctx, w.service)
+		case <-ctx.Done():
+			return nil, nil
+		case <-c.ctx.Done():
+		}
+	}
+	return nil, ErrClosed
 }
 
+// watcher is a running watch of a service, or a call of Discover that waits. Only its own goroutine
+// changes it, under the lock of the cache.
+type watcher struct {
+	service  *cachedService
+	wake     chan struct{}
+	required uint64       // what [cachedService.missing] was at the start; 0 after the first data
+	yielded  *serviceData // the last data for the consumer; nil at the start of a history
+	inUse    *serviceData // the oldest data that the consumer may still use; nil before the first
+	reported watchProblem
+}
+
+// watchProblem is why a watch gets no changes. The consumer gets one error for each problem.
+type watchProblem int
+
+const (
+	noProblem watchProblem = iota
+	serviceExcluded
+	streamUnavailable
+)
+
+// addWatcher starts a watch. The error is [ErrTooMany].
 func (c *cache) addWatcher(service string) (*watcher, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s, ok := c.useLocked(service)
-	if !ok {
-		return nil, fmt.Errorf("%w: cannot watch %q besides %d others", ErrTooMany, service, maxServices)
+	s, err := c.use(service)
+	if err != nil {
+		return nil, err
 	}
-	w := &watcher{service: s, wake: make(chan struct{}, 1), changed: s.data != nil}
+	w := &watcher{service: s, wake: make(chan struct{}, 1), required: s.missing}
 	s.watchers[w] = struct{}{}
+	if c.isBehind(w) {
+		// The timer outlives the watcher, so that it also helps readers with shorter deadlines.
+		time.AfterFunc(catchUpTime, func() { c.reopenIfBehind(w) })
+	}
 	return w, nil
 }
 
@@ -100,67 +123,63 @@ func (c *cache) removeWatcher(w *watcher) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(w.service.watchers, w)
-	if len(w.service.watchers) == 0 {
-		concurrent.Notify(c.subscriptionsChanged)
-	}
 	w.service.lastUsed = time.Now()
 	concurrent.Notify(c.ackReady)
 }
 
-// stopWaiting makes the cached data of a service usable if the stream has not delivered it yet, and
-// reports whether that is so. The data must include the writes of the client up to the index
-// written, and what it has read.
-func (c *cache) stopWaiting(s *cachedService, written uint64) bool {
+// next returns the data or the error to yield next, or neither. By calling it, the consumer confirms
+// that it has handled the last data.
+func (c *cache) next(w *watcher) (*serviceData, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.overdue = !s.streamed && s.data != nil && s.version.index >= max(written, s.minIndex)
-	return s.overdue
-}
-
-// dataChanged notifies the consumer of a change whose index is at least from.
-func (w *watcher) dataChanged(from uint64) {
-	w.changed = true
-	if w.waiting == 0 {
-		w.waiting = from
-	}
-	concurrent.Notify(w.wake)
-}
-
-// available records that the stream delivers the service again.
-func (w *watcher) available() {
-	w.lossReported = false
-	w.refusalReported = false
-	if w.changed || w.newHistory {
-		concurrent.Notify(w.wake)
-	}
-}
-
-// next returns what to yield next; ok is false if there is nothing. By calling it, the consumer
-// confirms that it has handled the last snapshot.
-func (c *cache) next(w *watcher) (_ registry.Snapshot, ok bool, _ error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if w.handling != 0 {
-		w.handling = 0
+	if w.yielded != nil && w.inUse != w.yielded {
+		w.inUse = w.yielded
 		concurrent.Notify(c.ackReady)
 	}
+
 	s := w.service
-	switch {
-	case w.newHistory && s.streamed:
-		w.newHistory = false
-		w.changed = true
-		return registry.Snapshot{}, true, fmt.Errorf("%w: service %q", ErrNewHistory, s.name)
-	case w.changed && s.data != nil && (s.streamed || s.overdue || c.unavailable != nil):
-		w.changed = false
-		w.handling = w.waiting
-		w.waiting = 0
-		return s.data.copySnapshot(), true, nil
-	case s.excluded != nil && !w.refusalReported:
-		w.refusalReported = true
-		return registry.Snapshot{}, true, s.excluded
-	case c.unavailable != nil && !w.lossReported:
-		w.lossReported = true
-		return registry.Snapshot{}, true, fmt.Errorf("%w: %w", ErrLost, c.unavailable)
+	if s.isOnStream() && c.isBehind(w) {
+		return nil, nil
 	}
-	return registry.Snapshot{}, false, nil
+	switch data := s.readable(); {
+	case data == nil || data == w.yielded:
+		return nil, c.nextProblem(w)
+	case w.yielded != nil && w.yielded.history != data.history:
+		w.yielded = nil
+		return nil, fmt.Errorf("%w: service %q", ErrNewHistory, s.name)
+	default:
+		w.required = 0
+		w.yielded = data
+		w.inUse = cmp.Or(w.inUse, data)
+		w.reported = noProblem
+		return data, nil
+	}
+}
+
+// nextProblem returns the error of a problem that the consumer does not know yet, or nil.
+// The caller must hold c.mu.
+func (c *cache) nextProblem(w *watcher) (err error) {
+	problem := noProblem
+	if w.service.state == excluded {
+		problem = serviceExcluded
+		err = w.service.exclusion.reason
+	} else if c.unavailable != nil {
+		problem = streamUnavailable
+		err = fmt.Errorf("%w: %w", ErrLost, c.unavailable)
+	}
+	if problem == w.reported {
+		return nil
+	}
+	w.reported = problem
+	return err
+}
+
+// fallback returns the data for a reader that can't wait any longer, or nil.
+func (c *cache) fallback(w *watcher) *serviceData {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isBehind(w) {
+		return nil
+	}
+	return w.service.data
 }

@@ -65,22 +65,26 @@ func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
 	}
 }
 
+// setWatch records where and with which id to acknowledge.
+func (c *cache) setWatch(node, watch string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stream.node = node
+	c.stream.watch = watch
+}
+
 // nextAck returns what to acknowledge to which node. The watch is empty if there is no stream.
 func (c *cache) nextAck() (node, watch string, index uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	sub := c.subscription
-	if sub == nil {
-		return "", "", 0
-	}
-	index = sub.toAck
+	index = c.stream.toAck
 	for _, s := range c.services {
 		index = min(index, s.handledIndex())
 	}
 	for handled := range c.delayedAcks {
 		index = min(index, *handled)
 	}
-	return sub.node, sub.watch, index
+	return c.stream.node, c.stream.watch, index
 }
 
 // handledIndex returns the index before the first change that a consumer has not handled yet, or
@@ -88,10 +92,8 @@ func (c *cache) nextAck() (node, watch string, index uint64) {
 func (s *cachedService) handledIndex() uint64 {
 	index := uint64(math.MaxUint64)
 	for w := range s.watchers {
-		for _, pending := range [...]uint64{w.waiting, w.handling} {
-			if pending != 0 {
-				index = min(index, pending-1)
-			}
+		if w.inUse != nil {
+			index = min(index, w.inUse.validUntil)
 		}
 	}
 	return index

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,155 +14,266 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// errReplaced ends the stream of a subscription that was replaced by another one.
-var errReplaced = errors.New("the subscription was replaced")
+// reopenDelay is how long the client waits for further services before it opens the stream again.
+const reopenDelay = 10 * time.Millisecond
 
-// stream keeps the event stream of the current subscription open until ctx ends.
-func (c *Client) stream(ctx context.Context) {
-	w := &apiclient.Watcher{Client: c.calls, Request: apiclient.WatchRequest{Ack: c.config.Name}}
-	for ctx.Err() == nil {
-		if sub := c.cache.currentSubscription(); sub != nil && len(sub.names) > 0 {
-			c.follow(w, sub)
-		} else {
-			concurrent.Receive(ctx, c.cache.resubscribed)
+// errReopen ends a stream that [stream.run] replaces by a new one.
+var errReopen = errors.New("the stream must be opened again")
+
+// stream reads the events of one watch for all services into the cache. Only one goroutine uses it
+// at a time.
+type stream struct {
+	client   *Client
+	cache    *cache
+	watcher  apiclient.Watcher
+	policies policyDecoder
+	pending  []event // the events of an index that has not arrived completely
+}
+
+func newStream(c *Client) *stream {
+	return &stream{
+		client:   c,
+		cache:    c.cache,
+		watcher:  apiclient.Watcher{Client: c.calls},
+		policies: policyDecoder{logger: c.config.Logger, logged: map[string]bool{}},
+	}
+}
+
+// streamStatus describes the latest try to open the stream. The lock of the cache guards it.
+type streamStatus struct {
+	// opening is true until the first events or the failure. Such a try is not interrupted: services
+	// that join one after the other could otherwise keep a slow node from ever responding.
+	opening bool
+
+	obsolete    bool   // the cache needs other services or a higher index than the try has asked for
+	minIndex    uint64 // that the try has asked for
+	node, watch string // where and with which id to acknowledge; empty before the event hello
+	toAck       uint64 // index of the last events that need an acknowledgement
+}
+
+// requestReopen asks for a new stream. The caller must hold c.mu.
+func (c *cache) requestReopen() {
+	c.stream.obsolete = true
+	concurrent.Notify(c.reviewDue)
+}
+
+// endOpening records the first events or the failure of a try. The caller must hold c.mu.
+func (c *cache) endOpening() {
+	c.stream.opening = false
+	if c.stream.obsolete {
+		concurrent.Notify(c.reviewDue)
+	}
+}
+
+// review reports whether the stream must be replaced now, and whether any service needs one.
+func (c *cache) review() (replace, needed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	replace = c.stream.obsolete && !c.stream.opening
+	for _, s := range c.services {
+		if s.isOnStream() {
+			return replace, true
+		}
+	}
+	return replace, false
+}
+
+// run keeps a stream open for the services that are in use, until ctx ends.
+func (s *stream) run(ctx context.Context) {
+	stop := func() {}
+	defer func() { stop() }()
+	cleanup := time.Tick(max(s.cache.linger/4, reopenDelay))
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-cleanup:
+			s.cache.dropUnused()
+		case <-s.cache.reviewDue:
+			concurrent.Sleep(ctx, reopenDelay)
+			replace, needed := s.cache.review()
+			if !replace {
+				continue
+			}
+			if !needed {
+				s.client.endWatch()
+			}
+			stop()
+			stop = concurrent.Start(ctx, s.follow)
 		}
 	}
 }
 
-// follow reads the events of a subscription until it is replaced.
-func (c *Client) follow(w *apiclient.Watcher, sub *subscription) {
+// follow reads events from one node after the other. It ends with ctx, if no service is in use, or
+// after it has asked for a new stream.
+func (s *stream) follow(ctx context.Context) {
+	ctx, end := context.WithCancel(ctx)
+	defer end()
 	stopAcks := func() {}
 	defer func() { stopAcks() }()
-	w.Prepare = func() error {
+
+	s.watcher.Prepare = func() error {
 		stopAcks()
-		cluster, seen := c.calls.LastSeen()
-		c.awaitRegistrations(sub)
-		c.cache.start(sub, cluster, seen)
-		w.Request.Services = sub.names
-		w.Request.MinIndex = sub.minIndex
-		w.Request.Caller = c.caller()
-		w.At = sub.after
-		stopAcks = concurrent.Start(sub.ctx, c.acknowledge)
-		return nil
-	}
-	w.Handle = func(e api.Event) error { return c.handleEvent(w, sub, e) }
-	w.Interrupted = func(i apiclient.Interruption) error {
-		c.config.Logger.Debug("watch interrupted", "node", w.Node(), "error", i.Err)
-		c.handleInterruption(sub, i)
-		return nil
-	}
-	_ = w.Run(sub.ctx)
-}
-
-func (c *Client) handleInterruption(sub *subscription, i apiclient.Interruption) {
-	switch s := sub.failedService(i.Err); {
-	case errors.Is(i.Err, errReplaced):
-	case s != nil:
-		c.cache.exclude(c.ctx, s, i.Err)
-	case i.AllFailed || i.Permanent:
-		c.cache.setOutdated(i.Err)
-		c.cache.setUnavailable(i.Err)
-		if errors.Is(i.Err, fault.ErrIndexNotReached) {
-			c.checkHistory(sub)
-		}
-	case errors.Is(i.Err, fault.ErrTimeout): // The stream has been silent for so long that the cache is old already.
-		c.cache.setOutdated(i.Err)
-	}
-}
-
-// failedService returns the service because of which the stream has failed, or nil.
-func (sub *subscription) failedService(err error) *cachedService {
-	if tooLarge, ok := errors.AsType[*apiclient.TooLargeError](err); ok {
-		return sub.services[tooLarge.Service]
-	}
-	if n, ok := failedItem(err, len(sub.names)); ok && errors.Is(err, ErrForbidden) {
-		return sub.services[sub.names[n]]
-	}
-	return nil
-}
-
-// checkHistory asks a majority for its index, because no node has reached the index that the client
-// has seen. If the majority has not reached it either, the cluster was restored from older data.
-// Then the client discards the versions in its cache; otherwise it would wait for that index
-// forever.
-func (c *Client) checkHistory(sub *subscription) {
-	call := apiclient.Discover(sub.names[0], apiclient.Query{Status: registry.StatusAny, Linearizable: true})
-	response, err := apiclient.Do(sub.ctx, c.calls, call)
-	if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
-		return
-	}
-	if response.Index == 0 || response.Index >= sub.minIndex || response.Cluster != sub.after.Cluster {
-		return
-	}
-	c.config.Logger.Warn("the cluster was restored from older data", "index", response.Index, "seen", sub.minIndex)
-	c.calls.Reset(response.Index)
-	c.cache.mu.Lock()
-	defer c.cache.mu.Unlock()
-	sub.invalidate()
-}
-
-// handleEvent collects the events of an index and applies them when all have arrived.
-func (c *Client) handleEvent(w *apiclient.Watcher, sub *subscription, e api.Event) error {
-	if sub.after.Cluster != "" && sub.after.Cluster != w.Cluster {
-		return errReplaced // The client has switched to another cluster while the stream was being opened.
-	}
-	decoded, err := decodeEvent(e)
-	if err != nil {
-		return fmt.Errorf("invalid event %s: %w", e.Event, err)
-	}
-	if e.Event == api.EventHello {
-		c.cache.mu.Lock()
-		defer c.cache.mu.Unlock()
-		sub.node = w.Node()
-		sub.watch = decoded.Watch
-		return nil
-	}
-	sub.pending = append(sub.pending, decoded)
-	if e.ID == nil {
-		return nil
-	}
-	events := sub.pending
-	sub.pending = nil
-	reset, err := c.cache.apply(sub, *e.ID, w.Cluster, events)
-	if err != nil {
+		err := s.prepare(ctx)
+		stopAcks = concurrent.Start(ctx, s.client.acknowledge)
 		return err
 	}
-	if reset {
-		c.config.Logger.Warn("the history of the cluster has changed", "index", *e.ID)
-		c.calls.Reset(*e.ID)
+	s.watcher.Handle = func(e api.Event) error {
+		err := s.handleEvent(e)
+		if errors.Is(err, errReopen) {
+			end() // The node has not failed.
+		}
+		return err
 	}
-	c.calls.Observe(w.Cluster, *e.ID)
-	if time.Duration(decoded.Age) > apiclient.MaxWatchAge {
-		err = fmt.Errorf("%s has had no contact with a leader for %s", w.Node(), decoded.Age)
+	s.watcher.Interrupted = func(i apiclient.Interruption) error { return s.handleInterruption(ctx, i) }
+	_ = s.watcher.Run(ctx)
+}
+
+// prepare sets the request of the next try.
+func (s *stream) prepare(ctx context.Context) error {
+	request, position := s.cache.beginTry(s.client.calls.LastSeen)
+	if len(request.Services)+len(request.Joining) == 0 {
+		return errors.New("no service is in use")
 	}
-	c.cache.setOutdated(err)
+	request.Ack = s.client.config.Name
+	request.Caller = s.client.caller()
+	s.watcher.Request = request
+	s.watcher.At = position
+	s.pending = nil
+	if !position.Known {
+		s.client.awaitRegistrations(ctx)
+	}
+	return ctx.Err()
+}
+
+// beginTry returns what the next try must ask for, and where it continues.
+func (c *cache) beginTry(lastSeen func() (string, uint64)) (apiclient.WatchRequest, apiclient.Position) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	cluster, seen := lastSeen() // Under the lock, so that it includes each index that was required.
+	isOtherHistory := cluster != c.position.Cluster || seen < c.position.Index
+	if c.position.Known && isOtherHistory {
+		c.beginHistory()
+	}
+	c.position.Cluster = cluster
+
+	request := apiclient.WatchRequest{MinIndex: seen, Checksum: true}
+	for name, s := range c.services {
+		s.missing = min(s.missing, seen) // A higher index is from an earlier history.
+		if s.state == streamed {
+			request.Services = append(request.Services, name)
+		} else if s.isOnStream() {
+			request.Joining = append(request.Joining, name)
+		}
+	}
+	slices.Sort(request.Services)
+	slices.Sort(request.Joining)
+
+	needed := len(request.Services)+len(request.Joining) > 0
+	c.stream = streamStatus{opening: needed, minIndex: seen}
+	if !needed {
+		c.unavailable = nil // Without a stream, nothing would detect that nodes respond again.
+	}
+	return request, c.position
+}
+
+// beginHistory turns all data into fallbacks, because the cluster has lost data or was replaced.
+// The caller must hold c.mu.
+func (c *cache) beginHistory() {
+	c.history++
+	c.position = apiclient.Position{Cluster: c.position.Cluster}
+	for _, s := range c.services {
+		if s.state == streamed {
+			c.join(s)
+		}
+	}
+	c.requestReopen()
+}
+
+// handleEvent collects the events of an index, and applies them when all have arrived.
+func (s *stream) handleEvent(raw api.Event) error {
+	w := &s.watcher
+	if w.At.Cluster != "" && w.At.Cluster != w.Cluster {
+		return errors.New("the client has switched to another cluster while the stream was being opened")
+	}
+	e, err := s.decodeEvent(raw)
+	if err != nil {
+		return fmt.Errorf("invalid event %s: %w", raw.Event, err)
+	}
+	if e.kind == api.EventHello {
+		s.cache.setWatch(w.Node(), e.Watch)
+		return nil
+	}
+	if e.kind == api.EventReset {
+		s.client.calls.Reset(e.Index)
+		return s.startOver()
+	}
+	s.pending = append(s.pending, e)
+	if raw.ID == nil {
+		return nil
+	}
+
+	events := s.pending
+	s.pending = nil
+	s.client.calls.Observe(w.Cluster, *raw.ID)
+	var fits bool
+	s.cache.changeOutdated(func() {
+		fits = s.cache.apply(w.Request, apiclient.Position{Known: true, Index: *raw.ID, Cluster: w.Cluster}, events)
+		if time.Duration(e.Age) > apiclient.MaxWatchAge {
+			s.cache.markOutdated(fmt.Errorf("%s has had no contact with a leader for %s", w.Node(), e.Age))
+		}
+	})
+	if !fits {
+		return s.startOver()
+	}
 	return nil
 }
 
-// event is a decoded [api.Event]. Its kind decides which fields are set.
-type event struct {
-	kind api.EventType
-	api.Hello
-	api.Delta
-	Instances []*registry.Instance `json:"instances"` // of a snapshot
-	Policy    json.RawMessage      `json:"policy"`    // of a snapshot
-	Age       registry.Duration    `json:"age"`       // of a bookmark
-	Ack       bool                 `json:"ack"`       // of a bookmark
+// startOver asks for snapshots of all services, because the cluster does not have the state at the
+// position of the stream.
+func (s *stream) startOver() error {
+	s.cache.logger.Warn("the cluster was restored from older data", "seen", s.watcher.At.Index)
+	s.cache.mu.Lock()
+	defer s.cache.mu.Unlock()
+	s.cache.beginHistory()
+	s.cache.endOpening()
+	return errReopen
 }
 
-func decodeEvent(e api.Event) (decoded event, err error) {
-	decoded.kind = e.Event
-	switch e.Event {
-	case api.EventHello, api.EventBookmark:
-		err = json.Unmarshal(e.Data, &decoded)
-	case api.EventSnapshot, api.EventDelta:
-		if err = json.Unmarshal(e.Data, &decoded); err == nil && decoded.Service == "" {
-			err = errors.New("the service is missing")
+func (s *stream) handleInterruption(ctx context.Context, i apiclient.Interruption) error {
+	s.cache.logger.Debug("watch interrupted", "node", s.watcher.Node(), "error", i.Err)
+	defer func() {
+		s.cache.mu.Lock()
+		defer s.cache.mu.Unlock()
+		s.cache.endOpening()
+	}()
+
+	if service := failedService(s.watcher.Request, i.Err); s.cache.exclude(service, i.Err) {
+		s.cache.logger.Warn("a service can't be watched; its cached instances may be outdated",
+			"service", service, "error", i.Err)
+		return errReopen
+	}
+	switch {
+	case i.AllFailed || i.Permanent:
+		s.cache.setUnavailable(i.Err)
+		if errors.Is(i.Err, fault.ErrIndexNotReached) {
+			s.checkHistory(ctx)
 		}
+	case errors.Is(i.Err, fault.ErrTimeout): // The stream has been silent for so long that the cache is old already.
+		s.cache.changeOutdated(func() { s.cache.markOutdated(i.Err) })
 	}
-	decoded.Upserted = append(decoded.Upserted, decoded.Instances...)
-	if err == nil && slices.Contains(decoded.Upserted, nil) {
-		err = errors.New("an instance is null")
+	return nil
+}
+
+// checkHistory makes a linearizable read, because no node has reached the index that the client has
+// seen. If the cluster was restored from older data, that read lowers the index of the client, and
+// the next try begins a new history. Otherwise the stream would wait for the lost index.
+func (s *stream) checkHistory(ctx context.Context) {
+	request := s.watcher.Request
+	service := slices.Concat(request.Services, request.Joining)[0]
+	query := apiclient.Query{Status: registry.StatusAny, Linearizable: true}
+	_, _ = apiclient.Do(ctx, s.client.calls, apiclient.Discover(service, query))
+	if _, seen := s.client.calls.LastSeen(); seen < request.MinIndex {
+		s.cache.logger.Warn("the cluster was restored from older data", "index", seen, "seen", request.MinIndex)
 	}
-	return decoded, err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"slices"
 	"strings"
@@ -51,6 +52,36 @@ func TestWatchAfterRestoreFromOlderData(t *testing.T) {
 			t.Errorf("new history: %v, after %d snapshots, want a new history and at least 2", fresh, snapshots)
 		}
 	})
+}
+
+// The cluster has used the lost indexes again before the client returns, as in issue 16028 of etcd.
+func TestWatchNoticesLostWritesBehindAHigherIndex(t *testing.T) {
+	for name, lostWrite := range map[string]func(*testCluster){
+		"registration":   func(c *testCluster) { c.put("payments", "lost", registry.Healthy) },
+		"deregistration": func(c *testCluster) { c.remove("payments", "p1") },
+		"change":         func(c *testCluster) { c.put("payments", "p1", registry.Healthy) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := newCluster(t, "C1")
+			cluster.put("payments", "p1", registry.Healthy)
+			lostWrite(cluster)
+			c := newClient(t, nil, startNode(t, cluster), startNode(t, cluster))
+			next, stop := iter.Pull2(watchUntilBreak(t, c, "payments"))
+			defer stop()
+			_, _, _ = next()
+
+			cluster.rewind(1)
+			cluster.put("orders", "o1", registry.Healthy)
+			cluster.put("payments", "p2", registry.Healthy)
+			if s, err, _ := next(); !errors.Is(err, ErrNewHistory) {
+				t.Fatalf("%s: got %v, %v, want %v", name, described(s.Instances), err, ErrNewHistory)
+			}
+			want := described(valuesOf(slices.Collect(cluster.state().Service("payments").Instances())))
+			if s, err, _ := next(); !slices.Equal(described(s.Instances), want) {
+				t.Errorf("%s: got %v, %v, want %v", name, described(s.Instances), err, want)
+			}
+		})
+	}
 }
 
 func TestWatchWaitsForNodesThatAreBehind(t *testing.T) {
@@ -200,9 +231,8 @@ func TestWatchEndsOnTheNodeWithTheLastService(t *testing.T) {
 			t.Errorf("%d watches ended while b is subscribed: %v", ended(), all)
 		}
 		time.Sleep(10 * time.Second)
-		if ended() != 1 || c.cache.currentSubscription().names != nil {
-			t.Errorf("%d watches ended; still subscribed: %v, want 1 and none", ended(),
-				c.cache.currentSubscription().names)
+		if ended() != 1 || len(streams(n)) != 3 {
+			t.Errorf("%d watches ended of %v, want 1 and no further stream", ended(), streams(n))
 		}
 	})
 }

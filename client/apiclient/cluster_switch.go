@@ -51,7 +51,6 @@ func (s *session) switchTo(other otherCluster) *endpoint {
 	s.cluster = other.id
 	s.assumed = false
 	s.index = 0
-	s.written = 0
 	s.other = ""
 	return other.endpoint
 }

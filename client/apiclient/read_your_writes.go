@@ -25,7 +25,6 @@ type session struct {
 	cluster string // empty before the first response
 	assumed bool   // cluster is from a file, and has not responded yet
 	index   uint64 // highest index seen; 0 unless ordered
-	written uint64 // highest index of the client's own writes; 0 unless ordered
 	other   string // the cluster that responds in place of the client's, since otherSince
 
 	otherSince time.Time
@@ -36,14 +35,6 @@ type session struct {
 type requirement struct {
 	cluster string
 	index   uint64
-}
-
-// LastWrite returns the id of the client's cluster, and the highest index of the client's own
-// writes to it.
-func (c *Client) LastWrite() (cluster string, index uint64) {
-	c.session.mu.Lock()
-	defer c.session.mu.Unlock()
-	return c.session.cluster, c.session.written
 }
 
 // LastSeen returns the id of the client's cluster, and the highest index that the client has seen
@@ -77,7 +68,6 @@ func (c *Client) Reset(index uint64) {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
 	c.session.index = index
-	c.session.written = 0
 }
 
 // prepare adds the requirements of the session to a request: a minimum index to reads, the cluster
@@ -120,8 +110,10 @@ func (s *session) check(node *url.URL, call request, required requirement, respo
 		s.other = ""
 	}
 	// The session may have changed its cluster since the request was sent.
-	refused := response.StatusCode == http.StatusConflict && required.cluster != "" && required.cluster != actual
-	if refused || (call.isRead() && actual != s.cluster) {
+	wasForOtherCluster := required.cluster != "" && required.cluster != actual
+	refused := wasForOtherCluster && response.StatusCode == http.StatusConflict
+	showsOtherCluster := call.isRead() && actual != s.cluster
+	if refused || showsOtherCluster {
 		return &clusterMismatchError{node: node.String(), actual: actual, expected: cmp.Or(required.cluster, s.cluster)}
 	}
 	return nil
@@ -133,17 +125,17 @@ func (s *session) responded(call request, required requirement, response *http.R
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	committed := call.key != "" && response.StatusCode < 300
-	if (!call.sessionRead && !committed) || !s.ordered || cluster == "" || cluster != s.cluster || index == 0 {
+	showsState := call.sessionRead || committed
+	if !s.ordered || !showsState {
+		return
+	}
+	isOwnCluster := cluster != "" && cluster == s.cluster
+	if !isOwnCluster || index == 0 {
 		return
 	}
 	if call.isLinearizable() && index < required.index {
-		// The cluster was restored from older data.
-		s.index = index
-		s.written = 0
+		s.index = index // The cluster was restored from older data.
 		return
 	}
 	s.index = max(s.index, index)
-	if committed {
-		s.written = max(s.written, index)
-	}
 }

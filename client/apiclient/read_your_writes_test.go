@@ -46,7 +46,7 @@ func TestWriteDoesNotDependOnTheClusterInTheCacheFile(t *testing.T) {
 	if _, err := Do(t.Context(), c, Deregister("payments", "p1", 0)); err != nil {
 		t.Error(err)
 	}
-	if cluster, index := c.LastWrite(); cluster != "C2" || index != 7 {
+	if cluster, index := c.LastSeen(); cluster != "C2" || index != 7 {
 		t.Errorf("the client uses cluster %s from index %d, want C2 and 7", cluster, index)
 	}
 }

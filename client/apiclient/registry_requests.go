@@ -1,7 +1,6 @@
 package apiclient
 
 import (
-	"encoding/json"
 	"maps"
 	"net/http"
 	"net/url"
@@ -66,26 +65,8 @@ func ListServices(q Query) Call[api.ServiceList] {
 // Discover returns the instances of a service.
 func Discover(service string, q Query) Call[api.DiscoverResponse] {
 	return validated(q.read(api.PathService(service)), func(d api.DiscoverResponse) bool {
-		return isService(service, d)
+		return d.Service == registry.FoldName(service) && !slices.Contains(d.Instances, nil)
 	})
-}
-
-// Discovered is an [api.DiscoverResponse] whose policy is still encoded, so that the SDK notices
-// unknown fields.
-type Discovered struct {
-	api.DiscoverResponse
-	Policy json.RawMessage `json:"policy,omitempty"`
-}
-
-// DiscoverEncoded is like [Discover], but does not decode the policy.
-func DiscoverEncoded(service string, q Query) Call[Discovered] {
-	return validated(q.read(api.PathService(service)), func(d Discovered) bool {
-		return isService(service, d.DiscoverResponse)
-	})
-}
-
-func isService(service string, d api.DiscoverResponse) bool {
-	return d.Service == registry.FoldName(service) && !slices.Contains(d.Instances, nil)
 }
 
 // GetInstance returns an instance of any status, with a linearizable read.

@@ -51,11 +51,13 @@ const (
 // WatchRequest selects what to watch.
 type WatchRequest struct {
 	Services []string
-	All      bool   // all services instead
-	Query    Query  // an empty status selects all instances; watches cannot be linearizable
-	Ack      string // name under which the client acknowledges events; empty if it does not
-	Caller   string // name of the application in the list of watchers; can be empty
-	MinIndex uint64 // minimum index of the first events; applies if the position names a cluster
+	Joining  []string // further services, which begin with a snapshot at any position
+	Checksum bool     // see [api.ParamChecksum]
+	All      bool     // all services instead
+	Query    Query    // an empty status selects all instances; watches cannot be linearizable
+	Ack      string   // name under which the client acknowledges events; empty if it does not
+	Caller   string   // name of the application in the list of watchers; can be empty
+	MinIndex uint64   // minimum index of the first events; applies if the position names a cluster
 }
 
 // Position is a position in the event stream of a cluster. The zero Position is the start.
@@ -71,6 +73,12 @@ func (w WatchRequest) request(after Position) request {
 	maps.Copy(query, w.Query.values())
 	for _, service := range w.Services {
 		query.Add(api.ParamService, service)
+	}
+	for _, service := range w.Joining {
+		query.Add(api.ParamJoin, service)
+	}
+	if w.Checksum {
+		query.Set(api.ParamChecksum, "true")
 	}
 	if w.All {
 		query.Set(api.ParamAll, "true")
@@ -98,7 +106,8 @@ func (w WatchRequest) probe(maxStale time.Duration) Call[struct{}] {
 	if w.All {
 		return Call[struct{}]{ListServices(query).request}
 	}
-	return Call[struct{}]{query.read(api.PathService(w.Services[0]))}
+	service := slices.Concat(w.Services, w.Joining)[0]
+	return Call[struct{}]{query.read(api.PathService(service))}
 }
 
 // Watcher reads the event stream of one node after the other. It is the reconnect loop of the SDK
@@ -132,7 +141,7 @@ func (w *Watcher) Node() string { return w.node.url.String() }
 // It returns the reason.
 func (w *Watcher) Run(ctx context.Context) error {
 	var delays watchDelays
-	w.node = w.Client.endpoints.order(preferNone, localTimeout)[0]
+	w.node = w.Client.endpoints.order(preferWatched, localTimeout)[0]
 	for {
 		if err := w.Prepare(); err != nil {
 			return err
@@ -143,11 +152,15 @@ func (w *Watcher) Run(ctx context.Context) error {
 			return err
 		}
 		nodes := w.Client.endpoints.count()
-		w.failures++
+		// A refusal of one service says nothing about the node.
+		var switched *endpoint
+		if !errors.Is(err, api.ErrForbidden) {
+			w.failures++
+			switched = w.Client.nodeFailed(w.node, err)
+		}
 		if !opened && time.Since(start) >= slowClusterTimeout { // The other nodes were asked in the meantime.
 			w.failures += nodes
 		}
-		switched := w.Client.nodeFailed(w.node, err)
 		next := cmp.Or(switched, append(w.otherNodes(), w.node)[0]) // the same node only if there is no other
 		i := Interruption{Err: err, Next: next.url.String(), AllFailed: w.failures >= nodes}
 		i.Permanent = !canTryNext(w.Request.request(w.At), err) || (i.AllFailed && errors.Is(err, api.ErrUnauthorized))

@@ -250,7 +250,6 @@ func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
 	m.await(func() string { return m.operator("why thief").stdout }, "identity of another service")
 }
 
-// A watch has no policy while its service has no instances. That must not open the listener.
 func TestRulesHoldWithoutInstancesAndWithoutNodes(t *testing.T) {
 	m := startSecureMesh(t)
 	wantRules := func(c *client.Client) net.Listener {
