@@ -2,10 +2,8 @@ package client
 
 import (
 	"context"
-	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/mtls"
@@ -35,19 +33,9 @@ func (c Config) openIdentity() (_ *mtls.Identity, err error) {
 // renewCertificate gets a certificate with a new key.
 // If it can't save it, it returns both the certificate and an error.
 func (c *Client) renewCertificate(ctx context.Context) (*auth.ServiceCertificate, error) {
-	request, err := auth.NewCertificateRequest()
+	certificate, err := apiclient.RequestCertificate(ctx, c.calls, c.config.Identity)
 	if err != nil {
 		return nil, err
-	}
-	body := api.CertificateRequest{Service: c.config.Identity, CSR: request.CSR}
-	issued, err := apiclient.RequestCertificate(ctx, c.calls, body)
-	if err != nil {
-		return nil, err
-	}
-	certificate, err := request.Complete(issued)
-	if err != nil {
-		return nil, fmt.Errorf("the new certificate is not valid here; "+
-			"compare the clock with that of the nodes: %w", err)
 	}
 	if c.config.IdentityDir != "" {
 		err = certificate.Save(c.config.IdentityDir)

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -37,6 +38,28 @@ func TestConfigErrorsAreReportedTogether(t *testing.T) {
 	}
 	if strings.Contains(err.Error(), "Addrs[0]") {
 		t.Errorf("got %v, want no error about the valid address", err)
+	}
+}
+
+func TestAddressesFromTheEnvironment(t *testing.T) {
+	cluster := newCluster(t, "C1")
+	cluster.put("payments", "p1", registry.Healthy)
+	broken, working := startNode(t, cluster), startNode(t, cluster)
+	broken.intercept(down)
+	t.Setenv("MUSTER_ADDR", broken.URL+", "+working.URL)
+	if _, err := newClient(t, nil).Discover(t.Context(), "payments"); err != nil {
+		t.Error(err)
+	}
+
+	t.Setenv("MUSTER_ADDR", "ftp://n1")
+	if _, err := New(Config{}); err == nil || !strings.Contains(err.Error(), "MUSTER_ADDR") {
+		t.Errorf("got %v, want an error that names the variable", err)
+	}
+	newClient(t, nil, working) // Addrs takes precedence.
+
+	t.Setenv("MUSTER_ADDR", "")
+	if got := (Config{}).withDefaults().Addrs; !slices.Equal(got, []string{"127.0.0.1:7300"}) {
+		t.Errorf("the default addresses are %v", got)
 	}
 }
 

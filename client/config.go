@@ -22,13 +22,17 @@ import (
 // maxNameLength is the limit for [Config.Name] in bytes.
 const maxNameLength = 128
 
-// Config configures a [Client]. Only Addrs is required.
+// Config configures a [Client]. With the zero value, the client takes its addresses and credentials
+// from the same environment variables as the command line.
 type Config struct {
 	// Addrs are the addresses of some nodes of one cluster, such as http://127.0.0.1:7300. Without
 	// a scheme, HTTP is used, or HTTPS if there is a CAFile or a TLSDir. The client discovers the
 	// other nodes, but several addresses help if a node is down when the application starts. An
 	// address may also be that of a load balancer, with a path prefix:
 	// https://tools.example/muster.
+	//
+	// The default is the environment variable MUSTER_ADDR, with commas between the addresses, or else
+	// 127.0.0.1:7300.
 	Addrs []string
 
 	// InOrder makes the client try the nodes in the order of Addrs. By default the order is random,
@@ -102,7 +106,11 @@ func (c Config) validate() error {
 	var errs []error
 	fail := func(format string, args ...any) { errs = append(errs, fmt.Errorf("config: "+format, args...)) }
 	if len(c.Addrs) == 0 {
-		fail("Addrs is empty: give the address of a node, such as http://127.0.0.1:7300")
+		for _, address := range defaultAddrs() {
+			if _, err := apiclient.ParseAddress(address); err != nil {
+				fail("%s: %w", apiclient.EnvAddr, err)
+			}
+		}
 	}
 	for n, address := range c.Addrs {
 		if _, err := apiclient.ParseAddress(address); err != nil {
@@ -115,7 +123,7 @@ func (c Config) validate() error {
 	if strings.HasPrefix(c.Name, "node:") {
 		fail("Name is %q, but the prefix node: is reserved", c.Name)
 	}
-	if (c.TLSConfig != nil || c.CAFile != "" || c.TLSDir != "") && c.Transport != nil {
+	if c.configuresTLS() && c.Transport != nil {
 		fail("CAFile, TLSDir and TLSConfig have no effect together with Transport: " +
 			"set the TLSClientConfig of the transport")
 	}
@@ -140,14 +148,18 @@ func (c Config) validate() error {
 }
 
 func (c Config) withDefaults() Config {
+	if len(c.Addrs) == 0 {
+		c.Addrs = defaultAddrs()
+	}
 	c.Name = cmp.Or(c.Name, defaultName())
 	c.Identity = registry.FoldName(c.Identity)
 	c.Caller = cmp.Or(c.Caller, c.Identity)
-	if c.Token == "" && c.TokenFile == "" && c.TLSDir == "" {
+	hasToken := c.Token != "" || c.TokenFile != ""
+	if !hasToken && c.TLSDir == "" {
 		c.Token = os.Getenv(apiclient.EnvToken)
 		c.TokenFile = os.Getenv(apiclient.EnvTokenFile)
 	}
-	if c.CAFile == "" && c.TLSDir == "" && c.TLSConfig == nil && c.Transport == nil {
+	if !c.configuresTLS() && c.Transport == nil {
 		c.CAFile = os.Getenv(apiclient.EnvCAFile)
 		c.TLSDir = os.Getenv(apiclient.EnvTLSDir)
 	}
@@ -156,6 +168,15 @@ func (c Config) withDefaults() Config {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.TracerProvider = cmp.Or(c.TracerProvider, otel.GetTracerProvider())
 	return c
+}
+
+func (c Config) configuresTLS() bool {
+	hasFiles := c.CAFile != "" || c.TLSDir != ""
+	return hasFiles || c.TLSConfig != nil
+}
+
+func defaultAddrs() []string {
+	return strings.Split(cmp.Or(os.Getenv(apiclient.EnvAddr), apiclient.DefaultAddr), ",")
 }
 
 func defaultName() string {

@@ -1,10 +1,12 @@
 package client
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -23,6 +25,7 @@ import (
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 )
@@ -30,13 +33,13 @@ import (
 // These tests call services with a client as the source. Those with the dialer need real sockets, and so real time.
 
 // callers return a function that makes one call to the service payments.
-var callers = map[string]func(*testing.T, *Client) func() error{
-	"HTTP": func(t *testing.T, c *Client) func() error {
+var callers = map[string]func(*testing.T, lb.Source) func() error{
+	"HTTP": func(t *testing.T, c lb.Source) func() error {
 		transport := mesh.NewTransport(c, mesh.WithStrategy("round-robin"))
 		t.Cleanup(func() { _ = transport.Close() })
 		return func() error { return getPayments(transport) }
 	},
-	"gRPC": func(t *testing.T, c *Client) func() error {
+	"gRPC": func(t *testing.T, c lb.Source) func() error {
 		options, _ := grpcresolver.DialOptions(c, grpcresolver.WithStrategy("round-robin"))
 		conn, err := grpc.NewClient("muster:///payments",
 			append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
@@ -49,7 +52,7 @@ var callers = map[string]func(*testing.T, *Client) func() error{
 			return err
 		}
 	},
-	"dialer": func(t *testing.T, c *Client) func() error {
+	"dialer": func(t *testing.T, c lb.Source) func() error {
 		dialer, _ := mesh.NewDialer(c)
 		t.Cleanup(func() { _ = dialer.Close() })
 		return func() error {
@@ -177,7 +180,7 @@ func TestMeshAcknowledgesARemovalAfterItsRunningRequests(t *testing.T) {
 			next := network.NewServer(http.NotFoundHandler())
 			defer next.Close()
 			r := mustRegister(t, c, instanceAt("p1", slow))
-			transport := mesh.NewTransport(c, mesh.WithRetries(0),
+			transport := mesh.NewTransport(struct{ lb.Source }{c}, mesh.WithRetries(0),
 				mesh.WithBase(&http.Transport{DialContext: network.DialContext}))
 			defer transport.Close()
 			go func() { _ = getPayments(transport) }()
@@ -237,4 +240,46 @@ func TestLargeServiceDoesNotStopTheOthers(t *testing.T) {
 			t.Errorf("shop is %s old, with the error %v; want that it is watched again", age, c.CacheError("shop"))
 		}
 	})
+}
+
+// The source is a wrapper, which must pass on the identity.
+func TestCallerConnectsOnlyWhenItHasItsCertificate(t *testing.T) {
+	pki := testutil.NewPKI(t)
+	for name, newCaller := range callers {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			cluster, i := newCluster(t, "C1"), instanceAt("p1", &httptest.Server{Listener: l})
+			i.Identity = true
+			cluster.write(operation.Register{Instance: i})
+			n := startNode(t, cluster)
+			n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
+				return r.URL.Path == api.PathCertificates && unresponsive(w, r)
+			})
+			c := newClient(t, func(c *Config) { c.Identity = "shop" }, n)
+			call := newCaller(t, struct{ lb.Source }{c})
+			defer concurrent.Start(t.Context(), func(context.Context) { _ = call() })()
+			defer l.Close()
+
+			_ = l.SetDeadline(time.Now().Add(300 * time.Millisecond))
+			if conn, err := l.Accept(); err == nil {
+				_ = conn.Close()
+				t.Fatal("the instance has a connection before the caller has a certificate")
+			}
+			c.identity.Update(testutil.ServiceCertificate(t, pki, "shop"), nil)
+			_ = l.SetDeadline(time.Now().Add(20 * time.Second))
+			conn, err := l.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			const tlsHandshake = 22
+			if first, err := bufio.NewReader(conn).ReadByte(); first != tlsHandshake {
+				t.Errorf("the connection begins with %q, %v, want TLS", first, err)
+			}
+		})
+	}
 }

@@ -31,16 +31,31 @@ const (
 	HTTP2 = "h2"
 )
 
+// Dial gets the certificate, calls connect, and then does what [Identity.Secure] does. An instance
+// must not get a connection that stays silent while the caller waits for its certificate.
+func (id *Identity) Dial(ctx context.Context, connect func() (net.Conn, error), service, inner string) (*Conn, error) {
+	waiting, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	if err := id.Await(waiting); err != nil {
+		return nil, err
+	}
+	raw, err := connect()
+	if err != nil {
+		return nil, err
+	}
+	return id.Secure(ctx, raw, service, inner)
+}
+
 // Secure starts mutual TLS on a new connection to an instance of a service. inner is [HTTP1] or
 // [HTTP2]. After an error, the connection is closed, and the application has not seen it. The error
-// can be an [ErrRefused] or an [ErrNoCertificate].
+// can be an [ErrRefused] or an [ErrNoCertificate]. Secure does not wait for a certificate.
 func (id *Identity) Secure(ctx context.Context, raw net.Conn, service, inner string) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	c := &Conn{raw: raw}
-	if err := id.Await(ctx); err != nil {
+	if s := id.State(); !s.isValid() {
 		c.reset()
-		return nil, err
+		return nil, id.withoutWaiting(s)
 	}
 
 	keepOpen := context.AfterFunc(ctx, c.reset)

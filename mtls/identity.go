@@ -121,6 +121,16 @@ func (id *Identity) Await(ctx context.Context) error {
 	}
 }
 
+// withoutWaiting returns the [ErrNoCertificate] for a state without a valid certificate. Like
+// [Identity.Await], it starts a renewal if none has failed.
+func (id *Identity) withoutWaiting(s *State) error {
+	if s.Err != nil {
+		return id.noCertificate(s.Err)
+	}
+	id.renewEarly(s)
+	return id.noCertificate(errors.New("a new one has not arrived yet"))
+}
+
 func (id *Identity) noCertificate(cause error) error {
 	return fmt.Errorf("identity %s has %w: %w", id.name, ErrNoCertificate, cause)
 }

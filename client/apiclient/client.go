@@ -25,6 +25,13 @@ import (
 	"github.com/musterhq/muster/internal/span"
 )
 
+// The SDK and the command line take their addresses from the environment variable EnvAddr, separated
+// by commas. Without it, they use DefaultAddr.
+const (
+	EnvAddr     = "MUSTER_ADDR"
+	DefaultAddr = "127.0.0.1:7300"
+)
+
 // Client sends calls to the nodes of one cluster. It sends writes to the leader first and asks
 // nodes that failed last. It is safe for concurrent use.
 type Client struct {

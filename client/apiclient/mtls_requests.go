@@ -2,34 +2,58 @@ package apiclient
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
+	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// RequestCertificate has a node sign a certificate request.
-// If that node has no CA for services, it asks each of the others.
-func RequestCertificate(ctx context.Context, c *Client, body api.CertificateRequest) (auth.IssuedCertificate, error) {
-	r := request{
+// RequestCertificate gets a certificate for a service, with a new key. If a node has no CA for
+// services, or its certificate is not valid on this machine, it asks the next node. If none can help,
+// the error is that of the first.
+func RequestCertificate(ctx context.Context, c *Client, service string) (*auth.ServiceCertificate, error) {
+	key, err := auth.NewCertificateRequest()
+	if err != nil {
+		return nil, err
+	}
+	call := request{
 		method:     http.MethodPost,
 		path:       api.PathCertificates,
-		body:       body,
+		body:       api.CertificateRequest{Service: service, CSR: key.CSR},
 		idempotent: true,
 		timeout:    localTimeout,
 		hedgeDelay: localHedgeDelay,
 	}
-	response, err := Do(ctx, c, Call[auth.IssuedCertificate]{r})
-	if errors.Is(err, fault.ErrConflict) {
-		for _, node := range c.nodesFor(r) {
-			if response, err := send[auth.IssuedCertificate](ctx, c, node.url, r); err == nil {
-				return response.Body, nil
-			}
+	var failures []error
+	for nodes := c.nodesFor(call); len(nodes) > 0; {
+		response, node, err := sendToNodes[auth.IssuedCertificate](ctx, c, call, slices.Clone(nodes))
+		if err != nil && !errors.Is(err, fault.ErrConflict) {
+			failures = append(failures, err)
+			break
 		}
+		concurrent.Notify(c.refresher.used) // The client may not know the other nodes yet.
+		if err == nil {
+			certificate, invalid := key.Complete(response.Body)
+			if invalid == nil {
+				return certificate, nil
+			}
+			err = fmt.Errorf("the new certificate from %s is not valid here; "+
+				"compare the clock with that of the nodes: %w", node.url, invalid)
+		}
+		failures = append(failures, err)
+		nodes = slices.DeleteFunc(nodes, func(n *endpoint) bool { return n == node })
 	}
-	return response.Body, err
+	// Behind a load balancer, only a new connection leads to another node.
+	if c.endpoints.mayBeBalancer() && is[x509.CertificateInvalidError](failures[0]) {
+		c.http.CloseIdleConnections()
+	}
+	return nil, failures[0]
 }
 
 // ReportListener sends the callers of an instance.

@@ -2,7 +2,9 @@ package grpcresolver
 
 import (
 	"context"
+	"fmt"
 	"net"
+	"slices"
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/credentials"
@@ -10,6 +12,7 @@ import (
 	"google.golang.org/grpc/resolver"
 
 	"github.com/musterhq/muster/mtls"
+	"github.com/musterhq/muster/registry"
 )
 
 // CallerOf returns the service that has made a call, in the handler of a server that uses
@@ -38,6 +41,36 @@ type mutualTLS struct {
 func (r *serviceResolver) mutualTLS() mutualTLS {
 	id := r.source.Identity()
 	return mutualTLS{id, r.service, id.Generation(), r.policy.AccessRules().Refuses(id.Name())}
+}
+
+func hasIdentity(i registry.Instance) bool { return i.Identity }
+
+// awaitFirstCertificate waits for the result of the first request for a certificate, if instances
+// need one. gRPC connects as soon as it knows an address.
+func (r *serviceResolver) awaitFirstCertificate(ctx context.Context, instances []registry.Instance) {
+	id := r.source.Identity()
+	lacksCertificate := id != nil && id.State().Certificate == nil
+	if lacksCertificate && slices.ContainsFunc(instances, hasIdentity) {
+		_ = id.Await(ctx) // Calls get the error from [serviceResolver.connectable].
+	}
+}
+
+// connectable leaves out the instances with an identity until the caller has had a certificate. A
+// certificate that expires later removes none, because their connections still work.
+func (r *serviceResolver) connectable(instances []registry.Instance) ([]registry.Instance, error) {
+	id := r.source.Identity()
+	if id == nil {
+		return instances, nil
+	}
+	state := id.State()
+	if state.Certificate != nil {
+		return instances, nil
+	}
+	plain := slices.DeleteFunc(instances, hasIdentity)
+	if len(plain) == 0 {
+		return nil, fmt.Errorf("identity %s has %w: %w", id.Name(), mtls.ErrNoCertificate, state.Err)
+	}
+	return plain, nil
 }
 
 // followIdentity updates the addresses after each renewal, until ctx ends.

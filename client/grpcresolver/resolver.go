@@ -224,6 +224,7 @@ func (r *serviceResolver) run(ctx context.Context) {
 		for snapshot, err := range r.source.Watch(ctx, r.service) {
 			switch {
 			case err == nil:
+				r.awaitFirstCertificate(ctx, snapshot.Instances)
 				r.mu.Lock()
 				r.instances = snapshot.Instances
 				r.policy = snapshot.Policy
@@ -263,7 +264,7 @@ func (r *serviceResolver) healthy() ([]registry.Instance, error) {
 	case len(healthy) == 0:
 		return nil, registry.NoHealthyInstances(r.service, len(all), &all[0])
 	}
-	return healthy, nil
+	return r.connectable(healthy)
 }
 
 // resolverState is an attribute of gRPC's resolver state, for the balancer.

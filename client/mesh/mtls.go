@@ -24,11 +24,8 @@ func (i *instance) withMutualTLS(dial dialFunc) dialFunc {
 		inner = mtls.HTTP2
 	}
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		raw, err := dial(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		conn, err := i.all.identity.Secure(ctx, raw, i.service, inner)
+		connect := func() (net.Conn, error) { return dial(ctx, network, address) }
+		conn, err := i.all.identity.Dial(ctx, connect, i.service, inner)
 		if err != nil {
 			return nil, err
 		}

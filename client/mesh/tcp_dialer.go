@@ -212,15 +212,17 @@ func (t *dialTry) judge(err error) outcome.Outcome {
 
 // connect returns a connection that ends a call when it is closed.
 func (d *Dialer) connect(ctx context.Context, network, service string, call *lb.Call) (net.Conn, error) {
-	raw, err := d.Base.DialContext(ctx, network, addressOf(call.Instance()))
-	if err != nil {
-		return nil, err
-	}
-	id, done := d.source.Identity(), sync.OnceFunc(func() { call.Done(lb.Outcome{Result: lb.Neutral}) })
+	connect := func() (net.Conn, error) { return d.Base.DialContext(ctx, network, addressOf(call.Instance())) }
+	done := sync.OnceFunc(func() { call.Done(lb.Outcome{Result: lb.Neutral}) })
+	id := d.source.Identity()
 	if id == nil || !call.Instance().Identity {
+		raw, err := connect()
+		if err != nil {
+			return nil, err
+		}
 		return &serviceConn{raw.(*net.TCPConn), done}, nil
 	}
-	conn, err := id.Secure(ctx, raw, service, mtls.HTTP1)
+	conn, err := id.Dial(ctx, connect, service, mtls.HTTP1)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ type ConnectionFlags struct {
 }
 
 // DefaultAddr is the default of --addr.
-const DefaultAddr = "127.0.0.1:7300"
+const DefaultAddr = apiclient.DefaultAddr
 
 func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
 	c.Format = Choice{Value: FormatTable, Allowed: []string{FormatTable, FormatJSON, FormatYAML}}

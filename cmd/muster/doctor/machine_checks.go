@@ -43,7 +43,8 @@ func (s *survey) checkClocks() (f findings) {
 			fmt.Sprintf("the clock of %s is %s %s that of %s",
 				n.ID, difference.Abs().Round(100*time.Millisecond), direction, median.ID),
 			"Synchronize the clocks with NTP. "+
-				"Times in the history and in logs are wrong; leases and writes still work.")
+				"A wrong clock breaks certificates: those that this node issues or checks can count as expired "+
+				"or not valid yet. Times in the history and in logs are wrong; leases and writes still work.")
 	}
 
 	spread := nodes[len(nodes)-1].clockOffset - nodes[0].clockOffset

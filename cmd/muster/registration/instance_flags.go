@@ -39,7 +39,7 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.DurationVar(&r.ttl, "ttl", 0,
 		"lease: the instance becomes unhealthy without a heartbeat for this long (default no lease)")
 	flags.DurationVar(&r.deregisterAfter, "deregister-after", 0,
-		"deregister the instance this long after its lease has expired (default never)")
+		"deregister the instance this long after its lease has expired (default never, or 72h with --keep)")
 	flags.StringVar(&r.checkHTTP, "check-http", "",
 		"health check with an HTTP request for this path, for example /health")
 	flags.StringVar(&r.checkHTTPS, "check-https", "",

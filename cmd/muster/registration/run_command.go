@@ -111,6 +111,8 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	r.ttl = client.DefaultTTL
 	settings.Lookup("ttl").DefValue = client.DefaultTTL.String()
 	settings.Lookup("ttl").Usage = "lease: the instance becomes unhealthy without a heartbeat for this long"
+	settings.Lookup("deregister-after").Usage = "deregister the instance this long after its lease has expired " +
+		"(default 72h)"
 	settings.Lookup("zone").Usage = "zone of the instance; the proxy prefers instances in this zone"
 	settings.BoolVar(&r.watchPort, "watch-port", true, "list the instance only while its port accepts TCP connections")
 	settings.DurationVar(&r.drain, "drain", defaultRunDrain,
