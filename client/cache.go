@@ -44,7 +44,7 @@ type cache struct {
 	mu          sync.Mutex
 	services    map[string]*cachedService
 	position    apiclient.Position
-	history     int // grows when the cluster has lost data or was replaced
+	epoch       int // grows when the cluster has lost data or was replaced
 	stream      streamStatus
 	unavailable error                // why no node serves the stream; nil if one does
 	outdated    error                // why all data may be outdated; nil if it is current
@@ -67,7 +67,7 @@ type cachedService struct {
 	state      serviceState
 	data       *serviceData // nil if unknown
 	verifiedAt time.Time    // when data was last known to be current
-	missing    uint64       // index of a change that the client knows of, but data lacks; 0 if none
+	required   uint64       // index of a change that the client knows of, but data lacks; 0 if none
 	exclusion  exclusion    // zero unless the service is excluded
 	watchers   map[*watcher]struct{}
 	lastUsed   time.Time
@@ -111,7 +111,7 @@ func (c *cache) get(service string) *serviceData {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.services[service]
-	if s == nil || s.missing != 0 {
+	if s == nil || s.required != 0 {
 		return nil
 	}
 	s.lastUsed = time.Now()
@@ -149,7 +149,7 @@ func (c *cache) join(s *cachedService) {
 
 // stopWaiting lets readers use the fallback of a service, unless its snapshot has arrived.
 func (c *cache) stopWaiting(s *cachedService) {
-	c.changeOutdated(func() {
+	c.update(func() {
 		if s.state == joining {
 			s.state = overdue
 			s.wakeWatchers()

@@ -55,20 +55,20 @@ func (e *outdatedError) Is(target error) bool {
 
 // setUnavailable records that no node serves the stream. Readers then get what the cache holds.
 func (c *cache) setUnavailable(reason error) {
-	c.changeOutdated(func() {
+	c.update(func() {
 		c.markOutdated(reason)
 		c.unavailable = reason
 		for _, s := range c.services {
 			if s.state == joining {
 				s.state = overdue
 			}
-			s.missing = 0
+			s.required = 0
 			s.wakeWatchers()
 		}
 	})
 }
 
-// markOutdated records why the whole cache may be outdated. Call it within [cache.changeOutdated].
+// markOutdated records why the whole cache may be outdated. Call it within [cache.update].
 func (c *cache) markOutdated(reason error) {
 	// A node that is down must not hide that the others refuse the token.
 	if !errors.Is(c.outdated, ErrUnauthorized) {
@@ -76,9 +76,9 @@ func (c *cache) markOutdated(reason error) {
 	}
 }
 
-// changeOutdated calls change under the lock, and then logs if the cache has become outdated or
+// update calls change under the lock, and then logs if the cache has become outdated or
 // current. A logger that blocks must not block readers.
-func (c *cache) changeOutdated(change func()) {
+func (c *cache) update(change func()) {
 	c.mu.Lock()
 	before := c.outdated
 	change()

@@ -24,7 +24,7 @@ func (c *cache) require(service, cluster string, index uint64) {
 		index = math.MaxUint64 // The client has switched to another cluster, which only a new stream reaches.
 	}
 	if !c.hasReached(s, index) {
-		s.missing = max(s.missing, index)
+		s.required = max(s.required, index)
 	}
 }
 
@@ -48,7 +48,7 @@ func (c *cache) hasReached(s *cachedService, index uint64) bool {
 // isBehind reports whether the data of a service lacks a change that the client knew of when a
 // watcher began. The caller must hold c.mu.
 func (c *cache) isBehind(w *watcher) bool {
-	stillMissing := w.required != 0 && w.service.missing != 0
+	stillMissing := w.required != 0 && w.service.required != 0
 	return stillMissing && !c.hasReached(w.service, w.required)
 }
 

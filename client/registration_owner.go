@@ -138,7 +138,7 @@ func (o *owner) pauseAfter(err error, retryDelays *backoff.Backoff) <-chan time.
 	case isSuperseded(err):
 		retryDelays.Reset()
 		return time.After(jitter(successorInterval))
-	case isRefused(err) && !isOutdated(err):
+	case isRefused(err) && !lostRace(err):
 		return time.After(jitter(refusedRetryDelay))
 	default:
 		return time.After(retryDelays.Next())

@@ -15,7 +15,7 @@ type serviceData struct {
 	snapshot registry.Snapshot   // instances of every status
 	healthy  []registry.Instance // the result of [Client.Discover]
 	policy   receivedPolicy
-	history  int // see [cache.history]
+	epoch    int // see [cache.epoch]
 
 	// validUntil is the highest index that a consumer of this version may acknowledge.
 	// The lock of the cache guards it.

@@ -87,7 +87,7 @@ func (c *Client) awaitNext(ctx context.Context, w *watcher) (*serviceData, error
 type watcher struct {
 	service  *cachedService
 	wake     chan struct{}
-	required uint64       // what [cachedService.missing] was at the start; 0 after the first data
+	required uint64       // what [cachedService.required] was at the start; 0 after the first data
 	yielded  *serviceData // the last data for the consumer; nil at the start of a history
 	inUse    *serviceData // the oldest data that the consumer may still use; nil before the first
 	reported watchProblem
@@ -110,7 +110,7 @@ func (c *cache) addWatcher(service string) (*watcher, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &watcher{service: s, wake: make(chan struct{}, 1), required: s.missing}
+	w := &watcher{service: s, wake: make(chan struct{}, 1), required: s.required}
 	s.watchers[w] = struct{}{}
 	if c.isBehind(w) {
 		// The timer outlives the watcher, so that it also helps readers with shorter deadlines.
@@ -144,7 +144,7 @@ func (c *cache) next(w *watcher) (*serviceData, error) {
 	switch data := s.readable(); {
 	case data == nil || data == w.yielded:
 		return nil, c.nextProblem(w)
-	case w.yielded != nil && w.yielded.history != data.history:
+	case w.yielded != nil && w.yielded.epoch != data.epoch:
 		w.yielded = nil
 		return nil, fmt.Errorf("%w: service %q", ErrNewHistory, s.name)
 	default:

@@ -74,11 +74,11 @@ func (c *cache) apply(request apiclient.WatchRequest, position apiclient.Positio
 			continue
 		}
 		s.verifiedAt = verifiedAt
-		if s.missing != 0 || c.unavailable != nil {
+		if s.required != 0 || c.unavailable != nil {
 			s.wakeWatchers()
 		}
-		if s.missing <= position.Index {
-			s.missing = 0
+		if s.required <= position.Index {
+			s.required = 0
 		}
 	}
 
@@ -126,13 +126,13 @@ func (c *cache) matchesChecksum(request apiclient.WatchRequest, changed map[stri
 // replaceData gives a service new data from the stream. The caller must hold c.mu, and has not moved
 // the position yet.
 func (c *cache) replaceData(s *cachedService, data *serviceData) {
-	data.history = c.history
+	data.epoch = c.epoch
 	if old := s.data; old != nil {
 		old.validUntil = 0
 		if s.state == streamed {
 			old.validUntil = c.position.Index
 		}
-		if old.history == data.history { // Nodes can name different indexes for a service that is gone.
+		if old.epoch == data.epoch { // Nodes can name different indexes for a service that is gone.
 			data.snapshot.Index = max(data.snapshot.Index, old.snapshot.Index)
 		}
 	}

@@ -45,7 +45,7 @@ type streamStatus struct {
 	// that join one after the other could otherwise keep a slow node from ever responding.
 	opening bool
 
-	obsolete    bool   // the cache needs other services or a higher index than the try has asked for
+	needsReopen bool   // the cache needs other services or a higher index than the try has asked for
 	minIndex    uint64 // that the try has asked for
 	node, watch string // where and with which id to acknowledge; empty before the event hello
 	toAck       uint64 // index of the last events that need an acknowledgement
@@ -53,14 +53,14 @@ type streamStatus struct {
 
 // requestReopen asks for a new stream. The caller must hold c.mu.
 func (c *cache) requestReopen() {
-	c.stream.obsolete = true
+	c.stream.needsReopen = true
 	concurrent.Notify(c.reviewDue)
 }
 
 // endOpening records the first events or the failure of a try. The caller must hold c.mu.
 func (c *cache) endOpening() {
 	c.stream.opening = false
-	if c.stream.obsolete {
+	if c.stream.needsReopen {
 		concurrent.Notify(c.reviewDue)
 	}
 }
@@ -69,7 +69,7 @@ func (c *cache) endOpening() {
 func (c *cache) review() (replace, needed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	replace = c.stream.obsolete && !c.stream.opening
+	replace = c.stream.needsReopen && !c.stream.opening
 	for _, s := range c.services {
 		if s.isOnStream() {
 			return replace, true
@@ -153,13 +153,13 @@ func (c *cache) beginTry(lastSeen func() (string, uint64)) (apiclient.WatchReque
 	cluster, seen := lastSeen() // Under the lock, so that it includes each index that was required.
 	isOtherHistory := cluster != c.position.Cluster || seen < c.position.Index
 	if c.position.Known && isOtherHistory {
-		c.beginHistory()
+		c.beginEpoch()
 	}
 	c.position.Cluster = cluster
 
 	request := apiclient.WatchRequest{MinIndex: seen, Checksum: true}
 	for name, s := range c.services {
-		s.missing = min(s.missing, seen) // A higher index is from an earlier history.
+		s.required = min(s.required, seen) // A higher index is from an earlier history.
 		if s.state == streamed {
 			request.Services = append(request.Services, name)
 		} else if s.isOnStream() {
@@ -177,10 +177,10 @@ func (c *cache) beginTry(lastSeen func() (string, uint64)) (apiclient.WatchReque
 	return request, c.position
 }
 
-// beginHistory turns all data into fallbacks, because the cluster has lost data or was replaced.
+// beginEpoch turns all data into fallbacks, because the cluster has lost data or was replaced.
 // The caller must hold c.mu.
-func (c *cache) beginHistory() {
-	c.history++
+func (c *cache) beginEpoch() {
+	c.epoch++
 	c.position = apiclient.Position{Cluster: c.position.Cluster}
 	for _, s := range c.services {
 		if s.state == streamed {
@@ -217,7 +217,7 @@ func (s *stream) handleEvent(raw api.Event) error {
 	s.pending = nil
 	s.client.calls.Observe(w.Cluster, *raw.ID)
 	var fits bool
-	s.cache.changeOutdated(func() {
+	s.cache.update(func() {
 		fits = s.cache.apply(w.Request, apiclient.Position{Known: true, Index: *raw.ID, Cluster: w.Cluster}, events)
 		if time.Duration(e.Age) > apiclient.MaxWatchAge {
 			s.cache.markOutdated(fmt.Errorf("%s has had no contact with a leader for %s", w.Node(), e.Age))
@@ -235,7 +235,7 @@ func (s *stream) startOver() error {
 	s.cache.logger.Warn("the cluster was restored from older data", "seen", s.watcher.At.Index)
 	s.cache.mu.Lock()
 	defer s.cache.mu.Unlock()
-	s.cache.beginHistory()
+	s.cache.beginEpoch()
 	s.cache.endOpening()
 	return errReopen
 }
@@ -260,7 +260,7 @@ func (s *stream) handleInterruption(ctx context.Context, i apiclient.Interruptio
 			s.checkHistory(ctx)
 		}
 	case errors.Is(i.Err, fault.ErrTimeout): // The stream has been silent for so long that the cache is old already.
-		s.cache.changeOutdated(func() { s.cache.markOutdated(i.Err) })
+		s.cache.update(func() { s.cache.markOutdated(i.Err) })
 	}
 	return nil
 }

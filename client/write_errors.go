@@ -60,7 +60,7 @@ func isNotFound(err error) bool {
 	return errors.Is(err, registry.ErrInstanceNotFound) || errors.Is(err, registry.ErrServiceNotFound)
 }
 
-// isOutdated reports whether a write was refused only because somebody has just changed the instance.
-func isOutdated(err error) bool {
+// lostRace reports whether a write was refused only because somebody has just changed the instance.
+func lostRace(err error) bool {
 	return isNotFound(err) || errors.Is(err, registry.ErrPreconditionFailed)
 }
