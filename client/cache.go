@@ -51,7 +51,15 @@ type cache struct {
 	delayedAcks map[*uint64]struct{} // the highest index to acknowledge, for each [Client.DelayAcknowledgement]
 }
 
-// serviceState says how a service relates to the stream.
+// serviceState says how a service relates to the stream. It changes like this:
+//
+//	unused             → joining    a reader needs the service
+//	joining            → overdue    after joinTimeout, or if no node serves the stream
+//	joining, overdue   → streamed   its snapshot has arrived
+//	streamed           → joining    a new epoch begins
+//	any on the stream  → unused     after [Config.Linger] without a reader
+//	any on the stream  → excluded   the stream has failed because of this service
+//	excluded           → joining    a direct read has succeeded
 type serviceState int
 
 const (

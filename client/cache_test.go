@@ -208,7 +208,7 @@ func (o *observed) look() {
 		}
 		o.seen[name] = t.position.Index
 		if got, want := described(e.data.snapshot.Instances), o.at(name, t.position.Index); !slices.Equal(got, want) {
-			o.wrong = append(o.wrong, fmt.Errorf("%s at %d is cached as %v, want %v", name, t.position.Index, got, want))
+			o.wrong = append(o.wrong, fmt.Errorf("%s at %d has %v, want %v", name, t.position.Index, got, want))
 		}
 	}
 }

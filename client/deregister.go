@@ -45,14 +45,15 @@ func (o *owner) deregister(ctx context.Context) error {
 
 // finish ends the registration after a successful Close or Drain.
 func (o *owner) finish() {
-	o.key = ""
+	o.keys.deregister = ""
 	o.registration.publishEnd(Deregistered)
 }
 
 // writeDeregistration tries once to deregister the instance.
 func (o *owner) writeDeregistration(ctx context.Context) error {
 	_, err := o.sendDeregistration(ctx, 0)
-	if o.claim.mayExist {
+	hasNothingLeft := isNotFound(err) || isSuperseded(err)
+	if err != nil && !hasNothingLeft {
 		return err
 	}
 	if o.registration.isClosed() { // Otherwise a failed Register was rolled back, and another may follow.
@@ -65,9 +66,9 @@ func (o *owner) writeDeregistration(ctx context.Context) error {
 // it is applied once and always returns the same index.
 func (o *owner) sendDeregistration(ctx context.Context, drain time.Duration) (api.DeregisterResponse, error) {
 	call := apiclient.DeregisterOwn(o.name.Service, o.name.ID, o.group.id, drain)
-	o.key = cmp.Or(o.key, call.Key())
+	o.keys.deregister = cmp.Or(o.keys.deregister, call.Key())
 	o.confirmed = instanceState{}
-	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.key))
+	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.keys.deregister))
 	switch {
 	case err == nil:
 		o.claim = claim{}

@@ -16,7 +16,8 @@ import (
 //
 // The first call starts to watch the service, and waits for its instances. Later calls are served
 // from the cache; see [Config.Linger]. The result includes the client's own writes. If no node
-// responds, Discover returns what the cache holds; [Client.Age] tells how old that is.
+// responds, Discover returns what the cache holds; [Client.Age] tells how old that is. But if
+// the cache lacks such a write, Discover waits until all nodes have failed.
 //
 // If the service has no instances, the error is [registry.ErrServiceNotFound]; if none is healthy,
 // [registry.ErrNoHealthyInstances]. The caller may change the slice, but not the maps and slices of

@@ -65,7 +65,7 @@ func (r *Registration) Drain(ctx context.Context) error {
 func (o *owner) drain(ctx context.Context) error {
 	o.wantDocument(nil)
 	// After a failed Drain, the owner deregisters the instance without waiting for the watches.
-	isUnfinished := o.key != ""
+	isUnfinished := o.keys.deregister != ""
 	if !o.claim.mayExist && !isUnfinished {
 		o.finish()
 		return nil
@@ -78,7 +78,8 @@ func (o *owner) drain(ctx context.Context) error {
 		if err != nil && result == nil {
 			return err
 		}
-		if err != nil {
+		knowsLess := err != nil || next.Err != nil
+		if knowsLess && result != nil {
 			break
 		}
 		result = next

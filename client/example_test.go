@@ -47,9 +47,9 @@ func ExampleClient_Watch() {
 }
 
 func ExampleNew_invalid() {
-	_, err := client.New(client.Config{})
+	_, err := client.New(client.Config{Addrs: []string{"ftp://n1"}})
 	fmt.Println(err)
-	// Output: config: Addrs is empty: give the address of a node, such as http://127.0.0.1:7300
+	// Output: config: Addrs[0]: "ftp://n1" is not a node address such as http://127.0.0.1:7300
 }
 
 func ExampleClient_Register() {

@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -123,13 +124,33 @@ func TestDiscoverAsksDirectlyIfNoNodeServesTheStream(t *testing.T) {
 		cluster := newCluster(t, "C1")
 		cluster.put("a", "i", registry.Healthy)
 		n := startNode(t, cluster)
-		n.intercept(func(w http.ResponseWriter, r *http.Request) bool { return r.URL.Path == "/v1/watch" && down(w, r) })
+		n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
+			return r.URL.Path == "/v1/watch" && down(w, r)
+		})
 		c := newClient(t, nil, n)
-		if found, err := c.Discover(t.Context(), "a"); len(found) != 1 {
-			t.Errorf("got %v, %v, want one instance", found, err)
+		for range 10 {
+			began := time.Now()
+			if found, err := c.Discover(t.Context(), "a"); len(found) != 1 || time.Since(began) > reopenDelay {
+				t.Errorf("got %v, %v after %s, want one instance at once", found, err, time.Since(began))
+			}
 		}
 		if _, cached := c.Age("a"); cached {
 			t.Error("a direct read has written the cache")
+		}
+	})
+}
+
+func TestFallbackIsNotCalledCurrent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		cluster.put("a", "i", registry.Healthy)
+		c := newClient(t, nil, startNode(t, cluster))
+		_, _ = c.Discover(t.Context(), "a")
+		time.Sleep(2 * defaultLinger)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if found, err := c.Discover(ctx, "a"); len(found) != 1 || c.CacheError("a") == nil {
+			t.Errorf("got %v, %v, want the old instance, and an error of the cache", found, err)
 		}
 	})
 }

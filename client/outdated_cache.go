@@ -25,6 +25,8 @@ func (c *Client) CacheError(service string) error {
 		return &outdatedError{service, time.Since(s.verifiedAt), s.exclusion.reason}
 	case c.cache.outdated != nil:
 		return &outdatedError{service, time.Since(s.verifiedAt), c.cache.outdated}
+	case s.state == joining || s.state == overdue:
+		return &outdatedError{service, time.Since(s.verifiedAt), errors.New("no node has sent newer ones yet")}
 	default:
 		return nil
 	}
@@ -66,6 +68,13 @@ func (c *cache) setUnavailable(reason error) {
 			s.wakeWatchers()
 		}
 	})
+}
+
+// markClosed records that the stream has ended for good. Timers that still run then log nothing.
+func (c *cache) markClosed() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.outdated = ErrClosed
 }
 
 // markOutdated records why the whole cache may be outdated. Call it within [cache.update].

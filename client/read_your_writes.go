@@ -23,7 +23,8 @@ func (c *cache) require(service, cluster string, index uint64) {
 	if c.position.Known && c.position.Cluster != cluster {
 		index = math.MaxUint64 // The client has switched to another cluster, which only a new stream reaches.
 	}
-	if !c.hasReached(s, index) {
+	hasThisVersion := s.data != nil && s.data.snapshot.Index == index
+	if !hasThisVersion && !c.hasReached(s, index) {
 		s.required = max(s.required, index)
 	}
 }

@@ -133,22 +133,24 @@ func (o *owner) register(ctx context.Context, document *registry.Instance) error
 func (o *owner) writeDocument(ctx context.Context) error {
 	if listener := o.group.listenerOf(o.name.Service); listener != nil {
 		// Callers must not find an instance whose listener accepts nothing.
-		if err := listener.Await(ctx); err != nil {
+		waiting, cancel := context.WithTimeout(ctx, closeTimeout/2) // A call of Close may be next.
+		defer cancel()
+		if err := listener.Await(waiting); err != nil {
 			return err
 		}
 	}
 
 	isMissing := errors.Is(o.claim.lost, ErrForgotten)
 	call := apiclient.Register(*o.wanted.document).Again(o.claim.wasRegistered, isMissing)
-	o.key = cmp.Or(o.key, call.Key())
-	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.key))
+	o.keys.register = cmp.Or(o.keys.register, call.Key())
+	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.keys.register))
 	switch {
 	case err == nil:
 		o.markRegistered(response)
 	case isSuperseded(err):
 		o.markSuperseded()
 	case isRefused(err):
-		o.key = "" // The registry remembers the refusal for this key.
+		o.keys.register = "" // The registry remembers the refusal for this key.
 	case fault.IsUnknown(err):
 		o.confirmed.document = nil
 		o.claim.mayExist = true
@@ -162,7 +164,7 @@ func (o *owner) markRegistered(response apiclient.Response[registry.Instance]) {
 	stored := response.Body
 	lost := o.claim.lost
 	o.claim = claim{mayExist: true, wasRegistered: true}
-	o.key = ""
+	o.keys.register = ""
 	o.successor = nil
 	o.confirmed = instanceState{document: o.wanted.document}
 	// A registration can drop the report, for example if the address is new.

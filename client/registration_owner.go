@@ -37,7 +37,7 @@ type owner struct {
 	wanted       instanceState
 	confirmed    instanceState
 	claim        claim
-	key          string     // idempotency key of the write for wanted.document; "" before its first try
+	keys         idempotencyKeys
 	lease        *lease     // nil while no heartbeats are sent
 	successor    *successor // nil unless a newer process has the instance
 }
@@ -47,6 +47,12 @@ type owner struct {
 type instanceState struct {
 	document *registry.Instance // nil for none
 	report   *registry.Report   // nil for none
+}
+
+// idempotencyKeys make the retries of a write count as one. Each is "" before the first try.
+type idempotencyKeys struct {
+	register   string // for the wanted document, until the registry has decided
+	deregister string // until a Close or Drain has succeeded
 }
 
 // claim is what the writes of an owner have achieved since its last deregistration.
@@ -79,6 +85,9 @@ func (o *owner) run() {
 			retryDelays = newRetryDelays(o.ttl())
 		case err := <-heartbeats:
 			o.handleHeartbeat(err)
+			if o.lease == nil {
+				pause = nil // The instance is lost, which must not wait for the retry of another write.
+			}
 		case writeSlot <- struct{}{}:
 			err := o.writeDifference()
 			<-o.group.writeSlots
@@ -156,7 +165,7 @@ func (o *owner) ttl() time.Duration {
 // wantDocument sets the document to register. Nil means that the instance must not be registered.
 func (o *owner) wantDocument(document *registry.Instance) {
 	if document != o.wanted.document {
-		o.key = ""
+		o.keys = idempotencyKeys{}
 	}
 	o.wanted.document = document
 	if document == nil {
@@ -173,7 +182,7 @@ func (o *owner) addIdentity() {
 	if lacksIdentity && o.group.listenerOf(o.name.Service) != nil {
 		o.wanted.document = document.Clone()
 		o.wanted.document.Identity = true
-		o.key = ""
+		o.keys.register = ""
 	}
 }
 
@@ -200,7 +209,7 @@ func (o *owner) markLost(reason error) {
 	o.stopHeartbeats()
 	o.confirmed = instanceState{}
 	o.claim.lost = reason
-	o.key = "" // If a write with this key was applied before the loss, its retry would do nothing.
+	o.keys.register = "" // If a write with this key was applied before the loss, its retry would do nothing.
 }
 
 func (o *owner) stopHeartbeats() {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
@@ -296,6 +297,22 @@ func TestFirstProcessLeavesARestoredSuccessorAlone(t *testing.T) {
 		}
 		if i, err := f.state().Instance("payments", "p1"); err != nil || i.Port != 2 {
 			t.Errorf("got %+v, %v, want the port 2", i, err)
+		}
+	})
+}
+
+func TestRefusedReportDoesNotDelayALostRegistration(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		f.refusal.Store(&api.ErrForbidden)
+		if err := r.Report(t.Context(), registry.Healthy, ""); !errors.Is(err, ErrForbidden) {
+			t.Errorf("got %v, want %v", err, ErrForbidden)
+		}
+		time.Sleep(time.Second)
+		f.refusal.Store(nil)
+		f.forgetAll()
+		if time.Sleep(2 * beat); !f.has("p1") {
+			t.Error("the instance is not registered again")
 		}
 	})
 }

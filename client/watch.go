@@ -15,8 +15,8 @@ import (
 // Watch yields a snapshot of a service with instances of every status, and another one after each
 // change, until ctx ends. If the service does not exist, the snapshot has no instances, but can
 // have a policy. A slow consumer misses intermediate snapshots, but never the newest. The first
-// snapshot includes the client's own writes. If no node responds within a second, it is what the
-// cache holds.
+// snapshot includes the client's own writes. If no node responds, it is what the cache holds: after
+// a second, or, if that lacks such a write, when all nodes have failed.
 //
 // Watch also yields errors, and continues afterwards:
 //
@@ -138,12 +138,11 @@ func (c *cache) next(w *watcher) (*serviceData, error) {
 	}
 
 	s := w.service
-	if s.isOnStream() && c.isBehind(w) {
-		return nil, nil
-	}
 	switch data := s.readable(); {
 	case data == nil || data == w.yielded:
 		return nil, c.nextProblem(w)
+	case c.isBehind(w):
+		return nil, nil
 	case w.yielded != nil && w.yielded.epoch != data.epoch:
 		w.yielded = nil
 		return nil, fmt.Errorf("%w: service %q", ErrNewHistory, s.name)

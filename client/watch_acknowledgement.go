@@ -14,6 +14,11 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// A drain may end only when no consumer uses the removed instance any more. For example, the stream
+// is at index 7, and gets the removal at 9. The old [serviceData] is then valid until 7. While a
+// [watcher] has it in use, the client acknowledges at most 7. When that watcher has handled the new
+// data and asks for more, the client acknowledges 9.
+
 // maxAckPause limits the pause after a slow acknowledgement. Drains wait for the next one.
 const maxAckPause = 5 * time.Second
 
@@ -91,12 +96,32 @@ func (c *cache) nextAck() (node, watch string, index uint64) {
 // the highest number if there is none. The caller must hold the lock of the cache.
 func (s *cachedService) handledIndex() uint64 {
 	index := uint64(math.MaxUint64)
+	if s.state == excluded {
+		return index // Its consumers get no further data, so they must not hold back the other services.
+	}
 	for w := range s.watchers {
 		if w.inUse != nil {
 			index = min(index, w.inUse.validUntil)
 		}
 	}
 	return index
+}
+
+// holdAcknowledgements lets consumers of replaced data hold back any index, because those of a new
+// epoch can be lower. The caller must hold c.mu.
+func (c *cache) holdAcknowledgements() {
+	for handled := range c.delayedAcks {
+		*handled = 0
+	}
+	for _, s := range c.services {
+		for w := range s.watchers {
+			for _, data := range []*serviceData{w.inUse, w.yielded} {
+				if data != nil && data != s.data {
+					data.validUntil = 0
+				}
+			}
+		}
+	}
 }
 
 // endWatch tells the node of the stream that the client stops using its data, so that drains do not

@@ -79,7 +79,11 @@ func (c *cache) review() (replace, needed bool) {
 }
 
 // run keeps a stream open for the services that are in use, until ctx ends.
+//
+// After the failure of a node, [stream.follow] continues at the next one by itself. For any other
+// reason, readers and follow itself call [cache.requestReopen], and run replaces that goroutine.
 func (s *stream) run(ctx context.Context) {
+	defer s.cache.markClosed()
 	stop := func() {}
 	defer func() { stop() }()
 	cleanup := time.Tick(max(s.cache.linger/4, reopenDelay))
@@ -135,14 +139,15 @@ func (s *stream) prepare(ctx context.Context) error {
 	if len(request.Services)+len(request.Joining) == 0 {
 		return errors.New("no service is in use")
 	}
+	if !position.Known {
+		s.client.awaitRegistrations(ctx)
+		request, position = s.cache.beginTry(s.client.calls.LastSeen) // The client may have written meanwhile.
+	}
 	request.Ack = s.client.config.Name
 	request.Caller = s.client.caller()
 	s.watcher.Request = request
 	s.watcher.At = position
 	s.pending = nil
-	if !position.Known {
-		s.client.awaitRegistrations(ctx)
-	}
 	return ctx.Err()
 }
 
@@ -187,6 +192,7 @@ func (c *cache) beginEpoch() {
 			c.join(s)
 		}
 	}
+	c.holdAcknowledgements()
 	c.requestReopen()
 }
 

@@ -118,7 +118,7 @@ func (s *session) current() *candidates {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.snapshot.Next.Happened() { // Another call may have been faster.
-			s.setSnapshot(s.snapshot)
+			s.refresh()
 		}
 	}
 	return s.candidates.Load()
@@ -163,7 +163,8 @@ func (s *session) apply(snapshot registry.Snapshot, err error) {
 	defer s.mu.Unlock()
 	switch {
 	case err == nil:
-		s.setSnapshot(snapshot)
+		s.snapshot = snapshot
+		s.refresh()
 	case s.candidates.Load() == nil && s.ctx.Err() == nil:
 		if s.err == nil {
 			close(s.failed)
@@ -181,7 +182,7 @@ func (s *session) connectionFailed(e *endpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := e.instance.Load(); i.Expired && i.Discoverable() {
-		s.setSnapshot(s.snapshot)
+		s.refresh()
 	}
 }
 
@@ -200,12 +201,12 @@ func (s *session) newest(snapshot registry.Snapshot) registry.Snapshot {
 	return snapshot
 }
 
-// setSnapshot replaces the instances and the policy of the service. The caller must hold s.mu.
-func (s *session) setSnapshot(snapshot registry.Snapshot) {
+// refresh works out the endpoints from the newest snapshot. The caller must hold s.mu.
+func (s *session) refresh() {
 	if s.ctx.Err() != nil {
 		return
 	}
-	s.snapshot = s.newest(snapshot)
+	s.snapshot = s.newest(s.snapshot)
 	instances := s.keeper.Apply(s.snapshot.Instances, func(id string) bool {
 		return s.endpoints[id] == nil || s.endpoints[id].measured().unreachable
 	})

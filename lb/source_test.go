@@ -96,7 +96,7 @@ func TestFilter(t *testing.T) {
 }
 
 func TestFilterErrors(t *testing.T) {
-	if _, err := lb.New("random", sourcetest.Fixed(instances(1)), lb.WithFilter("tags ==")); !errors.Is(err, lb.ErrInvalid) {
+	if _, err := lb.New("random", sourcetest.Empty(), lb.WithFilter("tags ==")); !errors.Is(err, lb.ErrInvalid) {
 		t.Errorf("invalid filter of a balancer: %v, want %v", err, lb.ErrInvalid)
 	}
 	s := newService(t, "random", instances(3))
