@@ -77,7 +77,8 @@ type Config struct {
 	// in memory.
 	CacheFile string
 
-	// Timeout limits calls whose context has no deadline. 0 means 10 s.
+	// Timeout limits Discover, DiscoverWith and Report if their context has no deadline. 0 means 10 s.
+	// It does not limit [Client.Register].
 	Timeout time.Duration
 
 	// Linger is how long a service is still watched after its last use. 0 means 2 minutes.

@@ -38,11 +38,8 @@ func (c *Client) Discover(ctx context.Context, service string) ([]registry.Insta
 func (c *Client) discoverSlowly(ctx context.Context, service string) (_ []registry.Instance, err error) {
 	ctx, end := c.tracer.start(ctx, "muster.Discover", service, "")
 	defer end(&err)
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.config.Timeout)
-		defer cancel()
-	}
+	ctx, cancel := c.calls.WithDefaultTimeout(ctx)
+	defer cancel()
 
 	data, err := c.awaitData(ctx, service)
 	if errors.Is(err, ErrTooMany) || errors.Is(err, ErrLost) {

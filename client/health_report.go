@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -10,13 +11,17 @@ import (
 )
 
 // Report reports the health of the instance. With [registry.Unhealthy], the instance is no longer
-// discovered, but stays registered. If the instance has to be registered again, the client resends
-// the last report. It also does so if Report returns an error, unless that is [registry.ErrInvalid]
-// or [ErrClosed].
+// discovered, but stays registered. Report waits until the registry has the report, or until ctx
+// ends; see [Config.Timeout].
+//
+// If the instance has to be registered again, the client resends the last report. It also does so if
+// Report returns an error, unless the report is invalid, or the registration or the client is closed.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
 	g, name := r.owner.group, r.owner.name
 	ctx, end := g.tracer.start(ctx, "muster.Report", name.Service, name.ID)
 	defer end(&err)
+	ctx, cancel := g.calls.WithDefaultTimeout(ctx)
+	defer cancel()
 
 	report := registry.Report{Status: status, Output: output}.Normalize()
 	err = report.Validate("")
@@ -38,22 +43,27 @@ func (o *owner) report(ctx context.Context, report *registry.Report) error {
 	defer release()
 
 	o.wanted.report = report
+	o.keys.report = ""
 	if o.successor != nil {
 		return registry.ErrSuperseded
 	}
-	if o.lease == nil {
-		if err := o.writeDocument(ctx); err != nil {
-			return err
+	return o.retryWhileOpen(ctx, func(ctx context.Context) error {
+		if o.lease == nil {
+			if err := o.writeDocument(ctx); err != nil {
+				return err
+			}
 		}
-	}
-	return o.writeReport(ctx)
+		return o.writeReport(ctx)
+	})
 }
 
 // writeReport tries once to write the wanted report.
 func (o *owner) writeReport(ctx context.Context) error {
 	report := o.wanted.report
 	body := api.HealthReport{Status: report.Status, Output: report.Output, RegistrationID: o.group.id}
-	response, err := apiclient.Do(ctx, o.group.calls, apiclient.ReportHealth(o.name.Service, o.name.ID, body))
+	call := apiclient.ReportHealth(o.name.Service, o.name.ID, body)
+	o.keys.report = cmp.Or(o.keys.report, call.Key())
+	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.keys.report))
 	switch {
 	case err == nil:
 		o.confirmed.report = report
@@ -62,7 +72,9 @@ func (o *owner) writeReport(ctx context.Context) error {
 		o.markSuperseded()
 	case isNotFound(err):
 		o.markLost(ErrForgotten)
+		return ErrForgotten // It is no refusal: the next try registers the instance first.
 	case isRefused(err):
+		o.keys.report = ""
 		o.group.logger.Warn("health report refused", "service", o.name.Service, "id", o.name.ID, "error", err)
 	}
 	return err

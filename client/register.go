@@ -116,13 +116,7 @@ func (o *owner) register(ctx context.Context, document *registry.Instance) error
 
 	previous := o.wanted.document
 	o.wantDocument(document)
-	err := retry(ctx, func(ctx context.Context) error {
-		if o.registration.isClosed() { // Close or Drain waits for this call.
-			return errRegistrationClosed
-		}
-		return o.writeDocument(ctx)
-	})
-	if err != nil {
+	if err := o.retryWhileOpen(ctx, o.writeDocument); err != nil {
 		o.wantDocument(previous)
 		return err
 	}
@@ -164,7 +158,7 @@ func (o *owner) markRegistered(response apiclient.Response[registry.Instance]) {
 	stored := response.Body
 	lost := o.claim.lost
 	o.claim = claim{mayExist: true, wasRegistered: true}
-	o.keys.register = ""
+	o.keys = idempotencyKeys{}
 	o.successor = nil
 	o.confirmed = instanceState{document: o.wanted.document}
 	// A registration can drop the report, for example if the address is new.

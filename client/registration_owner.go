@@ -27,6 +27,7 @@ const refusedRetryDelay = 30 * time.Second
 //
 // A request that was given up can still arrive late. The next heartbeat notices if it has changed or
 // removed the document. If it has registered an instance that was closed, the lease removes that.
+// A late report stays until the next one.
 type owner struct {
 	group *registrations
 	name  api.InstanceName
@@ -52,6 +53,7 @@ type instanceState struct {
 // idempotencyKeys make the retries of a write count as one. Each is "" before the first try.
 type idempotencyKeys struct {
 	register   string // for the wanted document, until the registry has decided
+	report     string // for the wanted report, until the next registration
 	deregister string // until a Close or Drain has succeeded
 }
 
@@ -135,6 +137,16 @@ func (o *owner) traced(ctx context.Context, call string, write func(context.Cont
 	ctx, end := o.group.tracer.start(ctx, call, o.name.Service, o.name.ID)
 	defer end(&err)
 	return write(ctx)
+}
+
+// retryWhileOpen is like [retry], but gives up when a call of Close or Drain waits for its turn.
+func (o *owner) retryWhileOpen(ctx context.Context, write func(context.Context) error) error {
+	return retry(ctx, func(ctx context.Context) error {
+		if o.registration.isClosed() {
+			return errRegistrationClosed
+		}
+		return write(ctx)
+	})
 }
 
 // pauseAfter returns a channel that ends the pause after a result of [owner.writeDifference], or nil

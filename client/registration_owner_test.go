@@ -316,3 +316,20 @@ func TestRefusedReportDoesNotDelayALostRegistration(t *testing.T) {
 		}
 	})
 }
+
+func TestReportWaitsUntilTheRegistryHasIt(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		r := mustRegister(t, c, payments("p1"))
+		f.forgetAll()
+		f.down(true)
+		began := time.Now()
+		if err := r.Report(t.Context(), registry.Healthy, ""); err == nil || time.Since(began) != c.config.Timeout {
+			t.Errorf("got %v after %s, want an error after the timeout of the client", err, time.Since(began))
+		}
+		time.AfterFunc(time.Second, func() { f.down(false) })
+		err := r.Report(limited(t), registry.Unhealthy, "")
+		if i, _ := f.state().Instance("payments", "p1"); err != nil || i.Status != registry.Unhealthy {
+			t.Errorf("got %+v, %v, want an unhealthy instance", i, err)
+		}
+	})
+}

@@ -20,6 +20,14 @@ const (
 	maxRetryDelay = time.Second
 )
 
+// WithDefaultTimeout applies [Options.Timeout] to a context that has no deadline.
+func (c *Client) WithDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, c.timeout)
+}
+
 // Retry calls [Do] until it succeeds, another try is useless or unsafe, or the context reaches its
 // deadline. If the context has no deadline, the timeout of the client applies.
 //
@@ -27,11 +35,8 @@ const (
 // read. If that read is also behind, the cluster was restored from older data, and the session
 // resets to the lower index.
 func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
-	if _, ok := ctx.Deadline(); !ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, c.timeout)
-		defer cancel()
-	}
+	ctx, cancel := c.WithDefaultTimeout(ctx)
+	defer cancel()
 	deadline, _ := ctx.Deadline()
 	// A caller with a long timeout can wait for slow nodes.
 	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2)
