@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"sync/atomic"
@@ -15,8 +16,8 @@ import (
 )
 
 // requestsOfClients returns how many requests 20 clients send in a minute, if each response is delayed. They keep a
-// registration, report its health, and discover its service. The delay begins before their start, or when they are
-// running.
+// registration, report its health, and discover its service in the cache and at a node. The delay begins before their
+// start, or when they are running.
 func requestsOfClients(t *testing.T, delay, ttl time.Duration, coldStart bool) (requests int64) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")
@@ -37,6 +38,8 @@ func requestsOfClients(t *testing.T, delay, ttl time.Duration, coldStart bool) (
 				for step := 1; err == nil && concurrent.Sleep(ctx, 100*time.Millisecond); step++ {
 					if _, err = c.Discover(ctx, service); err == nil && step%200 == 0 {
 						err = r.Report(ctx, registry.Healthy, "")
+						_, readErr := c.DiscoverWith(ctx, service)
+						err = errors.Join(err, readErr)
 					}
 				}
 				if ctx.Err() == nil {
