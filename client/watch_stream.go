@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"time"
 
@@ -95,6 +96,9 @@ func (s *stream) run(ctx context.Context) {
 			s.cache.dropUnused()
 		case <-s.cache.reviewDue:
 			concurrent.Sleep(ctx, reopenDelay)
+			// In a busy process, a timer overtakes the goroutines that wait for a CPU. Each service
+			// that they ask for too late costs another connection.
+			runtime.Gosched()
 			replace, needed := s.cache.review()
 			if !replace {
 				continue
