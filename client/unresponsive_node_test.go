@@ -160,6 +160,7 @@ func TestWatchUsesTheCacheFileWithinASecond(t *testing.T) {
 		if err := firstSnapshot(limited(t), c); err != nil || time.Since(began) > time.Second {
 			t.Errorf("got %v after %s, want the instance of the file within a second", err, time.Since(began))
 		}
+		synctest.Wait() // Readers do not wait for the log.
 		log.want(t, "WARN")
 	})
 }
