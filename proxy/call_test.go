@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 // Many servers take a half-close for a cancellation.
@@ -35,6 +37,13 @@ func TestCallerThatLeavesCausesNoRetryAndOpensNoBreaker(t *testing.T) {
 		for _, conn := range callers {
 			conn.rest()
 		}
+		// The proxy ends a canceled call when it has sent the request, which the instance may not have read yet.
+		testutil.Eventually(t, 10*time.Second, func() error {
+			if n := calls.Load(); n < 30 {
+				return fmt.Errorf("%s: the instance got %d of 30 calls", reaction, n)
+			}
+			return nil
+		})
 		if metrics := f.getDirectly("", "/metrics").body; calls.Load() != 30 ||
 			strings.Contains(metrics, "breaker open") {
 			t.Errorf("%s: the instance got %d calls, want 30 and no open breaker:\n%s", reaction, calls.Load(), metrics)
