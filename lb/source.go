@@ -6,6 +6,7 @@ import (
 	"iter"
 	"log/slog"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
@@ -62,11 +63,13 @@ type local struct{ registry *registry.Registry }
 
 func (l local) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	return func(yield func(registry.Snapshot, error) bool) {
-		for watched := range l.registry.Watch(ctx, service) {
+		var index uint64
+		for ctx.Err() == nil {
 			snapshot, next := l.registry.Snapshot(service)
+			index = max(index, snapshot.Index) // A service that has left has the index 0.
+			snapshot.Index = index
 			snapshot.Next = next
-			snapshot.Index = max(snapshot.Index, watched.Index) // Only the watch knows when a service has left.
-			if !yield(snapshot, nil) {
+			if !yield(snapshot, nil) || !concurrent.Receive(ctx, next.Done()) {
 				return
 			}
 		}

@@ -44,6 +44,9 @@ func (c *Change) announce() {
 // makes the change returns. It is false for a nil Change.
 func (c *Change) Happened() bool { return c != nil && c.happened.Load() }
 
+// Done returns a channel that is closed when the change has happened.
+func (c *Change) Done() <-chan struct{} { return c.done }
+
 // Snapshot returns the current version of a service, even if the service does not exist, and its
 // next change that watchers see. While the service does not exist, any new service counts as such a
 // change.
