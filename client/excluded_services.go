@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/musterhq/muster/client/apiclient"
@@ -28,7 +27,7 @@ func failedService(request apiclient.WatchRequest, err error) string {
 	if tooLarge, ok := errors.AsType[*apiclient.TooLargeError](err); ok {
 		return tooLarge.Service
 	}
-	names := slices.Concat(request.Services, request.Joining)
+	names := request.Names()
 	lacksPermission := errors.Is(err, ErrForbidden) || errors.Is(err, ErrUnauthorized)
 	if n, ok := failedItem(err, len(names)); ok && lacksPermission {
 		return names[n]

@@ -120,6 +120,7 @@ func (r *Registration) whileOpen(ctx context.Context, run func(*owner) error) er
 	return call.wait(ctx)
 }
 
+// errRegistrationClosed is a refusal like those of the registry, so [retry] stops at it.
 var errRegistrationClosed = fmt.Errorf("%w: its registration was closed", registry.ErrInstanceNotFound)
 
 // closeWith closes the registration, and runs a call in the goroutine of the owner. It does nothing

@@ -88,7 +88,7 @@ type watcher struct {
 	service  *cachedService
 	wake     chan struct{}
 	required uint64       // what [cachedService.required] was at the start; 0 after the first data
-	yielded  *serviceData // the last data for the consumer; nil at the start of a history
+	yielded  *serviceData // the last data for the consumer; nil at the start of an epoch
 	inUse    *serviceData // the oldest data that the consumer may still use; nil before the first
 	reported watchProblem
 }

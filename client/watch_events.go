@@ -115,7 +115,7 @@ func (c *cache) matchesChecksum(request apiclient.WatchRequest, changed map[stri
 		return true // Snapshots do not depend on cached data.
 	}
 	var sum uint32
-	for _, name := range slices.Concat(request.Services, request.Joining) {
+	for _, name := range request.Names() {
 		if data := cmp.Or(changed[name], c.services[name].data); data != nil {
 			sum += data.checksum()
 		}

@@ -140,7 +140,7 @@ func (s *stream) follow(ctx context.Context) {
 // prepare sets the request of the next try.
 func (s *stream) prepare(ctx context.Context) error {
 	request, position := s.cache.beginTry(s.client.calls.LastSeen)
-	if len(request.Services)+len(request.Joining) == 0 {
+	if len(request.Names()) == 0 {
 		return errors.New("no service is in use")
 	}
 	if !position.Known {
@@ -178,7 +178,7 @@ func (c *cache) beginTry(lastSeen func() (string, uint64)) (apiclient.WatchReque
 	slices.Sort(request.Services)
 	slices.Sort(request.Joining)
 
-	needed := len(request.Services)+len(request.Joining) > 0
+	needed := len(request.Names()) > 0
 	c.stream = streamStatus{opening: needed, minIndex: seen}
 	if !needed {
 		c.unavailable = nil // Without a stream, nothing would detect that nodes respond again.
@@ -277,10 +277,10 @@ func (s *stream) handleInterruption(ctx context.Context, i apiclient.Interruptio
 
 // checkHistory makes a linearizable read, because no node has reached the index that the client has
 // seen. If the cluster was restored from older data, that read lowers the index of the client, and
-// the next try begins a new history. Otherwise the stream would wait for the lost index.
+// the next try begins a new epoch. Otherwise the stream would wait for the lost index.
 func (s *stream) checkHistory(ctx context.Context) {
 	request := s.watcher.Request
-	service := slices.Concat(request.Services, request.Joining)[0]
+	service := request.Names()[0]
 	query := apiclient.Query{Status: registry.StatusAny, Linearizable: true}
 	_, _ = apiclient.Do(ctx, s.client.calls, apiclient.Discover(service, query))
 	if _, seen := s.client.calls.LastSeen(); seen < request.MinIndex {

@@ -60,6 +60,9 @@ type WatchRequest struct {
 	MinIndex uint64   // minimum index of the first events; applies if the position names a cluster
 }
 
+// Names returns Services and Joining, in the order to which the position in an error refers.
+func (w WatchRequest) Names() []string { return slices.Concat(w.Services, w.Joining) }
+
 // Position is a position in the event stream of a cluster. The zero Position is the start.
 type Position struct {
 	Known   bool // whether Index is set
@@ -106,7 +109,7 @@ func (w WatchRequest) probe(maxStale time.Duration) Call[struct{}] {
 	if w.All {
 		return Call[struct{}]{ListServices(query).request}
 	}
-	service := slices.Concat(w.Services, w.Joining)[0]
+	service := w.Names()[0]
 	return Call[struct{}]{query.read(api.PathService(service))}
 }
 

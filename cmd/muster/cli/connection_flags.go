@@ -22,12 +22,9 @@ type ConnectionFlags struct {
 	Credentials apiclient.Credentials
 }
 
-// DefaultAddr is the default of --addr.
-const DefaultAddr = apiclient.DefaultAddr
-
 func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
 	c.Format = Choice{Value: FormatTable, Allowed: []string{FormatTable, FormatJSON, FormatYAML}}
-	flags.StringSliceVar(&c.Addr, "addr", []string{DefaultAddr},
+	flags.StringSliceVar(&c.Addr, "addr", []string{apiclient.DefaultAddr},
 		"addresses of nodes or load balancers, tried in this order; HTTPS with --ca-file or --tls-dir")
 	flags.VarP(&c.Format, "format", "o", "output format")
 	flags.DurationVar(&c.Timeout, "timeout", 30*time.Second, "time limit for the request, including retries")

@@ -9,6 +9,8 @@ import (
 
 	"github.com/prometheus/procfs"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/musterhq/muster/client/apiclient"
 )
 
 // packagedSettings is the configuration file of the node in the deb and rpm packages.
@@ -25,19 +27,19 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	}
 	text, _ := os.ReadFile(settingsFile) // Without a valid file, the advice is only less exact.
 	_ = yaml.Unmarshal(text, &settings)
-	address := cmp.Or(settings.Advertised, settings.Bound, DefaultAddr)
+	address := cmp.Or(settings.Advertised, settings.Bound, apiclient.DefaultAddr)
 
 	const credentials = "--tls-dir with the directory of an operator, or --ca-file and --token-file"
 	const status = "'systemctl status muster' shows whether it runs"
 	switch {
 	case settings.TLSDir != "":
 		return fmt.Sprintf("this machine has a secure node: use --addr %s, and %s; %s", address, credentials, status)
-	case address != DefaultAddr:
+	case address != apiclient.DefaultAddr:
 		return fmt.Sprintf("this machine has a node: use --addr %s; %s", address, status)
 	}
-	defaultPort := netip.MustParseAddrPort(DefaultAddr).Port()
+	defaultPort := netip.MustParseAddrPort(apiclient.DefaultAddr).Port()
 	for _, l := range listening {
-		coversDefault := l.String() == DefaultAddr || l.Addr().IsUnspecified()
+		coversDefault := l.String() == apiclient.DefaultAddr || l.Addr().IsUnspecified()
 		if l.Port() == defaultPort && !coversDefault {
 			return fmt.Sprintf("this machine seems to run a node: use --addr %s, and if it is secure, %s",
 				l, credentials)

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cluster/membership"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/demo"
@@ -325,7 +326,7 @@ func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Du
 // node.
 func firstSteps(first, last string) string {
 	addrFlag := func(url string) string {
-		if url == "http://"+cli.DefaultAddr {
+		if url == "http://"+apiclient.DefaultAddr {
 			return ""
 		}
 		return " --addr " + url
