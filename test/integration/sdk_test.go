@@ -198,8 +198,9 @@ func registerDuringOutages(t testing.TB, ttl time.Duration) (failover, restart, 
 	}
 	waitForHeartbeats(time.Now())
 	calls := transport.count.Load()
-	if calls > 6 {
-		t.Errorf("%d calls for %d registrations, want at most 6", calls, count)
+	const maxHedged = count / 4 // A slow write is also sent to another node.
+	if calls > count+maxHedged {
+		t.Errorf("%d calls for %d registrations, want about one for each", calls, count)
 	}
 
 	leader := c.Leader()
