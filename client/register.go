@@ -134,8 +134,14 @@ func (o *owner) writeDocument(ctx context.Context) error {
 		}
 	}
 
-	isMissing := errors.Is(o.claim.lost, ErrForgotten)
-	call := apiclient.Register(*o.wanted.document).Again(o.claim.wasRegistered, isMissing)
+	call := apiclient.Register(*o.wanted.document)
+	if o.claim.wasRegistered {
+		call = call.Again()
+	}
+	if errors.Is(o.claim.lost, ErrForgotten) {
+		// A node has just responded, and all other clients may be registering again, too.
+		call = call.WithoutHedging()
+	}
 	o.keys.register = cmp.Or(o.keys.register, call.Key())
 	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.keys.register))
 	switch {

@@ -130,33 +130,11 @@ func Register(i registry.Instance) Call[registry.Instance] {
 	return validated(r, isInstance(i.Service, i.ID))
 }
 
-// RegisterAll registers or replaces up to [api.MaxOperations] instances.
-// Either all are registered or none.
-func RegisterAll(instances ...registry.Instance) Call[api.BatchResponse] {
-	type namedRegistration struct {
-		Service string `json:"service"`
-		ID      string `json:"id,omitempty"`
-		registration
-	}
-	type operation struct {
-		Register namedRegistration `json:"register"`
-	}
-	var body struct {
-		Operations []operation `json:"operations"`
-	}
-	for _, i := range instances {
-		body.Operations = append(body.Operations, operation{namedRegistration{i.Spelling(), i.ID, registrationOf(i)}})
-	}
-	return validated(write(http.MethodPost, api.PathBatch, body), func(r api.BatchResponse) bool {
-		return len(r.Results) == len(instances)
-	})
-}
-
 // BatchOwn applies up to [api.MaxOperations] operations, either all or none. It fails with
 // [api.CodeSuperseded] if an instance has another registration ID than its operation.
 func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
 	r := write(http.MethodPost, api.PathBatch, api.BatchRequest{Operations: operations})
-	return validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }).Again(true, false)
+	return validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }).Again()
 }
 
 // Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging

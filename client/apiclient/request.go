@@ -53,16 +53,15 @@ func (c Call[T]) WithKey(key string) Call[T] {
 	return c
 }
 
-// Again returns a registration with [api.ParamAgain], if again is true. If a node has just said
-// that the instance is missing, the call is not hedged: that node responds, and all other clients
-// may be registering again, too.
-func (c Call[T]) Again(again, missing bool) Call[T] {
-	if again {
-		c.query = url.Values{api.ParamAgain: {"true"}}
-	}
-	if missing {
-		c.hedgeDelay = 0
-	}
+// Again returns a registration with [api.ParamAgain], which does not supersede another process.
+func (c Call[T]) Again() Call[T] {
+	c.query = url.Values{api.ParamAgain: {"true"}}
+	return c
+}
+
+// WithoutHedging returns a call that is sent to one node at a time.
+func (c Call[T]) WithoutHedging() Call[T] {
+	c.hedgeDelay = 0
 	return c
 }
 

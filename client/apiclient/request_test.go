@@ -68,7 +68,7 @@ func TestUnexpectedResponseBodiesAreRejected(t *testing.T) {
 		for what, err := range map[string]error{
 			"discovery":      fails(t, c, Discover("payments", Query{})),
 			"registration":   fails(t, c, Register(instance)),
-			"registrations":  fails(t, c, RegisterAll(instance, instance)),
+			"batch":          fails(t, c, BatchOwn([]api.BatchOperation{{Register: &instance}, {Register: &instance}})),
 			"deregistration": fails(t, c, Deregister("payments", "p1", 0)),
 			"report":         fails(t, c, ReportHealth("payments", "p1", api.HealthReport{Status: registry.Healthy})),
 			"maintenance":    fails(t, c, SetMaintenance("payments", "p1", registry.Maintenance{})),

@@ -27,8 +27,17 @@ func registerMany(t testing.TB, node string, count int, template registry.Instan
 		all[n].Service, all[n].ID = nameOf(n)
 		all[n].Address, all[n].Port = "10.0.0.7", 8080
 	}
-	for batch := range slices.Chunk(all, api.MaxOperations) {
-		retry(t, node, apiclient.RegisterAll(batch...))
+	registerInBatches(t, node, all)
+}
+
+func registerInBatches(t testing.TB, node string, instances []registry.Instance) {
+	t.Helper()
+	operations := make([]api.BatchOperation, len(instances))
+	for n := range instances {
+		operations[n].Register = &instances[n]
+	}
+	for batch := range slices.Chunk(operations, api.MaxOperations) {
+		retry(t, node, apiclient.BatchOwn(batch))
 	}
 }
 

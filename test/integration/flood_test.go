@@ -23,7 +23,6 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
@@ -299,7 +298,7 @@ func startOtherClient(ctx context.Context, b *testing.B, node access) *otherClie
 		leased[n].Lease = &registry.Lease{TTL: registry.Duration(3 * time.Second)}
 		heartbeats[n] = fmt.Sprintf(`{"service": "good", "id": "%d"}`, n)
 	}
-	retry(b, node.URL, apiclient.RegisterAll(leased...))
+	registerInBatches(b, node.URL, leased)
 
 	c := &otherClient{b: b, node: node, durations: map[string][]time.Duration{}}
 	for kind, next := range map[string]func(n int) (method, target, body string){
