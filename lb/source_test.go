@@ -51,6 +51,27 @@ func TestAllInstancesComeThroughTheWatchOfAWrapper(t *testing.T) {
 	})
 }
 
+// The service appears while the watch reads the registry, and leaves while the consumer is busy.
+func TestLocalWatchReportsThatAShortLivedServiceHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for range 20_000 {
+			reg := registry.New()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			go register(t, reg, "a")
+			var last registry.Snapshot
+			for last = range lb.Local(reg).Watch(ctx, "payments") {
+				if len(last.Instances) > 0 {
+					_ = reg.Deregister("payments", "a")
+				}
+			}
+			cancel()
+			if len(last.Instances) > 0 {
+				t.Fatal("the last snapshot has an instance that was deregistered")
+			}
+		}
+	})
+}
+
 func TestFilter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, strategy := range lb.Strategies() {

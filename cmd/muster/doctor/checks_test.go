@@ -176,6 +176,14 @@ func TestNoQuorumIsNotReportedWhileWritesSucceed(t *testing.T) {
 	}
 }
 
+func TestAdviceForAWrongClockNamesCertificates(t *testing.T) {
+	s := healthySurvey()
+	s.nodes[0].clockOffset += 2 * time.Hour
+	if got := fmt.Sprint(s.checkClocks()); !strings.Contains(got, "breaks certificates") {
+		t.Errorf("got %s, want that a wrong clock breaks certificates", got)
+	}
+}
+
 func TestManyServicesWithMixedWeightsGiveOneShortWarning(t *testing.T) {
 	s := healthySurvey()
 	for n := range 1000 {
