@@ -281,3 +281,38 @@ func TestSecondDrainWaitsForTheWatches(t *testing.T) {
 		}
 	})
 }
+
+// The deregistration was given up, and arrives after the next registration. See alibaba/nacos#9816.
+func TestInstanceReturnsAfterALateDeregistration(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		first := mustRegister(t, c, payments("p1"))
+		late := make(chan *http.Request, 1)
+		f.set(func() {
+			f.onRequest = func(r *http.Request, _ string) error {
+				if r.Method == http.MethodDelete {
+					f.set(func() { f.onRequest, f.away = nil, true })
+					late <- r.Clone(context.Background())
+				}
+				return hang(r.Context())
+			}
+		})
+		if err := first.Close(t.Context()); err == nil {
+			t.Fatal("Close has succeeded without a node")
+		}
+		heavier := payments("p1")
+		heavier.Weight = 200
+		second := mustRegister(t, c, heavier, InBackground())
+		time.Sleep(DefaultTTL)
+		f.down(false)
+		time.Sleep(time.Minute)
+
+		_ = f.deliver(<-late, nil).Body.Close()
+		time.Sleep(beat * 12 / 10)
+		if i, err := f.state().Instance("payments", "p1"); err != nil || i.Weight != 200 {
+			t.Errorf("got %+v, %v, want weight 200", i, err)
+		}
+		if s := second.Status(); s.State != Registered || s.Reregistered != 1 {
+			t.Errorf("got %+v, want Registered again once", s)
+		}
+	})
+}

@@ -30,7 +30,7 @@ import (
 //
 // All watches of a client share one stream, which continues on another node without missing
 // changes. The client acknowledges a change when the consumer asks for the next one, so a drain
-// waits until the consumer has handled it.
+// waits until the consumer has handled it. So do later drains of the client's other services.
 func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	service = registry.FoldName(service)
 	return func(yield func(registry.Snapshot, error) bool) {
