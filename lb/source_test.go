@@ -57,7 +57,12 @@ func TestLocalWatchReportsThatAShortLivedServiceHasLeft(t *testing.T) {
 		for range 20_000 {
 			reg := registry.New()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			go register(t, reg, "a")
+			go func() {
+				instance := registry.Instance{Service: "payments", ID: "a", Address: "127.0.0.1", Port: 80}
+				if _, err := reg.Register(instance); err != nil {
+					t.Error(err)
+				}
+			}()
 			var last registry.Snapshot
 			for last = range lb.Local(reg).Watch(ctx, "payments") {
 				if len(last.Instances) > 0 {
