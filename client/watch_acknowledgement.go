@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"runtime"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -32,6 +33,9 @@ func (c *Client) acknowledge(ctx context.Context) {
 	var acknowledged uint64
 	delays := backoff.New(100*time.Millisecond, 1500*time.Millisecond)
 	for concurrent.Receive(ctx, c.cache.ackReady) {
+		// The same events have woken the consumers. If this goroutine overtakes them, it acknowledges
+		// the old index first, and the drain also waits for that request and the pause after it.
+		runtime.Gosched()
 		node, watch, index := c.cache.nextAck()
 		if watch == "" || index <= acknowledged {
 			continue
