@@ -46,6 +46,7 @@ type SeenCaller struct {
 	Name    string            `json:"name,omitempty"`    // its identity
 	Address string            `json:"address,omitempty"` // the IP address of a caller without TLS
 	Age     registry.Duration `json:"age,omitempty"`     // since it last had a connection
+	Refused bool              `json:"refused,omitempty"` // its last connection was refused
 }
 
 // Verdict is what the access rules of a service mean for a caller.

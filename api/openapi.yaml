@@ -2375,6 +2375,7 @@ components:
         name: {$ref: '#/components/schemas/Name', description: Its identity.}
         address: {type: string, description: The IP address of a caller without TLS.}
         age: {$ref: '#/components/schemas/Duration', description: Since it last had a connection. Missing if it is 0.}
+        refused: {type: boolean, description: Each instance that knows the caller has refused its last connection. Missing if it is false.}
     Verdict:
       type: string
       enum: [allowed, would_be_refused, refused]

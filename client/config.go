@@ -62,6 +62,10 @@ type Config struct {
 	// client needs its own. If empty, the key is only in memory.
 	IdentityDir string
 
+	// RefusePlain makes [Client.Listener] accept only mutual TLS, even while the access rules are not
+	// enforced. It needs an Identity.
+	RefusePlain bool
+
 	// Name identifies the client in the result of a drain, if the client has not acknowledged a
 	// deregistration. It can have 128 bytes. By default it consists of the host name, the process
 	// id and a random part.
@@ -134,7 +138,8 @@ func (c Config) validate() error {
 	if c.Caller != "" && !registry.ValidName(c.Caller) {
 		fail("Caller is %q, but must be valid as the name of a service, such as web-shop", c.Caller)
 	}
-	if c.Identity != "" || c.IdentityDir != "" {
+	needsIdentity := c.IdentityDir != "" || c.RefusePlain
+	if c.Identity != "" || needsIdentity {
 		if err := registry.ValidateIdentity("Identity", registry.FoldName(c.Identity)); err != nil {
 			fail("%w", err)
 		}

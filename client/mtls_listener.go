@@ -17,9 +17,12 @@ import (
 const rulesRetryDelay = 10 * time.Second
 
 // Listener returns a listener that accepts mutual TLS as [Config.Identity], and follows the access
-// rules of that service. Serve HTTP, gRPC or another protocol on it, without TLS. It also accepts
-// plain connections, unless the rules are enforced. Closing it closes l. Without an identity,
-// Listener returns l.
+// rules of that service. Serve HTTP, gRPC or another protocol on it, without TLS. Closing it
+// closes l. Without an identity, Listener returns l.
+//
+// It also accepts plain connections, unless the rules are enforced or [Config.RefusePlain] is set.
+// The first byte of the caller tells the two apart. So a server that speaks first, or that has TLS of
+// its own, gets no plain callers.
 //
 // The listener accepts nothing while it lacks its certificate or its rules. If the rules change, it
 // closes the connections that they refuse. After [Client.Close], it keeps its last rules.
@@ -35,7 +38,11 @@ func (c *Client) Listener(l net.Listener) net.Listener {
 	if id == nil {
 		return l
 	}
-	server := mtls.NewServer(id, c.counter.ReportSoon, c.config.Logger)
+	server := mtls.NewServer(id, mtls.ServerConfig{
+		RefusePlain: c.config.RefusePlain,
+		NewCaller:   c.counter.ReportSoon,
+		Logger:      c.config.Logger,
+	})
 	if c.registrations.listener.CompareAndSwap(nil, server) {
 		c.registrations.wakeAll()
 		c.cache.mu.Lock() // so that no goroutine starts after Close has begun to wait

@@ -19,30 +19,38 @@ import (
 // process share the server. Its rules still apply to a connection whose listener was closed. Its
 // methods are safe for concurrent use.
 type Server struct {
-	id        *Identity
-	log       *slog.Logger
-	newCaller chan<- struct{}
-	hasRules  chan struct{} // closed by the first SetRules
-	once      sync.Once
+	id          *Identity
+	refusePlain bool
+	log         *slog.Logger
+	newCaller   chan<- struct{}
+	hasRules    chan struct{} // closed by the first SetRules
+	once        sync.Once
 
 	mu      sync.Mutex
 	rules   *registry.Access
 	open    map[*Incoming]struct{}
-	callers map[api.SeenCaller]time.Time // when each caller was last connected; Age is 0 in the keys
-	since   time.Time                    // callers is complete from this time on
+	callers map[api.SeenCaller]lastConnection // the keys have only a name or an address
+	since   time.Time                         // callers is complete from this time on
 }
 
-// NewServer returns a server that accepts nothing until it has its rules. It notifies newCaller,
-// which may be nil, of callers that are not in its last report.
-func NewServer(id *Identity, newCaller chan<- struct{}, log *slog.Logger) *Server {
+// ServerConfig configures a [Server].
+type ServerConfig struct {
+	RefusePlain bool            // refuse connections without TLS, even if the rules are not enforced
+	NewCaller   chan<- struct{} // is notified of callers that are not in the last report; may be nil
+	Logger      *slog.Logger    // required
+}
+
+// NewServer returns a server that accepts nothing until it has its rules.
+func NewServer(id *Identity, config ServerConfig) *Server {
 	return &Server{
-		id:        id,
-		log:       ratelog.New(log),
-		newCaller: newCaller,
-		hasRules:  make(chan struct{}),
-		open:      map[*Incoming]struct{}{},
-		callers:   map[api.SeenCaller]time.Time{},
-		since:     time.Now(),
+		id:          id,
+		refusePlain: config.RefusePlain,
+		log:         ratelog.New(config.Logger),
+		newCaller:   config.NewCaller,
+		hasRules:    make(chan struct{}),
+		open:        map[*Incoming]struct{}{},
+		callers:     map[api.SeenCaller]lastConnection{},
+		since:       time.Now(),
 	}
 }
 
@@ -106,6 +114,8 @@ func (s *Server) check(peer auth.Peer) error {
 		return errors.New("the CA of the caller is no longer trusted")
 	case peer.Name != auth.NodeName && s.rules.Refuses(peer.Name):
 		return Refusal(peer.Name, s.id.name)
+	case peer.Name == "" && s.refusePlain:
+		return fmt.Errorf("%w: %s accepts only mutual TLS, and the caller has no identity", ErrRefused, s.id.name)
 	}
 	return nil
 }
@@ -121,11 +131,11 @@ func (s *Server) refuses(peer auth.Peer) bool {
 func (s *Server) admit(c *Incoming) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if caller, ok := c.caller(); ok && s.callers[caller].IsZero() {
+	err := s.check(c.peer)
+	if isNews := s.remember(c, err != nil); isNews {
 		concurrent.Notify(s.newCaller)
 	}
-	if err := s.check(c.peer); err != nil {
-		s.remember(c)
+	if err != nil {
 		return err
 	}
 	s.open[c] = struct{}{}
@@ -137,6 +147,6 @@ func (s *Server) remove(c *Incoming) {
 	defer s.mu.Unlock()
 	if _, open := s.open[c]; open {
 		delete(s.open, c)
-		s.remember(c)
+		s.remember(c, false)
 	}
 }

@@ -61,8 +61,7 @@ func (id *Identity) Secure(ctx context.Context, raw net.Conn, service, inner str
 	keepOpen := context.AfterFunc(ctx, c.reset)
 	err := id.handshake(ctx, c, service, inner)
 	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
-		err = fmt.Errorf("the instance has no listener at this port, "+
-			"or the handshake has arrived more than %s late: %w", plainAfter, err)
+		err = fmt.Errorf("the instance is registered with mutual TLS, but responds in plain text: %w", err)
 	}
 	if !keepOpen() {
 		err = &net.OpError{Op: "dial", Net: "tcp", Addr: raw.RemoteAddr(), Err: ctx.Err()}

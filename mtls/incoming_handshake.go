@@ -7,15 +7,19 @@ import (
 	"io"
 	"net"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/auth"
 )
 
-// maxHandshakeBytes limits what a caller sends before it is authenticated.
-// The SDK sends about 2 KiB.
-const maxHandshakeBytes = 32 << 10
+const (
+	// maxHandshakeBytes limits what a caller sends before it is authenticated.
+	// The SDK sends about 2 KiB.
+	maxHandshakeBytes = 32 << 10
+
+	// alertTime is how long a connection stays open after a failed handshake.
+	alertTime = 250 * time.Millisecond
+)
 
 // Incoming is a connection of a [Listener].
 type Incoming struct {
@@ -23,14 +27,6 @@ type Incoming struct {
 	server    *Server
 	peer      auth.Peer // zero for a plain connection
 	hasStatus bool      // whether the caller waits for the status byte
-
-	// silent is set if the connection counts as plain because the caller has sent nothing, until
-	// the first data arrive.
-	silent atomic.Bool
-
-	// notACaller keeps the connection out of reports and logs. It is set if the connection has
-	// ended without data, as a port check does, or if it has begun TLS too late.
-	notACaller atomic.Bool
 }
 
 func newIncoming(s *Server, raw net.Conn) *Incoming {
@@ -40,11 +36,13 @@ func newIncoming(s *Server, raw net.Conn) *Incoming {
 // awaitClose gives a refused caller a moment to read the TLS alert.
 // A close with unread data is a reset, which can overtake the alert.
 func (c *Incoming) awaitClose() {
-	_ = c.raw.SetReadDeadline(time.Now().Add(plainAfter))
+	_ = c.raw.SetReadDeadline(time.Now().Add(alertTime))
 	_, _ = io.CopyN(io.Discard, c.raw, maxHandshakeBytes)
 }
 
 func (c *Incoming) handshake(ctx context.Context, peeked *peekedConn) error {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
 	config := &tls.Config{
 		MinVersion:                  tls.VersionTLS13,
 		Certificates:                []tls.Certificate{c.server.id.State().Certificate.Pair},

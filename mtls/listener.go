@@ -10,15 +10,16 @@ import (
 
 const (
 	// maxPending limits the connections that the application has not accepted yet.
-	// Further ones wait in the kernel.
-	maxPending = 1024
+	// Further ones wait in the kernel. In a burst, all handshakes are slow, so the limit is about as
+	// many as one CPU finishes within handshakeTimeout.
+	maxPending = 8192
 
 	// slowHandshake is how long a handshake may take while maxPending is reached.
 	// Otherwise idle connections could keep all other callers out.
-	slowHandshake = 2 * plainAfter
+	slowHandshake = 500 * time.Millisecond
 )
 
-// Listener accepts callers with and without TLS on one port. Handshakes run in the background, so a
+// Listener accepts the callers that its [Server] admits. Handshakes run in the background, so a
 // slow one delays no other. Its methods are safe for concurrent use.
 type Listener struct {
 	inner  net.Listener
@@ -128,7 +129,7 @@ func (l *Listener) serve(raw net.Conn) {
 	err := c.open(l.ctx)
 	l.handshakes.Delete(c)
 	if err != nil {
-		if l.ctx.Err() == nil && !c.notACaller.Load() {
+		if l.ctx.Err() == nil && !errors.Is(err, errNoData) {
 			l.server.log.Warn("a connection was refused", "from", raw.RemoteAddr(), "reason", err)
 		}
 		_ = c.Close()

@@ -34,6 +34,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
+var withoutLog = ServerConfig{Logger: slog.New(slog.DiscardHandler)}
+
 func only(names ...string) *registry.Access { return &registry.Access{Allow: names, Enforce: true} }
 
 // payments is a listener of that service.
@@ -56,7 +58,7 @@ func listen(t *testing.T, network *memnet.Network) payments {
 		inner, err = net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
 	}
-	p.Listener = NewServer(p.identity("payments"), nil, slog.New(slog.DiscardHandler)).Listen(inner)
+	p.Listener = NewServer(p.identity("payments"), withoutLog).Listen(inner)
 	t.Cleanup(func() { _ = p.Close() })
 	p.dial = func() net.Conn {
 		conn, err := dial(t.Context(), "tcp", inner.Addr().String())
@@ -245,14 +247,32 @@ func TestListenerAcceptsNothingWithoutRulesOrCertificate(t *testing.T) {
 	})
 }
 
-func TestServerMaySpeakFirst(t *testing.T) {
+func TestDelayDoesNotChangeTheProtocol(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, start := listen(t, new(memnet.Network)), time.Now()
-		p.server.SetRules(nil)
-		p.dial()
-		if _, err := p.Accept(); err != nil || time.Since(start) != plainAfter {
-			t.Errorf("got %v after %s, want a connection after %s", err, time.Since(start), plainAfter)
+		p := listen(t, new(memnet.Network)).echo(nil)
+		lateTLS, latePlain, silent := p.dial(), p.dial(), p.dial()
+		time.Sleep(plainIdleTimeout - time.Second)
+		secure, err := p.identity("shop").Secure(t.Context(), lateTLS, "payments", HTTP1)
+		must(t, err)
+		must(t, ping(secure))
+		must(t, ping(latePlain))
+		time.Sleep(2 * time.Second)
+		if ping(silent) == nil {
+			t.Error("a silent connection stays open without a limit")
 		}
+	})
+}
+
+func TestSlowHandshakesOfABurstSucceed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := listen(t, new(memnet.Network)).echo(only("shop"))
+		first := p.dial()
+		for range 2000 {
+			p.dial()
+		}
+		time.Sleep(handshakeTimeout / 2)
+		_, err := p.identity("shop").Secure(t.Context(), first, "payments", HTTP1)
+		must(t, err)
 	})
 }
 
@@ -265,7 +285,7 @@ func TestSlowHandshakesKeepNobodyOut(t *testing.T) {
 		}{{maxPending - 1, 0}, {10, time.Second}} {
 			start := time.Now()
 			for range c.slow {
-				_, _ = p.dial().Write(tlsStart)
+				_, _ = p.dial().Write([]byte{tlsStart})
 			}
 			if _, err := p.dialAs("shop"); err != nil || time.Since(start) > c.wait {
 				t.Errorf("got %v after %s, want a connection within %s", err, time.Since(start), c.wait)
@@ -278,24 +298,27 @@ func TestSlowHandshakesKeepNobodyOut(t *testing.T) {
 	})
 }
 
-func TestReportHasOnlyCallers(t *testing.T) {
-	p := listen(t, nil)
-	p.server.SetRules(nil)
-	for _, c := range []struct {
-		name, before, after string // what the caller sends before and after it is accepted
-		callers             int
-	}{{"port check", "", "", 0}, {"late TLS", "", "\x16\x03\x01", 0}, {"plain", "GET", "", 1}} {
-		caller := p.dial()
-		if _, _ = io.WriteString(caller, c.before); c.after == "" {
-			_ = caller.Close()
+func TestProbeOfThePortDoesNotReachTheApplication(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := listen(t, new(memnet.Network))
+		p.server.SetRules(nil)
+		probe := p.dial()
+		synctest.Wait()
+		must(t, probe.Close())
+		time.AfterFunc(time.Hour, func() { _ = p.Close() })
+		if _, err := p.Accept(); err == nil {
+			t.Error("the application got an empty connection")
 		}
-		conn, err := p.Accept()
-		must(t, err)
-		_, _ = io.WriteString(caller, c.after)
-		_, _ = conn.Read(make([]byte, 10))
-		_ = conn.Close()
-		if got := p.server.Report().Callers; len(got) != c.callers {
-			t.Errorf("%s: got the callers %v", c.name, got)
+	})
+}
+
+func TestReportTellsWhetherACallerWasRefused(t *testing.T) {
+	p := listen(t, nil).echo(nil)
+	for _, rules := range []*registry.Access{only("shop"), nil} {
+		p.server.SetRules(rules)
+		_ = ping(p.dial())
+		if got := p.server.Report().Callers; len(got) != 1 || got[0].Refused != rules.Enforced() {
+			t.Errorf("with the rules %q: got %v", rules, got)
 		}
 	}
 }
@@ -341,13 +364,12 @@ func (c *recordedConn) Write(p []byte) (int, error) { return c.received.Write(p)
 // Without a key, no data are admitted if the rules are enforced.
 // Otherwise all that is not TLS arrives unchanged, without an identity.
 func FuzzListener(f *testing.F) {
-	server := NewServer(FixedIdentity(testutil.ServiceCertificate(f, testutil.NewPKI(f), "payments")), nil,
-		slog.New(slog.DiscardHandler))
+	server := NewServer(FixedIdentity(testutil.ServiceCertificate(f, testutil.NewPKI(f), "payments")), withoutLog)
 	hello := &recordedConn{sends: new(bytes.Buffer)}
 	_ = tls.Client(hello, &tls.Config{
 		InsecureSkipVerify: true, NextProtos: []string{protocol}, CurvePreferences: []tls.CurveID{tls.X25519},
 	}).Handshake()
-	for _, data := range [][]byte{nil, tlsStart, hello.received.Bytes(), bytes.Repeat([]byte("GET /"), startBytes/4)} {
+	for _, data := range [][]byte{nil, {tlsStart}, hello.received.Bytes(), bytes.Repeat([]byte("GET /"), startBytes/4)} {
 		f.Add(data, false)
 		f.Add(data, true)
 	}
@@ -357,7 +379,7 @@ func FuzzListener(f *testing.F) {
 		c := newIncoming(server, &recordedConn{Conn: pipe, sends: bytes.NewReader(data)})
 		defer c.Close()
 		err := c.open(t.Context())
-		if admitted := !enforce && !bytes.HasPrefix(data, tlsStart[:1]); admitted != (err == nil) {
+		if admitted := !enforce && len(data) > 0 && data[0] != tlsStart; admitted != (err == nil) {
 			t.Fatalf("got %v, want to be admitted: %t", err, admitted)
 		}
 		if got, _ := io.ReadAll(c); err == nil && (!bytes.Equal(got, data) || CallerAt(c.LocalAddr()) != "") {

@@ -11,13 +11,19 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// lastConnection is what a server remembers about a caller.
+type lastConnection struct {
+	seen    time.Time
+	refused bool
+}
+
 // Report returns who is connected, or was connected within [api.CallerRetention].
 // The report names the service, but not the instance.
 func (s *Server) Report() api.ListenerReport {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.open {
-		s.remember(c)
+		s.remember(c, false)
 	}
 
 	period := min(max(time.Since(s.since), time.Second), api.CallerRetention)
@@ -25,9 +31,10 @@ func (s *Server) Report() api.ListenerReport {
 		Service: s.id.name,
 		Period:  registry.Duration(period.Round(time.Second)),
 	}
-	for caller, seen := range s.callers {
-		if age := time.Since(seen).Round(time.Second); age <= api.CallerRetention {
+	for caller, last := range s.callers {
+		if age := time.Since(last.seen).Round(time.Second); age <= api.CallerRetention {
 			caller.Age = registry.Duration(age)
+			caller.Refused = last.refused
 			report.Callers = append(report.Callers, caller)
 		} else {
 			delete(s.callers, caller)
@@ -37,17 +44,22 @@ func (s *Server) Report() api.ListenerReport {
 }
 
 // remember records that the caller of a connection was seen now. If there are too many callers, it
-// forgets the one that was seen least recently. s.mu must be held.
-func (s *Server) remember(c *Incoming) {
-	if caller, ok := c.caller(); ok {
-		s.callers[caller] = time.Now()
+// forgets the one that was seen least recently. It reports whether the caller is new, or was treated
+// differently before. s.mu must be held.
+func (s *Server) remember(c *Incoming, refused bool) (isNews bool) {
+	caller, ok := c.caller()
+	if !ok {
+		return false
 	}
+	before, isKnown := s.callers[caller]
+	s.callers[caller] = lastConnection{seen: time.Now(), refused: refused}
 	if len(s.callers) > api.MaxCallers {
-		byLastSeen := func(a, b api.SeenCaller) int { return s.callers[a].Compare(s.callers[b]) }
+		byLastSeen := func(a, b api.SeenCaller) int { return s.callers[a].seen.Compare(s.callers[b].seen) }
 		oldest := slices.MinFunc(slices.Collect(maps.Keys(s.callers)), byLastSeen)
-		s.since = s.callers[oldest]
+		s.since = s.callers[oldest].seen
 		delete(s.callers, oldest)
 	}
+	return !isKnown || before.refused != refused
 }
 
 // caller returns the caller as a report names it, or false if reports leave it out.
@@ -57,5 +69,5 @@ func (c *Incoming) caller() (_ api.SeenCaller, ok bool) {
 	}
 	address, err := netip.ParseAddrPort(c.raw.RemoteAddr().String())
 	ip := address.Addr().Unmap().WithZone("")
-	return api.SeenCaller{Address: ip.String()}, err == nil && !c.notACaller.Load()
+	return api.SeenCaller{Address: ip.String()}, err == nil
 }

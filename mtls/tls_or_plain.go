@@ -1,9 +1,9 @@
 package mtls
 
 import (
-	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -14,29 +14,28 @@ import (
 )
 
 const (
-	// plainAfter is the silence after which a connection counts as plain.
-	// In protocols such as SMTP, the server speaks first.
-	plainAfter = 250 * time.Millisecond
+	// tlsStart is the first byte of each TLS connection: the record type "handshake". Only this byte
+	// decides the protocol, however late it arrives.
+	tlsStart = 0x16
 
-	// refuseAfter takes the place of plainAfter if the rules refuse plain connections. No allowed
-	// caller waits for the server to speak first then, so a handshake whose first packet was lost
-	// can get more time.
-	refuseAfter = 2 * time.Second
+	// plainIdleTimeout is how long a connection may stay silent while plain callers are admitted.
+	// Their pools open connections before they need them, and that of net/http keeps one for 90 s.
+	plainIdleTimeout = 2 * time.Minute
 
 	// startBytes is the size of the first read. One byte would do, but careless applications expect
 	// a whole request from their first read.
 	startBytes = 4 << 10
 )
 
-// tlsStart begins each TLS connection: the record type "handshake", and the major version.
-var tlsStart = []byte{0x16, 0x03}
+// errNoData means that a connection has ended before its first byte, as the probe of a port does.
+var errNoData = errors.New("the connection has ended without data")
 
 // open finds out who the caller is, and returns an error unless the server admits it.
 func (c *Incoming) open(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
-	defer cancel()
 	defer context.AfterFunc(ctx, c.reset)()
-	if err := c.server.Await(ctx); err != nil {
+	waiting, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	if err := c.server.Await(waiting); err != nil {
 		return err
 	}
 
@@ -46,7 +45,7 @@ func (c *Incoming) open(ctx context.Context) error {
 	}
 	peeked := &peekedConn{Conn: c.raw, first: first}
 	c.Conn.Conn = peeked
-	if bytes.HasPrefix(first, tlsStart[:1]) {
+	if first[0] == tlsStart {
 		if err := c.handshake(ctx, peeked); err != nil {
 			c.server.id.handshakeFailed(err)
 			c.awaitClose()
@@ -61,40 +60,26 @@ func (c *Incoming) open(ctx context.Context) error {
 	return nil
 }
 
-// readStart returns the first data of the caller, or none if the caller is silent, or has closed
-// its sending side.
+// readStart returns the first data of the caller, which have at least one byte.
 func (c *Incoming) readStart() ([]byte, error) {
-	wait := plainAfter
+	timeout := plainIdleTimeout
 	if c.server.refuses(auth.Peer{}) {
-		wait = refuseAfter
+		timeout = handshakeTimeout
 	}
-	if err := c.raw.SetReadDeadline(time.Now().Add(wait)); err != nil {
+	if err := c.raw.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
 
 	first := make([]byte, startBytes)
 	n, err := io.ReadAtLeast(c.raw, first, 1)
-	c.silent.Store(errors.Is(err, os.ErrDeadlineExceeded))
-	c.notACaller.Store(n == 0 && !c.silent.Load())
-	if c.notACaller.Load() && !errors.Is(err, io.EOF) {
-		return nil, err
+	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return nil, fmt.Errorf("the caller has sent nothing for %s; "+
+			"if it waits for the server to speak first, it needs an identity", timeout)
+	case err != nil:
+		return nil, errNoData
 	}
 	return first[:n], c.raw.SetReadDeadline(time.Time{})
-}
-
-// Read implements [net.Conn].
-func (c *Incoming) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if n == 0 {
-		return n, err
-	}
-	wasSilent := c.silent.Swap(false)
-	if wasSilent && bytes.HasPrefix(p[:n], tlsStart) {
-		// The handshake has come too late, so the caller will connect again. If this connection
-		// were reported as a plain caller, it would keep 'muster enforce' from working for a day.
-		c.notACaller.Store(true)
-	}
-	return n, err
 }
 
 // peekedConn is a socket whose first data were read already.

@@ -114,7 +114,7 @@ func (m *Monitor) Access(
 		NotReported:     []string{},
 		MissingNodes:    missing,
 	}
-	ages := map[api.SeenCaller]registry.Duration{}
+	callers := map[api.SeenCaller]api.SeenCaller{}
 	for i := range instances {
 		if i.Identity && i.Expired {
 			access.Expired = append(access.Expired, i.ID)
@@ -123,7 +123,7 @@ func (m *Monitor) Access(
 		case r != nil && r.IsFrom(i):
 			period := r.Period + registry.Duration(r.Age.Round(time.Second))
 			access.Period = min(cmp.Or(access.Period, period), period, registry.Duration(api.CallerRetention))
-			r.addAges(ages)
+			r.mergeInto(callers)
 		case !i.Discoverable():
 		case i.Identity:
 			access.NotReported = append(access.NotReported, i.ID)
@@ -132,9 +132,12 @@ func (m *Monitor) Access(
 		}
 	}
 
-	for c, age := range ages {
-		c.Age = age
-		access.Callers = append(access.Callers, api.CallerAccess{SeenCaller: c, Access: api.VerdictFor(rules, c.Name)})
+	for _, c := range callers {
+		verdict := api.VerdictFor(rules, c.Name)
+		if verdict == api.WouldBeRefused && c.Refused {
+			verdict = api.Refused
+		}
+		access.Callers = append(access.Callers, api.CallerAccess{SeenCaller: c, Access: verdict})
 	}
 	slices.SortFunc(access.Callers, func(a, b api.CallerAccess) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Address, b.Address))
@@ -142,14 +145,16 @@ func (m *Monitor) Access(
 	return access
 }
 
-// addAges adds the callers of the report to ages, and keeps the lowest age of each. The field Age
-// of the keys is zero, so that a caller has only one key.
-func (r *listenerRecord) addAges(ages map[api.SeenCaller]registry.Duration) {
+// mergeInto adds the callers of the report to those of other instances, whose keys have only a name
+// or an address. A caller keeps its lowest age, and counts as refused if no instance has admitted it.
+func (r *listenerRecord) mergeInto(callers map[api.SeenCaller]api.SeenCaller) {
 	for _, c := range r.Callers {
 		key := api.SeenCaller{Name: c.Name, Address: c.Address}
-		age := c.Age + registry.Duration(r.Age.Round(time.Second))
-		if other, seen := ages[key]; !seen || age < other {
-			ages[key] = age
+		c.Age += registry.Duration(r.Age.Round(time.Second))
+		if other, seen := callers[key]; seen {
+			c.Age = min(c.Age, other.Age)
+			c.Refused = c.Refused && other.Refused
 		}
+		callers[key] = c
 	}
 }

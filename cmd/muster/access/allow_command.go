@@ -26,7 +26,8 @@ func Allow(p *cli.Program) *cobra.Command {
 		Long: `Add callers to those that may call a service, or remove them. A caller is an identity, or a prefix
 followed by *. Only an operator may do that.
 
-Nobody is refused before 'muster enforce SERVICE on'. After that, a caller that is removed loses its open connections.`,
+The list has no effect before 'muster enforce SERVICE on'. After that, a caller that is removed loses its open
+connections.`,
 		Example: `  muster allow payments shop 'billing*'
   muster allow payments shop --remove`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -98,11 +99,11 @@ func changeAccess(ctx context.Context, p *cli.Program, service string, change fu
 
 func showRules(service string, rules *registry.Access) string {
 	if rules.IsEmpty() {
-		return service + " has no access rules, so everybody can call it.\n"
+		return service + " has no access rules, so every service can call it.\n"
 	}
 	allowed := cmp.Or(strings.Join(rules.Allow, ", "), "nobody")
 	if rules.Enforced() {
 		return fmt.Sprintf("%s allows %s. This is enforced.\n", service, allowed)
 	}
-	return fmt.Sprintf("%s allows %s. This is not enforced, so everybody can call it.\n", service, allowed)
+	return fmt.Sprintf("%s allows %s. This is not enforced, so every service can call it.\n", service, allowed)
 }

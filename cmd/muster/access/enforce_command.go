@@ -27,7 +27,7 @@ instances without an identity. Only an operator may do that. The command waits u
 callers have confirmed the change.
 
 Unless it is forced, on fails if a healthy instance has no identity or has not reported its callers, or if a caller of
-the last 24 hours would be refused. 'muster access' shows all that.`,
+the last 24 hours would be refused. Callers that are refused already do not count. 'muster access' shows all that.`,
 		Example:           `  muster enforce payments on`,
 		Args:              cli.ExactArgs("SERVICE", "on|off"),
 		ValidArgsFunction: p.CompleteService,
@@ -58,7 +58,7 @@ func checkEnforceable(ctx context.Context, p *cli.Program, service string) error
 	problems := unknownCallers(&access)
 	var refused []string
 	for _, c := range access.Callers {
-		if c.Access != api.Allowed {
+		if c.Access == api.WouldBeRefused {
 			refused = append(refused, fmt.Sprintf("%s (%s ago)", cmp.Or(c.Name, c.Address), c.Age))
 		}
 	}
