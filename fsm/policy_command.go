@@ -20,7 +20,7 @@ type PolicyChange struct {
 	Delete bool
 	If     operation.Precondition
 
-	// DeleteAccess makes a deletion remove the access rules too.
+	// DeleteAccess makes a deletion remove the access rules too, unless they are enforced.
 	DeleteAccess bool
 }
 
@@ -87,7 +87,8 @@ func (p PolicyChange) apply(t *txn) (Result, error) {
 
 // next returns the policy after the change, or nil.
 func (p PolicyChange) next(old *registry.Policy, at registry.Revision) *registry.Policy {
-	keepsAccessRules := !p.DeleteAccess && old.AccessRules() != nil
+	rules := old.AccessRules()
+	keepsAccessRules := rules.Enforced() || (rules != nil && !p.DeleteAccess)
 	if p.Delete && !keepsAccessRules {
 		return nil
 	}

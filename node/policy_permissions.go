@@ -35,7 +35,7 @@ func (v View) Policies() api.PolicyList {
 
 // ChangePolicy sets or deletes a policy, and returns the index of the change. The key, the drain
 // and the errors work as in [Node.Write]. Unless the caller is an operator, the access rules stay
-// as they are.
+// as they are. A deletion never removes rules that are enforced.
 func (n *Node) ChangePolicy(
 	ctx context.Context, caller Caller, c fsm.PolicyChange, drain time.Duration,
 ) (api.PolicyResponse, uint64, error) {
@@ -73,9 +73,10 @@ func (n *Node) ChangePolicy(
 			return api.PolicyResponse{}, 0, err
 		}
 	}
-	before := n.state().Policy(c.Policy.Service).AccessRules().String()
+	before := n.state().Policy(c.Policy.Service).AccessRules()
 	result, err := n.proposeFor(ctx, caller, c, registry.MaxPolicyBytes)
-	if setsAccess && c.Policy.Access.String() != before {
+	keepsAccess := c.Policy.Access.String() == before.String() || (c.Delete && before.Enforced())
+	if setsAccess && !keepsAccess {
 		n.logChange(caller, err, "access rules were changed",
 			"service", c.Policy.Service, "access", c.Policy.Access.String())
 	}

@@ -99,11 +99,11 @@ func changeAccess(ctx context.Context, p *cli.Program, service string, change fu
 
 func showRules(service string, rules *registry.Access) string {
 	if rules.IsEmpty() {
-		return service + " has no access rules, so every service can call it.\n"
+		return service + " has no access rules.\n"
 	}
 	allowed := cmp.Or(strings.Join(rules.Allow, ", "), "nobody")
 	if rules.Enforced() {
 		return fmt.Sprintf("%s allows %s. This is enforced.\n", service, allowed)
 	}
-	return fmt.Sprintf("%s allows %s. This is not enforced, so every service can call it.\n", service, allowed)
+	return fmt.Sprintf("%s allows %s. This is not enforced, so others can call it too.\n", service, allowed)
 }

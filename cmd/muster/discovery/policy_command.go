@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/api/strictjson"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
@@ -44,7 +45,8 @@ All fields are optional:
   routes: [{prefix: /prices/, idempotent: true, timeout: 1s}]   # a timeout of 0 turns it off
   access: {allow: [shop], enforce: true}   # see 'muster allow'
 
-Only an operator changes or deletes access. A file without it keeps the rules.`,
+Only an operator changes or deletes access. A file without it keeps the rules. Rules that are enforced outlast
+--delete, and stay enforced until 'muster enforce SERVICE off'.`,
 		Example: `  muster policy payments > policy.yaml
   muster policy payments -f policy.yaml`,
 		Args:              cli.OptionalArgs("SERVICE"),
@@ -107,6 +109,10 @@ func replacePolicy(ctx context.Context, p *cli.Program, service, file string) er
 		return cli.Usagef("--file %s: %w", file, err)
 	}
 	return p.WithService(ctx, service, func(s rollout.Service) error {
+		if endsEnforcement(s.Policy.Access, body) && mayBeOperator(ctx, p) {
+			return fmt.Errorf("%w: nothing was changed, because the file would open %s to all callers; "+
+				"remove access from the file, or run 'muster enforce %[2]s off' first", fault.ErrConflict, service)
+		}
 		call := apiclient.ReplacePolicy(s.Policy, body, rollout.Drain)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 			hintReplacedSplit(p, s, r.Body.Split)
@@ -118,13 +124,29 @@ func replacePolicy(ctx context.Context, p *cli.Program, service, file string) er
 	})
 }
 
+// endsEnforcement reports whether a file replaces enforced rules with ones that are not. A file from
+// before 'muster enforce' does that.
+func endsEnforcement(rules *registry.Access, file json.RawMessage) bool {
+	var sent registry.Policy
+	if err := json.Unmarshal(file, &sent); err != nil || sent.Access == nil {
+		return false // The node refuses an invalid file.
+	}
+	return rules.Enforced() && !sent.Access.Enforce
+}
+
+// mayBeOperator returns false if the node will ignore this user's changes of access rules.
+func mayBeOperator(ctx context.Context, p *cli.Program) bool {
+	me, err := cli.Fetch(ctx, &p.Connection, apiclient.GetMe())
+	return err != nil || me.Permissions.Operator
+}
+
 func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
 	return p.WithService(ctx, service, func(s rollout.Service) error {
 		call := apiclient.DeletePolicy(s.Policy, rollout.Drain)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.DeregisterResponse]) string {
 			hintReplacedSplit(p, s, nil)
 			if s.Policy.Access != nil {
-				hintDeletedAccess(ctx, p, s.Policy.Access)
+				hintDeletedAccess(ctx, p, service, s.Policy.Access)
 			}
 			return fmt.Sprintf("the policy of %s is deleted (index %d)\n%s",
 				service, r.Index, cli.ShowDrain(r.Body.DrainResult))
@@ -155,11 +177,14 @@ func hintAccess(p *cli.Program, old *registry.Access, file json.RawMessage, now 
 	}
 }
 
-func hintDeletedAccess(ctx context.Context, p *cli.Program, old *registry.Access) {
-	if me, err := cli.Fetch(ctx, &p.Connection, apiclient.GetMe()); err == nil && !me.Permissions.Operator {
+func hintDeletedAccess(ctx context.Context, p *cli.Program, service string, old *registry.Access) {
+	switch {
+	case old.Enforced():
+		p.Hintf("the access rules stay (%s); only 'muster enforce %s off' opens the service", old, service)
+	case mayBeOperator(ctx, p):
+		p.Hintf("warning: the access rules (%s) are removed", old)
+	default:
 		p.Hintf("the access rules stay, because only an operator can delete them")
-	} else {
-		p.Hintf("warning: the access rules (%s) are removed, so everybody can call the service", old)
 	}
 }
 
