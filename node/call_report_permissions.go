@@ -19,7 +19,8 @@ func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
 	if !n.allows(caller, auth.Read, r.To) {
 		return false
 	}
-	return n.allows(caller, auth.Write, r.From) || n.state().Service(r.From) == nil
+	mayPose := n.allows(caller, auth.Write, r.From) || n.allows(caller, auth.UseIdentity, r.From)
+	return mayPose || n.state().Service(r.From) == nil
 }
 
 // Calls returns the calls from and to a service that clients have reported to any node, or all

@@ -21,6 +21,7 @@ func Token(p *cli.Program) *cobra.Command {
 
 func tokenCreate(p *cli.Program) *cobra.Command {
 	var r api.CreateTokenRequest
+	var services []string
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a token, and print its secret once",
@@ -29,12 +30,17 @@ shown again.
 
 NAME identifies the client in the history and in logs. To rotate a token, create another with the same name, write it
 to the token file of the client, and revoke the old one.`,
-		Example: `  muster token create shop --write shop --read 'pay*' --tls-dir pki/operator -o json \
+		Example: `  muster token create shop --service shop --read 'pay*' --tls-dir pki/operator -o json \
       | jq -r .secret > shop.token
   muster token create prometheus --metrics --read '*' --expires 30d --tls-dir pki/operator`,
 		Args: cli.ExactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]
+			for _, service := range services {
+				r.Permissions.Write = append(r.Permissions.Write, service)
+				r.Permissions.Identity = append(r.Permissions.Identity, service)
+				r.Permissions.Checks = true
+			}
 			call := apiclient.CreateToken(r)
 			return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.CreatedToken]) string {
 				t := response.Body
@@ -51,6 +57,8 @@ to the token file of the client, and revoke the old one.`,
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
+	flags.StringSliceVar(&services, "service", nil,
+		"`service` that runs with the token; short for --write and --identity with this name, and --checks")
 	flags.StringSliceVar((*[]string)(&r.Permissions.Read), "read", nil,
 		"`service` that the token may read, or a prefix with *; can be repeated")
 	flags.StringSliceVar((*[]string)(&r.Permissions.Write), "write", nil,
