@@ -188,6 +188,11 @@ paths:
           in: query
           schema: {$ref: '#/components/schemas/RegistrationID'}
           description: Fail with `superseded` if the instance has another one.
+        - name: exit
+          in: query
+          schema: {type: string, maxLength: 256}
+          description: >-
+            How the process has ended, if nobody has told it to stop, such as `status 3`. The history shows it with the rule `exited`.
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
@@ -732,7 +737,7 @@ paths:
       operationId: deletePolicy
       tags: [policies]
       summary: Delete the policy of a service
-      description: 'Permission: `write` on the service. The access rules stay, unless the caller is an operator.'
+      description: 'Permission: `write` on the service. The access rules stay if they are enforced, or if the caller is no operator.'
       parameters:
         - *policyDrain
         - $ref: '#/components/parameters/If-Match'
@@ -2004,10 +2009,11 @@ components:
           description: >-
             `check_failed`: the instance responded that it is unhealthy, or refused the connection. `check_silent`: it did not respond.
             `check_not_run`: the check could not run, for example because its address is forbidden.
+            `exited`: its process has ended without being told to stop.
             `restored`: from a snapshot. `host`: a check of its [host](../guides/consul.md#both-apis). `lease_expired` and `lease_reaped`
             also stand for the `ttl` and the `deregister_after` of a check. `policy`: the policy of the service has changed, and no instance.
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
-            check_silent, check_not_run, restored, host, policy]
+            check_silent, check_not_run, restored, host, policy, exited]
         evidence:
           type: string
           description: >-

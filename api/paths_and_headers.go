@@ -152,6 +152,7 @@ const (
 	ParamTokens = "tokens" // of a restore: [KeepTokens] or [RestoreTokens]
 
 	ParamRegistrationID = "registration_id" // of a deregistration: the process that requests it
+	ParamExit           = "exit"            // of a deregistration: how the process of the instance has ended
 	ParamWithoutLeader  = "without_leader"  // of the readiness: a node stays ready while it finds no leader
 
 	// ParamAgain of a registration or a batch says that the process has registered the instances

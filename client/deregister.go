@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/registry/operation"
 )
 
 // closeTimeout limits how long [Registration.Close] waits.
@@ -19,18 +21,26 @@ const closeTimeout = 10 * time.Second
 // success, or after [Registration.Drain], it does nothing. Close also works after [Client.Close].
 //
 // If a newer process has registered the instance, Close leaves it registered and returns nil.
-func (r *Registration) Close(ctx context.Context) error {
+func (r *Registration) Close(ctx context.Context) error { return r.CloseAfterExit(ctx, "") }
+
+// CloseAfterExit is like [Registration.Close], for a supervisor whose process has ended without
+// being told to stop. The history shows how, such as "status 3", and shortens it to 256 bytes.
+func (r *Registration) CloseAfterExit(ctx context.Context, how string) error {
+	how = strings.ToValidUTF8(how[:min(len(how), operation.MaxExitBytes)], "")
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
-	if err := r.closeWith(ctx, func(o *owner) error { return o.deregister(ctx) }); err != nil {
+	if err := r.closeWith(ctx, func(o *owner) error { return o.deregister(ctx, how) }); err != nil {
 		return fmt.Errorf("deregister %s %s: %w", r.owner.name.Service, r.owner.name.ID, err)
 	}
 	return nil
 }
 
 // deregister is the owner's part of [Registration.Close].
-func (o *owner) deregister(ctx context.Context) error {
+func (o *owner) deregister(ctx context.Context, exit string) error {
 	o.wantDocument(nil)
+	if o.keys.deregister == "" {
+		o.keys.exit = exit
+	}
 	if o.claim.mayExist {
 		err := o.traced(ctx, "muster.Deregister", func(ctx context.Context) error {
 			return retry(ctx, o.writeDeregistration)
@@ -65,7 +75,7 @@ func (o *owner) writeDeregistration(ctx context.Context) error {
 // sendDeregistration sends the request that deregisters the instance. It always has the same key, so
 // it is applied once and always returns the same index.
 func (o *owner) sendDeregistration(ctx context.Context, drain time.Duration) (api.DeregisterResponse, error) {
-	call := apiclient.DeregisterOwn(o.name.Service, o.name.ID, o.group.id, drain)
+	call := apiclient.DeregisterOwn(o.name.Service, o.name.ID, o.group.id, o.keys.exit, drain)
 	o.keys.deregister = cmp.Or(o.keys.deregister, call.Key())
 	o.confirmed = instanceState{}
 	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.keys.deregister))

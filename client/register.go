@@ -28,6 +28,7 @@ type RegisterOption func(*registerOptions)
 type registerOptions struct {
 	lease      registry.Lease
 	background bool
+	standby    bool
 }
 
 // WithTTL sets the TTL of the lease. Without a heartbeat for this time, the instance becomes
@@ -46,6 +47,15 @@ func WithDeregisterAfter(d time.Duration) RegisterOption {
 // soon as a node responds. If the registry refuses the instance, [Registration.Status] tells why.
 func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
+}
+
+// AsStandby is like [InBackground], but does not take the instance over. If another client has
+// registered it, the state is [Superseded] until that client is gone.
+func AsStandby() RegisterOption {
+	return func(o *registerOptions) {
+		o.background = true
+		o.standby = true
+	}
 }
 
 // Register registers an instance and keeps it registered until [Registration.Close] or
@@ -89,6 +99,7 @@ func (c *Client) Register(
 		call, err := c.registrations.open(&document, func(o *owner) error {
 			o.wantDocument(&document)
 			o.successor = nil // The registry decides again whether this process is superseded.
+			o.claim.standby = options.standby
 			return nil
 		})
 		if err != nil {
@@ -116,6 +127,7 @@ func (o *owner) register(ctx context.Context, document *registry.Instance) error
 
 	previous := o.wanted.document
 	o.wantDocument(document)
+	o.claim.standby = false
 	if err := o.retryWhileOpen(ctx, o.writeDocument); err != nil {
 		o.wantDocument(previous)
 		return err
@@ -135,7 +147,7 @@ func (o *owner) writeDocument(ctx context.Context) error {
 	}
 
 	call := apiclient.Register(*o.wanted.document)
-	if o.claim.wasRegistered {
+	if o.claim.wasRegistered || o.claim.standby {
 		call = call.Again()
 	}
 	if errors.Is(o.claim.lost, ErrForgotten) {

@@ -55,12 +55,14 @@ type idempotencyKeys struct {
 	register   string // for the wanted document, until the registry has decided
 	report     string // for the wanted report, until the next registration
 	deregister string // until a Close or Drain has succeeded
+	exit       string // is sent with the key deregister, so it must not change after the first try
 }
 
 // claim is what the writes of an owner have achieved since its last deregistration.
 type claim struct {
 	mayExist      bool  // the registry may have the instance from this process
 	wasRegistered bool  // a registration has succeeded, so later ones must not supersede anybody
+	standby       bool  // not even the first registration may supersede anybody; see [AsStandby]
 	lost          error // [ErrForgotten] or [ErrReplaced], until the next registration succeeds
 }
 

@@ -107,6 +107,7 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	}
 	p := newParams(r)
 	registrationID, _ := p.text(api.ParamRegistrationID)
+	exit, _ := p.text(api.ParamExit)
 	timeout := p.drain()
 	if err := p.err(); err != nil {
 		return err
@@ -119,7 +120,7 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 		return err
 	}
 
-	op := operation.Deregister{Service: service, ID: id, If: condition, RegistrationID: registrationID}
+	op := operation.Deregister{Service: service, ID: id, If: condition, RegistrationID: registrationID, Exit: exit}
 	written, err := h.write(w, r, timeout, op)
 	return w.respond(api.DeregisterResponse{Index: written.Index, DrainResult: written.Drain}, err)
 }

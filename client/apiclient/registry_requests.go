@@ -130,6 +130,14 @@ func Register(i registry.Instance) Call[registry.Instance] {
 	return validated(r, isInstance(i.Service, i.ID))
 }
 
+// ReplaceUnchanged registers a document in place of a stored instance, unless that has changed since
+// it was read. The document may be that of a superseded process.
+func ReplaceUnchanged(stored, document registry.Instance) Call[registry.Instance] {
+	call := Register(document)
+	call.ifMatch = stored.ModifyIndex
+	return call
+}
+
 // BatchOwn applies up to [api.MaxOperations] operations, either all or none. It fails with
 // [api.CodeSuperseded] if an instance has another registration ID than its operation.
 func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
@@ -140,14 +148,14 @@ func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
 // Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging
 // watches have applied the change, or after this time.
 func Deregister(service, id string, drain time.Duration) Call[api.DeregisterResponse] {
-	return DeregisterOwn(service, id, "", drain)
+	return DeregisterOwn(service, id, "", "", drain)
 }
 
 // DeregisterOwn is like [Deregister], but fails with [api.CodeSuperseded] if the instance has
-// another registration ID.
-func DeregisterOwn(service, id, registrationID string, drain time.Duration) Call[api.DeregisterResponse] {
+// another registration ID. exit is the value of [api.ParamExit], or empty.
+func DeregisterOwn(service, id, registrationID, exit string, drain time.Duration) Call[api.DeregisterResponse] {
 	call := write(http.MethodDelete, api.PathInstance(service, id), nil).withDrain(drain)
-	maps.Copy(call.query, queryOf(map[string]string{api.ParamRegistrationID: registrationID}))
+	maps.Copy(call.query, queryOf(map[string]string{api.ParamRegistrationID: registrationID, api.ParamExit: exit}))
 	return validated(call, func(d api.DeregisterResponse) bool { return d.Index > 0 })
 }
 

@@ -1,6 +1,8 @@
 package operation
 
 import (
+	"slices"
+
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/consulhost"
 )
@@ -47,7 +49,23 @@ func (r Register) Next(old *registry.Instance, at registry.Revision) (*registry.
 			return nil, err
 		}
 	}
+	if r.If.Match != 0 {
+		// The sender has seen the current process, so this is no late request of an earlier one. It may
+		// give the instance back to a process that was superseded.
+		old = withoutSuperseded(old, r.Instance.RegistrationID)
+	}
 	return at.Register(old, r.Instance)
+}
+
+// withoutSuperseded returns an instance that does not list a process as superseded.
+func withoutSuperseded(i *registry.Instance, registrationID string) *registry.Instance {
+	n := slices.Index(i.Superseded, registrationID)
+	if n < 0 {
+		return i
+	}
+	i = i.Clone()
+	i.Superseded = slices.Delete(i.Superseded, n, n+1)
+	return i
 }
 
 // Deregister removes an instance. It fails with [registry.ErrInstanceNotFound] if the instance does
@@ -57,18 +75,28 @@ type Deregister struct {
 	If          Precondition
 
 	RegistrationID string // of the requesting process, or empty; see [registry.Instance.RegistrationID]
+
+	// Exit says how the process of the instance has ended, if nobody has told it to stop. It is for the
+	// history, such as "status 3".
+	Exit string
 }
+
+// MaxExitBytes limits [Deregister.Exit].
+const MaxExitBytes = 256
 
 // Target returns the instance to remove.
 func (d Deregister) Target() (service, id string) { return d.Service, d.ID }
 
-// Validate checks the names and the precondition.
+// Validate checks the names, the precondition and the exit.
 func (d Deregister) Validate() error {
 	if err := registry.ValidateNames(d.Target()); err != nil {
 		return err
 	}
 	if err := d.If.validate(); err != nil {
 		return err
+	}
+	if !validText(d.Exit, MaxExitBytes) {
+		return invalid("exit", "must be UTF-8 of at most %d bytes", MaxExitBytes)
 	}
 	return registry.ValidateRegistrationID(d.RegistrationID)
 }

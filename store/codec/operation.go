@@ -48,6 +48,7 @@ func operationKinds(c *Coder, op *operation.Operation) {
 		Number(c, 4, "match", &o.If.Match)
 		Bool(c, 5, "absent", &o.If.Absent)
 		String(c, 13, "registration_id", &o.RegistrationID)
+		String(c, 16, "exit", &o.Exit)
 		return o
 	})
 	kind(c, 3, op, func(o operation.ReportHealth) operation.ReportHealth {

@@ -30,6 +30,7 @@ const (
 	RuleHost         // a check of the instance's host has changed
 	RulePolicy       // the policy of the service has changed; the transition has no instance
 	RuleCheckNotRun  // the check could not run, for example because its address is forbidden
+	RuleExited       // the instance was deregistered because its process has ended without being told to stop
 
 	NumRules // one more than the highest rule
 )
@@ -50,6 +51,7 @@ func (r Rule) String() string {
 		RuleHost:         "host",
 		RulePolicy:       "policy",
 		RuleCheckNotRun:  "check_not_run",
+		RuleExited:       "exited",
 	}[r]
 }
 
@@ -66,6 +68,10 @@ func Explain(change operation.Change) (cause Cause) {
 		cause = Cause{Rule: RuleRegistered, Changes: changedFields(change.Old, change.New)}
 	case operation.Deregister:
 		cause = Cause{Rule: RuleDeregistered}
+		if op.Exit != "" {
+			cause.Rule = RuleExited
+			cause.Evidence = op.Exit
+		}
 	case operation.ReportHealth:
 		cause = Cause{Rule: RuleReported, Check: op.Check}
 		cause.Evidence = op.Report.Output

@@ -12,6 +12,7 @@ const CHART_MINUTES = 30;
 const RULES = {
   registered: 'registered',
   deregistered: 'deregistered',
+  exited: 'exited without being told to stop',
   maintenance: 'put into maintenance',
   lease_expired: 'sent no heartbeat',
   lease_revived: 'sent heartbeats again',
