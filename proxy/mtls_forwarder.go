@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/netip"
 	"sync"
 	"syscall"
 	"time"
@@ -19,16 +20,27 @@ import (
 // closed.
 const closedPortInterval = 100 * time.Millisecond
 
+// ForwarderConfig configures a [Forwarder].
+type ForwarderConfig struct {
+	Client      *client.Client // must have an identity; its listener decides who gets in
+	Listen      string         // a host, which may be empty, and a port
+	Application netip.AddrPort // on loopback
+
+	// WatchPort opens the port when the application has opened its own, and closes it when the
+	// application refuses a connection. Only while the port is closed is the application probed, because
+	// some servers punish empty connections. Without WatchPort, the port is always open.
+	WatchPort bool
+}
+
 // Forwarder accepts mutual TLS for an application on this machine, and joins each connection that
-// the access rules admit with one to the application. It parses no HTTP.
+// it admits with one to the application. It parses no HTTP.
 //
-// It opens its port when the application has opened its own, and closes it when the application
-// refuses a connection. So callers without an identity are refused before they send a request, and
-// try another instance.
+// Many applications trust connections from loopback. So the forwarder connects from the address that
+// the caller has dialed; see [ForwardsFromLoopback]. That address must have the IP version of the
+// application, so the forwarder listens only with this version.
 type Forwarder struct {
-	client              *client.Client
-	listen, application string
-	log                 *slog.Logger
+	config ForwarderConfig
+	log    *slog.Logger
 
 	stopListening func()
 	lifetime      context.Context // of the connections
@@ -37,94 +49,95 @@ type Forwarder struct {
 	running       sync.WaitGroup
 }
 
-// StartForwarder starts a forwarder between two addresses. The client must have an identity. The
-// caller must call [Forwarder.Close], unless there is an error, which is that of [net.Listen].
-func StartForwarder(c *client.Client, listen, application string) (*Forwarder, error) {
-	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", listen)
+// StartForwarder starts a forwarder. The caller must call [Forwarder.Close], unless there is an error,
+// which is that of [net.Listen].
+func StartForwarder(ctx context.Context, config ForwarderConfig) (*Forwarder, error) {
+	f := &Forwarder{config: config, log: ratelog.New(config.Client.Logger()), connections: newConnections()}
+	// From now on, the client follows the rules, and registers its instance with an identity.
+	l, err := f.listen(ctx)
 	if err != nil {
 		return nil, err
 	}
-	// The port is free. From now on, the client follows the rules, and registers its instance with
-	// an identity.
-	_ = c.Listener(l).Close()
-	f := &Forwarder{
-		client:      c,
-		listen:      listen,
-		application: application,
-		log:         ratelog.New(c.Logger()),
-		connections: newConnections(),
+	f.lifetime, f.abort = context.WithCancel(context.WithoutCancel(ctx))
+	if config.WatchPort {
+		_ = l.Close() // It has shown that the port is free.
+		f.stopListening = concurrent.Start(f.lifetime, f.followApplication)
+	} else {
+		f.stopListening = concurrent.Start(f.lifetime, func(ctx context.Context) { f.serve(ctx, l) })
 	}
-	f.lifetime, f.abort = context.WithCancel(context.Background())
-	f.stopListening = concurrent.Start(f.lifetime, f.run)
 	return f, nil
 }
 
-// Close refuses new connections, and waits while callers still receive what the application has
-// sent. Then it resets those that are left.
-func (f *Forwarder) Close() {
+// Close refuses new connections, and waits while callers still receive data, until ctx ends.
+// Then it resets the connections that are left.
+func (f *Forwarder) Close(ctx context.Context) {
 	f.stopListening()
-	for start, last := time.Now(), int64(-1); f.connections.progress() != last && time.Since(start) < stallTimeout; {
-		last = f.connections.progress()
-		ctx, cancel := context.WithTimeout(f.lifetime, brokenTimeout)
-		f.connections.wait(ctx)
+	for hasProgress := true; hasProgress && ctx.Err() == nil; {
+		before := f.connections.progress()
+		waiting, cancel := context.WithTimeout(ctx, brokenTimeout)
+		f.connections.wait(waiting)
 		cancel()
+		hasProgress = f.connections.progress() != before
 	}
 	f.connections.resetAll()
 	f.abort()
 	f.running.Wait()
 }
 
-func (f *Forwarder) run(ctx context.Context) {
-	probes := time.Tick(closedPortInterval)
-	retries := time.Tick(time.Second)
-	for ctx.Err() == nil {
-		if f.isApplicationOpen(ctx) {
-			if err := f.serve(ctx); err != nil {
-				f.log.ErrorContext(ctx, "the port of the instance can't be opened; "+
-					"the application must listen only at the address of --forward", "error", err)
-				concurrent.Receive(ctx, retries)
-			}
-		}
-		concurrent.Receive(ctx, probes)
+func (f *Forwarder) listen(ctx context.Context) (*mtls.Listener, error) {
+	network := "tcp6"
+	if f.config.Application.Addr().Is4() {
+		network = "tcp4"
 	}
-}
-
-func (f *Forwarder) dial(ctx context.Context) (net.Conn, error) {
-	return (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", f.application)
-}
-
-// isApplicationOpen takes a slow application for an open one.
-func (f *Forwarder) isApplicationOpen(ctx context.Context) bool {
-	conn, err := f.dial(ctx)
-	if err == nil {
-		_ = conn.Close()
-	}
-	return !errors.Is(err, syscall.ECONNREFUSED)
-}
-
-// serve keeps the port open until that of the application is closed, or ctx ends.
-func (f *Forwarder) serve(ctx context.Context) error {
-	inner, err := new(net.ListenConfig).Listen(ctx, "tcp", f.listen)
+	inner, err := new(net.ListenConfig).Listen(ctx, network, f.config.Listen)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	l := f.client.Listener(inner).(*mtls.Listener)
-	ctx, closePort := context.WithCancel(ctx)
-	defer closePort()
-	f.running.Go(func() {
-		probes := time.Tick(time.Second)
-		for concurrent.Receive(ctx, probes) {
-			if !f.isApplicationOpen(ctx) {
-				break
+	return f.config.Client.Listener(inner).(*mtls.Listener), nil
+}
+
+// followApplication serves whenever the port of the application is open, until ctx ends.
+func (f *Forwarder) followApplication(ctx context.Context) {
+	for f.awaitApplication(ctx) {
+		l, err := f.listen(ctx)
+		for err != nil {
+			f.log.ErrorContext(ctx, "the port of the instance can't be opened; "+
+				"the application must listen only at the address of --forward", "error", err)
+			if !concurrent.Sleep(ctx, time.Second) {
+				return
 			}
+			l, err = f.listen(ctx)
 		}
-		_ = l.Close()
-	})
+		f.serve(ctx, l)
+	}
+}
+
+// awaitApplication probes the application while it refuses connections, and returns false if ctx ends
+// first. The probes come from loopback, so a server does not hold them against the callers.
+func (f *Forwarder) awaitApplication(ctx context.Context) bool {
+	dialer := net.Dialer{Timeout: connectTimeout}
+	for concurrent.Sleep(ctx, closedPortInterval) {
+		conn, err := dialer.DialContext(ctx, "tcp", f.config.Application.String())
+		if err == nil {
+			_ = conn.Close()
+		}
+		if !errors.Is(err, syscall.ECONNREFUSED) {
+			return ctx.Err() == nil
+		}
+	}
+	return false
+}
+
+// serve forwards the connections of a listener until that is closed. The end of ctx closes it.
+func (f *Forwarder) serve(ctx context.Context, l *mtls.Listener) {
+	closePort := sync.OnceFunc(func() { _ = l.Close() })
+	defer closePort() // waits until the port is free
+	defer context.AfterFunc(ctx, closePort)()
 	retries := time.Tick(acceptInterval)
 	for {
 		switch caller, err := l.Next(); {
 		case errors.Is(err, net.ErrClosed):
-			return nil
+			return
 		case err != nil:
 			f.log.WarnContext(ctx, "can't accept a connection", "error", err)
 			concurrent.Receive(ctx, retries)
@@ -135,13 +148,14 @@ func (f *Forwarder) serve(ctx context.Context) error {
 }
 
 func (f *Forwarder) forward(caller *mtls.Incoming, closePort func()) {
-	application, err := f.dial(f.lifetime)
+	dialer := net.Dialer{Timeout: connectTimeout}
+	setSource(&dialer, caller.NetConn().LocalAddr().(*net.TCPAddr))
+	application, err := dialer.DialContext(f.lifetime, "tcp", f.config.Application.String())
 	if err != nil {
 		caller.Decline()
-		if errors.Is(err, syscall.ECONNREFUSED) {
+		f.log.Warn("can't connect to the application", "error", err)
+		if f.config.WatchPort && errors.Is(err, syscall.ECONNREFUSED) {
 			closePort()
-		} else {
-			f.log.Warn("can't connect to the application", "error", err)
 		}
 		return
 	}

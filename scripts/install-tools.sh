@@ -16,7 +16,8 @@ declare -A conda=(
 )
 declare -A debian=(
 	[busybox]=busybox-static [chromium]='chromium fonts-dejavu-core' [dig]=bind9-dnsutils [dnsmasq]=dnsmasq-base [ip]=iproute2
-	[mkfs.ext4]=e2fsprogs [nft]=nftables [node]=nodejs
+	[mariadb]=mariadb-client-core [mariadbd]=mariadb-server-core [mkfs.ext4]=e2fsprogs [nft]=nftables [node]=nodejs
+	[pg_ctlcluster]=postgresql
 )
 
 present() {

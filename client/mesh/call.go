@@ -302,6 +302,9 @@ func (t *try) rank() int {
 
 func (c *call) errorOf(t *try) error {
 	err := c.explain(t.outcome.AsError())
+	if c.mayNeedIdentity(t) {
+		err = fmt.Errorf("%w (the instance may accept only mutual TLS, and this caller has no identity)", err)
+	}
 	if !errors.Is(err, breaker.ErrOpen) { // The errors of the balancer already say if the cache is old.
 		err = lb.AddCacheError(err, c.transport.source, c.service.name)
 	}

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 
+	"github.com/musterhq/muster/client/outcome"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/mtls"
 )
@@ -49,6 +50,12 @@ func (c *call) refuseIfPlain(picked *lb.Call) error {
 		return mtls.Refusal("", c.service.name)
 	}
 	return nil
+}
+
+// mayNeedIdentity reports whether a try has failed as it does at a listener that refuses plain text.
+func (c *call) mayNeedIdentity(t *try) bool {
+	onlyInstanceHasIdentity := t.instance.hasIdentity && c.transport.instances.identity == nil
+	return onlyInstanceHasIdentity && t.outcome.Cause == outcome.ConnectionBroken
 }
 
 // secureConn is like a [serviceConn] with mutual TLS.

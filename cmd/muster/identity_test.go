@@ -245,7 +245,7 @@ func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
 	// A check of another service gets neither a new connection nor the open one of the node. This comes last, because
 	// each of its failed handshakes can make payments renew its certificate.
 	_, port, _ := net.SplitHostPort(listeners["payments"].Addr().String())
-	m.operator("register thief --identity --check-http /health --interval 1s --address 127.0.0.1 --port " + port).
+	m.operator("register thief --mtls --check-http /health --interval 1s --address 127.0.0.1 --port " + port).
 		wantSuccess()
 	m.await(func() string { return m.operator("why thief").stdout }, "identity of another service")
 }
@@ -308,7 +308,7 @@ func TestRunForwardsAndProxyCalls(t *testing.T) {
 	wait, exit := exitOnRequest(t)
 	dir := t.TempDir()
 	c := start(t, m.addr,
-		fmt.Sprintf("run web --address 127.0.0.1 --port %s --identity --identity-dir %s --forward %s --proxy "+
+		fmt.Sprintf("run web --address 127.0.0.1 --port %s --identity-dir %s --forward %s --proxy "+
 			"--proxy-listen %s%s -- sh -c",
 			port, dir, application.Addr(), proxy, m.token("--write web --identity web")), "ls "+dir+"; "+wait)
 	c.stdout.waitFor(t, "ca.crt\ntls.crt\ntls.key")
@@ -323,6 +323,7 @@ func TestRunForwardsAndProxyCalls(t *testing.T) {
 	m.want(call(), "200")
 
 	must(t, application.Close())
+	m.want(m.posterOf(m.client(client.Config{Identity: "web"}), "http://web/")(), "can't reach its application")
 	m.await(m.poster(&nethttp.Transport{}, "http://"+own), "connection refused")
 	again, err := net.Listen("tcp", application.Addr().String())
 	must(t, err)
@@ -338,7 +339,10 @@ func TestIdentityMistakes(t *testing.T) {
 		"proxy --identity shop --listen :0":                       "only on loopback",
 		"proxy --identity a/b --listen 127.0.0.1:0":               "can't be an identity",
 		"proxy --identity-dir d --listen 127.0.0.1:0":             "need --identity",
-		"run web --port 1 --forward 127.0.0.1:2 -- true":          "needs --identity",
+		"run web --forward 127.0.0.1:2 -- true":                   "--forward needs --port",
+		"run web --port 1 --allow-plain -- true":                  "needs --forward",
+		"run web --port 1 --mtls --forward 127.0.0.1:2 -- true":   "use either",
+		"run web --port 1 --address ::1 --forward 127.0.0.1:2":    "use --forward [::1]:2",
 		"run web --port 1 --identity --forward 0.0.0.0:2 -- true": "must be on loopback",
 		"enforce web yes": "on or off",
 		"allow web":       "CALLER is missing",

@@ -24,12 +24,17 @@ var signalsToPassOn = []os.Signal{
 }
 
 // startChild starts a child that shares the terminal and the process group of this process.
-func startChild(command *exec.Cmd) (*childProcess, error) {
+// It starts none if ctx has ended, because the child would miss the signal that has ended it.
+func startChild(ctx context.Context, command *exec.Cmd) (*childProcess, error) {
 	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
 	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits
 	// that only if nothing here listens for them.
 	notIgnored := slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)
 	signal.Notify(c.signals, notIgnored...)
+	if err := ctx.Err(); err != nil {
+		signal.Stop(c.signals)
+		return nil, err
+	}
 	if err := c.command.Start(); err != nil {
 		signal.Stop(c.signals)
 		return nil, &StartError{err}
@@ -37,14 +42,17 @@ func startChild(command *exec.Cmd) (*childProcess, error) {
 	return c, nil
 }
 
-// wait passes on signals until the child exits, and calls beforeStop before it passes on SIGTERM or
-// SIGINT. It returns an [ExitError] if the status is not 0.
-func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
+// wait passes on signals until the child exits. Before it passes on the first SIGTERM or SIGINT, it
+// calls beforeStop, with a context that ends when the child exits. It returns an [ExitError] if the
+// status is not 0.
+func (c *childProcess) wait(ctx context.Context, beforeStop func(childRuns context.Context)) error {
+	childRuns, markExited := context.WithCancel(ctx)
+	prepareStop := sync.OnceFunc(func() { beforeStop(childRuns) })
 	var passingOn sync.WaitGroup
 	passingOn.Go(func() {
 		for s := range c.signals {
 			if s == syscall.SIGTERM || s == syscall.SIGINT {
-				beforeStop()
+				prepareStop()
 			}
 			if !sentByTerminal(s) {
 				_ = c.command.Process.Signal(s) // fails if the child has exited
@@ -54,6 +62,7 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func()) error {
 
 	status, err := waitForChild(ctx, c.command.Process.Pid)
 	_ = c.command.Wait() // The process is gone, so this only releases its resources.
+	markExited()
 	signal.Stop(c.signals)
 	close(c.signals)
 	passingOn.Wait()

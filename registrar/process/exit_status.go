@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // The exit statuses that a POSIX shell uses.
@@ -26,6 +29,21 @@ type ExitError struct {
 
 func (e *ExitError) Error() string {
 	return fmt.Sprintf("the process exited with status %d", e.Status)
+}
+
+// describeExit says for the history how a child has ended. It takes the result of waiting for it.
+func describeExit(err error) string {
+	exit, hasFailed := errors.AsType[*ExitError](err)
+	switch {
+	case err == nil:
+		return "status 0"
+	case !hasFailed:
+		return err.Error()
+	case exit.Signal != 0:
+		return "killed by " + cmp.Or(unix.SignalName(exit.Signal), exit.Signal.String())
+	default:
+		return fmt.Sprintf("status %d", exit.Status)
+	}
 }
 
 // StartError reports that the child could not be started.

@@ -1,6 +1,6 @@
-// Package process manages the child of muster run. It starts the child, passes on signals to it,
-// and keeps it registered while it can respond ([Run]). It also reaps orphans if this process is
-// PID 1.
+// Package process manages the application of muster run. It starts it as a child, passes on signals
+// to it, and keeps it registered while it can respond ([Run]). [RunUnregistered] and [KeepRegistered]
+// each do one half of that. The package also reaps orphans if this process is PID 1.
 //
 // This package is part of the command line. It is not a stable API.
 package process
@@ -8,34 +8,28 @@ package process
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os/exec"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
 
-const (
-	// The port of the child is tried every startInterval until it is open, and then every
-	// portInterval.
-	startInterval = 100 * time.Millisecond
-	portInterval  = time.Second
-
-	// slowStart is how long the port may stay closed at the start before the user is told.
-	slowStart = 10 * time.Second
-)
-
-// Config says how [Run] registers the child. All functions are required. Run calls them one at a
-// time, from several goroutines, and never after it has returned. A function that gets a context
-// must return when the context ends, because Run waits for it before it passes on SIGTERM or
-// SIGINT, and before it returns.
+// Config says how an application is registered. All clients and functions are required. The
+// functions are called from several goroutines, but not after [Run] or [KeepRegistered] has returned.
+// One that gets a context must return when the context ends, because a stop waits for it.
 type Config struct {
-	Client    *client.Client // Run does not close it.
+	Client    *client.Client    // is not closed
+	API       *apiclient.Client // for single requests to the same cluster; is not closed
 	Instance  registry.Instance
-	WatchPort bool          // register only when the port accepts TCP connections, and report when it refuses them
-	Drain     time.Duration // longest time that SIGTERM and SIGINT wait for the drain
+	WatchPort bool // register only when the port accepts TCP connections, and report when it refuses them
+
+	Drain         time.Duration // longest time that a stop waits for the drain
+	ShutdownDelay time.Duration // how long a stop waits after the drain
 
 	// CheckAccess runs first, and must return soon. Its error does not stop the registration.
 	CheckAccess func() error
@@ -44,102 +38,189 @@ type Config struct {
 	// It is retried until it succeeds.
 	SetAddress func(context.Context, *registry.Instance) error
 
+	// CheckAddress gets that address. After an error, the instance is not registered.
+	CheckAddress func(string) error
+
 	// Observe follows the registration, and must block until the context ends.
 	Observe func(context.Context, *client.Registration)
 
-	// OnRetry gets the reason why the address or the port delays the registration.
+	// OnReady is called once: when the instance is registered and healthy, or when the application
+	// listens and the registry is down.
+	OnReady func()
+
+	// OnRetry gets the reason why the instance is not registered yet.
 	OnRetry func(error)
 
-	// OnError gets the error of CheckAccess, or of a registration, drain or deregistration.
+	// OnError gets all other problems, such as the error of CheckAccess or of a drain.
 	OnError func(error)
 }
 
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits.
-// Before it passes on the first SIGTERM or SIGINT, it drains the instance. Neither the end of ctx
-// nor a failed registration stops the child.
+// Before it passes on the first SIGTERM or SIGINT, it drains the instance. Once the child runs,
+// neither the end of ctx nor a failed registration stops it.
 //
 // Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child,
 // and another error if it can't wait. As PID 1, Run reaps all children, so nothing else may wait
 // for a child at the same time.
 func Run(ctx context.Context, command *exec.Cmd, c Config) error {
-	child, err := startChild(command)
+	child, err := startChild(ctx, command)
 	if err != nil {
 		return err
 	}
 	ctx = context.WithoutCancel(ctx) // The child decides what happens after a signal.
+	k := &keeper{Config: c, hasChild: true}
+	k.start(ctx)
 
-	serving, cancel := context.WithCancel(ctx)
-	defer cancel()
-	result := make(chan *client.Registration, 1)
-	go func() { result <- c.keepRegistered(serving) }()
-	stopServing := sync.OnceValue(func() *client.Registration {
-		cancel()
-		return <-result
+	toldToStop := false
+	childErr := child.wait(ctx, func(childRuns context.Context) {
+		toldToStop = true
+		k.drain(childRuns)
 	})
-	drain := sync.OnceFunc(func() {
-		r := stopServing()
-		if r == nil {
-			return
-		}
-		draining, cancel := context.WithTimeout(ctx, c.Drain)
-		defer cancel()
-		if err := r.Drain(draining); err != nil && !errors.Is(err, registry.ErrSuperseded) {
-			c.OnError(err)
-		}
-	})
-
-	childErr := child.wait(ctx, drain)
-	if r := stopServing(); r != nil {
-		if err := r.Close(ctx); err != nil {
-			c.OnError(err)
-		}
+	exit := ""
+	if !toldToStop {
+		exit = describeExit(childErr)
 	}
+	k.close(ctx, exit)
 	return childErr
 }
 
-// keepRegistered registers the instance as soon as it can respond, and watches it until ctx ends.
-// It returns the registration, or nil if there is none.
-func (c *Config) keepRegistered(ctx context.Context) *client.Registration {
-	if err := c.CheckAccess(); err != nil {
-		c.OnError(err)
-	}
-
-	setAddress := func() error { return c.SetAddress(ctx, &c.Instance) }
-	if !c.retry(ctx, time.Second, 0, setAddress) {
-		return nil
-	}
-	connect := func() error { return tryPort(ctx, &c.Instance) }
-	if c.WatchPort && !c.retry(ctx, startInterval, slowStart, connect) {
-		return nil
-	}
-
-	r, err := c.Client.Register(ctx, c.Instance, client.InBackground())
+// RunUnregistered is like [Run], but registers nothing. It calls onStarted when the child runs.
+func RunUnregistered(ctx context.Context, command *exec.Cmd, onStarted func()) error {
+	child, err := startChild(ctx, command)
 	if err != nil {
-		c.OnError(err)
-		return nil
+		return err
 	}
-	if c.WatchPort {
-		stop := concurrent.Start(ctx, func(ctx context.Context) { reportPort(ctx, r, &c.Instance) })
-		defer stop()
-	}
-	c.Observe(ctx, r)
-	return r
+	onStarted()
+	return child.wait(context.WithoutCancel(ctx), func(context.Context) {})
 }
 
-// retry repeats a step before the registration until it succeeds.
-// It reports the first error after the quiet time, and returns false if ctx ends.
-func (c *Config) retry(ctx context.Context, interval, quiet time.Duration, step func() error) bool {
+// KeepRegistered is like [Run] for an application that something else has started.
+// When ctx ends, it drains the instance and returns.
+func KeepRegistered(ctx context.Context, c Config) {
+	k := &keeper{Config: c}
+	k.start(ctx)
+	ReapOrphans(ctx)
+	<-ctx.Done()
+
+	ctx = context.WithoutCancel(ctx)
+	k.drain(ctx)
+	k.close(ctx, "")
+}
+
+// keeper keeps one application registered.
+type keeper struct {
+	Config
+	hasChild bool
+	stop     func() // ends the goroutine, and waits for it
+
+	// The goroutine owns the following fields and Instance, until stop has returned.
+	readiness    readiness
+	predecessor  *predecessor         // nil unless the instance was taken from an application that still listened
+	registration *client.Registration // nil until the instance may be registered
+}
+
+func (k *keeper) start(ctx context.Context) {
+	k.readiness.notify = sync.OnceFunc(k.OnReady)
+	k.stop = concurrent.Start(ctx, k.run)
+}
+
+// run registers the instance as soon as it can respond, and watches it until ctx ends.
+func (k *keeper) run(ctx context.Context) {
+	if err := k.CheckAccess(); err != nil {
+		k.OnError(err)
+	}
+	if !k.awaitAddress(ctx) {
+		return
+	}
+	if err := k.CheckAddress(k.Instance.Address); err != nil {
+		k.OnError(fmt.Errorf("not registered: %w", err))
+		return
+	}
+	if !k.awaitPort(ctx) {
+		return
+	}
+	option, ok := k.awaitTurn(ctx)
+	if !ok {
+		return
+	}
+	r, err := k.Client.Register(ctx, k.Instance, option)
+	if err != nil {
+		k.OnError(err)
+		return
+	}
+	k.registration = r
+
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() { k.Observe(ctx, r) })
+	if k.WatchPort {
+		watching.Go(func() { reportPort(ctx, r, &k.Instance) })
+	}
+	k.awaitHealthy(ctx)
+}
+
+// awaitAddress returns false if ctx ends before the address of the instance is known.
+func (k *keeper) awaitAddress(ctx context.Context) bool {
+	return retry{interval: time.Second, report: k.OnRetry}.do(ctx, func() error {
+		err := k.SetAddress(ctx, &k.Instance)
+		if err != nil && k.listensAtAnyAddress(ctx) {
+			k.readiness.observeRegistry(ctx, err)
+		}
+		return err
+	})
+}
+
+// drain takes the application out of discovery, and waits until its callers know that. The end of
+// ctx only shortens the shutdown delay.
+func (k *keeper) drain(ctx context.Context) {
+	k.stop()
+	if k.registration == nil {
+		return
+	}
+	draining, cancel := context.WithTimeout(context.WithoutCancel(ctx), k.Drain)
+	defer cancel()
+	k.giveBack(draining)
+	if err := k.registration.Drain(draining); err != nil && !errors.Is(err, registry.ErrSuperseded) {
+		k.OnError(err)
+	}
+	concurrent.Sleep(ctx, k.ShutdownDelay)
+}
+
+// close ends the registration, unless a drain has done that. exit is empty after a requested stop.
+func (k *keeper) close(ctx context.Context, exit string) {
+	k.stop()
+	if k.registration == nil {
+		return
+	}
+	k.giveBack(ctx)
+	if err := k.registration.CloseAfterExit(ctx, exit); err != nil {
+		k.OnError(err)
+	}
+}
+
+// slowStart is how long the application may need for a step of its start before the user is told.
+const slowStart = 10 * time.Second
+
+// retry repeats a step of the start.
+type retry struct {
+	interval time.Duration
+	quiet    time.Duration // errors are expected for this long
+	report   func(error)   // gets the first error after the quiet time
+}
+
+// do calls step until it succeeds. It returns false if ctx ends first.
+func (r retry) do(ctx context.Context, step func() error) bool {
 	start := time.Now()
 	reported := false
 	for err := step(); err != nil; err = step() {
-		reportIsDue := !reported && time.Since(start) >= quiet
+		reportIsDue := !reported && time.Since(start) >= r.quiet
 		if reportIsDue && ctx.Err() == nil {
-			c.OnRetry(err)
+			r.report(err)
 			reported = true
 		}
-		if !concurrent.Sleep(ctx, interval) {
+		if !concurrent.Sleep(ctx, r.interval) {
 			return false
 		}
 	}
-	return true
+	return ctx.Err() == nil
 }

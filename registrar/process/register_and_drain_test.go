@@ -26,8 +26,10 @@ func runWithClosedPort(t *testing.T, script string) error {
 		Observe: func(context.Context, *client.Registration) {
 			t.Error("registered, want no registration while the port is closed")
 		},
-		OnRetry: func(error) {},
-		OnError: func(err error) { t.Errorf("got %v, want no error", err) },
+		CheckAddress: func(string) error { return nil },
+		OnReady:      func() { t.Error("ready while the port is closed") },
+		OnRetry:      func(error) {},
+		OnError:      func(err error) { t.Errorf("got %v, want no error", err) },
 	})
 }
 

@@ -6,11 +6,36 @@ import (
 	"net"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/registry"
 )
+
+// The port is tried every startInterval until it is open, and then every portInterval.
+const (
+	startInterval = 100 * time.Millisecond
+	portInterval  = time.Second
+)
+
+// awaitPort returns false if ctx ends before the port of the instance is open.
+func (k *keeper) awaitPort(ctx context.Context) bool {
+	if !k.WatchPort {
+		return true
+	}
+	connect := func() error { return tryPort(ctx, &k.Instance) }
+	return retry{interval: startInterval, quiet: slowStart, report: k.OnRetry}.do(ctx, connect)
+}
+
+// listensAtAnyAddress stands in for [keeper.awaitPort] while the address of the instance is unknown.
+func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
+	if !k.WatchPort || len(sockets.ListeningAt(k.Instance.Port)) > 0 {
+		return true
+	}
+	return tryPort(ctx, &registry.Instance{Address: "localhost", Port: k.Instance.Port}) == nil
+}
 
 // reportPort reports when the port of an instance is closed or opened again, until ctx ends. A
 // timeout is not reported, because that would take all instances of an overloaded service out of

@@ -95,7 +95,7 @@ func BenchmarkMutualTLS(b *testing.B) {
 		return &callPath{name: name, call: call, pids: []int{first.command.Process.Pid, second.command.Process.Pid}}
 	}
 	forward := s.start("backend",
-		fmt.Sprintf("run backend --port %d --identity --forward %s -- sleep 600", testutil.FreePorts(b, 0), backend))
+		fmt.Sprintf("run backend --port %d --allow-plain --forward %s", testutil.FreePorts(b, 0), backend))
 	plain, secure, outer, inner := testutil.FreeAddress(b), testutil.FreeAddress(b), testutil.FreeAddress(b),
 		testutil.FreeAddress(b)
 	comparePaths(b,

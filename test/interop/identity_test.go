@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -40,8 +41,9 @@ import (
 )
 
 const (
-	instanceHost = "127.0.0.2" // All traffic between services has this address, and no other traffic has.
-	secret       = "card 4111-1111-1111-1111"
+	instanceHost    = "127.0.0.2" // All traffic between services has this address.
+	applicationHost = "127.0.0.3" // behind --forward
+	secret          = "card 4111-1111-1111-1111"
 )
 
 // secureSystem is a secure cluster in which each application has a token of its own.
@@ -176,14 +178,17 @@ func (s *secureSystem) runPython(name, flags, script string, args ...string) (st
 	}
 }
 
-func (s *secureSystem) serveOrders(identity bool) (stop func()) {
+func (s *secureSystem) serveOrders() (stop func()) {
+	port := testutil.FreePorts(s.t, 0)
+	defer s.awaitHealthy("orders", port)
+	return s.runPython("orders", fmt.Sprint("--port ", port), "orders.py", instanceHost, fmt.Sprint(port))
+}
+
+func (s *secureSystem) forwardOrders(flags string) (stop func()) {
 	port := testutil.FreePorts(s.t, 0, 1)
 	defer s.awaitHealthy("orders", port)
-	if identity {
-		return s.runPython("orders", fmt.Sprintf("--port %d --identity --forward 127.0.0.1:%d", port, port+1),
-			"orders.py", "127.0.0.1", fmt.Sprint(port+1))
-	}
-	return s.runPython("orders", fmt.Sprint("--port ", port), "orders.py", instanceHost, fmt.Sprint(port))
+	flags += fmt.Sprintf(" --port %d --forward %s:%d", port, applicationHost, port+1)
+	return s.runPython("orders", flags, "orders.py", applicationHost, fmt.Sprint(port+1))
 }
 
 func postSecret(c *http.Client, url string) error {
@@ -244,12 +249,15 @@ func capture(t *testing.T) (stop func() (packets, readable int)) {
 	const ipv4 = 0x0008 // ETH_P_IP in the byte order of the network
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, ipv4)
 	must(t, err)
-	socket, host, packet := os.NewFile(uintptr(fd), "packets"), net.ParseIP(instanceHost), make([]byte, 1<<16)
+	socket, packet := os.NewFile(uintptr(fd), "packets"), make([]byte, 1<<16)
 	var reading sync.WaitGroup
 	var packets, readable int
 	reading.Go(func() {
 		for n, err := socket.Read(packet); err == nil; n, err = socket.Read(packet) {
-			if host.Equal(packet[12:16]) || host.Equal(packet[16:20]) {
+			has := func(host string) bool {
+				return net.IP(packet[12:16]).String() == host || net.IP(packet[16:20]).String() == host
+			}
+			if has(instanceHost) && !has(applicationHost) {
 				if packets++; bytes.Contains(packet[:n], []byte(secret)) ||
 					bytes.Contains(packet[:n], []byte("HTTP/1.")) {
 					readable++
@@ -273,8 +281,8 @@ func TestMutualTLSFailsNoCall(t *testing.T) {
 	stopCapture := capture(t)
 	_, stopPayments := s.serve("payments", registry.CheckHTTP, false)
 	_, stopLedger := s.serve("ledger", registry.CheckGRPC, false)
-	stopOrders, stopGo := s.serveOrders(false), s.callFromGo(false, &calls)
-	stopPython := s.runPython("web", "--port 1 --watch-port=false --proxy", "caller.py", secret, results)
+	stopOrders, stopGo := s.serveOrders(), s.callFromGo(false, &calls)
+	stopPython := s.runPython("web", "--proxy", "caller.py", secret, results)
 	time.Sleep(3 * time.Second)
 	if _, readable := stopCapture(); readable == 0 {
 		t.Error("the capture finds no plain text in plain calls")
@@ -284,31 +292,39 @@ func TestMutualTLSFailsNoCall(t *testing.T) {
 	must(t, s.operator("tls issue --services --dir "+s.pki))
 	time.Sleep(2 * auth.ReloadInterval)
 
-	t.Log("step 2: restarts; payments before its callers, and the others after them")
+	t.Log("step 2: restarts; payments and orders before their callers, and ledger after them")
 	s.serve("payments", registry.CheckHTTP, true)
 	stopPayments()
+	stopMigratingOrders := s.forwardOrders("--allow-plain")
+	stopOrders()
 	time.Sleep(2 * time.Second)
 	stopNewGo := s.callFromGo(true, &calls)
-	stopNewPython := s.runPython("web", "--port 2 --watch-port=false --proxy --identity", "caller.py", secret, results)
+	stopNewPython := s.runPython("web", "--proxy --identity", "caller.py", secret, results)
 	stopGo()
 	stopPython()
 	time.Sleep(2 * time.Second)
 	s.serve("ledger", registry.CheckGRPC, true)
 	stopLedger()
-	s.serveOrders(true)
-	stopOrders()
 
 	t.Log("step 3: the rules")
 	stopCapture = capture(t)
-	for _, service := range []string{"ledger", "orders"} {
+	must(t, s.operator("allow ledger shop web"))
+	s.await(func() error { return s.operator("enforce ledger on") })
+	for _, service := range []string{"payments", "orders"} {
 		must(t, s.operator("allow "+service+" shop web"))
-		s.await(func() error { return s.operator("enforce " + service + " on") })
+		err := s.operator("enforce " + service + " on")
+		if !strings.Contains(fmt.Sprint(err), "would be refused: 127.0.0.1") {
+			t.Errorf("got %v, want the plain callers from before their restart", err)
+		}
+		must(t, s.operator("enforce "+service+" on --force"))
 	}
-	must(t, s.operator("allow payments shop web"))
-	if err := s.operator("enforce payments on"); !strings.Contains(fmt.Sprint(err), "would be refused: 127.0.0.1") {
-		t.Errorf("got %v, want the plain callers from before their restart", err)
-	}
-	must(t, s.operator("enforce payments on --force"))
+
+	t.Log("orders without --allow-plain, also while its rules are not enforced")
+	s.forwardOrders("")
+	stopMigratingOrders()
+	must(t, s.operator("enforce orders off"))
+	time.Sleep(2 * time.Second)
+	s.await(func() error { return s.operator("enforce orders on") })
 
 	next := testutil.NewPKI(t)
 	for _, step := range [][]string{
@@ -338,6 +354,36 @@ func TestMutualTLSFailsNoCall(t *testing.T) {
 	if failed := bytes.ReplaceAll(fromPython, []byte("ok\n"), nil); len(failed) > 0 || len(fromPython) == 0 ||
 		readable > 0 || packets == 0 {
 		t.Errorf("want no readable packet, and no failed call from Python: %.1000s", failed)
+	}
+}
+
+func TestBurstOfConnectionsFailsNone(t *testing.T) {
+	const connections = 2000
+	s := startSecureSystem(t, 1)
+	application := httptest.NewServer(http.HandlerFunc(echo))
+	defer application.Close()
+	for service, flags := range map[string]string{"strict": "", "migrating": "--allow-plain"} {
+		port := testutil.FreePorts(t, 0)
+		s.start(service, fmt.Sprintf("run %s --port %d --forward %s %s",
+			service, port, application.Listener.Addr(), flags))
+		s.awaitHealthy(service, port)
+	}
+	s.serve("sdk", registry.CheckHTTP, true)
+
+	dialer, err := mesh.NewDialer(s.client("shop", true)) // It does not try an instance twice.
+	must(t, err)
+	defer dialer.Close()
+	caller := &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}}
+	for _, service := range []string{"strict", "migrating", "sdk"} {
+		failures := make([]error, connections)
+		var calls sync.WaitGroup
+		for n := range connections {
+			calls.Go(func() { failures[n] = postSecret(caller, "http://"+service) })
+		}
+		calls.Wait()
+		if failures = slices.DeleteFunc(failures, func(err error) bool { return err == nil }); len(failures) > 0 {
+			t.Errorf("%s: %d of %d connections have failed: %v", service, len(failures), connections, failures[0])
+		}
 	}
 }
 
@@ -400,7 +446,7 @@ http {
 }`, port, payments))
 	start(t, "nginx", "-p", dir, "-c", dir+"/nginx.conf", "-e", "stderr")
 	must(t,
-		s.operator(fmt.Sprint("register gateway --identity --check-http / --interval 1s --address 127.0.0.1 --port ",
+		s.operator(fmt.Sprint("register gateway --mtls --check-http / --interval 1s --address 127.0.0.1 --port ",
 			port)))
 	s.awaitHealthy("gateway", port)
 	shop := s.httpClient(s.client("shop", true))
@@ -413,7 +459,7 @@ func TestForwardDeliversAllAfterTheApplicationHasExited(t *testing.T) {
 server = socket.create_server(("127.0.0.1", %d))
 while not (conn := server.accept()[0]).recv(1): pass
 conn.sendall(bytes(%d))`
-	s.start("files", fmt.Sprintf("run files --port %d --identity --forward 127.0.0.1:%d -- python3 -c", port, port+1),
+	s.start("files", fmt.Sprintf("run files --port %d --forward 127.0.0.1:%d -- python3 -c", port, port+1),
 		fmt.Sprintf(script, port+1, size))
 	s.awaitHealthy("files", port)
 	dialer, err := mesh.NewDialer(s.client("shop", true))

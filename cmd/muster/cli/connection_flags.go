@@ -43,6 +43,11 @@ func (c *ConnectionFlags) Client() (*apiclient.Client, error) {
 	return client, nil
 }
 
+// HedgingClient is like [ConnectionFlags.Client], but soon asks another node if one does not respond.
+func (c *ConnectionFlags) HedgingClient() (*apiclient.Client, error) {
+	return apiclient.NewWith(apiclient.Options{Addresses: c.Addr, Credentials: c.Credentials, Hedge: true})
+}
+
 // SDKClient returns a client with the nodes and credentials of the flags, and the other settings of
 // config. The caller must close it.
 func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error) {
@@ -67,7 +72,7 @@ const AccessCheckTimeout = time.Second
 // the registration of the services. A registry that is down is no error. The check continues after
 // ctx has ended, so that even a short run reports the cause.
 func (c *ConnectionFlags) CheckAccess(ctx context.Context, services ...string) error {
-	client, err := apiclient.NewWith(apiclient.Options{Addresses: c.Addr, Credentials: c.Credentials, Hedge: true})
+	client, err := c.HedgingClient()
 	if err != nil {
 		return err
 	}

@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"slices"
 
-	"github.com/prometheus/procfs"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/sockets"
 )
 
 // packagedSettings is the configuration file of the node in the deb and rpm packages.
@@ -53,24 +52,10 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 
 // listeningAddresses returns where this machine listens for TCP.
 func listeningAddresses() (addresses []netip.AddrPort) {
-	const listenState = 10 // TCP_LISTEN in the kernel's tcp_states.h
-	for _, socket := range LocalSockets() {
-		if ip, ok := netip.AddrFromSlice(socket.LocalAddr); ok && socket.St == listenState {
-			addresses = append(addresses, netip.AddrPortFrom(ip.Unmap(), uint16(socket.LocalPort)))
+	for _, s := range sockets.All() {
+		if s.Network == "tcp" && s.Listening {
+			addresses = append(addresses, s.Local)
 		}
 	}
 	return addresses
-}
-
-// LocalSockets returns the TCP and UDP sockets of this machine. It finds them only on Linux.
-func LocalSockets() procfs.NetTCP {
-	proc, err := procfs.NewDefaultFS()
-	if err != nil {
-		return nil
-	}
-	tcp4, _ := proc.NetTCP()  //nolint:staticcheck // needs no netlink library
-	tcp6, _ := proc.NetTCP6() //nolint:staticcheck // needs no netlink library
-	udp4, _ := proc.NetUDP()
-	udp6, _ := proc.NetUDP6()
-	return slices.Concat(tcp4, tcp6, procfs.NetTCP(udp4), procfs.NetTCP(udp6))
 }

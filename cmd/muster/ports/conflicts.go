@@ -10,9 +10,8 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/prometheus/procfs"
-
 	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/sockets"
 )
 
 // Address is an address that this process will listen on.
@@ -92,19 +91,9 @@ func (a Address) Explain(err error) error {
 // process" if it is unknown. Only root can find the processes of other users.
 func portOwner(address string) string {
 	_, port, _ := net.SplitHostPort(address)
-	var sockets []string // as they appear among the file descriptors of a process
-	for _, socket := range cli.LocalSockets() {
-		if strconv.FormatUint(socket.LocalPort, 10) == port {
-			sockets = append(sockets, fmt.Sprintf("socket:[%d]", socket.Inode))
-		}
-	}
-	processes, _ := procfs.AllProcs()
-	for _, p := range processes {
-		targets, _ := p.FileDescriptorTargets()
-		if slices.ContainsFunc(targets, func(target string) bool { return slices.Contains(sockets, target) }) {
-			name, _ := p.Comm()
-			return fmt.Sprintf("%s (pid %d)", name, p.PID)
-		}
+	hasOtherPort := func(s sockets.Socket) bool { return strconv.Itoa(int(s.Local.Port())) != port }
+	if name, pid, ok := sockets.Holder(slices.DeleteFunc(sockets.All(), hasOtherPort)); ok {
+		return fmt.Sprintf("%s (pid %d)", name, pid)
 	}
 	return "another process"
 }

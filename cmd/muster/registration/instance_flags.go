@@ -36,6 +36,8 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.Var(r.metadata, "meta", "metadata of the instance; can be repeated")
 	flags.StringVar(&r.instance.Zone, "zone", "", "zone of the instance")
 	flags.IntVar(&r.instance.Weight, "weight", 0, "share of the traffic, 1 to 65535 (default 100)")
+	flags.BoolVar(&r.instance.Identity, "mtls", false,
+		"the application itself accepts mutual TLS, with the certificate of the service")
 	flags.DurationVar(&r.ttl, "ttl", 0,
 		"lease: the instance becomes unhealthy without a heartbeat for this long (default no lease)")
 	flags.DurationVar(&r.deregisterAfter, "deregister-after", 0,

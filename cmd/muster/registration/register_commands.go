@@ -98,8 +98,6 @@ process registers the same id, the command leaves the instance to it and exits w
 		},
 	}
 	r.addTo(cmd.Flags())
-	cmd.Flags().BoolVar(&r.instance.Identity, "identity", false,
-		"the application itself accepts mutual TLS, with the certificate of the service")
 	cmd.Flags().BoolVar(&keep, "keep", false, "keep running, send heartbeats, and deregister the instance on exit")
 	return cmd
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/client"
@@ -15,56 +17,114 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// startForwarder serves the port of an instance for an application at another address.
+// forwarderStop is how long callers may take to receive what a child has sent before it exited.
+const forwarderStop = time.Minute
+
+// parseForward returns the address of --forward. localhost stands for the loopback address with the IP
+// version of the instance.
+func parseForward(text, instanceAddress string) (netip.AddrPort, error) {
+	literal := text
+	if port, isLocalhost := strings.CutPrefix(strings.ToLower(text), "localhost:"); isLocalhost {
+		literal = net.JoinHostPort(loopbackFor(instanceAddress).String(), port)
+	}
+	application, err := netip.ParseAddrPort(literal)
+	isComplete := err == nil && application.Port() != 0
+	if !isComplete || !application.Addr().IsLoopback() {
+		return application, cli.Usagef("--forward must be on loopback, "+
+			"such as 127.0.0.1:8001, because it carries plain text; not %q", text)
+	}
+	application = netip.AddrPortFrom(application.Addr().Unmap(), application.Port())
+	return application, checkIPVersion(application, instanceAddress)
+}
+
+// loopbackFor returns ::1 for an IPv6 address, and otherwise 127.0.0.1.
+func loopbackFor(address string) netip.Addr {
+	if ip, err := netip.ParseAddr(address); err == nil && ip.Unmap().Is6() {
+		return netip.IPv6Loopback()
+	}
+	return netip.MustParseAddr("127.0.0.1")
+}
+
+// checkIPVersion returns an error if the forwarder can't connect to the application from the address
+// of the instance.
+func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
+	isIP := net.ParseIP(instanceAddress) != nil
+	needed := loopbackFor(instanceAddress)
+	if isIP && needed.Is4() != application.Addr().Is4() {
+		return cli.Usagef("--forward %s has another IP version than the address %s, so the application would see "+
+			"all callers on loopback and might trust them; use --forward %s",
+			application, instanceAddress, netip.AddrPortFrom(needed, application.Port()))
+	}
+	return nil
+}
+
+// describeAdmission says which callers get in through the forwarder.
+func (r *runFlags) describeAdmission() string {
+	text := fmt.Sprintf("port %d accepts only mutual TLS: from the allowed services if the rules of %s are enforced, "+
+		"or else from all services; for a migration, --allow-plain also admits callers without an identity",
+		r.instance.Port, r.service)
+	if r.allowPlain {
+		text = fmt.Sprintf("port %d accepts everybody, also in plain text (--allow-plain), "+
+			"unless the rules of %s are enforced; "+
+			"a server that speaks first or has its own TLS gets only callers with an identity",
+			r.instance.Port, r.service)
+	}
+	if proxy.ForwardsFromLoopback {
+		text += "; warning: on this system, the application sees all callers on loopback, so it must not trust that"
+	}
+	return text
+}
+
+// startForwarder serves the port of the instance for the application at --forward.
 // The caller must call stop.
-func startForwarder(
-	ctx context.Context, sdk *client.Client, i *registry.Instance, application string,
-) (stop func(), _ error) {
+func (r *runFlags) startForwarder(ctx context.Context, sdk *client.Client) (stop func(), _ error) {
+	i := &r.instance
 	host := "" // all addresses of this machine
 	if net.ParseIP(i.Address) != nil && process.IsLocal(ctx, i.Address) {
 		host = i.Address
 	}
-	if !hasOwnPort(application, host, i.Port) {
-		return nil, cli.Usagef("--forward %s needs a port of its own: "+
-			"the application listens there, and this command at --port", application)
+	sharesHost := host == "" || net.ParseIP(host).Equal(r.application.Addr().AsSlice())
+	if sharesHost && int(r.application.Port()) == i.Port {
+		return nil, cli.Usagef("--forward %s needs a port of its own: the application listens there, and this "+
+			"command at --port; to use the same number, set --address to another address of this machine", r.forward)
 	}
+
 	address := net.JoinHostPort(host, strconv.Itoa(i.Port))
-	forwarder, err := proxy.StartForwarder(sdk, address, application)
+	forwarder, err := proxy.StartForwarder(ctx, proxy.ForwarderConfig{
+		Client:      sdk,
+		Listen:      address,
+		Application: r.application,
+		WatchPort:   r.watchPort,
+	})
 	if err != nil {
 		return nil, ports.Address{Address: address, Flag: "--port"}.Explain(err)
 	}
-	return forwarder.Close, nil
-}
-
-// hasOwnPort reports whether the application can listen at its address while the forwarder listens
-// at host and port. An empty host means all addresses.
-func hasOwnPort(application, host string, port int) bool {
-	target, err := net.ResolveTCPAddr("tcp", application)
-	if err != nil || target.Port == 0 {
-		return false
+	limit := forwarderStop
+	if len(r.command) == 0 {
+		limit = r.drain // The application goes on, so a connection pool would never become idle.
 	}
-	sharesHost := host == "" || target.IP.Equal(net.ParseIP(host))
-	return !sharesHost || target.Port != port
+	return func() {
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+		defer cancel()
+		forwarder.Close(closing)
+	}, nil
 }
 
 // warnIfExposed warns if callers can reach the application at the address of its instance, which
 // bypasses the access rules.
-func warnIfExposed(ctx context.Context, p *cli.Program, i *registry.Instance, application string) {
-	if application == "" {
-		return
-	}
-	target, err := net.ResolveTCPAddr("tcp", application)
-	if err != nil || target.Port == i.Port {
+func warnIfExposed(ctx context.Context, p *cli.Program, i *registry.Instance, application netip.AddrPort) {
+	port := int(application.Port())
+	if port == i.Port || i.Address == application.Addr().String() {
 		return
 	}
 
 	dialer := net.Dialer{Timeout: time.Second}
-	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(i.Address, strconv.Itoa(target.Port)))
+	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(i.Address, strconv.Itoa(port)))
 	if err != nil {
 		return
 	}
 	defer func() { _ = conn.Close() }()
-	if exposed := conn.RemoteAddr().String(); exposed != target.String() {
+	if exposed := conn.RemoteAddr().String(); exposed != application.String() {
 		fmt.Fprintf(p.Stderr, "muster: warning: the application also accepts connections at %s, "+
 			"without TLS and access rules; make it listen only at %s\n", exposed, application)
 	}

@@ -1,0 +1,244 @@
+package registration
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/cmd/muster/sidecar"
+	"github.com/musterhq/muster/internal/tracing"
+	"github.com/musterhq/muster/proxy"
+	"github.com/musterhq/muster/proxy/proxyenv"
+	"github.com/musterhq/muster/registrar/process"
+	"github.com/musterhq/muster/registrar/process/systemd"
+	"github.com/musterhq/muster/registry"
+)
+
+// runProxyStop is how long the proxy may take to pass on what the process has sent before it exited.
+const runProxyStop = 2 * time.Second
+
+// notifySocket is the variable in which systemd says where it waits for the end of the start.
+const notifySocket = "NOTIFY_SOCKET"
+
+// run starts what the application needs, and then the application. It returns when that exits, or,
+// without a command, when ctx ends.
+func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
+	child := r.newChild(ctx, p) // before Open removes variables, and before the output is detached
+	var config proxy.Config
+	if r.withProxy {
+		if config, err = r.proxy.Open(ctx); err != nil {
+			return err
+		}
+	}
+	if err := r.identity.Validate(config); err != nil {
+		return err
+	}
+	if child != nil {
+		child.Env = append(child.Env, r.variables(config)...)
+	}
+	p.DetachOutput(cli.ReportLostLines)
+	r.announce(p, config)
+
+	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	tracers, stopTracing := r.startTracing(ctx, r.service, log)
+	defer stopTracing()
+	sdk, err := p.Connection.SDKClient(client.Config{
+		Caller:         r.service,
+		CacheFile:      r.proxy.CacheFile,
+		TracerProvider: tracers,
+		Logger:         slog.New(withoutRegistrationState{log.Handler()}),
+		Identity:       r.identity.Name,
+		IdentityDir:    r.identity.Dir,
+		RefusePlain:    r.forward != "" && !r.allowPlain,
+	})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = sdk.Close() }()
+
+	stopIdentity, err := r.identity.Start(ctx, sdk)
+	if err != nil {
+		return err
+	}
+	defer stopIdentity()
+	if r.forward != "" {
+		stop, err := r.startForwarder(ctx, sdk)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
+	if r.withProxy {
+		config.Client = sdk
+		config.Tracers = tracers
+		config.Logger = log
+		stop, err := sidecar.StartProxy(ctx, config)
+		if err != nil {
+			return err
+		}
+		defer stop(runProxyStop)
+	}
+
+	if !r.registers() {
+		return runUnregistered(ctx, p, child)
+	}
+	return r.runRegistered(ctx, p, sdk, child, describeProxy(config))
+}
+
+// newChild returns nil without a command. The child writes directly to the terminal or pipe.
+func (r *runFlags) newChild(ctx context.Context, p *cli.Program) *exec.Cmd {
+	if len(r.command) == 0 {
+		return nil
+	}
+	//nolint:gosec // the user's command
+	child := exec.CommandContext(context.WithoutCancel(ctx), r.command[0], r.command[1:]...)
+	child.Stdin = os.Stdin
+	child.Stdout = p.Stdout
+	child.Stderr = p.Stderr
+	// PostgreSQL or Gunicorn would tell systemd that they are ready before they are in discovery.
+	isNotifySocket := func(variable string) bool { return strings.HasPrefix(variable, notifySocket+"=") }
+	child.Env = slices.DeleteFunc(os.Environ(), isNotifySocket)
+	return child
+}
+
+// variables returns what the child needs in its environment to find the proxy and its certificate.
+func (r *runFlags) variables(config proxy.Config) []string {
+	variables := r.identity.Variables()
+	if r.withProxy {
+		variables = append(variables, proxyenv.ForApplication(config.HTTP.Addr())...)
+	}
+	return variables
+}
+
+// announce prints who can call the application, where a user could expect something else.
+func (r *runFlags) announce(p *cli.Program, config proxy.Config) {
+	switch {
+	case !r.registers():
+		fmt.Fprintf(p.Stderr, "muster: %s is not registered, because it has no --port%s\n",
+			r.service, describeProxy(config))
+	case r.forward != "":
+		fmt.Fprintf(p.Stderr, "muster: %s\n", r.describeAdmission())
+	case r.withIdentity && !r.instance.Identity:
+		fmt.Fprintf(p.Stderr, "muster: callers send plain text to port %d; "+
+			"for mutual TLS add --forward, or --mtls if the application accepts it itself\n", r.instance.Port)
+	}
+}
+
+// describeProxy returns the addresses of the proxy for the end of a message, or "" if there is none.
+func describeProxy(config proxy.Config) string {
+	if config.HTTP == nil {
+		return ""
+	}
+	var text strings.Builder
+	for _, a := range sidecar.ProxyAddresses(config) {
+		fmt.Fprintf(&text, "; proxy %s %s", a.Key, a.Value)
+	}
+	return text.String()
+}
+
+func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd) error {
+	return process.RunUnregistered(ctx, child, func() {
+		if err := p.Connection.CheckAccess(ctx); err != nil {
+			fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err))
+		}
+		notifyReady(p)
+	})
+}
+
+// runRegistered keeps the application registered. child is nil if the application already runs.
+func (r *runFlags) runRegistered(
+	ctx context.Context, p *cli.Program, sdk *client.Client, child *exec.Cmd, proxyAddresses string,
+) error {
+	api, err := p.Connection.HedgingClient()
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+
+	notYet := func(err error) {
+		fmt.Fprintf(p.Stderr, "muster: not registered yet, retrying: %s%s\n", err, proxyAddresses)
+	}
+	config := process.Config{
+		Client:        sdk,
+		API:           api,
+		Instance:      r.instance,
+		WatchPort:     r.watchPort,
+		Drain:         r.drain,
+		ShutdownDelay: r.shutdownDelay,
+		CheckAccess:   func() error { return p.Connection.CheckAccess(ctx, r.service) },
+		SetAddress:    func(ctx context.Context, i *registry.Instance) error { return setAddress(ctx, p, &i.Address) },
+		Observe: func(ctx context.Context, registration *client.Registration) {
+			kept := keptRegistration{Registration: registration, stderr: p.Stderr}
+			if !kept.awaitSuccess(ctx, notYet) {
+				return
+			}
+			i := kept.Instance()
+			fmt.Fprintf(p.Stderr, "muster: registered %s %s at %s%s\n",
+				i.Spelling(), i.ID, cli.AddressOf(&i), proxyAddresses)
+			if r.forward != "" && r.watchPort {
+				warnIfExposed(ctx, p, &i, r.application)
+			}
+			kept.reportProblems(ctx, true)
+		},
+		CheckAddress: func(address string) error {
+			if r.forward == "" {
+				return nil
+			}
+			return checkIPVersion(r.application, address)
+		},
+		OnReady: func() { notifyReady(p) },
+		OnRetry: notYet,
+		OnError: func(err error) { fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err)) },
+	}
+	if child == nil {
+		process.KeepRegistered(ctx, config)
+		return nil
+	}
+	return process.Run(ctx, child, config)
+}
+
+// startTracing returns nil unless there is a proxy and the environment asks for traces. The
+// application reads the same variables, so a value that only the application understands is no
+// error.
+func (r *runFlags) startTracing(
+	ctx context.Context, service string, log *slog.Logger,
+) (_ trace.TracerProvider, stop func()) {
+	if !r.withProxy {
+		return nil, func() {}
+	}
+	tracing.LogErrors(log)
+	tracers, stop, err := tracing.Start(ctx, service)
+	if err != nil {
+		log.WarnContext(ctx, "the proxy exports no traces", "error", err)
+	}
+	return tracers, stop
+}
+
+// withoutRegistrationState leaves out the lines of the SDK that [keptRegistration.reportProblems]
+// prints in its own words.
+type withoutRegistrationState struct{ slog.Handler }
+
+func (h withoutRegistrationState) Handle(ctx context.Context, r slog.Record) error {
+	if r.Message == "registration state changed" {
+		return nil
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
+// notifyReady tells systemd that the start is complete, if the unit waits for that.
+func notifyReady(p *cli.Program) {
+	if socket := p.Getenv(notifySocket); socket != "" {
+		if err := systemd.Notify(socket, "READY=1"); err != nil {
+			fmt.Fprintf(p.Stderr, "muster: can't report the start to systemd: %s\n", err)
+		}
+	}
+}

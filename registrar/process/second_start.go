@@ -1,0 +1,117 @@
+package process
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/sockets"
+	"github.com/musterhq/muster/registry"
+)
+
+// An open port does not prove that the child works. It may belong to an earlier start of the same
+// command, or the child is a job with the settings of a server. Such a child must not take the instance
+// over, because its exit would deregister it. So:
+//
+//  1. An instance that works is taken over only for an application that listens itself. With
+//     SO_REUSEPORT, both listen at the same port.
+//  2. If the earlier application outlives the later one, it gets the instance back.
+
+// predecessor is an application on this machine from which the instance was taken over.
+type predecessor struct {
+	document registry.Instance
+	sockets  []sockets.Socket // at which it listened then
+}
+
+// awaitTurn waits until rule 1 allows the registration, and returns the option for it.
+// It returns false if ctx ends first.
+func (k *keeper) awaitTurn(ctx context.Context) (option client.RegisterOption, ok bool) {
+	ok = retry{interval: readInterval, report: k.OnRetry}.do(ctx, func() (err error) {
+		option, err = k.checkTurn(ctx)
+		return err
+	})
+	return option, ok
+}
+
+// checkTurn returns the option with which the instance may be registered now, or why it may not.
+func (k *keeper) checkTurn(ctx context.Context) (client.RegisterOption, error) {
+	own, _ := sockets.SplitOwn(sockets.ListeningAt(k.Instance.Port))
+	holdsPort := len(own) > 0
+	stored, err := k.readInstance(ctx)
+	k.readiness.observeRegistry(ctx, err)
+	switch {
+	case stored == nil && holdsPort:
+		return client.InBackground(), nil
+	case err != nil:
+		return nil, err
+	case stored == nil:
+		return client.AsStandby(), nil // The holder of the port may be registering at this moment.
+	case stored.Expired:
+		return client.InBackground(), nil
+	case stored.Lease == nil && !k.hasChild:
+		return client.InBackground(), nil // The user replaces 'muster register' for the same application.
+	}
+
+	// With WatchPort, a probe has found the port open. That helps where no socket is visible.
+	sameEndpoint := stored.Address == k.Instance.Normalize().Address && stored.Port == k.Instance.Port
+	others := k.socketsOfOthers(ctx, stored)
+	otherListens := len(others) > 0 || (k.WatchPort && sameEndpoint)
+	listensItself := holdsPort || (k.WatchPort && !sameEndpoint)
+	if otherListens && !listensItself {
+		return nil, fmt.Errorf("%s %s is registered already, and another process listens at its port; "+
+			"a job needs no --port, and a second instance needs a port of its own", stored.Spelling(), stored.ID)
+	}
+	if len(others) > 0 && stored.RegistrationID != "" {
+		k.predecessor = &predecessor{document: *stored, sockets: others}
+	}
+	return client.InBackground(), nil
+}
+
+// socketsOfOthers returns the sockets with which other applications on this machine serve an instance.
+func (k *keeper) socketsOfOthers(ctx context.Context, i *registry.Instance) []sockets.Socket {
+	isOnThisMachine := i.Address == k.Instance.Address || IsLocal(ctx, i.Address)
+	if !isOnThisMachine {
+		return nil
+	}
+	_, others := sockets.SplitOwn(sockets.ListeningAt(i.Port))
+	return slices.DeleteFunc(others, func(s sockets.Socket) bool {
+		ip := s.Local.Addr()
+		return !ip.IsUnspecified() && ip.String() != i.Address
+	})
+}
+
+// giveBack follows rule 2. Afterwards this process is superseded, so its deregistration does nothing.
+func (k *keeper) giveBack(ctx context.Context) {
+	p := k.predecessor
+	k.predecessor = nil
+	if p == nil || !p.stillListens() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	err := k.replaceOwn(ctx, p.document)
+	for errors.Is(err, registry.ErrPreconditionFailed) {
+		err = k.replaceOwn(ctx, p.document)
+	}
+	if err != nil {
+		k.OnError(fmt.Errorf("can't give the instance back; the earlier process will register it again: %w", err))
+	}
+}
+
+// replaceOwn registers a document if the instance still belongs to this process.
+func (k *keeper) replaceOwn(ctx context.Context, document registry.Instance) error {
+	stored, err := k.readInstance(ctx)
+	if stored == nil || stored.RegistrationID != k.registration.Instance().RegistrationID {
+		return err
+	}
+	_, err = apiclient.Do(ctx, k.API, apiclient.ReplaceUnchanged(*stored, document))
+	return err
+}
+
+func (p *predecessor) stillListens() bool {
+	now := sockets.ListeningAt(p.document.Port)
+	return slices.ContainsFunc(p.sockets, func(s sockets.Socket) bool { return slices.Contains(now, s) })
+}
