@@ -1673,7 +1673,7 @@ components:
       description: The calls of one client to one service.
       required: [from, to, period, count]
       properties:
-        from: {$ref: '#/components/schemas/Name', description: The caller. It need not be registered.}
+        from: {$ref: '#/components/schemas/Name', description: 'The caller. If it is registered, the token needs `write` or `identity` on it.'}
         to: {$ref: '#/components/schemas/Name', description: The service. It need not be registered.}
         period: {$ref: '#/components/schemas/Duration', description: The time since the previous report. 1s to 5m.}
         count: {type: integer, format: int64, minimum: 1, maximum: 10000000000}

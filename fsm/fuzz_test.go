@@ -243,7 +243,8 @@ func (r *scriptRun) operation() operation.Operation {
 	case 0:
 		return corrupted(r, operation.Register{Instance: i, Again: yes}, 3)
 	case 1:
-		return corrupted(r, operation.Deregister{Service: i.Service, ID: i.ID}, 3)
+		exit := []string{"", "status 3"}[len(r.script)%2]
+		return corrupted(r, operation.Deregister{Service: i.Service, ID: i.ID, Exit: exit}, 3)
 	case 2:
 		return corrupted(r,
 			operation.ReportHealth{Service: i.Service, ID: i.ID, Check: pick(r, "", "http"), Report: report}, 3)

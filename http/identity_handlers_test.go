@@ -88,7 +88,7 @@ func TestOnlyAnOperatorChangesAccessRules(t *testing.T) {
 		{owner, "DELETE", "", true},
 		{admin, "PUT", `{"access": {}}`, false},
 		{admin, "PUT", "{" + rules + "}", true},
-		{admin, "DELETE", "", false},
+		{admin, "DELETE", "", true}, // They are enforced.
 	} {
 		f.call(step.method, path, step.body, step.by).wantStatus(200)
 		got := f.get(path, owner).Body.String()
@@ -97,6 +97,10 @@ func TestOnlyAnOperatorChangesAccessRules(t *testing.T) {
 			t.Errorf("after %s %s, the policy is %s", step.method, step.body, got)
 		}
 	}
+	f.call("PUT", path, `{"access": {"allow": ["shop"]}}`, admin).wantStatus(200)
+	f.call("DELETE", path, "", owner).wantStatus(200)
+	f.call("DELETE", path, "", admin).wantStatus(200)
+	f.get(path, owner).wantStatus(404)
 	for _, name := range []string{"", "a*b", "a/b", "127.0.0.1:80", "(node)"} {
 		f.call("PUT", path, `{"access": {"allow": ["`+name+`"]}}`, admin).
 			wantProblem(api.CodeInvalidRequest, "access.allow[0]")

@@ -176,6 +176,8 @@ func (n *testNode) changePolicies(service string) {
 	n.request(200, "PUT "+path+"-without-instances", `{"access": {"allow": ["e", "f*"], "enforce": true}}`)
 	n.request(200, "PUT "+path+"-without-instances", `{"sticky": {"cookie": "d"}}`)
 	n.request(200, "PUT "+path+"-deleted", `{"access": {"enforce": true}}`)
+	n.request(200, "DELETE "+path+"-deleted", "") // The rules stay.
+	n.request(200, "PUT "+path+"-deleted", `{"access": {"allow": ["a"]}}`)
 	n.request(200, "DELETE "+path+"-deleted", "")
 	n.request(404, "DELETE "+path+"-deleted", "", "Idempotency-Key", "no-policy-"+service)
 }
@@ -196,7 +198,7 @@ func (n *testNode) changeInstances(service string) {
 
 	n.request(201, "PUT "+path+"gone", `{"address": "127.0.0.4", "port": 5, "registration_id": "third"}`)
 	n.request(200, "PUT "+path+"gone/maintenance", `{"enabled": true, "reason": "retained"}`)
-	n.request(200, "DELETE "+path+"gone?registration_id=third", "", "If-Match", version("gone"))
+	n.request(200, "DELETE "+path+"gone?registration_id=third&exit=status+3", "", "If-Match", version("gone"))
 
 	n.request(201, "PUT /v1/services/"+strings.ToUpper(service)+"/instances/covered",
 		`{"address": "127.0.0.20", "port": 20}`)

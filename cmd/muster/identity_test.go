@@ -323,7 +323,8 @@ func TestRunForwardsAndProxyCalls(t *testing.T) {
 	m.want(call(), "200")
 
 	must(t, application.Close())
-	m.want(m.posterOf(m.client(client.Config{Identity: "web"}), "http://web/")(), "can't reach its application")
+	// Only a failed call shows the forwarder that the application is gone.
+	m.want(m.posterOf(m.client(client.Config{Identity: "web"}), "http://web/")(), "mesh: service web")
 	m.await(m.poster(&nethttp.Transport{}, "http://"+own), "connection refused")
 	again, err := net.Listen("tcp", application.Addr().String())
 	must(t, err)

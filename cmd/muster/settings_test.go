@@ -251,10 +251,10 @@ var settingsOfCommands = map[string]string{
 		raft-multiplier service-cert-ttl snapshot-threshold tls-dir trailing-logs trusted-proxy zone`,
 	"muster proxy": `allowed-host cache-file caller identity identity-dir identity-socket listen log-format
 		log-level metrics-addr pprof-addr stop-timeout strategy tcp try-timeout zone`,
-	"muster run": `address allowed-host check-grpc check-http check-https check-tcp check-tls-skip-verify
-		deregister-after drain forward id identity identity-dir identity-socket interval meta port pprof-addr proxy
-		proxy-cache-file proxy-listen proxy-metrics-addr proxy-strategy proxy-tcp proxy-try-timeout tag ttl
-		watch-port weight zone`,
+	"muster run": `address allow-plain allowed-host check-grpc check-http check-https check-tcp check-tls-skip-verify
+		deregister-after drain forward id identity identity-dir identity-socket interval meta mtls port pprof-addr proxy
+		proxy-cache-file proxy-listen proxy-metrics-addr proxy-strategy proxy-tcp proxy-try-timeout
+		shutdown-delay tag ttl watch-port weight zone`,
 	"muster sync docker": "address allowed-host host-name log-format log-level metrics-addr",
 }
 

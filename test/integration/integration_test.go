@@ -16,12 +16,16 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/subprocess"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
 func TestMain(m *testing.M) {
 	if settings := os.Getenv(floodVariable); settings != "" {
 		runFlood(settings)
+		return
+	}
+	if subprocess.RunRole(map[string]subprocess.Role{"listenOnRequest": listenOnRequest}) {
 		return
 	}
 	testcluster.RunTests(m)

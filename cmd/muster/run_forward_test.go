@@ -1,0 +1,102 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	nethttp "net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/proxy"
+)
+
+type countingListener struct {
+	net.Listener
+	accepted atomic.Int64
+}
+
+func (l *countingListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err == nil {
+		l.accepted.Add(1)
+	}
+	return conn, err
+}
+
+// forward serves a running application as the service web. It returns the address for callers.
+func (m secureMesh) forward(host, flags string) (address string, application *countingListener) {
+	application = &countingListener{Listener: listen(m.t)}
+	m.serveCaller(application)
+	port := testutil.FreePorts(m.t, 0)
+	c := start(m.t, m.addr, fmt.Sprintf("run web --address %s --port %d --forward %s --drain 100ms %s%s",
+		host, port, application.Addr(), flags, m.token("--service web")))
+	m.t.Cleanup(func() { c.stop(exitOK) })
+	c.stderr.waitFor(m.t, "registered web")
+	firstLine, _, _ := strings.Cut(c.stderr.String(), "\n")
+	m.want(firstLine, "--allow-plain")
+	return fmt.Sprint(host, ":", port), application
+}
+
+func TestForwardAcceptsOnlyMutualTLS(t *testing.T) {
+	m := startSecureMesh(t)
+	_, application := m.forward("127.0.0.1", "")
+	m.want(m.posterOf(m.client(client.Config{}), "http://web/")(), "this caller has no identity")
+	m.want(m.posterOf(m.client(client.Config{Identity: "shop"}), "http://web/")(), "200")
+
+	m.operator("allow web shop").wantSuccess()
+	access := func() string { return strings.Join(strings.Fields(m.operator("access web").stdout), " ") }
+	m.await(access, "ago refused shop mutual TLS") // The report takes 3 s, in which further probes would come.
+	m.operator("enforce web on").wantSuccess()
+	if got := application.accepted.Load(); got != 2 {
+		t.Errorf("the application got %d connections, want one probe and one call", got)
+	}
+}
+
+func TestOnlyEnforceOffLetsPlainCallersInAgain(t *testing.T) {
+	m := startSecureMesh(t)
+	address, application := m.forward("127.0.0.1", "--allow-plain --watch-port=false")
+	plain := m.poster(&nethttp.Transport{DisableKeepAlives: true}, "http://"+address)
+	m.want(plain(), "200 caller")
+	m.operator("enforce web on --force").wantSuccess()
+	m.want(m.operator("policy web --delete").wantSuccess().stderr, "the access rules stay")
+	for _, rules := range []string{"access: {}", "access: {allow: [shop]}"} {
+		m.operator("policy web -f "+writeConfig(t, rules)).wantError(exitConflict, "enforce web off")
+	}
+	m.want(plain(), "Post ")
+	m.operator("enforce web off").wantSuccess()
+	m.want(plain(), "200 caller")
+	if got := application.accepted.Load(); got != 2 {
+		t.Errorf("the application got %d connections, want two calls and no probe", got)
+	}
+}
+
+func TestApplicationSeesTheAddressThatWasDialed(t *testing.T) {
+	if proxy.ForwardsFromLoopback {
+		t.Skip("only Linux can do that")
+	}
+	m := startSecureMesh(t)
+	m.forward("127.0.0.2", "")
+	m.want(m.posterOf(m.client(client.Config{Identity: "shop"}), "http://web/")(), "from 127.0.0.2:")
+}
+
+func TestWorkerRegistersNothingAndReportsItsCalls(t *testing.T) {
+	m := startSecureMesh(t)
+	m.forward("127.0.0.1", "")
+	m.operator("register shop --id s1 --address 127.0.0.1 --port 1").wantSuccess()
+	tunnel := testutil.FreeAddress(t)
+	wait, exit := exitOnRequest(t)
+	line := "run shop --id s1 --identity --proxy-tcp " + tunnel + "=web" + m.token("--identity shop --read web")
+	c := start(t, m.addr, line+" -- sh -c", "echo started; "+wait)
+	c.stdout.waitFor(t, "started")
+	m.want(m.poster(&nethttp.Transport{DisableKeepAlives: true}, "http://"+tunnel)(), "200")
+	m.await(func() string { return m.operator("calls web").stdout }, "\nshop ")
+	exit()
+	c.wantStatus(exitOK)
+	m.want(c.stderr.String(), "shop is not registered, because it has no --port")
+	if lines := strings.Count(c.stderr.String(), "\n"); lines != 1 {
+		t.Errorf("got %q, want one line", c.stderr.String())
+	}
+}

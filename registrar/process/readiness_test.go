@@ -1,0 +1,59 @@
+package process
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registry"
+)
+
+func TestReadyMeansHealthy(t *testing.T) {
+	f := newFixture(t)
+	f.Instance.Checks = []registry.Check{{Name: "load", Type: registry.CheckTCP}}
+	f.Instance.Metadata = map[string]string{"version": "2"}
+	f.server.SetPolicy(registry.Policy{Service: "web", Split: registry.Split{"2": 0}})
+	defer concurrent.Start(t.Context(), func(ctx context.Context) { KeepRegistered(ctx, f.Config) })()
+	f.awaitInstances(1)
+	_, err := apiclient.Do(t.Context(), f.API, apiclient.SetMaintenance("web", "w1", registry.Maintenance{Enabled: true}))
+	must(t, err)
+
+	for _, next := range []registry.Status{registry.Unhealthy, registry.Healthy} {
+		select {
+		case <-f.ready:
+			t.Fatalf("ready before the check is %s", next)
+		case <-time.After(2 * readInterval):
+		}
+		f.server.ReportHealth("web", "w1", "load", next)
+	}
+	f.awaitReady()
+}
+
+func TestOnlyALastingOutageCompletesTheStart(t *testing.T) {
+	down := errors.New("no leader")
+	for name, c := range map[string]struct {
+		results []error // 3 s apart
+		ready   bool
+	}{
+		"outage":        {[]error{down, down, down}, true},
+		"two elections": {[]error{down, down, nil, down, down}, false},
+		"wrong token":   {[]error{api.ErrUnauthorized, api.ErrUnauthorized, api.ErrUnauthorized}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ready := false
+			r := readiness{notify: func() { ready = true }}
+			for _, err := range c.results {
+				r.observeRegistry(t.Context(), err)
+				time.Sleep(3 * time.Second)
+			}
+			if ready != c.ready {
+				t.Errorf("%s: ready is %t", name, ready)
+			}
+		})
+	}
+}
