@@ -38,7 +38,7 @@ func (r *Registration) CloseAfterExit(ctx context.Context, how string) error {
 // deregister is the owner's part of [Registration.Close].
 func (o *owner) deregister(ctx context.Context, exit string) error {
 	o.wantDocument(nil)
-	if o.keys.deregister == "" {
+	if o.keys.deregister == "" { // A retry must repeat the first request exactly.
 		o.keys.exit = exit
 	}
 	if o.claim.mayExist {

@@ -333,3 +333,24 @@ func TestReportWaitsUntilTheRegistryHasIt(t *testing.T) {
 		}
 	})
 }
+
+func TestStandbyWaitsForTheFirstProcess(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		first := mustRegister(t, c, payments("p1"))
+		standby, err := f.client(t).Register(t.Context(), payments("p1"), AsStandby())
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * beat)
+		if first.Status().State != Registered || standby.Status().State != Superseded {
+			t.Fatalf("the first process is %s, and the standby %s", first.Status().State, standby.Status().State)
+		}
+		if err := first.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * successorInterval)
+		if s := standby.Status(); s.State != Registered {
+			t.Errorf("got %+v, want Registered", s)
+		}
+	})
+}

@@ -72,6 +72,9 @@ func (l *Listener) Next() (*Incoming, error) {
 	}
 }
 
+// Await waits until the listener can admit callers; see [Server.Await].
+func (l *Listener) Await(ctx context.Context) error { return l.server.Await(ctx) }
+
 // Addr implements [net.Listener].
 func (l *Listener) Addr() net.Addr { return l.inner.Addr() }
 

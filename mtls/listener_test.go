@@ -369,7 +369,8 @@ func FuzzListener(f *testing.F) {
 	_ = tls.Client(hello, &tls.Config{
 		InsecureSkipVerify: true, NextProtos: []string{protocol}, CurvePreferences: []tls.CurveID{tls.X25519},
 	}).Handshake()
-	for _, data := range [][]byte{nil, {tlsStart}, hello.received.Bytes(), bytes.Repeat([]byte("GET /"), startBytes/4)} {
+	long := bytes.Repeat([]byte("GET /"), startBytes/4)
+	for _, data := range [][]byte{nil, {tlsStart}, hello.received.Bytes(), long} {
 		f.Add(data, false)
 		f.Add(data, true)
 	}

@@ -3,10 +3,12 @@ package proxy
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -35,13 +37,14 @@ type ForwarderConfig struct {
 // Forwarder accepts mutual TLS for an application on this machine, and joins each connection that
 // it admits with one to the application. It parses no HTTP.
 //
-// Many applications trust connections from loopback. So the forwarder connects from the address that
-// the caller has dialed; see [ForwardsFromLoopback]. That address must have the IP version of the
+// Many applications trust connections from loopback. So the forwarder connects from the local address
+// of the accepted connection; see [ForwardsFromLoopback]. That address must have the IP version of the
 // application, so the forwarder listens only with this version.
 type Forwarder struct {
 	config ForwarderConfig
 	log    *slog.Logger
 
+	listener      atomic.Pointer[mtls.Listener] // nil while the port is closed
 	stopListening func()
 	lifetime      context.Context // of the connections
 	abort         context.CancelFunc
@@ -66,6 +69,19 @@ func StartForwarder(ctx context.Context, config ForwarderConfig) (*Forwarder, er
 		f.stopListening = concurrent.Start(f.lifetime, func(ctx context.Context) { f.serve(ctx, l) })
 	}
 	return f, nil
+}
+
+// Check returns nil if the forwarder serves its port, or else the reason why it does not. An open
+// port is no proof: the application may have taken it by mistake. Check waits up to a second for the
+// certificate and the access rules. It is safe for concurrent use.
+func (f *Forwarder) Check(ctx context.Context) error {
+	l := f.listener.Load()
+	if l == nil {
+		return fmt.Errorf("the application must listen at %s, and not at %s", f.config.Application, f.config.Listen)
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	return l.Await(ctx)
 }
 
 // Close refuses new connections, and waits while callers still receive data, until ctx ends.
@@ -130,6 +146,8 @@ func (f *Forwarder) awaitApplication(ctx context.Context) bool {
 
 // serve forwards the connections of a listener until that is closed. The end of ctx closes it.
 func (f *Forwarder) serve(ctx context.Context, l *mtls.Listener) {
+	f.listener.Store(l)
+	defer f.listener.Store(nil)
 	closePort := sync.OnceFunc(func() { _ = l.Close() })
 	defer closePort() // waits until the port is free
 	defer context.AfterFunc(ctx, closePort)()

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/testutil"
@@ -99,4 +100,21 @@ func TestWorkerRegistersNothingAndReportsItsCalls(t *testing.T) {
 	if lines := strings.Count(c.stderr.String(), "\n"); lines != 1 {
 		t.Errorf("got %q, want one line", c.stderr.String())
 	}
+}
+
+// The user has added --forward, but the application still listens at its old port.
+func TestPlainPortIsNotRegisteredAsMutualTLS(t *testing.T) {
+	m := startSecureMesh(t)
+	port := testutil.FreePorts(t, 0, 1)
+	wait, exit := exitOnRequest(t)
+	line := fmt.Sprintf("run web --port %d --forward 127.0.0.1:%d%s -- sh -c", port, port+1, m.token("--service web"))
+	c := start(t, m.addr, line, "echo started; "+wait)
+	c.stdout.waitFor(t, "started")
+	plain, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
+	must(t, err)
+	defer plain.Close()
+	time.Sleep(time.Second) // The registration would happen in this time.
+	m.operator("discover web").wantError(exitNotFound)
+	exit()
+	c.wantStatus(exitOK)
 }

@@ -32,9 +32,9 @@ type readiness struct {
 	failingSince time.Time // zero if the registry has responded to the last request
 }
 
-// observeRegistry takes the result of a request, and completes the start if the registry is down.
+// notifyIfOutage takes the result of a request, and completes the start if the registry is down.
 // Wrong credentials are no outage: the next instance would probably get them too.
-func (r *readiness) observeRegistry(ctx context.Context, err error) {
+func (r *readiness) notifyIfOutage(ctx context.Context, err error) {
 	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
 	denied := errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrForbidden)
 	switch {
@@ -48,14 +48,19 @@ func (r *readiness) observeRegistry(ctx context.Context, err error) {
 	}
 }
 
-// awaitHealthy completes the start when the instance is healthy. Neither maintenance nor a split
-// changes its status.
+// awaitHealthy completes the start when the instance is healthy, and callers may use it.
+// Maintenance and a share of 0 do not delay that.
 func (k *keeper) awaitHealthy(ctx context.Context) {
 	if !k.awaitRegistered(ctx) {
 		return
 	}
-	report := func(err error) { k.OnError(fmt.Errorf("not in discovery yet: %w", err)) }
-	check := func() error { return k.checkHealthy(ctx) }
+	report := func(err error) { k.OnError(fmt.Errorf("not ready for calls yet: %w", err)) }
+	check := func() error {
+		if err := k.checkHealthy(ctx); err != nil {
+			return err
+		}
+		return k.checkAccessRules(ctx)
+	}
 	isHealthy := retry{interval: readInterval, quiet: slowStart, report: report}.do(ctx, check)
 	if isHealthy {
 		k.readiness.notify()
@@ -67,10 +72,10 @@ func (k *keeper) awaitRegistered(ctx context.Context) bool {
 	for concurrent.Sleep(ctx, startInterval) {
 		switch status := k.registration.Status(); status.State {
 		case client.Registered:
-			k.readiness.observeRegistry(ctx, nil)
+			k.readiness.notifyIfOutage(ctx, nil)
 			return true
 		case client.Retrying:
-			k.readiness.observeRegistry(ctx, status.Err)
+			k.readiness.notifyIfOutage(ctx, status.Err)
 		default:
 		}
 	}
@@ -84,7 +89,7 @@ func (k *keeper) checkHealthy(ctx context.Context) error {
 		return nil
 	}
 	stored, err := k.readInstance(ctx)
-	k.readiness.observeRegistry(ctx, err)
+	k.readiness.notifyIfOutage(ctx, err)
 	switch {
 	case err != nil:
 		return err
@@ -99,6 +104,24 @@ func (k *keeper) checkHealthy(ctx context.Context) error {
 		return errors.New(stored.Problem())
 	}
 	return nil
+}
+
+// checkAccessRules returns an error if the rules of the service make callers skip the instance.
+func (k *keeper) checkAccessRules(ctx context.Context) error {
+	if k.Instance.Identity {
+		return nil
+	}
+	reading, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	policy, err := apiclient.Do(reading, k.API, apiclient.GetPolicy(k.Instance.Service, apiclient.Query{}))
+	if errors.Is(err, registry.ErrPolicyNotFound) {
+		return nil
+	}
+	k.readiness.notifyIfOutage(ctx, err)
+	if policy.Body.Access.Enforced() {
+		return errors.New("the access rules are enforced, so callers skip an instance without --forward or --mtls")
+	}
+	return err
 }
 
 // readInstance returns what the registry has under the ID of the instance, or nil if it has nothing.

@@ -20,7 +20,8 @@ func TestReadyMeansHealthy(t *testing.T) {
 	f.server.SetPolicy(registry.Policy{Service: "web", Split: registry.Split{"2": 0}})
 	defer concurrent.Start(t.Context(), func(ctx context.Context) { KeepRegistered(ctx, f.Config) })()
 	f.awaitInstances(1)
-	_, err := apiclient.Do(t.Context(), f.API, apiclient.SetMaintenance("web", "w1", registry.Maintenance{Enabled: true}))
+	maintenance := apiclient.SetMaintenance("web", "w1", registry.Maintenance{Enabled: true})
+	_, err := apiclient.Do(t.Context(), f.API, maintenance)
 	must(t, err)
 
 	for _, next := range []registry.Status{registry.Unhealthy, registry.Healthy} {
@@ -31,6 +32,20 @@ func TestReadyMeansHealthy(t *testing.T) {
 		}
 		f.server.ReportHealth("web", "w1", "load", next)
 	}
+	f.awaitReady()
+}
+
+func TestInstanceThatCallersSkipIsNotReady(t *testing.T) {
+	f := newFixture(t)
+	f.server.SetPolicy(registry.Policy{Service: "web", Access: &registry.Access{Enforce: true}})
+	defer concurrent.Start(t.Context(), func(ctx context.Context) { KeepRegistered(ctx, f.Config) })()
+	f.awaitInstances(1)
+	select {
+	case <-f.ready:
+		t.Fatal("ready without mutual TLS, although the rules are enforced")
+	case <-time.After(2 * readInterval):
+	}
+	f.server.SetPolicy(registry.Policy{Service: "web", Access: &registry.Access{}})
 	f.awaitReady()
 }
 
@@ -48,7 +63,7 @@ func TestOnlyALastingOutageCompletesTheStart(t *testing.T) {
 			ready := false
 			r := readiness{notify: func() { ready = true }}
 			for _, err := range c.results {
-				r.observeRegistry(t.Context(), err)
+				r.notifyIfOutage(t.Context(), err)
 				time.Sleep(3 * time.Second)
 			}
 			if ready != c.ready {

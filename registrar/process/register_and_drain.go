@@ -8,7 +8,6 @@ package process
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os/exec"
 	"sync"
 	"time"
@@ -19,8 +18,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Config says how an application is registered. All clients and functions are required. The
-// functions are called from several goroutines, but not after [Run] or [KeepRegistered] has returned.
+// Config says how an application is registered. All functions but CheckForwarder are required.
+// They are called from several goroutines, but not after [Run] or [KeepRegistered] has returned.
 // One that gets a context must return when the context ends, because a stop waits for it.
 type Config struct {
 	Client    *client.Client    // is not closed
@@ -38,8 +37,9 @@ type Config struct {
 	// It is retried until it succeeds.
 	SetAddress func(context.Context, *registry.Instance) error
 
-	// CheckAddress gets that address. After an error, the instance is not registered.
-	CheckAddress func(string) error
+	// CheckForwarder returns why the forwarder can't serve callers at that address, which may be empty.
+	// It is retried until it succeeds. It is nil if callers connect to the application itself.
+	CheckForwarder func(ctx context.Context, address string) error
 
 	// Observe follows the registration, and must block until the context ends.
 	Observe func(context.Context, *client.Registration)
@@ -129,17 +129,10 @@ func (k *keeper) run(ctx context.Context) {
 	if err := k.CheckAccess(); err != nil {
 		k.OnError(err)
 	}
-	if !k.awaitAddress(ctx) {
+	if !k.awaitAddress(ctx) || !k.awaitPort(ctx) {
 		return
 	}
-	if err := k.CheckAddress(k.Instance.Address); err != nil {
-		k.OnError(fmt.Errorf("not registered: %w", err))
-		return
-	}
-	if !k.awaitPort(ctx) {
-		return
-	}
-	option, ok := k.awaitTurn(ctx)
+	option, ok := k.awaitTakeover(ctx)
 	if !ok {
 		return
 	}
@@ -164,7 +157,7 @@ func (k *keeper) awaitAddress(ctx context.Context) bool {
 	return retry{interval: time.Second, report: k.OnRetry}.do(ctx, func() error {
 		err := k.SetAddress(ctx, &k.Instance)
 		if err != nil && k.listensAtAnyAddress(ctx) {
-			k.readiness.observeRegistry(ctx, err)
+			k.readiness.notifyIfOutage(ctx, err)
 		}
 		return err
 	})
@@ -217,6 +210,9 @@ func (r retry) do(ctx context.Context, step func() error) bool {
 		if reportIsDue && ctx.Err() == nil {
 			r.report(err)
 			reported = true
+		}
+		if time.Since(start) > time.Minute {
+			r.interval = time.Second // The step may never succeed.
 		}
 		if !concurrent.Sleep(ctx, r.interval) {
 			return false

@@ -40,17 +40,16 @@ func newFixture(t *testing.T) *fixture {
 	must(t, err)
 	t.Cleanup(api.Close)
 	f.Config = Config{
-		Client:       f.server.Client(),
-		API:          api,
-		Instance:     registry.Instance{Service: "web", ID: "w1", Address: "127.0.0.1", Port: 1},
-		Drain:        time.Minute,
-		CheckAccess:  func() error { return nil },
-		SetAddress:   func(context.Context, *registry.Instance) error { return nil },
-		CheckAddress: func(string) error { return nil },
-		Observe:      func(ctx context.Context, _ *client.Registration) { <-ctx.Done() },
-		OnReady:      func() { close(f.ready) },
-		OnRetry:      func(error) {},
-		OnError:      func(err error) { t.Errorf("got %v, want no error", err) },
+		Client:      f.server.Client(),
+		API:         api,
+		Instance:    registry.Instance{Service: "web", ID: "w1", Address: "127.0.0.1", Port: 1},
+		Drain:       time.Minute,
+		CheckAccess: func() error { return nil },
+		SetAddress:  func(context.Context, *registry.Instance) error { return nil },
+		Observe:     func(ctx context.Context, _ *client.Registration) { <-ctx.Done() },
+		OnReady:     func() { close(f.ready) },
+		OnRetry:     func(error) {},
+		OnError:     func(err error) { t.Errorf("got %v, want no error", err) },
 	}
 	return f
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 
 	"github.com/musterhq/muster/client"
@@ -26,24 +27,25 @@ type predecessor struct {
 	sockets  []sockets.Socket // at which it listened then
 }
 
-// awaitTurn waits until rule 1 allows the registration, and returns the option for it.
+// awaitTakeover waits until rule 1 allows the registration, and returns the option for it.
 // It returns false if ctx ends first.
-func (k *keeper) awaitTurn(ctx context.Context) (option client.RegisterOption, ok bool) {
+func (k *keeper) awaitTakeover(ctx context.Context) (option client.RegisterOption, ok bool) {
 	ok = retry{interval: readInterval, report: k.OnRetry}.do(ctx, func() (err error) {
-		option, err = k.checkTurn(ctx)
+		option, err = k.decideTakeover(ctx)
 		return err
 	})
 	return option, ok
 }
 
-// checkTurn returns the option with which the instance may be registered now, or why it may not.
-func (k *keeper) checkTurn(ctx context.Context) (client.RegisterOption, error) {
+// decideTakeover returns the option with which the instance may be registered now, or why it may not.
+// It also records the predecessor.
+func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, error) {
 	own, _ := sockets.SplitOwn(sockets.ListeningAt(k.Instance.Port))
 	holdsPort := len(own) > 0
 	stored, err := k.readInstance(ctx)
-	k.readiness.observeRegistry(ctx, err)
+	k.readiness.notifyIfOutage(ctx, err)
 	switch {
-	case stored == nil && holdsPort:
+	case stored == nil && holdsPort: // also after an error: the holder of the port need not wait for a read
 		return client.InBackground(), nil
 	case err != nil:
 		return nil, err
@@ -58,8 +60,10 @@ func (k *keeper) checkTurn(ctx context.Context) (client.RegisterOption, error) {
 	// With WatchPort, a probe has found the port open. That helps where no socket is visible.
 	sameEndpoint := stored.Address == k.Instance.Normalize().Address && stored.Port == k.Instance.Port
 	others := k.socketsOfOthers(ctx, stored)
-	otherListens := len(others) > 0 || (k.WatchPort && sameEndpoint)
-	listensItself := holdsPort || (k.WatchPort && !sameEndpoint)
+	probedOther := k.WatchPort && sameEndpoint
+	probedItself := k.WatchPort && !sameEndpoint
+	otherListens := len(others) > 0 || probedOther
+	listensItself := holdsPort || probedItself
 	if otherListens && !listensItself {
 		return nil, fmt.Errorf("%s %s is registered already, and another process listens at its port; "+
 			"a job needs no --port, and a second instance needs a port of its own", stored.Spelling(), stored.ID)
@@ -72,11 +76,14 @@ func (k *keeper) checkTurn(ctx context.Context) (client.RegisterOption, error) {
 
 // socketsOfOthers returns the sockets with which other applications on this machine serve an instance.
 func (k *keeper) socketsOfOthers(ctx context.Context, i *registry.Instance) []sockets.Socket {
-	isOnThisMachine := i.Address == k.Instance.Address || IsLocal(ctx, i.Address)
-	if !isOnThisMachine {
+	isLocal := IsLocal(ctx, i.Address)
+	if !isLocal && i.Address != k.Instance.Address {
 		return nil
 	}
 	_, others := sockets.SplitOwn(sockets.ListeningAt(i.Port))
+	if !isLocal || net.ParseIP(i.Address) == nil {
+		return others // NAT or a host name may lead to any of them.
+	}
 	return slices.DeleteFunc(others, func(s sockets.Socket) bool {
 		ip := s.Local.Addr()
 		return !ip.IsUnspecified() && ip.String() != i.Address

@@ -22,15 +22,24 @@ const (
 
 // awaitPort returns false if ctx ends before the port of the instance is open.
 func (k *keeper) awaitPort(ctx context.Context) bool {
-	if !k.WatchPort {
-		return true
-	}
-	connect := func() error { return tryPort(ctx, &k.Instance) }
-	return retry{interval: startInterval, quiet: slowStart, report: k.OnRetry}.do(ctx, connect)
+	return retry{interval: startInterval, quiet: slowStart, report: k.OnRetry}.do(ctx, func() error {
+		if k.CheckForwarder != nil {
+			if err := k.CheckForwarder(ctx, k.Instance.Address); err != nil {
+				return err
+			}
+		}
+		if !k.WatchPort {
+			return nil
+		}
+		return tryPort(ctx, &k.Instance)
+	})
 }
 
 // listensAtAnyAddress stands in for [keeper.awaitPort] while the address of the instance is unknown.
 func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
+	if k.CheckForwarder != nil {
+		return k.CheckForwarder(ctx, "") == nil
+	}
 	if !k.WatchPort || len(sockets.ListeningAt(k.Instance.Port)) > 0 {
 		return true
 	}

@@ -71,11 +71,10 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	}
 	defer stopIdentity()
 	if r.forward != "" {
-		stop, err := r.startForwarder(ctx, sdk)
-		if err != nil {
+		if err := r.startForwarder(ctx, sdk); err != nil {
 			return err
 		}
-		defer stop()
+		defer r.stopForwarder(ctx)
 	}
 	if r.withProxy {
 		config.Client = sdk
@@ -104,9 +103,13 @@ func (r *runFlags) newChild(ctx context.Context, p *cli.Program) *exec.Cmd {
 	child.Stdin = os.Stdin
 	child.Stdout = p.Stdout
 	child.Stderr = p.Stderr
+	child.Env = os.Environ()
 	// PostgreSQL or Gunicorn would tell systemd that they are ready before they are in discovery.
-	isNotifySocket := func(variable string) bool { return strings.HasPrefix(variable, notifySocket+"=") }
-	child.Env = slices.DeleteFunc(os.Environ(), isNotifySocket)
+	// Only a child that must feed the watchdog needs the socket.
+	if p.Getenv("WATCHDOG_USEC") == "" {
+		isNotifySocket := func(variable string) bool { return strings.HasPrefix(variable, notifySocket+"=") }
+		child.Env = slices.DeleteFunc(child.Env, isNotifySocket)
+	}
 	return child
 }
 
@@ -121,13 +124,14 @@ func (r *runFlags) variables(config proxy.Config) []string {
 
 // announce prints who can call the application, where a user could expect something else.
 func (r *runFlags) announce(p *cli.Program, config proxy.Config) {
+	acceptsMTLS := r.instance.Identity
 	switch {
 	case !r.registers():
 		fmt.Fprintf(p.Stderr, "muster: %s is not registered, because it has no --port%s\n",
 			r.service, describeProxy(config))
 	case r.forward != "":
 		fmt.Fprintf(p.Stderr, "muster: %s\n", r.describeAdmission())
-	case r.withIdentity && !r.instance.Identity:
+	case r.withIdentity && !acceptsMTLS:
 		fmt.Fprintf(p.Stderr, "muster: callers send plain text to port %d; "+
 			"for mutual TLS add --forward, or --mtls if the application accepts it itself\n", r.instance.Port)
 	}
@@ -189,15 +193,12 @@ func (r *runFlags) runRegistered(
 			}
 			kept.reportProblems(ctx, true)
 		},
-		CheckAddress: func(address string) error {
-			if r.forward == "" {
-				return nil
-			}
-			return checkIPVersion(r.application, address)
-		},
 		OnReady: func() { notifyReady(p) },
 		OnRetry: notYet,
 		OnError: func(err error) { fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err)) },
+	}
+	if r.forwarder != nil {
+		config.CheckForwarder = r.checkForwarder
 	}
 	if child == nil {
 		process.KeepRegistered(ctx, config)

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/ports"
 	"github.com/musterhq/muster/cmd/muster/sidecar"
+	"github.com/musterhq/muster/proxy"
 )
 
 // defaultRunDrain leaves the process most of the 10 s that container runtimes allow for a stop.
@@ -31,9 +32,12 @@ type runFlags struct {
 	allowPlain   bool
 
 	// The method complete sets these.
-	service     string
-	command     []string       // empty for an application that already runs
-	application netip.AddrPort // from --forward
+	service string
+	command []string // empty for an application that already runs
+
+	// The method startForwarder sets these.
+	application netip.AddrPort
+	forwarder   *proxy.Forwarder
 }
 
 // Run returns the command 'muster run'.
@@ -43,7 +47,7 @@ func Run(p *cli.Program) *cobra.Command {
 		Use:   "run SERVICE [flags] [-- COMMAND [ARGUMENT...]]",
 		Short: "Run an application and keep it registered",
 		Long: `Run an application, and keep it registered while it can respond. Without --port, nothing is registered:
-that is for workers and jobs, which only call. Without COMMAND, it serves an application that already runs.
+that is for workers and jobs, which only call. Without COMMAND, it registers an application that already runs.
 
 The instance is registered when its port accepts TCP connections, and is unhealthy while the port refuses them. For an
 application without a TCP port, use --watch-port=false. If the instance is registered already and works, it is taken
@@ -67,9 +71,9 @@ refuses the certificate, the application does not start. With --identity-dir, it
 accepts mutual TLS with these files, say so with --mtls.
 
 With --forward, the command itself listens at --port. It accepts only mutual TLS there, follows 'muster enforce', and
-passes each connection on to the application. On Linux, the application sees the address that the caller has dialed,
-so it does not take other machines for local users. It is probed only until its port opens, and after it has refused a
-connection.`,
+passes each connection on to the application. On Linux, these connections come from the network address of this
+machine, because many applications trust 127.0.0.1. The application is probed only until its port opens, and after it
+has refused a connection.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
   muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080
   muster run shop --port 8000 --proxy-tcp 5432=postgres -- node shop.js
@@ -183,11 +187,11 @@ func (r *runFlags) completeForward() (err error) {
 		return nil
 	case !r.withIdentity:
 		return cli.Usagef("--forward needs a certificate: remove --identity=false")
-	case r.instance.Identity:
+	case r.instance.Identity: // --mtls
 		return cli.Usagef("use either --forward, or --mtls for an application that accepts mutual TLS itself")
 	}
 	r.instance.Identity = true
-	r.application, err = parseForward(r.forward, r.instance.Address)
+	_, err = parseForward(r.forward, r.instance.Address)
 	return err
 }
 

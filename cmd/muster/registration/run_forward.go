@@ -60,8 +60,8 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 
 // describeAdmission says which callers get in through the forwarder.
 func (r *runFlags) describeAdmission() string {
-	text := fmt.Sprintf("port %d accepts only mutual TLS: from the allowed services if the rules of %s are enforced, "+
-		"or else from all services; for a migration, --allow-plain also admits callers without an identity",
+	text := fmt.Sprintf("port %d accepts only mutual TLS, from every service unless the rules of %s are enforced; "+
+		"for a migration, --allow-plain also admits plain callers",
 		r.instance.Port, r.service)
 	if r.allowPlain {
 		text = fmt.Sprintf("port %d accepts everybody, also in plain text (--allow-plain), "+
@@ -76,8 +76,11 @@ func (r *runFlags) describeAdmission() string {
 }
 
 // startForwarder serves the port of the instance for the application at --forward.
-// The caller must call stop.
-func (r *runFlags) startForwarder(ctx context.Context, sdk *client.Client) (stop func(), _ error) {
+// The caller must call [runFlags.stopForwarder], unless there is an error.
+func (r *runFlags) startForwarder(ctx context.Context, sdk *client.Client) (err error) {
+	if r.application, err = parseForward(r.forward, r.expectedAddress(ctx, sdk)); err != nil {
+		return err
+	}
 	i := &r.instance
 	host := "" // all addresses of this machine
 	if net.ParseIP(i.Address) != nil && process.IsLocal(ctx, i.Address) {
@@ -85,29 +88,50 @@ func (r *runFlags) startForwarder(ctx context.Context, sdk *client.Client) (stop
 	}
 	sharesHost := host == "" || net.ParseIP(host).Equal(r.application.Addr().AsSlice())
 	if sharesHost && int(r.application.Port()) == i.Port {
-		return nil, cli.Usagef("--forward %s needs a port of its own: the application listens there, and this "+
+		return cli.Usagef("--forward %s needs a port of its own: the application listens there, and this "+
 			"command at --port; to use the same number, set --address to another address of this machine", r.forward)
 	}
 
 	address := net.JoinHostPort(host, strconv.Itoa(i.Port))
-	forwarder, err := proxy.StartForwarder(ctx, proxy.ForwarderConfig{
+	r.forwarder, err = proxy.StartForwarder(ctx, proxy.ForwarderConfig{
 		Client:      sdk,
 		Listen:      address,
 		Application: r.application,
 		WatchPort:   r.watchPort,
 	})
 	if err != nil {
-		return nil, ports.Address{Address: address, Flag: "--port"}.Explain(err)
+		return ports.Address{Address: address, Flag: "--port"}.Explain(err)
 	}
+	return nil
+}
+
+// expectedAddress returns the address that the instance will have, or "" if no node tells that soon.
+func (r *runFlags) expectedAddress(ctx context.Context, sdk *client.Client) string {
+	if r.instance.Address != "" {
+		return r.instance.Address
+	}
+	ctx, cancel := context.WithTimeout(ctx, cli.AccessCheckTimeout)
+	defer cancel()
+	address, _ := sdk.LocalAddress(ctx)
+	return address
+}
+
+// checkForwarder is [process.Config.CheckForwarder].
+func (r *runFlags) checkForwarder(ctx context.Context, address string) error {
+	if err := checkIPVersion(r.application, address); err != nil {
+		return err
+	}
+	return r.forwarder.Check(ctx)
+}
+
+func (r *runFlags) stopForwarder(ctx context.Context) {
 	limit := forwarderStop
 	if len(r.command) == 0 {
 		limit = r.drain // The application goes on, so a connection pool would never become idle.
 	}
-	return func() {
-		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
-		defer cancel()
-		forwarder.Close(closing)
-	}, nil
+	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	defer cancel()
+	r.forwarder.Close(closing)
 }
 
 // warnIfExposed warns if callers can reach the application at the address of its instance, which
