@@ -1,53 +1,83 @@
-// Package sockets lists the sockets of this machine, and the processes that hold them. It reads
+// Package sockets lists the listening sockets of this machine, and the processes that hold them. It reads
 // /proc, so it finds nothing on other systems than Linux. Only root sees what the processes of other
 // users hold.
 package sockets
 
 import (
+	"bufio"
+	"encoding/binary"
+	"encoding/hex"
 	"fmt"
 	"net/netip"
+	"os"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/prometheus/procfs"
 )
 
-// Socket is a TCP or UDP socket in the network namespace of this process.
+// Socket is a TCP or UDP socket without a peer, in the network namespace of this process.
+// Two values are equal if they stand for the same socket.
 type Socket struct {
-	Network   string // tcp or udp
-	Local     netip.AddrPort
-	Listening bool // it has no peer
-	inode     uint64
+	Network string // tcp or udp
+	Local   netip.AddrPort
+	inode   uint64
 }
 
-// All returns all sockets. Two values are equal if they stand for the same socket.
-func All() (all []Socket) {
-	proc, err := procfs.NewDefaultFS()
-	if err != nil {
-		return nil
-	}
-	add := func(network string, table procfs.NetTCP) {
-		for _, line := range table {
-			ip, _ := netip.AddrFromSlice(line.LocalAddr)
-			all = append(all, Socket{
-				Network:   network,
-				Local:     netip.AddrPortFrom(ip.Unmap(), uint16(line.LocalPort)),
-				Listening: line.RemPort == 0,
-				inode:     line.Inode,
-			})
-		}
-	}
-	tcp4, _ := proc.NetTCP()  //nolint:staticcheck // needs no netlink library
-	tcp6, _ := proc.NetTCP6() //nolint:staticcheck // needs no netlink library
-	udp4, _ := proc.NetUDP()
-	udp6, _ := proc.NetUDP6()
-	add("tcp", slices.Concat(tcp4, tcp6))
-	add("udp", procfs.NetTCP(slices.Concat(udp4, udp6)))
-	return all
+// Listening returns all such sockets.
+func Listening() []Socket {
+	return slices.Concat(
+		readTable("tcp", "/proc/net/tcp"),
+		readTable("tcp", "/proc/net/tcp6"),
+		readTable("udp", "/proc/net/udp"),
+		readTable("udp", "/proc/net/udp6"),
+	)
 }
 
 // ListeningAt returns the sockets that listen at a port.
 func ListeningAt(port int) []Socket {
-	return slices.DeleteFunc(All(), func(s Socket) bool { return !s.Listening || int(s.Local.Port()) != port })
+	return slices.DeleteFunc(Listening(), func(s Socket) bool { return int(s.Local.Port()) != port })
+}
+
+// readTable reads a file in the format of the kernel's Documentation/networking/proc_net_tcp.rst. For
+// TCP, the listening sockets come first. Package procfs would also parse all connections, which takes
+// hundreds of milliseconds on a busy machine.
+func readTable(network, path string) (listening []Socket) {
+	const localColumn, peerColumn, inodeColumn = 1, 2, 9
+	file, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer func() { _ = file.Close() }()
+
+	lines := bufio.NewScanner(file)
+	lines.Scan() // the header
+	for lines.Scan() {
+		columns := strings.Fields(lines.Text())
+		isListening := len(columns) > inodeColumn && parseAddress(columns[peerColumn]).Port() == 0
+		if isListening {
+			inode, _ := strconv.ParseUint(columns[inodeColumn], 10, 64)
+			local := parseAddress(columns[localColumn])
+			listening = append(listening, Socket{Network: network, Local: local, inode: inode})
+		} else if network == "tcp" {
+			break
+		}
+	}
+	return listening
+}
+
+// parseAddress parses an address such as 0100007F:1F90. Each 32 bits of the IP address are in the byte
+// order of this machine.
+func parseAddress(text string) netip.AddrPort {
+	hexIP, hexPort, _ := strings.Cut(text, ":")
+	raw, _ := hex.DecodeString(hexIP)
+	for rest := raw; len(rest) >= 4; rest = rest[4:] {
+		binary.NativeEndian.PutUint32(rest, binary.BigEndian.Uint32(rest))
+	}
+	ip, _ := netip.AddrFromSlice(raw)
+	port, _ := strconv.ParseUint(hexPort, 16, 16)
+	return netip.AddrPortFrom(ip.Unmap(), uint16(port))
 }
 
 // Holder returns the name and the pid of a process that holds one of the sockets, or false if it

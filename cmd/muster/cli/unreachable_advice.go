@@ -52,8 +52,8 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 
 // listeningAddresses returns where this machine listens for TCP.
 func listeningAddresses() (addresses []netip.AddrPort) {
-	for _, s := range sockets.All() {
-		if s.Network == "tcp" && s.Listening {
+	for _, s := range sockets.Listening() {
+		if s.Network == "tcp" {
 			addresses = append(addresses, s.Local)
 		}
 	}

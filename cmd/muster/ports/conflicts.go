@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"strconv"
 	"syscall"
 
@@ -91,8 +90,8 @@ func (a Address) Explain(err error) error {
 // process" if it is unknown. Only root can find the processes of other users.
 func portOwner(address string) string {
 	_, port, _ := net.SplitHostPort(address)
-	hasOtherPort := func(s sockets.Socket) bool { return strconv.Itoa(int(s.Local.Port())) != port }
-	if name, pid, ok := sockets.Holder(slices.DeleteFunc(sockets.All(), hasOtherPort)); ok {
+	number, _ := strconv.Atoi(port)
+	if name, pid, ok := sockets.Holder(sockets.ListeningAt(number)); ok {
 		return fmt.Sprintf("%s (pid %d)", name, pid)
 	}
 	return "another process"
