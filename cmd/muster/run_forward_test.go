@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	nethttp "net/http"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -117,4 +118,18 @@ func TestPlainPortIsNotRegisteredAsMutualTLS(t *testing.T) {
 	m.operator("discover web").wantError(exitNotFound)
 	exit()
 	c.wantStatus(exitOK)
+}
+
+func TestWarningAboutAnApplicationOnTheNetwork(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux lists its sockets")
+	}
+	m := startSecureMesh(t)
+	port := testutil.FreePorts(t, 0, 1)
+	exposed, err := net.Listen("tcp4", fmt.Sprint(":", port+1))
+	must(t, err)
+	defer exposed.Close()
+	c := start(t, m.addr, fmt.Sprintf("run web --port %d --forward localhost:%d%s", port, port+1, m.asOperator))
+	c.stderr.waitFor(t, "also accepts connections at "+exposed.Addr().String())
+	c.stop(exitOK)
 }

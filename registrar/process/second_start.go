@@ -66,7 +66,7 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 	listensItself := holdsPort || probedItself
 	if otherListens && !listensItself {
 		return nil, fmt.Errorf("%s %s is registered already, and another process listens at its port; "+
-			"a job needs no --port, and a second instance needs a port of its own", stored.Spelling(), stored.ID)
+			"stop that process, choose another port, or leave out --port for a job", stored.Spelling(), stored.ID)
 	}
 	if len(others) > 0 && stored.RegistrationID != "" {
 		k.predecessor = &predecessor{document: *stored, sockets: others}

@@ -185,12 +185,7 @@ func (r *runFlags) runRegistered(
 			if !kept.awaitSuccess(ctx, notYet) {
 				return
 			}
-			i := kept.Instance()
-			fmt.Fprintf(p.Stderr, "muster: registered %s %s at %s%s\n",
-				i.Spelling(), i.ID, cli.AddressOf(&i), proxyAddresses)
-			if r.forward != "" && r.watchPort {
-				warnIfExposed(ctx, p, &i, r.application)
-			}
+			r.announceRegistration(p, kept.Instance(), proxyAddresses)
 			kept.reportProblems(ctx, true)
 		},
 		OnReady: func() { notifyReady(p) },
@@ -205,6 +200,16 @@ func (r *runFlags) runRegistered(
 		return nil
 	}
 	return process.Run(ctx, child, config)
+}
+
+func (r *runFlags) announceRegistration(p *cli.Program, i registry.Instance, proxyAddresses string) {
+	fmt.Fprintf(p.Stderr, "muster: registered %s %s at %s%s\n", i.Spelling(), i.ID, cli.AddressOf(&i), proxyAddresses)
+	if i.Maintenance.Enabled {
+		fmt.Fprintf(p.Stderr, "muster: warning: the instance gets no calls, because it is %s\n", i.Problem())
+	}
+	if r.forward != "" {
+		r.warnIfExposed(p)
+	}
 }
 
 // startTracing returns nil unless there is a proxy and the environment asks for traces. The
@@ -233,6 +238,10 @@ func (h withoutRegistrationState) Handle(ctx context.Context, r slog.Record) err
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)
+}
+
+func (h withoutRegistrationState) WithAttrs(attributes []slog.Attr) slog.Handler {
+	return withoutRegistrationState{h.Handler.WithAttrs(attributes)}
 }
 
 // notifyReady tells systemd that the start is complete, if the unit waits for that.

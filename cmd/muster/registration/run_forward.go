@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -12,9 +13,9 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/ports"
+	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registrar/process"
-	"github.com/musterhq/muster/registry"
 )
 
 // forwarderStop is how long callers may take to receive what a child has sent before it exited.
@@ -134,22 +135,21 @@ func (r *runFlags) stopForwarder(ctx context.Context) {
 	r.forwarder.Close(closing)
 }
 
-// warnIfExposed warns if callers can reach the application at the address of its instance, which
-// bypasses the access rules.
-func warnIfExposed(ctx context.Context, p *cli.Program, i *registry.Instance, application netip.AddrPort) {
-	port := int(application.Port())
-	if port == i.Port || i.Address == application.Addr().String() {
-		return
+// warnIfExposed warns if the application also listens on the network, which bypasses the access rules.
+func (r *runFlags) warnIfExposed(p *cli.Program) {
+	port := int(r.application.Port())
+	var exposed []string
+	for _, s := range sockets.ListeningAt(port) {
+		ip := s.Local.Addr()
+		isForwarder := port == r.instance.Port && net.ParseIP(r.instance.Address).Equal(ip.AsSlice())
+		isOnNetwork := s.Network == "tcp" && !ip.IsLoopback()
+		if isOnNetwork && !isForwarder {
+			exposed = append(exposed, s.Local.String())
+		}
 	}
-
-	dialer := net.Dialer{Timeout: time.Second}
-	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(i.Address, strconv.Itoa(port)))
-	if err != nil {
-		return
-	}
-	defer func() { _ = conn.Close() }()
-	if exposed := conn.RemoteAddr().String(); exposed != application.String() {
+	if len(exposed) > 0 {
 		fmt.Fprintf(p.Stderr, "muster: warning: the application also accepts connections at %s, "+
-			"without TLS and access rules; make it listen only at %s\n", exposed, application)
+			"without TLS and access rules; make it listen only at %s\n",
+			strings.Join(slices.Compact(exposed), " and "), r.application)
 	}
 }
