@@ -44,9 +44,12 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	b.inspect("state-long-text")
 	report(t, node, name, "t1", registry.Unhealthy, "another reason") // causes no event
 	b.await(".unhealthy .output", "^another reason$")
-	send(t, http.MethodDelete, instanceURL(node, name, "t1")+"?exit=status+3", "")
+	send(t, http.MethodDelete, instanceURL(node, name, "t1"), "")
 	b.await("h1", "1 of 1 instance available")
-	b.await(".feed li:first-child", `t1 no longer registered exited .* status 3 by 127\.0\.0\.1`)
+	b.await(".feed li:first-child", `t1 no longer registered deregistered by 127\.0\.0\.1`)
+	register(t, node, instances(name, 1)...)
+	send(t, http.MethodDelete, instanceURL(node, name, "t1")+"?exit=status+3", "")
+	b.await(".feed li:first-child", "t1 no longer registered exited without being told to stop status 3")
 
 	// A service whose last lease has expired disappears from the registry. The page must not look healthy then.
 	last := instances(name, 2)[1]
