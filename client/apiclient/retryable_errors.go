@@ -44,3 +44,10 @@ func isFinal(err error) bool {
 	}
 	return slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) })
 }
+
+// IsCredentialError reports whether a call has failed because of its token, a missing permission or
+// the TLS settings.
+func IsCredentialError(err error) bool {
+	denied := errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrForbidden)
+	return denied || is[*TLSError](err)
+}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
@@ -35,11 +34,9 @@ type readiness struct {
 // notifyIfOutage takes the result of a request, and completes the start if the registry is down.
 // Wrong credentials are no outage: the next instance would probably get them too.
 func (r *readiness) notifyIfOutage(ctx context.Context, err error) {
-	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
-	denied := errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrForbidden)
 	switch {
 	case ctx.Err() != nil:
-	case err == nil, wrongTLS, denied:
+	case err == nil, apiclient.IsCredentialError(err):
 		r.failingSince = time.Time{}
 	case r.failingSince.IsZero():
 		r.failingSince = time.Now()

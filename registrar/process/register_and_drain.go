@@ -196,7 +196,7 @@ const slowStart = 10 * time.Second
 
 // retry repeats a step of the start.
 type retry struct {
-	interval time.Duration
+	interval time.Duration // in the first minute; after that it is a second
 	quiet    time.Duration // errors are expected for this long
 	report   func(error)   // gets the first error after the quiet time
 }

@@ -49,7 +49,7 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	r.announce(p, config)
 
 	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
-	tracers, stopTracing := r.startTracing(ctx, r.service, log)
+	tracers, stopTracing := r.startTracing(ctx, log)
 	defer stopTracing()
 	sdk, err := p.Connection.SDKClient(client.Config{
 		Caller:         r.service,
@@ -215,14 +215,12 @@ func (r *runFlags) announceRegistration(p *cli.Program, i registry.Instance, pro
 // startTracing returns nil unless there is a proxy and the environment asks for traces. The
 // application reads the same variables, so a value that only the application understands is no
 // error.
-func (r *runFlags) startTracing(
-	ctx context.Context, service string, log *slog.Logger,
-) (_ trace.TracerProvider, stop func()) {
+func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.TracerProvider, stop func()) {
 	if !r.withProxy {
 		return nil, func() {}
 	}
 	tracing.LogErrors(log)
-	tracers, stop, err := tracing.Start(ctx, service)
+	tracers, stop, err := tracing.Start(ctx, r.service)
 	if err != nil {
 		log.WarnContext(ctx, "the proxy exports no traces", "error", err)
 	}

@@ -191,6 +191,7 @@ func (r *runFlags) completeForward() (err error) {
 		return cli.Usagef("use either --forward, or --mtls for an application that accepts mutual TLS itself")
 	}
 	r.instance.Identity = true
+	// Only a check: what localhost means can depend on an address that is not known yet.
 	_, err = parseForward(r.forward, r.instance.Address)
 	return err
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
@@ -114,7 +113,5 @@ func (f *IdentityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity)
 // isRefusal reports whether a request for a certificate has failed in a way that a retry does not
 // repair.
 func isRefusal(err error) bool {
-	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
-	denied := errors.Is(err, api.ErrForbidden) || errors.Is(err, api.ErrUnauthorized)
-	return wrongTLS || denied || errors.Is(err, fault.ErrConflict)
+	return apiclient.IsCredentialError(err) || errors.Is(err, fault.ErrConflict)
 }
