@@ -128,8 +128,9 @@ func (sc scenario) run(name string, rollouts int) (back int) {
 // more rates.
 func TestSimulation(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
-	rollouts, rates, failures := int(testutil.EnvNumber(t, "MUSTER_SIMULATED_ROLLOUTS", 0)), []float64{10, 100, 1000},
-		[]float64{0, 0.005, 0.05}
+	rollouts := int(testutil.EnvNumber(t, "MUSTER_SIMULATED_ROLLOUTS", 0))
+	rates := []float64{0.2, 1, 10, 100, 1000}
+	failures := []float64{0, 0.005, 0.05}
 	if rollouts == 0 {
 		rollouts, rates, failures = 20, []float64{100}, []float64{0.005}
 	}
