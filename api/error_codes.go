@@ -29,6 +29,7 @@ const (
 	CodeInstanceNotFound     Code = "instance_not_found"
 	CodeCheckNotFound        Code = "check_not_found"
 	CodePolicyNotFound       Code = "policy_not_found"
+	CodeRolloutNotFound      Code = "rollout_not_found"
 	CodeNodeNotFound         Code = "node_not_found"
 	CodeWatchNotFound        Code = "watch_not_found"
 	CodeTokenNotFound        Code = "token_not_found"
@@ -88,6 +89,7 @@ var codes = []codeInfo{
 	{CodeInstanceNotFound, http.StatusNotFound, "Instance not found", registry.ErrInstanceNotFound, false},
 	{CodeCheckNotFound, http.StatusNotFound, "Check not found", registry.ErrCheckNotFound, false},
 	{CodePolicyNotFound, http.StatusNotFound, "Policy not found", registry.ErrPolicyNotFound, false},
+	{CodeRolloutNotFound, http.StatusNotFound, "Rollout not found", registry.ErrRolloutNotFound, false},
 	{CodeNodeNotFound, http.StatusNotFound, "Node not found", fault.ErrNodeNotFound, false},
 	{CodeWatchNotFound, http.StatusNotFound, "Watch not found", ErrWatchNotFound, false},
 	{CodeTokenNotFound, http.StatusNotFound, "Token not found", ErrTokenNotFound, false},

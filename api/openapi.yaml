@@ -731,13 +731,14 @@ paths:
           description: The policy is stored, even if some watches have not confirmed it.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/PolicyResponse'}}}
+        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: the split would disturb a rollout, or leave every running version at 0.'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         default: {$ref: '#/components/responses/Problem'}
     delete:
       operationId: deletePolicy
       tags: [policies]
       summary: Delete the policy of a service
-      description: 'Permission: `write` on the service. The access rules stay if they are enforced, or if the caller is no operator.'
+      description: 'Permission: `write` on the service. The access rules stay if they are enforced, or if the caller is no operator. A rollout stays if it is active, or if the service has instances.'
       parameters:
         - *policyDrain
         - $ref: '#/components/parameters/If-Match'
@@ -752,27 +753,70 @@ paths:
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         default: {$ref: '#/components/responses/Problem'}
 
-  /v1/policies/{service}/tries:
+  /v1/rollouts/{service}:
     parameters:
       - $ref: '#/components/parameters/service'
     get:
-      operationId: listPolicyTries
+      operationId: getRollout
       tags: [policies]
-      summary: Count the tries under a policy
+      summary: Get the latest rollout of a service
       description: >-
-        The figures from which `muster rollout` decides. They leave out retries and pinned calls, and name no caller. Needs no leader.
-        Permission: `read` on the service.
+        Without a leader, the figures lack the present step. Permission: `read` on the service, by a token or a certificate.
       parameters:
-        - name: policy
-          in: query
-          required: true
-          description: The `modify_index` of the policy.
-          schema: {$ref: '#/components/schemas/Index'}
+        - $ref: '#/components/parameters/wait'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/max_stale'
+        - $ref: '#/components/parameters/consistency'
+        - $ref: '#/components/parameters/cluster'
       responses:
         '200':
-          description: The counters of all nodes.
+          description: The rollout.
+          headers: *readHeaders
+          content: {application/json: {schema: {$ref: '#/components/schemas/Rollout'}}}
+        '404': {$ref: '#/components/responses/Problem', description: '`rollout_not_found`.'}
+        default: {$ref: '#/components/responses/Problem'}
+    put:
+      operationId: startRollout
+      tags: [policies]
+      summary: Begin or join a rollout
+      description: >-
+        The leader runs the [rollout](rollouts.md). The service need not exist. Nothing changes if the rollout of this version has not
+        ended, or has promoted it and there is nothing new to replace. Permission: `write` on the service.
+      parameters:
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/Muster-Cluster'
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/RolloutRequest'}}}
+      responses:
+        '200':
+          description: The rollout.
           headers: *headers
-          content: {application/json: {schema: {$ref: '#/components/schemas/TryCounters'}}}
+          content: {application/json: {schema: {$ref: '#/components/schemas/Rollout'}}}
+        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: another rollout has not ended, or the split leaves no rest.'}
+        default: {$ref: '#/components/responses/Problem'}
+    delete:
+      operationId: abortRollout
+      tags: [policies]
+      summary: Abort a rollout
+      description: >-
+        Rolls the version back, also after its promotion while a version that it has replaced runs. The record stays. Permission: `write`
+        on the service.
+      parameters:
+        - name: id
+          in: query
+          description: Abort only the rollout with this `id`.
+          schema: {$ref: '#/components/schemas/Index'}
+        - *policyDrain
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/Muster-Cluster'
+      responses:
+        '200':
+          description: The version has a share of 0.
+          headers: *headers
+          content: {application/json: {schema: {$ref: '#/components/schemas/Rollout'}}}
+        '404': {$ref: '#/components/responses/Problem', description: '`rollout_not_found`.'}
+        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: there is nothing to go back to, or the `id` differs.'}
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/cluster:
@@ -1393,7 +1437,7 @@ components:
       type: string
       description: '[Errors](api-concepts.md#errors) has the status and the meaning of each code.'
       enum: [invalid_request, unauthorized, forbidden, not_found, service_not_found, instance_not_found, check_not_found, node_not_found,
-        policy_not_found,
+        policy_not_found, rollout_not_found,
         watch_not_found, token_not_found, method_not_allowed, conflict, superseded, precondition_failed, too_large, unsupported_media_type,
         rate_limited, internal, not_ready, no_leader, too_stale, overloaded, node_too_old, index_not_reached, timeout, disk_full]
 
@@ -1747,9 +1791,10 @@ components:
         service: {$ref: '#/components/schemas/Name'}
         split:
           type: object
-          maxProperties: 8
           additionalProperties: {type: number, minimum: 0, maximum: 100}
-          description: The percent of the calls for each `metadata.version`, in steps of 0.01. All other versions share the rest.
+          description: >-
+            The percent of the calls for each `metadata.version`, in steps of 0.01. All other versions share the rest. A request can set 8
+            shares. A response also has those of `rollout`.
         sticky:
           type: object
           description: Calls with the same value go to the same version. Set one of the two fields.
@@ -1764,6 +1809,7 @@ components:
         access: {$ref: '#/components/schemas/Access', description: 'Ignored unless the caller is an operator. If it is missing, the rules stay. `{}` removes them.'}
         modify_index: {$ref: '#/components/schemas/Index', description: Ignored in a request.}
         split_since: {$ref: '#/components/schemas/Time', description: When the split was last changed. Ignored in a request.}
+        rollout: {$ref: '#/components/schemas/PolicyRollout', description: 'The latest rollout. In a request, it only marks the shares that the client does not set.'}
     Route:
       type: object
       description: The route with the longest prefix of the path applies. Missing settings are those of the policy.
@@ -1787,22 +1833,69 @@ components:
       properties:
         index: {$ref: '#/components/schemas/Index'}
         policies: {type: array, items: {$ref: '#/components/schemas/Policy'}}
-    TryCounters:
+    RolloutRequest:
       type: object
-      required: [counters, missing_nodes]
+      required: [version]
       properties:
-        counters: {type: array, items: {$ref: '#/components/schemas/TryCounter'}}
-        missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
-    TryCounter:
+        version: {type: string, minLength: 1, maxLength: 128, description: The `metadata.version` of the new instances.}
+        steps: {type: array, maxItems: 20, items: {type: number}, description: 'Rising shares in percent. The default is 5, 25, 50.'}
+        step_time: {$ref: '#/components/schemas/Duration', description: The shortest time of a step. The default is `1m`.}
+        min_calls: {type: integer, minimum: 1, description: 'Successful calls to pass 50%, and again in the last step. The default is 200.'}
+        max_wait: {$ref: '#/components/schemas/Duration', description: 'For the whole rollout. The default is `2h`, and the limit `168h`.'}
+    RolloutSummary:
       type: object
-      description: Its figures only grow. It is lost with its node, and after five minutes without a report.
-      required: [id, version, result, count]
+      required: [version, state, share, since]
       properties:
-        id: {type: string, description: A counter that begins again has another id.}
         version: {type: string}
-        result: {type: string, enum: [success, 4xx, '429', 5xx, refused, broken, timeout, no_instance, canceled]}
-        count: {type: integer, format: int64}
-        latencies: {$ref: '#/components/schemas/Latencies'}
+        state: {type: string, enum: [waiting, running, promoted, rolled_back, undecided]}
+        share: {type: number, description: The percent of the calls that the rollout has given the version.}
+        since: {$ref: '#/components/schemas/Time', description: When the state or the step last changed.}
+    PolicyRollout:
+      allOf:
+        - $ref: '#/components/schemas/RolloutSummary'
+        - type: object
+          properties:
+            replaced: {type: array, items: {type: string}, description: The running versions that this promotion keeps at 0.}
+            replaced_earlier: {type: array, items: {type: string}, description: Likewise for earlier promotions.}
+            rejected: {type: array, items: {type: string}, description: 'The versions at 0 that were rolled back or undecided, the oldest first.'}
+    Rollout:
+      allOf:
+        - $ref: '#/components/schemas/RolloutSummary'
+        - type: object
+          required: [service, id, steps, step_time, min_calls, max_wait, plan, step, reason, started_at, started_by, canary, rest]
+          properties:
+            service: {$ref: '#/components/schemas/Name'}
+            id: {$ref: '#/components/schemas/Index', description: The index at which it was started.}
+            steps: {type: array, items: {type: number}, description: As in the request.}
+            step_time: {$ref: '#/components/schemas/Duration'}
+            min_calls: {type: integer}
+            max_wait: {$ref: '#/components/schemas/Duration'}
+            plan: {type: array, items: {type: number}, description: 'The shares of all steps, with the last one.'}
+            step: {type: integer, description: 'The position in `plan`, from 1. It is 0 before the first step.'}
+            reason: {type: string, description: For the verdict. Empty before.}
+            waiting_for: {type: string, description: 'What keeps the rollout in its step, for people.'}
+            warning: {type: string, description: 'What needs attention, such as too few calls for a verdict.'}
+            started_at: {$ref: '#/components/schemas/Time'}
+            started_by: {type: string, description: 'The token or certificate, the user agent and the address.'}
+            canary: {$ref: '#/components/schemas/RolloutFigures', description: Of the version.}
+            rest: {$ref: '#/components/schemas/RolloutFigures', description: Of the versions without a share of their own.}
+            replaced: {type: array, items: {type: string}, description: The versions to which an abort would return after the promotion.}
+            previous_id: {$ref: '#/components/schemas/Index', description: Of the rollout before this one.}
+            previous_state: {type: string, enum: [promoted, rolled_back, undecided], description: 'Its verdict, for a client that was waiting for it.'}
+            confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the change.}
+            unconfirmed: {type: array, items: {type: string}, description: With `drain`. As for a deregistration.}
+    RolloutFigures:
+      type: object
+      description: The first tries of the calls in all steps. After an abort, the step that was aborted is missing.
+      required: [calls, successful, failed, client_errors, crashes, median, p90]
+      properties:
+        calls: {type: integer, format: int64}
+        successful: {type: integer, format: int64, description: With a status below 400.}
+        failed: {type: integer, format: int64, description: 'With 5xx, 429 or no response.'}
+        client_errors: {type: integer, format: int64, description: With another status of 4xx.}
+        crashes: {type: integer, format: int64, description: The periods of 5 s in which instances have crashed or turned unhealthy.}
+        median: {$ref: '#/components/schemas/Duration', description: 'Of the latest step with successful calls, or `0s`.'}
+        p90: {$ref: '#/components/schemas/Duration', description: Likewise.}
     Preservation:
       type: object
       description: Present while instances stay in discovery although [their checks time out](health-checks.md#limit-for-timeouts).
@@ -1843,6 +1936,7 @@ components:
               healthy: {type: integer}
         modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change or deregistration of any instance.}
         changed_at: {$ref: '#/components/schemas/Time', description: The time of `modify_index`.}
+        rollout: {$ref: '#/components/schemas/RolloutSummary', description: The latest rollout.}
     MaintenanceList:
       type: object
       required: [index, instances]
@@ -1988,7 +2082,7 @@ components:
       required: [service, id, index, time, from, to, cause]
       properties:
         service: {$ref: '#/components/schemas/Name'}
-        id: {type: string, description: 'Of the instance. With the rule `policy` it is `traffic policy`, and `from` and `to` are `absent`.'}
+        id: {type: string, description: 'Of the instance. With the rules `policy` and `rollout` it is `traffic policy` and `version rollout`, and `from` and `to` are `absent`.'}
         index: {$ref: '#/components/schemas/Index', description: The index of the log entry with the change.}
         time:
           $ref: '#/components/schemas/Time'
@@ -2009,11 +2103,11 @@ components:
           description: >-
             `check_failed`: the instance responded that it is unhealthy, or refused the connection. `check_silent`: it did not respond.
             `check_not_run`: the check could not run, for example because its address is forbidden.
-            `exited`: its process has ended without being told to stop.
+            `exited`: its process has ended without being told to stop. `rollout`: a rollout has started or ended.
             `restored`: from a snapshot. `host`: a check of its [host](../guides/consul.md#both-apis). `lease_expired` and `lease_reaped`
             also stand for the `ttl` and the `deregister_after` of a check. `policy`: the policy of the service has changed, and no instance.
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
-            check_silent, check_not_run, restored, host, policy, exited]
+            check_silent, check_not_run, restored, host, policy, exited, rollout]
         evidence:
           type: string
           description: >-

@@ -15,6 +15,7 @@ const (
 	PathCalls       = "/v1/calls"
 	PathCallSeries  = "/v1/calls/series"
 	PathPolicies    = "/v1/policies"
+	PathRollouts    = "/v1/rollouts"
 	PathTargets     = "/v1/prometheus/targets"
 	PathWatch       = "/v1/watch"
 	PathCluster     = "/v1/cluster"
@@ -66,6 +67,11 @@ func PathHistory(service, id string) string {
 // PathMaintenance returns the path that switches the maintenance mode of an instance.
 func PathMaintenance(service, id string) string {
 	return PathInstance(service, id) + "/maintenance"
+}
+
+// PathRollout returns the path of a service's latest rollout.
+func PathRollout(service string) string {
+	return PathRollouts + "/" + url.PathEscape(service)
 }
 
 // PathPolicy returns the path of a service's policy.
@@ -133,7 +139,7 @@ const (
 	ParamSince       = "since"       // a time, or a duration before now
 	ParamUntil       = "until"       // like [ParamSince]
 	ParamWindow      = "window"      // of calls: the time before now that the figures cover
-	ParamPolicy      = "policy"      // of tries: the modify index of the policy
+	ParamRollout     = "id"          // of an abort: the ID that the rollout must have
 	ParamLimit       = "limit"       // the maximum number of results
 	ParamAll         = "all"         // of a watch: all services
 	ParamJoin        = "join"        // of a watch: like [ParamService], but it begins with a snapshot despite an index

@@ -35,6 +35,8 @@ type ServiceSummary struct {
 
 	Zones     map[string]ZoneSummary `json:"zones"`                // instances without a zone are under ""
 	ChangedAt registry.Time          `json:"changed_at,omitempty"` // the time of ModifyIndex
+
+	Rollout *RolloutSummary `json:"rollout,omitempty"` // nil if the service has had none
 }
 
 // ZoneSummary counts the instances of a [ServiceSummary] in one zone.

@@ -37,6 +37,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 	counter := c.counter
 	var interval time.Duration
 	var due, checkLeader <-chan time.Time // nil until the first call
+	var rolloutsDue <-chan time.Time      // nil while all reports are frequent enough for a rollout
 	var leader string                     // at the last report
 	maxInterval := callreport.ReportInterval
 	reportSoon := func() {
@@ -54,6 +55,8 @@ func (c *Client) reportCalls(ctx context.Context) {
 			if c.calls.Leader() != leader { // Reports go to the leader, and are lost if it stops.
 				reportSoon()
 			}
+		case <-rolloutsDue:
+			c.reportRollouts(ctx)
 		case <-due:
 			requests := c.registrations.listenerReports()
 			for _, reports := range traffic.Requests(counter.TakeReports(c.caller())) {
@@ -73,6 +76,21 @@ func (c *Client) reportCalls(ctx context.Context) {
 			interval = min(2*interval, maxInterval)
 			due = time.After(interval)
 			leader = c.calls.Leader()
+			rolloutsDue = nil
+			if interval > callreport.MinReportInterval {
+				rolloutsDue = time.Tick(callreport.MinReportInterval)
+			}
+		}
+	}
+}
+
+// reportRollouts reports the calls to services with an active rollout. A large registry asks for
+// rare reports, and a bad version would keep its share for several of them.
+func (c *Client) reportRollouts(ctx context.Context) {
+	for _, reports := range traffic.Requests(c.counter.TakeRolloutReports(c.caller())) {
+		if _, err := apiclient.Do(ctx, c.calls, apiclient.ReportCalls(reports...)); err != nil {
+			c.config.Logger.Debug("call report lost", "error", err)
+			return
 		}
 	}
 }

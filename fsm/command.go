@@ -19,7 +19,7 @@ import (
 const CommandVersion = 1
 
 // Command is a change of the state that the log carries: a [Write], a [PolicyChange], a
-// [HostMaintenanceChange], a step of a restore, or a change of the tokens.
+// [HostMaintenanceChange], a step of a restore, or a change of a rollout or of the tokens.
 type Command interface {
 	// Keys names what the command changes. Commands with a common key need different log entries. A
 	// command without keys needs an entry of its own.
@@ -62,6 +62,9 @@ func commandDecoders() decoders {
 		kindRevokeToken:           decodeRevokeToken,
 		kindPolicyChange:          decodePolicyChange,
 		kindHostMaintenanceChange: decodeHostMaintenanceChange,
+		kindStartRollout:          decodeStartRollout,
+		kindAbortRollout:          decodeAbortRollout,
+		kindDecideRollout:         decodeDecideRollout,
 	}
 }
 
@@ -90,7 +93,7 @@ func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err err
 type Result struct {
 	Index   uint64             // of the log entry at which the command took effect
 	Results []operation.Result // of a write: one for each of its operations, in order
-	Policy  *registry.Policy   // after a [PolicyChange]; nil after a deletion
+	Policy  *registry.Policy   // after a change of a policy or a rollout; nil after a deletion
 
 	// Restored means that a restore has replaced the state.
 	// All instances then have Index as their index.

@@ -3,8 +3,10 @@
 //
 //   - command.go: the list of commands, their versions and their result
 //   - log_entry.go: how commands are encoded in an entry of the log
-//   - write_command.go, policy_command.go, host_maintenance_command.go, token_commands.go: the
-//     commands
+//   - write_command.go, policy_command.go, rollout_commands.go, host_maintenance_command.go,
+//     token_commands.go: the commands
+//   - rollout_transitions.go: what each event of a rollout does to the shares
+//   - split_rules.go: which changes of the shares are refused
 //   - full_registry.go: what the leader refuses if the registry is full
 //   - machine.go: how entries are applied and published
 //   - idempotent_retries.go, history_adapter.go: what the state remembers of past writes

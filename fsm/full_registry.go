@@ -44,12 +44,11 @@ func (m *Machine) CheckCapacity(command Command) error {
 			}
 		}
 	case PolicyChange:
-		if command.Delete || state.Size() < m.capacity {
-			return nil
+		if !command.Delete {
+			return m.checkRoomForPolicy(state, command.Policy.Service)
 		}
-		if state.Policy(command.Policy.Service) == nil { // Only a new policy increases the size.
-			return m.refuseAsFull(state, "delete other policies or instances, or give all nodes more memory")
-		}
+	case StartRollout:
+		return m.checkRoomForPolicy(state, command.Service)
 	case HostMaintenanceChange:
 		if advice := m.textExceeds(state, command.Reason); command.Enabled && advice != "" {
 			return m.refuseAsFull(state, advice)
@@ -65,6 +64,13 @@ func (m *Machine) CheckCapacity(command Command) error {
 		}
 	}
 	return nil
+}
+
+func (m *Machine) checkRoomForPolicy(state *catalog.State, service string) error {
+	if state.Size() < m.capacity || state.Policy(service) != nil { // Only a new policy increases the size.
+		return nil
+	}
+	return m.refuseAsFull(state, "delete other policies or instances, or give all nodes more memory")
 }
 
 func (m *Machine) refuseAsFull(state *catalog.State, advice string) error {

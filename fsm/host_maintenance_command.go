@@ -60,20 +60,10 @@ func decodeHostMaintenanceChange(b []byte) (Command, error) {
 
 func (h HostMaintenanceChange) apply(t *txn) (Result, error) {
 	content := HostMaintenanceChange{Host: h.Host, Enabled: h.Enabled, Reason: h.Reason}
-	request := hashRequest(content.Encode())
-	if record := t.machine.records[h.Key]; record != nil {
-		if record.Request != request {
-			return Result{}, errKeyReused(record)
-		}
-		return Result{Index: record.Index}, refusalOf(record)
-	}
-
 	requested := registry.Maintenance{Enabled: h.Enabled, Reason: h.Reason}
-	err := t.registry.SetHostMaintenance(t.entry.index, h.Host, requested)
-	if h.Key != "" {
-		t.remember(h.Key, request, nil, err)
-		t.trimRecords()
-	}
+	result, err := t.once(h.Key, content, func() error {
+		return t.registry.SetHostMaintenance(t.entry.index, h.Host, requested)
+	})
 	t.recordChanges(h.By)
-	return Result{}, err
+	return result, err
 }

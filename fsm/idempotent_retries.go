@@ -21,6 +21,24 @@ func recordsByKey(records store.IdempotencyRecords) map[string]*store.Idempotenc
 	return byKey
 }
 
+// once calls change, unless the idempotency key was used before. Then it returns the index and the
+// error of the first use. content is the command without its key and its client.
+func (t *txn) once(key string, content Command, change func() error) (Result, error) {
+	request := hashRequest(content.Encode())
+	if record := t.machine.records[key]; record != nil {
+		if record.Request != request {
+			return Result{}, errKeyReused(record)
+		}
+		return Result{Index: record.Index}, refusalOf(record)
+	}
+	err := change()
+	if key != "" {
+		t.remember(key, request, nil, err)
+		t.trimRecords()
+	}
+	return Result{}, err
+}
+
 // remember keeps the result of a write with an idempotency key.
 func (t *txn) remember(key string, request store.RequestHash, results []operation.Result, err error) {
 	record := &store.IdempotencyRecord{Key: key, Request: request, Index: t.entry.index}

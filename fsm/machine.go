@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
@@ -232,6 +233,11 @@ func (t *txn) apply(e *logEntry) []any {
 		}
 	}
 	return responses
+}
+
+// revision returns the index and the time of the entry that is being applied.
+func (t *txn) revision() registry.Revision {
+	return registry.Revision{Index: t.entry.index, Time: registry.TimeOf(t.entry.time())}
 }
 
 // publish shows the new state to readers.

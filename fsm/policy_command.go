@@ -66,33 +66,43 @@ func decodePolicyChange(b []byte) (Command, error) {
 }
 
 func (p PolicyChange) apply(t *txn) (Result, error) {
-	request := hashRequest(PolicyChange{Policy: p.Policy, Delete: p.Delete, If: p.If}.Encode())
+	content := PolicyChange{Policy: p.Policy, Delete: p.Delete, If: p.If}
 	old := t.registry.Policy(p.Policy.Service)
-	if record := t.machine.records[p.Key]; record != nil {
-		if record.Request != request {
-			return Result{}, errKeyReused(record)
-		}
-		policy := p.next(old, registry.Revision{Index: record.Index})
-		return Result{Index: record.Index, Policy: policy}, refusalOf(record)
+	next := p.next(t, old, t.revision())
+	result, err := t.once(p.Key, content, func() error { return p.replace(t, old, next) })
+	result.Policy = next
+	if isRepetition := result.Index != 0; isRepetition {
+		result.Policy = p.next(t, old, registry.Revision{Index: result.Index})
 	}
-
-	next := p.next(old, registry.Revision{Index: t.entry.index, Time: registry.TimeOf(t.entry.time())})
-	err := p.replace(t, old, next)
-	if p.Key != "" {
-		t.remember(p.Key, request, nil, err)
-		t.trimRecords()
-	}
-	return Result{Policy: next}, err
+	return result, err
 }
 
 // next returns the policy after the change, or nil.
-func (p PolicyChange) next(old *registry.Policy, at registry.Revision) *registry.Policy {
+func (p PolicyChange) next(t *txn, old *registry.Policy, at registry.Revision) *registry.Policy {
+	next := p.Policy.Normalize()
+	if !p.Delete {
+		return at.SetPolicy(old, next)
+	}
+
 	rules := old.AccessRules()
 	keepsAccessRules := rules.Enforced() || (rules != nil && !p.DeleteAccess)
-	if p.Delete && !keepsAccessRules {
-		return nil
+	if !keepsAccessRules {
+		if !t.needsRollout(old) {
+			return nil
+		}
+		next.Access = &registry.Access{}
 	}
-	return at.SetPolicy(old, p.Policy.Normalize())
+	return at.SetPolicy(old, next)
+}
+
+// needsRollout reports whether a policy has a rollout that must outlast a deletion. Otherwise the
+// deletion would give calls to a version that was rolled back.
+func (t *txn) needsRollout(p *registry.Policy) bool {
+	if p.LatestRollout() == nil {
+		return false
+	}
+	hasInstances := len(t.registry.Versions(p.Service)) > 0
+	return hasInstances || p.Rollout.Active()
 }
 
 // checkPrecondition compares p.If with the current policy, which may be nil.
@@ -123,6 +133,9 @@ func (p PolicyChange) replace(t *txn, old, next *registry.Policy) error {
 	}
 	if old == next {
 		return nil
+	}
+	if err := t.checkSplit(old, next); err != nil {
+		return err
 	}
 
 	if err := t.registry.SetPolicy(t.entry.index, p.Policy.Service, next); err != nil {

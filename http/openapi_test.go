@@ -165,7 +165,7 @@ func TestEveryFieldIsInOpenAPI(t *testing.T) {
 		api.TransferResponse{}, api.RemoveNodeResponse{}, api.RestoreResponse{}, api.Me{}, api.CreateTokenRequest{},
 		api.CreatedToken{},
 		api.TokenList{}, api.MaintenanceRequest{}, api.HostMaintenanceResponse{}, api.PolicyList{},
-		api.PolicyResponse{}, api.TryCounters{},
+		api.PolicyResponse{}, api.RolloutRequest{}, api.Rollout{},
 		api.CertificateRequest{}, auth.IssuedCertificate{}, api.ServiceAccess{},
 	} {
 		c.compareNamed(reflect.TypeOf(body).Name(), reflect.TypeOf(body))

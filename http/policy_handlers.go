@@ -53,13 +53,18 @@ func (h *handler) changePolicy(
 	}
 
 	changed, index, err := h.node.ChangePolicy(r.Context(), w.caller, change, drain)
+	w.setIndexOfChange(index, err)
+	return changed, index, err
+}
+
+// setIndexOfChange sets the index at which a change was applied or refused, if there is one.
+func (w *response) setIndexOfChange(index uint64, err error) {
 	if index == 0 {
 		index = fault.IndexOf(err)
 	}
 	if index > 0 {
 		w.setIndex(index)
 	}
-	return changed, index, err
 }
 
 // parsePolicyChange sets the fields of a change that come from the request.
@@ -88,25 +93,4 @@ func (h *handler) parsePolicyChange(w *response, r *nethttp.Request, change *fsm
 		change.Policy = change.Policy.Normalize()
 	}
 	return drain, setFromPath("service", &change.Policy.Service, service)
-}
-
-// policyTries returns the tries that callers have made under one version of a policy.
-// A rollout reads them.
-func (h *handler) policyTries(w *response, r *nethttp.Request) error {
-	service, err := pathService(r)
-	if err != nil {
-		return err
-	}
-	p := newParams(r)
-	policy, _ := p.index(api.ParamPolicy)
-	if err := p.err(); err != nil {
-		return err
-	}
-	if policy == 0 {
-		return invalid(api.ParamPolicy, "must be the modify_index of a policy")
-	}
-
-	// TryCounters waits for other nodes, so it runs outside the CPU limit of computeResponse.
-	counters, err := h.node.TryCounters(r.Context(), w.caller, service, policy)
-	return h.computeResponse(w, r, func(context.Context) (any, error) { return counters, err })
 }

@@ -51,6 +51,7 @@ func (h *handler) routes() []route {
 		instances = service + "/instances"
 		instance  = instances + "/{id}"
 		policy    = api.PathPolicies + "/{service}"
+		rollout   = api.PathRollouts + "/{service}"
 	)
 	return []route{
 		{"services", get, api.PathServices, maxBody, h.listServices},
@@ -83,7 +84,10 @@ func (h *handler) routes() []route {
 		{"policy", get, policy, maxBody, h.getPolicy},
 		{"set_policy", put, policy, maxBody, h.putPolicy},
 		{"delete_policy", del, policy, maxBody, h.deletePolicy},
-		{"policy_tries", get, policy + "/tries", maxBody, h.policyTries},
+
+		{"rollout", get, rollout, maxBody, h.getRollout},
+		{"start_rollout", put, rollout, maxBody, noParams(h.startRollout)},
+		{"abort_rollout", del, rollout, maxBody, h.abortRollout},
 
 		{"cluster", get, api.PathCluster, maxBody, h.cluster},
 		{"init_cluster", post, api.PathCluster, maxBody, noParams(h.initCluster)},

@@ -108,7 +108,34 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 			return nil, err
 		}
 	}
-	return encodeGauges(instances, rate, failed, retries, p99, missing)
+	share, since, err := rolloutGauges(caller, view)
+	if err != nil {
+		return nil, err
+	}
+	return encodeGauges(instances, rate, failed, retries, p99, missing, share, since)
+}
+
+// rolloutGauges reads the policies, because a rollout can fail without any instance.
+func rolloutGauges(caller node.Caller, view node.View) (share, since gauge, _ error) {
+	share = newGauge("muster_service_rollout_share_ratio",
+		"Share of the calls that the latest rollout has given its version.")
+	since = newGauge("muster_service_rollout_timestamp_seconds",
+		"When the latest rollout reached its state or its step.")
+	for _, p := range view.Policies().Policies {
+		r := p.Rollout
+		if r == nil {
+			continue
+		}
+		if err := caller.Reserve(nil, 2*(sampleMemory+len(p.Service)+len(r.Version))); err != nil {
+			return share, since, err
+		}
+		labels := []*dto.LabelPair{
+			label("service", p.Service), label("state", string(r.State)), label("version", r.Version),
+		}
+		share.add(r.Share/100, labels...)
+		since.add(float64(r.Since.Time().Unix()), labels...)
+	}
+	return share, since, nil
 }
 
 // gauge has the samples of one metric for one response. It is cheaper than a prometheus.Registry,

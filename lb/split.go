@@ -43,7 +43,7 @@ func (s *session) divide(key viewKey, endpoints []*endpoint) *selection {
 		selected.groups = s.groupsWithShares(key, endpoints)
 	}
 	if len(selected.groups) == 0 { // If all instances have a share of 0, they are better than none.
-		selected.groups = []group{{view: s.newView(key, "", endpoints)}}
+		selected.groups = []group{{view: s.newView(key, "", withoutRejected(s.snapshot.Policy, endpoints))}}
 	}
 	if s.snapshot.Policy != nil && s.snapshot.Policy.PinHeader != "" {
 		selected.versions = map[string]*view{}
@@ -54,10 +54,23 @@ func (s *session) divide(key viewKey, endpoints []*endpoint) *selection {
 	return selected
 }
 
+// withoutRejected leaves out the versions that a rollout has rejected, unless there are no others.
+func withoutRejected(policy *registry.Policy, endpoints []*endpoint) []*endpoint {
+	rollout := policy.LatestRollout()
+	if rollout == nil {
+		return endpoints
+	}
+	isRejected := func(e *endpoint) bool { return rollout.IsRejected(e.instance.Load().Version()) }
+	if others := slices.DeleteFunc(slices.Clone(endpoints), isRejected); len(others) > 0 {
+		return others
+	}
+	return endpoints
+}
+
 func (s *session) groupsWithShares(key viewKey, endpoints []*endpoint) (groups []group) {
 	split := s.snapshot.Policy.Split
 	groupOf := func(i *registry.Instance) string {
-		if _, listed := split[i.Version()]; listed {
+		if split.Lists(i.Version()) {
 			return i.Version()
 		}
 		return restGroup

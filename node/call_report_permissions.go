@@ -87,18 +87,6 @@ func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string)
 	return n.callMonitor.Series(ctx, services, visible)
 }
 
-// TryCounters returns the tries that callers have reported under one policy of a service.
-// Like [Node.Calls], it needs no leader.
-func (n *Node) TryCounters(ctx context.Context, caller Caller, service string, policy uint64) (api.TryCounters, error) {
-	if err := n.authorize(caller.withoutPublic(), auth.Read, service); err != nil {
-		return api.TryCounters{}, err
-	}
-	if err := caller.Reserve(nil, reportMemory); err != nil {
-		return api.TryCounters{}, err
-	}
-	return n.callMonitor.TryCounters(ctx, service, policy), nil
-}
-
 // Watchers returns the open watches of a service on all nodes. The service may have no instances.
 // An application is usually named after its service, so the list has only names that
 // [Node.maySeeCall] allows.

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/memlimit"
@@ -76,6 +77,7 @@ type Node struct {
 	watchers    *drain.Watchers
 	drainer     *drain.Drainer
 	callMonitor *calls.Monitor
+	rollouts    *rollout.Controller
 	limits      *limits
 
 	memberCache atomic.Pointer[memberList]
@@ -112,12 +114,21 @@ func New(c Config) *Node {
 	n.callMonitor = calls.NewMonitor(c.Peers)
 	n.callMonitor.HandleCalls(c.Peers)
 
+	n.rollouts = rollout.NewController(rollout.Config{
+		State:      n.state,
+		LeaderTerm: n.LeaderTerm,
+		Propose:    c.Log.ProposeAsLeader,
+		Calls:      n.callMonitor,
+		Logger:     c.Logger,
+	})
+	n.rollouts.HandleCalls(c.Peers)
+
 	n.handleRelayedCalls()
 	n.revocations = &revocations{machine: c.Machine, valid: map[string]tokenValidity{}}
 	n.refusalLog = ratelog.New(c.Logger)
 	n.operatorLog = ratelog.New(c.Logger)
 
-	for _, o := range []fsm.Observer{lessor, n.revocations, c.Observer} {
+	for _, o := range []fsm.Observer{lessor, n.revocations, n.rollouts, c.Observer} {
 		if o != nil {
 			o.Replaced(n.state())
 			c.Machine.Observe(o)
@@ -126,11 +137,12 @@ func New(c Config) *Node {
 	return n
 }
 
-// Run forwards heartbeats. While this node is the leader, it expires leases and aborts restores
-// that have stalled. It returns when ctx has ended.
+// Run forwards heartbeats. While this node is the leader, it expires leases, runs rollouts and
+// aborts restores that have stalled. It returns when ctx has ended.
 func (n *Node) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	running.Go(func() { n.leases.Run(ctx) })
+	running.Go(func() { n.rollouts.Run(ctx) })
 	running.Go(func() { n.heartbeats.Run(ctx) })
 	running.Go(func() { n.machine.AbortStalledRestores(ctx, n.log.ProposeAsLeader, n.config.Logger) })
 	running.Go(func() { n.machine.SettleRestores(ctx, n.log.ProposeAsLeader) })

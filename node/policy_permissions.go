@@ -49,19 +49,7 @@ func (n *Node) ChangePolicy(
 		c.Policy.Access = nil
 	}
 
-	if err := n.authorize(caller, auth.Write, c.Policy.Service); err != nil {
-		return api.PolicyResponse{}, 0, err
-	}
-	if err := request.validate(); err != nil {
-		return api.PolicyResponse{}, 0, err
-	}
-	if err := c.Validate(); err != nil {
-		return api.PolicyResponse{}, 0, err
-	}
-	if err := n.usable(); err != nil {
-		return api.PolicyResponse{}, 0, err
-	}
-	if err := n.confirmToken(ctx, caller); err != nil {
+	if err := n.admitPolicyChange(ctx, caller, c.Policy.Service, request, c); err != nil {
 		return api.PolicyResponse{}, 0, err
 	}
 
@@ -92,4 +80,23 @@ func (n *Node) ChangePolicy(
 		response.DrainResult = n.drain(ctx, []string{c.Policy.Service}, result.Index, drain)
 	}
 	return response, result.Index, nil
+}
+
+// admitPolicyChange returns an error if a change of a policy or a rollout must not be proposed.
+func (n *Node) admitPolicyChange(
+	ctx context.Context, caller Caller, service string, request WriteRequest, c fsm.Command,
+) error {
+	if err := n.authorize(caller, auth.Write, service); err != nil {
+		return err
+	}
+	if err := request.validate(); err != nil {
+		return err
+	}
+	if err := c.Validate(); err != nil {
+		return err
+	}
+	if err := n.usable(); err != nil {
+		return err
+	}
+	return n.confirmToken(ctx, caller)
 }

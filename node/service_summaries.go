@@ -48,6 +48,7 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 		Zones:       map[string]api.ZoneSummary{},
 		ModifyIndex: s.Index(),
 		ChangedAt:   s.ChangedAt(),
+		Rollout:     summarizeRollout(s.Policy().LatestRollout()),
 	}
 	var consulDefault, ownDefault bool
 	for _, i := range instances {

@@ -12,6 +12,7 @@ var (
 	ErrInstanceNotFound   = errors.New("instance not found")
 	ErrCheckNotFound      = errors.New("check not found")
 	ErrPolicyNotFound     = errors.New("policy not found")
+	ErrRolloutNotFound    = errors.New("rollout not found")
 	ErrNoHealthyInstances = errors.New("no healthy instances")
 	ErrPreconditionFailed = errors.New("precondition failed")
 	ErrSuperseded         = errors.New("a newer process has registered the instance")

@@ -17,7 +17,10 @@ import (
 type Policy struct {
 	Service string `json:"service,omitempty"` // in lower case
 
-	Split  Split  `json:"split,omitempty"`
+	// Split has the shares that callers follow. In a policy from a cluster, it includes those of
+	// Rollout; see [Policy.ManualSplit].
+	Split Split `json:"split,omitempty"`
+
 	Sticky Sticky `json:"sticky,omitzero"`
 
 	// PinHeader is the request header with which a call can ask for a version.
@@ -41,8 +44,31 @@ type Policy struct {
 	Access *Access `json:"access,omitempty"`
 
 	// The registry sets these fields, and ignores the values that a client sends.
-	ModifyIndex uint64 `json:"modify_index,omitempty"`
-	SplitSince  Time   `json:"split_since,omitempty"` // when the split was last changed; 0 without one
+	ModifyIndex uint64   `json:"modify_index,omitempty"`
+	SplitSince  Time     `json:"split_since,omitempty"` // when the split was last changed; 0 without one
+	Rollout     *Rollout `json:"rollout,omitempty"`     // nil if the service has had none
+}
+
+// LatestRollout returns the field Rollout, or nil if p is nil.
+func (p *Policy) LatestRollout() *Rollout {
+	if p == nil {
+		return nil
+	}
+	return p.Rollout
+}
+
+// ManualSplit returns a copy of the split without the shares that come from rollouts. p can be nil.
+func (p *Policy) ManualSplit() Split {
+	if p == nil {
+		return nil
+	}
+	manual := maps.Clone(p.Split)
+	for version, share := range p.Rollout.Shares() {
+		if manual[version] == share { // Otherwise a client has changed the policy that it has read.
+			delete(manual, version)
+		}
+	}
+	return manual
 }
 
 // Sticky names the header or the cookie that identifies a user.
@@ -115,6 +141,12 @@ func (s Split) Rest() float64 {
 	return hundredths / 100
 }
 
+// Lists reports whether a version has a share of its own, which may be 0.
+func (s Split) Lists(version string) bool {
+	_, listed := s[version]
+	return listed
+}
+
 // Share returns the share of a version in percent.
 // For a version that is not listed, it returns [Split.Rest].
 func (s Split) Share(version string) float64 {
@@ -139,6 +171,7 @@ func (p *Policy) Clone() *Policy {
 	c := *p
 	c.Split = maps.Clone(p.Split)
 	c.Routes = slices.Clone(p.Routes)
+	c.Rollout = p.Rollout.Clone()
 	if c.Retries != nil {
 		c.Retries = new(*c.Retries)
 	}
@@ -157,13 +190,15 @@ func (p *Policy) Clone() *Policy {
 	return &c
 }
 
-// Normalize returns a copy with the service in lower case, and without the fields that the registry
-// sets.
+// Normalize returns a copy with the service in lower case, and without the fields and the shares
+// that the registry sets.
 func (p *Policy) Normalize() Policy {
 	c := p.Clone()
 	c.Service = FoldName(p.Service)
 	c.ModifyIndex = 0
 	c.SplitSince = 0
+	c.Split = p.ManualSplit()
+	c.Rollout = nil
 	if c.Access != nil {
 		c.Access.normalize()
 	}
@@ -183,15 +218,42 @@ func (r Revision) SetPolicy(old *Policy, next Policy) *Policy {
 	if next.Access.IsEmpty() {
 		next.Access = nil
 	}
+	if old.LatestRollout() != nil {
+		next.keepRollout(old)
+	}
 	if old != nil && old.document() == next.document() {
 		return old
 	}
+	r.Stamp(old, &next)
+	return &next
+}
+
+// keepRollout adds the rollout of the old policy, and its shares. A different share in p wins.
+// While a rollout is active, a policy without a split keeps the manual shares too.
+func (p *Policy) keepRollout(old *Policy) {
+	manual := p.Split
+	if len(manual) == 0 && old.Rollout.Active() {
+		manual = old.ManualSplit()
+	}
+	p.Rollout = old.Rollout.Clone()
+	p.Split = p.Rollout.Shares()
+	for version, share := range manual {
+		if share != p.Split[version] {
+			p.Rollout.Forget(version)
+		}
+		p.Split[version] = share
+	}
+}
+
+// Stamp sets ModifyIndex and SplitSince of a policy that replaces old, which can be nil.
+func (r Revision) Stamp(old, next *Policy) {
 	next.ModifyIndex = r.Index
 	switch {
+	case len(next.Split) == 0:
+		next.SplitSince = 0
 	case old != nil && maps.Equal(old.Split, next.Split):
 		next.SplitSince = old.SplitSince
-	case len(next.Split) > 0:
+	default:
 		next.SplitSince = r.Time
 	}
-	return &next
 }

@@ -30,6 +30,9 @@ func (p *Policy) Validate() error {
 	if err := validateName("service", p.Service); err != nil {
 		return err
 	}
+	if manual := len(p.ManualSplit()); manual > maxSplitVersions {
+		return invalid("split", "must have at most %d versions, not %d", maxSplitVersions, manual)
+	}
 	if err := p.Split.validate(); err != nil {
 		return err
 	}
@@ -61,9 +64,6 @@ func (p *Policy) Validate() error {
 }
 
 func (s Split) validate() error {
-	if len(s) > maxSplitVersions {
-		return invalid("split", "must have at most %d versions, not %d", maxSplitVersions, len(s))
-	}
 	for _, version := range slices.Sorted(maps.Keys(s)) {
 		field := fmt.Sprintf("split[%.128q]", version)
 		if err := validateText(field, version, 0, maxVersionBytes); err != nil {
@@ -82,7 +82,6 @@ func (s Split) validate() error {
 // validShare reports whether a share is 0 to 100 percent in steps of 0.01.
 // It is false for NaN and for -0.
 func validShare(share float64) bool {
-	const allCalls = 100 // percent
 	inRange := !math.Signbit(share) && share <= allCalls
 	rounded := math.Round(share*100) / 100
 	return inRange && rounded == share

@@ -15,7 +15,7 @@ Tests:
   simulate        simulate clusters with random faults in virtual time: SIMULATE=2700 seconds of real time
   soak            run a secure cluster with services, rollouts and faults, and check that nothing grows: SOAK=90 minutes
   mesh            restart and kill instances and the registry, and count the failed calls of the SDK: INSTANCES=20
-  releases        roll out good, failing and slow versions under load from Go and Python, and kill the leader
+  releases        roll out good, failing and slow versions under load; kill the command and the nodes in every step
   rollouts        simulate the verdicts of muster rollout: ROLLOUTS=1000 in each scenario
   upgrade         upgrade three nodes one by one under load, from a Git revision: FROM=the latest release, or else HEAD
   health-checks   test health checks under faults, and measure their cost: CHECKS=300 seconds each, TARGETS=10000

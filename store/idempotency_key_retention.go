@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/memlimit"
@@ -102,7 +103,7 @@ type RequestHash [16]byte
 // Effect is the result of an operation without the instance.
 type Effect struct{ Created, Changed bool }
 
-// ErrorCode identifies an error of package registry.
+// ErrorCode identifies the error of a refused write.
 // The numbers are stored, so they must not change.
 type ErrorCode uint64
 
@@ -116,6 +117,8 @@ var codedErrors = [...]error{
 	5:           registry.ErrPreconditionFailed,
 	6:           registry.ErrSuperseded,
 	7:           registry.ErrPolicyNotFound,
+	8:           registry.ErrRolloutNotFound,
+	9:           fault.ErrConflict,
 }
 
 // ErrorCodeOf returns the code of an error, or the code of [registry.ErrInvalid] for an unknown

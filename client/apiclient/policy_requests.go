@@ -2,7 +2,6 @@ package apiclient
 
 import (
 	"net/http"
-	"net/url"
 	"strconv"
 	"time"
 
@@ -43,10 +42,24 @@ func DeletePolicy(p registry.Policy, drain time.Duration) Call[api.DeregisterRes
 	return validated(r, func(d api.DeregisterResponse) bool { return d.Index > 0 })
 }
 
-// GetTryCounters returns the tries that callers have reported under a policy.
-func GetTryCounters(p registry.Policy) Call[api.TryCounters] {
-	query := url.Values{api.ParamPolicy: {strconv.FormatUint(p.ModifyIndex, 10)}}
-	path := api.PathPolicy(p.Service) + "/tries"
-	r := request{method: http.MethodGet, path: path, query: query, timeout: localTimeout}
-	return Call[api.TryCounters]{r}
+// StartRollout begins the rollout of a version, or joins it.
+func StartRollout(service string, body api.RolloutRequest) Call[api.Rollout] {
+	return validated(write(http.MethodPut, api.PathRollout(service), body), isRollout)
 }
+
+// GetRollout returns the latest rollout of a service, with a linearizable read.
+func GetRollout(service string) Call[api.Rollout] {
+	return validated(Query{Linearizable: true}.read(api.PathRollout(service)), isRollout)
+}
+
+// AbortRollout takes the latest rollout of a service back. It must have the ID, unless that is 0.
+// The node waits for a drain as for [Deregister].
+func AbortRollout(service string, id uint64, drain time.Duration) Call[api.Rollout] {
+	r := write(http.MethodDelete, api.PathRollout(service), nil).withDrain(drain)
+	if id != 0 {
+		r.query.Set(api.ParamRollout, strconv.FormatUint(id, 10))
+	}
+	return validated(r, isRollout)
+}
+
+func isRollout(r api.Rollout) bool { return r.ID > 0 }

@@ -40,7 +40,8 @@ func canTryNext(call request, err error) bool {
 func isFinal(err error) bool {
 	refusals := []error{
 		registry.ErrInvalid, registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound,
-		registry.ErrPolicyNotFound, registry.ErrPreconditionFailed, registry.ErrSuperseded, fault.ErrConflict,
+		registry.ErrPolicyNotFound, registry.ErrRolloutNotFound,
+		registry.ErrPreconditionFailed, registry.ErrSuperseded, fault.ErrConflict,
 	}
 	return slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) })
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
@@ -44,6 +45,9 @@ VERSION  SHARE       HEALTHY  TRIES  MEASURED  FAILED  P99
 2.9      rest:97.5%  1        9      100%      0%      -
 3        2.5%        0        -      -         -       -
 `)
+	run(t, addr, "split payments --clear 2.9=0").wantError(exitConflict, "every running version")
+	run(t, addr, "register payments --address 127.0.0.1 --port 2 --id sick").wantSuccess()
+	run(t, addr, "health payments sick unhealthy").wantSuccess()
 	wantWarning("split payments --clear 2.9=0", "still get calls")
 	run(t, addr, "policy").want(exitOK, `
 SERVICE   TIMEOUT  TRY TIMEOUT  RETRIES  ROUTES  SPLIT
@@ -70,17 +74,55 @@ func TestRouteWithoutTimeoutIsStored(t *testing.T) {
 	}
 }
 
-func TestRolloutArgumentsAndInterrupt(t *testing.T) {
+func TestRolloutArguments(t *testing.T) {
 	addr := serveCluster(t)
 	for _, wrong := range []string{
-		"--steps 0,5", "--steps 50,25", "--steps 100", "--min-calls 0", "--step-time -1s", "-o json",
+		"2 --steps 0,5", "2 --steps 50,25", "2 --steps 100", "2 --min-calls 0", "2 --step-time -1s", "2 --max-wait 999h",
+		"2 --abort", "2 3", "--detach", "--abort --steps 5",
 	} {
-		run(t, addr, "rollout payments 2 "+wrong).wantError(exitUsage)
+		run(t, addr, "rollout payments "+wrong).wantError(exitUsage)
 	}
-	run(t, addr, "rollout payments 2").wantError(exitNotFound)
-	run(t, addr, "register payments --address 127.0.0.1 --port 1").wantSuccess()
-	c := start(t, addr, "rollout Payments 2 --steps 10,100") // Names ignore case.
-	c.stdout.waitFor(t, "step 1 of 1, 10%")
-	c.stop(exitFailed)
-	run(t, addr, "policy payments").want(exitOK, "split:\n  \"2\": 0\n")
+	run(t, addr, "rollout payments").wantError(exitNotFound, "has had none")
+	run(t, addr, "rollout payments --abort").wantError(exitNotFound)
+}
+
+// test/mesh has the signals, and node/rollout the verdicts.
+func TestRolloutCommands(t *testing.T) {
+	addr := serveCluster(t)
+	wantOutput := func(line string, status int, texts ...string) {
+		t.Helper()
+		r := run(t, addr, line)
+		for _, text := range texts {
+			if r.status != status || !strings.Contains(r.stdout+r.stderr, text) {
+				t.Errorf("%s: got the status %d, want %d and %q in:\n%s%s", line, r.status, status, text, r.stdout, r.stderr)
+			}
+		}
+	}
+	run(t, addr, "register payments --address 127.0.0.1 --port 1 --meta version=1").wantSuccess()
+	wantOutput("rollout Payments 1", exitOK, "payments 1 was promoted") // Names ignore case.
+	wantOutput("rollout payments --abort", exitConflict, "no version that it has replaced")
+
+	wantOutput("rollout payments 2 --detach --steps 10,100", exitOK, "waits for its instances")
+	wantOutput("rollout payments 2 --detach --steps 20", exitOK, "keeps its settings")
+	wantOutput("rollout payments -o json", exitOK, `"state": "waiting"`, `"share": 0`, `"started_by": "muster`)
+	for _, refused := range []string{"rollout payments 3", "split payments 2=50", "split payments --clear"} {
+		wantOutput(refused, exitConflict, "'muster rollout payments --abort'")
+	}
+
+	run(t, addr, "register payments --address 127.0.0.1 --port 2 --meta version=2").wantSuccess()
+	c := start(t, addr, "rollout payments 2")
+	c.stdout.waitFor(t, "step 1 of 2, 10%: waiting for 200 successful calls (0 so far)")
+	c.stop(cli.ExitTimeout) // Only Ctrl-C aborts.
+	wantOutput("services", exitOK, "ROLLOUT", "2 at 10%")
+	wantOutput("split payments 3=0", exitOK, "2=10% 3=0%")
+	run(t, addr, "policy payments").want(exitOK, "split:\n  \"3\": 0\n")
+
+	for range 2 {
+		wantOutput("rollout payments --abort", exitOK, "payments 2 was rolled back")
+	}
+	wantOutput("rollout payments", exitFailed, "aborted by muster")
+	wantOutput("why payments", exitOK, "rollout: 2 started", "rollout: 2 rolled back: aborted by")
+	wantOutput("split payments --clear", exitOK, "is 2=0% (")
+	wantOutput("policy payments --delete", exitOK, "the shares from rollouts stay: 2=0%")
+	wantOutput("rollout payments 4 --max-wait 1ms", cli.ExitTimeout, "do not fit", "was undecided", "version=4")
 }

@@ -72,6 +72,8 @@ type serviceCounts struct {
 	usedAt time.Time // of the last report with calls
 	called bool      // whether any call has been counted yet
 
+	inRollout bool // whether the latest try with a policy was made during a rollout
+
 	calls           counts
 	failed, retries uint64
 	tries           map[tryKey]*counts
@@ -175,6 +177,9 @@ func (c *Counter) AddTry(service string, try Try) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if try.Policy != nil {
+		s.inRollout = try.Policy.Rollout.Active()
+	}
 	if try.Retry {
 		s.retries++
 	}
@@ -231,9 +236,26 @@ func (s *serviceCounts) addToInstance(try *Try) {
 }
 
 // TakeReports returns the calls since it was last called. Only one goroutine may call it.
-func (c *Counter) TakeReports(caller string) (reports []api.CallReport) {
+func (c *Counter) TakeReports(caller string) []api.CallReport {
+	return c.takeReports(caller, func(*serviceCounts) bool { return true })
+}
+
+// TakeRolloutReports is like [Counter.TakeReports] for the services with an active rollout.
+// The same goroutine must call both.
+func (c *Counter) TakeRolloutReports(caller string) []api.CallReport {
+	return c.takeReports(caller, func(s *serviceCounts) bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.inRollout
+	})
+}
+
+func (c *Counter) takeReports(caller string, selected func(*serviceCounts) bool) (reports []api.CallReport) {
 	for service, value := range c.services.Range {
 		s := value.(*serviceCounts)
+		if !selected(s) {
+			continue
+		}
 		if r := s.takeReport(); r.Count > 0 {
 			r.From = caller
 			r.To = service.(string)

@@ -89,7 +89,7 @@ func (m *Monitor) HandleCalls(s rpc.Server) {
 	callSeries.Handle(s, func(_ context.Context, services string) ([]pairSeries, error) {
 		return m.calls.seriesOf(services)
 	})
-	callTryCounters.Handle(s, func(_ context.Context, q policyQuery) ([]api.TryCounter, error) {
+	callTryCounters.Handle(s, func(_ context.Context, q policyQuery) ([]TryCounter, error) {
 		return m.calls.tryCounters(q), nil
 	})
 	callListeners.Handle(s, func(_ context.Context, service string) ([]listenerRecord, error) {

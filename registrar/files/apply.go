@@ -107,10 +107,10 @@ func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client, o O
 
 		old := response.Body
 		next := p.Policy
-		// A file without a split keeps the current one, so that a run from Git does not undo a
-		// rollout. The nodes keep the access rules in the same way.
+		// A file without a split keeps the current one, so that a run from Git does not undo
+		// 'muster split'. The nodes keep the access rules and the rollout in the same way.
 		if next.Split == nil {
-			next.Split = old.Split
+			next.Split = old.ManualSplit()
 		}
 		stored := registry.Revision{}.SetPolicy(&old, next)
 		if stored == &old {

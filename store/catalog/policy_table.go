@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"iter"
 
@@ -100,7 +101,7 @@ func (t policyTable) Segments() iter.Seq[table.Segment] {
 
 // AddPolicy adds a record of [PolicyTable].
 func (l *Loader) AddPolicy(key, value []byte) error {
-	const maxRecordBytes = 2 * registry.MaxPolicyBytes
+	const maxRecordBytes = 5 * registry.MaxPolicyBytes // with the access rules and the rollout
 	if len(value) > maxRecordBytes {
 		return fmt.Errorf("the policy of %q is too large", key)
 	}
@@ -124,5 +125,26 @@ func validateStoredPolicy(p *registry.Policy) error {
 	if err := p.Validate(); err != nil {
 		return err
 	}
+	if p.Rollout != nil {
+		if err := validateStoredRollout(p); err != nil {
+			return fmt.Errorf("its rollout: %w", err)
+		}
+	}
 	return validateTime("split_since", p.SplitSince)
+}
+
+func validateStoredRollout(p *registry.Policy) error {
+	r := p.Rollout
+	if err := r.Validate(); err != nil {
+		return err
+	}
+	for version, share := range r.Shares() {
+		if !p.Split.Lists(version) || p.Split[version] != share {
+			return errors.New("the split lacks its shares")
+		}
+	}
+	if err := validateTime("started_at", r.StartedAt); err != nil {
+		return err
+	}
+	return validateTime("since", r.Since)
 }

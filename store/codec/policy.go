@@ -2,7 +2,6 @@ package codec
 
 import (
 	"maps"
-	"math"
 	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -40,6 +39,7 @@ func PolicyFields(c *Coder, p *registry.Policy) {
 		Strings(c, 1, "allow", &a.Allow)
 		Bool(c, 2, "enforce", &a.Enforce)
 	})
+	optional(c, 13, "rollout", &p.Rollout, func(r *registry.Rollout) { rolloutFields(c, r) })
 }
 
 // routeFields stores a timeout of 0 as a flag, because a number that is 0 is not written.
@@ -67,21 +67,21 @@ func retries(c *Coder, number protowire.Number, n **int) {
 	optional(c, number, "retries", n, func(n *int) { Number(c, 1, "value", n) })
 }
 
-// split stores the shares in the order of their versions, in hundredths of a percent.
+// split stores the shares in the order of their versions.
 func split(c *Coder, number protowire.Number, s *registry.Split) {
 	type share struct {
-		version    string
-		hundredths int
+		version string
+		percent float64
 	}
 	var shares []share
 	if !c.decoding {
 		for _, version := range slices.Sorted(maps.Keys(*s)) {
-			shares = append(shares, share{version, int(math.Round((*s)[version] * 100))})
+			shares = append(shares, share{version, (*s)[version]})
 		}
 	}
 	List(c, number, "split", &shares, func(s *share) {
 		String(c, 1, "version", &s.version)
-		Number(c, 2, "share", &s.hundredths)
+		percent(c, 2, "share", &s.percent)
 	})
 	if !c.decoding {
 		return
@@ -90,6 +90,6 @@ func split(c *Coder, number protowire.Number, s *registry.Split) {
 		if *s == nil {
 			*s = registry.Split{}
 		}
-		(*s)[decoded.version] = float64(decoded.hundredths) / 100
+		(*s)[decoded.version] = decoded.percent
 	}
 }

@@ -92,7 +92,10 @@ type Transition struct {
 
 // isUpdate reports whether an instance has changed in something other than its condition, such as
 // its port.
-func (t *Transition) isUpdate() bool { return t.From == t.To && t.ID != policyID }
+func (t *Transition) isUpdate() bool {
+	hasInstance := t.ID != policyID && t.ID != rolloutID
+	return hasInstance && t.From == t.To
+}
 
 // Condition summarizes an instance in its history. The numbers are part of the replicated state.
 type Condition uint8

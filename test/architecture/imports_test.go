@@ -76,10 +76,6 @@ func checkImport(pkg, imported string) error {
 	if within(imported, testHelpers) {
 		return fmt.Errorf("only tests may import %s", testHelpers)
 	}
-	// A rollout still runs in the command line, as a client of the API. See TestServerLinksNoClient.
-	if pkg == "node/rollout" && imported == "client/apiclient" {
-		return nil
-	}
 
 	own, other := sideOf(pkg), sideOf(imported)
 	mayImportSide := own == bothSides || other == own || other == sharedSide

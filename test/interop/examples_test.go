@@ -160,8 +160,8 @@ func requireFollowsRollback(t *testing.T, used func() string) {
 	// The tool reports no calls, so the rollout gives up.
 	rollout := exec.CommandContext(t.Context(), testcluster.Binary(t), "rollout", "payments", second, "--max-wait",
 		"1s", "--addr", devAPI)
-	if output, _ := rollout.CombinedOutput(); !strings.Contains(string(output), "rolled back") {
-		t.Fatalf("got %s, want a rollback", output)
+	if output, _ := rollout.CombinedOutput(); !strings.Contains(string(output), "was undecided") {
+		t.Fatalf("got %s, want no verdict", output)
 	}
 	await(t, "after the rollback", first, used)
 }

@@ -57,7 +57,17 @@ func (c client) tryPolicies() {
 	c.call(200, "GET /v1/policies", "")
 	c.call(200, "POST /v1/heartbeats", `{"calls": [{"from": "shop", "to": "payments", "period": "5s", "count": 1,
 		"tries": [{"result": "success", "count": 1, "policy": 7, "latencies": [{"up_to": "1ms", "count": 1}]}]}]}`)
-	c.call(200, "GET "+path+"/tries?policy=7", "")
+
+	const rollout = "/v1/rollouts/payments"
+	c.call(404, "GET "+rollout, "")
+	c.call(404, "DELETE "+rollout, "")
+	c.call(200, "PUT "+rollout, `{"version": "2.4", "steps": [10], "step_time": "5s", "min_calls": 1, "max_wait": "1h"}`)
+	c.call(409, "PUT "+rollout, `{"version": "2.5"}`)
+	c.call(409, "PUT "+path, `{"split": {"2.4": 50}}`)
+	c.call(200, "GET "+rollout, "")
+	c.call(409, "DELETE "+rollout+"?id=1", "")
+	c.call(200, "DELETE "+rollout+"?drain=10ms", "")
+	c.call(200, "GET "+path, "")
 }
 
 // connectThroughPrefix puts a proxy with a path prefix in front of a node.

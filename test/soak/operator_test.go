@@ -56,7 +56,7 @@ func (s *system) release(slow bool, during func()) {
 	result := make(chan error, 1)
 	go func() {
 		result <- s.tryMuster("rollout", "payments", b.Version, "--steps=25,50", "--step-time=20s", "--min-calls=50",
-			"--max-wait=5m")
+			"--max-wait=15m")
 	}()
 	during()
 	err := <-result

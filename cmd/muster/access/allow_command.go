@@ -13,7 +13,6 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
-	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -78,13 +77,13 @@ func changeAccess(ctx context.Context, p *cli.Program, service string, change fu
 	if !me.Permissions.Operator { // The node would accept the policy, but ignore the change of the rules.
 		return me.Require(auth.Operator, "")
 	}
-	return p.WithService(ctx, service, func(s rollout.Service) error {
+	return p.WithService(ctx, service, func(s cli.Service) error {
 		next := s.Policy.Clone()
 		next.Access = cmp.Or(next.Access, &registry.Access{})
 		if err := change(next.Access); err != nil {
 			return err
 		}
-		call := apiclient.SetPolicy(*next, rollout.Drain)
+		call := apiclient.SetPolicy(*next, cli.PolicyDrain)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 			if len(s.Healthy) == 0 {
 				p.Hintf("warning: %s has no instances", service)

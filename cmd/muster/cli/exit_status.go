@@ -26,25 +26,31 @@ const (
 	ExitTimeout     = 8
 )
 
-// usageError is an error in the command line or the settings.
-type usageError struct{ err error }
+// statusError is an error with its own exit status.
+type statusError struct {
+	status int
+	err    error
+}
 
-func (e *usageError) Error() string { return e.err.Error() }
+func (e *statusError) Error() string { return e.err.Error() }
 
-func (e *usageError) Unwrap() error { return e.err }
+func (e *statusError) Unwrap() error { return e.err }
+
+// WithStatus gives an error an exit status.
+func WithStatus(status int, err error) error { return &statusError{status: status, err: err} }
 
 // UsageError marks an error as wrong usage, which has the exit status [ExitUsage].
-func UsageError(err error) error { return &usageError{err} }
+func UsageError(err error) error { return WithStatus(ExitUsage, err) }
 
 // Usagef is like [fmt.Errorf], and marks the error as wrong usage.
 func Usagef(format string, args ...any) error {
-	return &usageError{fmt.Errorf(format, args...)}
+	return UsageError(fmt.Errorf(format, args...))
 }
 
 // ExitStatus returns the exit status for an error, which must not be nil.
 func ExitStatus(err error) int {
-	if _, ok := errors.AsType[*usageError](err); ok {
-		return ExitUsage
+	if marked, ok := errors.AsType[*statusError](err); ok {
+		return marked.status
 	}
 	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok {
 		return ExitUnreachable
@@ -59,7 +65,8 @@ func ExitStatus(err error) int {
 		{ExitUsage, []error{registry.ErrInvalid}},
 		{ExitNotFound, []error{
 			registry.ErrServiceNotFound, registry.ErrInstanceNotFound, registry.ErrCheckNotFound, fault.ErrNodeNotFound,
-			registry.ErrPolicyNotFound, api.ErrPathNotFound, api.ErrWatchNotFound, api.ErrTokenNotFound,
+			registry.ErrPolicyNotFound, registry.ErrRolloutNotFound,
+			api.ErrPathNotFound, api.ErrWatchNotFound, api.ErrTokenNotFound,
 		}},
 		{ExitNoLeader, []error{fault.ErrNoLeader}},
 		{ExitConflict, []error{

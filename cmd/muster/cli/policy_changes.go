@@ -5,15 +5,49 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
-	"github.com/musterhq/muster/node/rollout"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
+// PolicyDrain is how long a change of a policy waits for the confirmations of the callers.
+const PolicyDrain = 5 * time.Second
+
+// Service is what the commands that change a policy need to know about a service.
+type Service struct {
+	Policy  registry.Policy // without a policy, only its field Service is set
+	Healthy map[string]int  // the number of healthy instances, for each version that has registered ones
+}
+
+// readService reads the latest state of a service, which need not exist.
+func readService(ctx context.Context, client *apiclient.Client, name string) (Service, error) {
+	s := Service{Policy: registry.Policy{Service: registry.FoldName(name)}, Healthy: map[string]int{}}
+	query := apiclient.Query{Status: registry.StatusAny, Linearizable: true}
+	switch policy, err := apiclient.Do(ctx, client, apiclient.GetPolicy(name, query)); {
+	case err == nil:
+		s.Policy = policy.Body
+	case !errors.Is(err, registry.ErrPolicyNotFound):
+		return s, err
+	}
+	found, err := apiclient.Do(ctx, client, apiclient.Discover(name, query))
+	if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
+		return s, err
+	}
+	for _, i := range found.Body.Instances {
+		healthy := s.Healthy[i.Version()]
+		if i.Discoverable() {
+			healthy++
+		}
+		s.Healthy[i.Version()] = healthy
+	}
+	return s, nil
+}
+
 // WithService reads a service and calls use. If use fails because somebody else has changed the
 // policy in between, WithService reads the service again and repeats the call. It extends the
-// timeout of requests by [rollout.Drain].
-func (p *Program) WithService(ctx context.Context, name string, use func(rollout.Service) error) error {
+// timeout of requests by [PolicyDrain].
+func (p *Program) WithService(ctx context.Context, name string, use func(Service) error) error {
 	client, err := p.Connection.Client()
 	if err != nil {
 		return err
@@ -21,9 +55,9 @@ func (p *Program) WithService(ctx context.Context, name string, use func(rollout
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
 	defer cancel()
-	p.Connection.Timeout += rollout.Drain
+	p.Connection.Timeout += PolicyDrain
 	for {
-		service, err := rollout.ReadService(ctx, client, name)
+		service, err := readService(ctx, client, name)
 		if err == nil {
 			err = use(service)
 		}
@@ -34,7 +68,7 @@ func (p *Program) WithService(ctx context.Context, name string, use func(rollout
 }
 
 // HintIneffectiveShares warns if the calls do not go where a split says.
-func (p *Program) HintIneffectiveShares(s rollout.Service, split registry.Split) {
+func (p *Program) HintIneffectiveShares(s Service, split registry.Split) {
 	for _, version := range slices.Sorted(maps.Keys(split)) {
 		if split[version] > 0 && s.Healthy[version] == 0 {
 			p.Hintf("warning: version %q has no healthy instance, so the others get its share", version)
@@ -54,8 +88,7 @@ func (p *Program) HintIneffectiveShares(s rollout.Service, split registry.Split)
 	}
 	restHasNoInstance := unlisted == 0 && split.Rest() > 0
 	if withShare == 0 && withoutShare > 0 {
-		p.Hintf("warning: the versions with a share of 0 still get calls, because no other one is healthy; " +
-			"--clear removes earlier shares")
+		p.Hintf("warning: the versions with a share of 0 still get calls, because no other one is healthy")
 	} else if withShare > 0 && restHasNoInstance {
 		p.Hintf("warning: no healthy instance is left for the other %g%%, so the versions above 0 get all calls",
 			split.Rest())

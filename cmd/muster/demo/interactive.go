@@ -156,21 +156,20 @@ func (d *liveDemo) startRollout(ctx context.Context, bad bool) {
 		d.eventf("The rollout of %s is still running.", d.releasing)
 		return
 	}
-	version, err := d.samples.StartVersion(ctx, bad)
+	rollout, err := d.samples.StartVersion(ctx, bad)
 	if err != nil {
 		d.eventf("The new version could not be started: %v", err)
 		return
 	}
 
-	d.releasing = version
-	d.eventf("Started payments %s with a share of 0. Running 'muster rollout payments %[1]s' with short steps.",
-		version)
+	d.releasing = rollout.Version
+	d.eventf("Ran 'muster rollout payments %s' with short steps, and started its instances.", rollout.Version)
 	d.eventf("Watch it at %s/ui/#/services/payments", d.cluster.Nodes[0].URL())
 
 	// If the user quits during the rollout, this goroutine ends with the process.
 	go func() {
 		printProgress := func(line string) { d.eventf("%s", line) }
-		d.rolloutEnded <- d.samples.RollOut(context.WithoutCancel(ctx), version, printProgress)
+		d.rolloutEnded <- d.samples.AwaitVerdict(context.WithoutCancel(ctx), rollout, printProgress)
 	}()
 }
 

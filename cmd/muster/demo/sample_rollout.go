@@ -2,12 +2,15 @@ package demo
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/node/rollout"
+	"github.com/musterhq/muster/cmd/muster/release"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -17,52 +20,57 @@ const (
 	badShare        = 0.2 // the share of its calls that a bad version fails
 )
 
-// StartVersion starts instances of the next version of payments, with a share of 0.
+// StartVersion begins a short rollout of the next version of payments, and starts its instances.
 // A bad version fails a fifth of its calls.
-func (s *Samples) StartVersion(ctx context.Context, bad bool) (version string, err error) {
+func (s *Samples) StartVersion(ctx context.Context, bad bool) (api.Rollout, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	client, err := apiclient.New(s.nodes...)
 	if err != nil {
-		return "", err
+		return api.Rollout{}, err
 	}
 	defer client.Close()
 
-	current, err := rollout.ReadService(ctx, client, releasedService)
+	number := s.releases + 1 // After an unknown outcome, the next try joins the same rollout.
+	request := api.RolloutRequest{Version: fmt.Sprintf("2.%d.0", 4+number)}
+	request.Steps = []float64{25, 50}
+	request.StepTime = registry.Duration(10 * time.Second)
+	request.MinCalls = 50
+	started, err := apiclient.Do(ctx, client, apiclient.StartRollout(releasedService, request))
 	if err != nil {
-		return "", err
+		return api.Rollout{}, err
 	}
-	s.releases++
-	version = fmt.Sprintf("2.%d.0", 4+s.releases)
-	current.Policy.Split = registry.Split{version: 0}
-	if _, err := apiclient.Do(ctx, client, apiclient.SetPolicy(current.Policy, 0)); err != nil {
-		return "", err
-	}
+	s.releases = number
 
 	service := s.instancesOf(releasedService)[0].service
 	service.bad = bad
-	service.firstNumber = 10 * s.releases
-	service.versions = slices.Repeat([]string{version}, newInstances)
-	return version, s.startService(ctx, service)
+	service.firstNumber = 10 * number
+	service.versions = slices.Repeat([]string{request.Version}, newInstances)
+	return started.Body, s.startService(ctx, service)
 }
 
-// RollOut runs a short rollout of payments; see [rollout.Run].
+// AwaitVerdict shows the progress of a rollout, and returns nil if its version was promoted.
 // It is the only method of [Samples] that may run concurrently with other methods.
-func (s *Samples) RollOut(ctx context.Context, version string, progress func(line string)) error {
+func (s *Samples) AwaitVerdict(ctx context.Context, r api.Rollout, progress func(line string)) error {
 	client, err := apiclient.New(s.nodes...)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 
-	config := rollout.DefaultConfig()
-	config.Service = releasedService
-	config.Version = version
-	config.Print = progress
-	config.Steps = []float64{25, 50}
-	config.StepTime = 10 * time.Second
-	config.MinCalls = 50
-	return rollout.Run(ctx, client, config)
+	r, err = release.Follow(ctx, client, r, release.LogChanges(func(lines string) {
+		for line := range strings.Lines(lines) {
+			progress(strings.TrimSuffix(line, "\n"))
+		}
+	}))
+	if err != nil {
+		return err
+	}
+	if r.State != registry.RolloutPromoted {
+		return errors.New(release.Verdict(r))
+	}
+	progress(release.Verdict(r))
+	return nil
 }
 
 // StopVersions stops the instances of payments whose version is selected, and repairs the others.

@@ -20,7 +20,7 @@ func Why(p *cli.Program) *cobra.Command {
 		Use:   "why [SERVICE [ID]]",
 		Short: "Show what has changed in services, why, and who did it",
 		Long: `List the changes of an instance, of a service or of all services with their causes, the latest first.
-They include instances that are no longer registered, and the changes of policies. The times are local.
+They include instances that are no longer registered, rollouts, and the changes of policies. The times are local.
 
 --since and --until take a duration before now (2h), a time of day (02:50), a date and time ("2026-12-21 02:50"), or
 a time with a zone (2026-12-21T02:50:00Z).`,
@@ -81,7 +81,8 @@ func showTransitions(transitions []api.Transition) string {
 		if client := t.Cause.By; client != nil {
 			by = codec.Client(*client).String()
 		}
-		if t.Cause.Rule == history.RulePolicy.String() { // The change of a policy concerns no instance.
+		concernsNoInstance := t.Cause.Rule == history.RulePolicy.String() || t.Cause.Rule == history.RuleRollout.String()
+		if concernsNoInstance {
 			t.ID = ""
 			t.From = ""
 			t.To = ""

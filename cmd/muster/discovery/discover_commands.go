@@ -1,9 +1,11 @@
 package discovery
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -58,7 +60,8 @@ func Services(p *cli.Program) *cobra.Command {
 counted.
 
 If calls were reported in the last minute, the table also has their rate and the share that failed. Filters do not
-apply to these. 'muster calls' has the causes, and prints the figures as JSON.`,
+apply to these. 'muster calls' has the causes, and prints the figures as JSON. Rollouts are shown until a day after
+their end.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			call := apiclient.ListServices(q.query())
@@ -77,6 +80,10 @@ func showServices(services []api.ServiceSummary, calls []api.ServiceCalls) strin
 	if len(calls) > 0 {
 		header = append(header, "CALLS/S", "FAILED")
 	}
+	hasRollouts := slices.ContainsFunc(services, func(s api.ServiceSummary) bool { return showRollout(s.Rollout) != "" })
+	if hasRollouts {
+		header = append(header, "ROLLOUT")
+	}
 	byService := map[string]api.ServiceCalls{}
 	for _, c := range calls {
 		byService[c.Service] = c
@@ -89,9 +96,27 @@ func showServices(services []api.ServiceSummary, calls []api.ServiceCalls) strin
 		} else if len(calls) > 0 {
 			row = append(row, "", "")
 		}
+		if hasRollouts {
+			row = append(row, showRollout(s.Rollout))
+		}
 		rows = append(rows, append(row, strings.Join(s.Tags, ",")))
 	}
-	return cli.NarrowTable(append(header, "TAGS"), rows, "TAGS")
+	return cli.NarrowTable(append(header, "TAGS"), rows, "TAGS", "ROLLOUT")
+}
+
+// showRollout returns "" unless a rollout is active or recent. The dashboard has the same rule.
+func showRollout(r *api.RolloutSummary) string {
+	const recent = 24 * time.Hour
+	switch {
+	case r == nil:
+		return ""
+	case r.State == registry.RolloutRunning:
+		return fmt.Sprintf("%s at %g%%", r.Version, r.Share)
+	case time.Since(r.Since.Time()) < recent:
+		return r.Version + " " + r.State.Words()
+	default:
+		return ""
+	}
 }
 
 // Discover returns the command 'muster discover'.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -19,7 +20,6 @@ import (
 	"github.com/musterhq/muster/api/strictjson"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
-	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -46,7 +46,9 @@ All fields are optional:
   access: {allow: [shop], enforce: true}   # see 'muster allow'
 
 Only an operator changes or deletes access. A file without it keeps the rules. Rules that are enforced outlast
---delete, and stay enforced until 'muster enforce SERVICE off'.`,
+--delete, and stay enforced until 'muster enforce SERVICE off'.
+
+The shares that 'muster rollout' has set are not in the file, and outlast it. 'muster split' shows them.`,
 		Example: `  muster policy payments > policy.yaml
   muster policy payments -f policy.yaml`,
 		Args:              cli.OptionalArgs("SERVICE"),
@@ -108,14 +110,15 @@ func replacePolicy(ctx context.Context, p *cli.Program, service, file string) er
 	if err != nil {
 		return cli.Usagef("--file %s: %w", file, err)
 	}
-	return p.WithService(ctx, service, func(s rollout.Service) error {
+	return p.WithService(ctx, service, func(s cli.Service) error {
 		if endsEnforcement(s.Policy.Access, body) && mayBeOperator(ctx, p) {
 			return fmt.Errorf("%w: nothing was changed, because the file would open %s to all callers; "+
 				"remove access from the file, or run 'muster enforce %[2]s off' first", fault.ErrConflict, service)
 		}
-		call := apiclient.ReplacePolicy(s.Policy, body, rollout.Drain)
+		call := apiclient.ReplacePolicy(s.Policy, body, cli.PolicyDrain)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
-			hintReplacedSplit(p, s, r.Body.Split)
+			hintReplacedSplit(p, s, r.Body.ManualSplit())
+			hintReadmitted(p, s.Policy.Rollout, r.Body.Split)
 			p.HintIneffectiveShares(s, r.Body.Split)
 			hintAccess(p, s.Policy.Access, body, r.Body.Access)
 			return fmt.Sprintf("the policy of %s is set (index %d)\n%s",
@@ -141,10 +144,15 @@ func mayBeOperator(ctx context.Context, p *cli.Program) bool {
 }
 
 func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
-	return p.WithService(ctx, service, func(s rollout.Service) error {
-		call := apiclient.DeletePolicy(s.Policy, rollout.Drain)
+	return p.WithService(ctx, service, func(s cli.Service) error {
+		call := apiclient.DeletePolicy(s.Policy, cli.PolicyDrain)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.DeregisterResponse]) string {
-			hintReplacedSplit(p, s, nil)
+			if !s.Policy.Rollout.Active() { // An active rollout keeps the whole split.
+				hintReplacedSplit(p, s, nil)
+			}
+			if shares := s.Policy.Rollout.Shares(); len(shares) > 0 && len(s.Healthy) > 0 {
+				p.Hintf("the shares from rollouts stay: %s", shares)
+			}
 			if s.Policy.Access != nil {
 				hintDeletedAccess(ctx, p, service, s.Policy.Access)
 			}
@@ -154,13 +162,23 @@ func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
 	})
 }
 
-func hintReplacedSplit(p *cli.Program, before rollout.Service, now registry.Split) {
-	old := before.Policy.Split
+func hintReplacedSplit(p *cli.Program, before cli.Service, now registry.Split) {
+	old := before.Policy.ManualSplit()
 	switch {
 	case len(old) > 0 && len(now) == 0:
-		p.Hintf("warning: the split %s is removed, so all versions get calls", old)
+		p.Hintf("warning: the split %s is removed, so these versions share the rest", old)
 	case len(old) > 0 && !maps.Equal(old, now): // The file may be from before a rollback.
 		p.Hintf("warning: the split has changed from %s to %s", old, now)
+	}
+}
+
+// hintReadmitted warns if a file gives calls to a version that a rollout had left at 0.
+func hintReadmitted(p *cli.Program, before *registry.Rollout, now registry.Split) {
+	shares := before.Shares()
+	for _, version := range slices.Sorted(maps.Keys(shares)) {
+		if shares[version] == 0 && now[version] > 0 {
+			p.Hintf("warning: a rollout had left version %q at 0, and the file gives it %g%%", version, now[version])
+		}
 	}
 }
 

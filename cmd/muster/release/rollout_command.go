@@ -1,100 +1,212 @@
 package release
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
-	"syscall"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
-	"github.com/musterhq/muster/internal/escape"
-	"github.com/musterhq/muster/node/rollout"
+	"github.com/musterhq/muster/registry"
 )
+
+// rolloutFlags has the flags of 'muster rollout'.
+type rolloutFlags struct {
+	detach, abort bool
+	steps         []string
+	settings      registry.RolloutSettings // without the steps
+}
 
 // Rollout returns the command 'muster rollout'.
 func Rollout(p *cli.Program) *cobra.Command {
-	config := rollout.DefaultConfig()
-	var steps []string
+	var f rolloutFlags
 	cmd := &cobra.Command{
-		Use:   "rollout SERVICE VERSION",
+		Use:   "rollout SERVICE [VERSION | --abort]",
 		Short: "Move the calls to a new version in steps, and roll back if it is worse",
-		Long: `Give a version a growing share of the calls. Every 5 seconds, compare it with the other versions, by
-the reports of the callers. The command starts no instances. Run 'muster split SERVICE VERSION=0' before you start
-them, so that they get no calls yet.
+		Long: `Give a version a growing share of the calls. The cluster compares it with the other versions, by the
+reports of the callers. It rolls the version back if it keeps failing more, takes twice as long, or crashes. You start
+and stop the instances.
 
-The exit status is 0 when the version has all calls, and 1 after a rollback. The version goes back to 0 if it keeps
-failing more than the rest, keeps taking twice as long, has no healthy instance for 30 seconds, reaches --max-wait, or
-after SIGINT, SIGTERM or SIGHUP.
+With a version, the command begins its rollout or joins it, and shows the progress until the verdict. A command that
+joins keeps the settings of the rollout. Ctrl-C aborts the rollout. If the command ends in any other way, the rollout
+goes on.
 
-If the command is killed, the share stays, and the same command continues. It waits while the registry is down, and
-stops with status 1 but without a rollback if somebody else changes the split.`,
-		Example: `  muster rollout payments 2.4
-  muster rollout payments 2.4 --steps 1,10,50 --step-time 5m`,
-		Args:              cli.ExactArgs("SERVICE", "VERSION"),
-		ValidArgsFunction: p.CompleteService,
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if config.Steps, err = parseSteps(steps); err != nil {
-				return err
-			}
-			hasNegativeTime := config.StepTime < 0 || config.MaxWait < 0
-			if hasNegativeTime || config.MinCalls < 0 {
-				return cli.Usagef("--step-time, --min-calls and --max-wait must be positive")
-			}
-			client, err := p.Connection.Client()
-			if err != nil {
-				return err
-			}
-			defer client.Close()
+Without a version, it shows the latest rollout until its verdict, and changes nothing. With -o json, it then
+prints the record at once, and the exit status is 0 in every state.
 
-			p.DetachOutput(cli.ReportLostLines) // A reader that stops or leaves must not prevent a rollback.
-			config.Service = args[0]
-			config.Version = args[1]
-			config.Timeout = p.Connection.Timeout
-			config.Print = func(line string) { fmt.Fprintln(p.Stdout, escape.Line(line)) }
-			// timeout(1) sends SIGTERM twice. The second signal must not prevent the rollback.
-			signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM)
-			if err := rollout.Run(cmd.Context(), client, config); err != nil {
-				return err
+Otherwise the exit status is 0 if the version was promoted, 1 if it was rolled back, 8 without a verdict, and 6 if
+the rollout of another version has not ended.`,
+		Example: `  muster rollout payments 2.4 --detach   # before the instances of 2.4 start
+  muster rollout payments 2.4            # afterwards
+  muster rollout payments
+  muster rollout payments --abort`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) < 2 {
+				return cli.ExactArgs("SERVICE")(cmd, args)
 			}
-
-			// Callers avoid a single broken instance, so such an instance does not fail the
-			// rollout. RecentCalls adds a hint about it, but only for the format of tables.
-			p.Connection.Format.Value = cli.FormatTable
-			p.RecentCalls(cmd.Context(), config.Service)
-			return p.Print(nil, "")
+			return cli.ExactArgs("SERVICE", "VERSION")(cmd, args)
 		},
+		ValidArgsFunction: p.CompleteService,
+		RunE:              func(cmd *cobra.Command, args []string) error { return f.run(p, cmd, args) },
 	}
-	for _, share := range config.Steps {
-		steps = append(steps, fmt.Sprint(share))
+
+	defaults := f.settings.WithDefaults()
+	for _, share := range defaults.Steps {
+		f.steps = append(f.steps, fmt.Sprint(share))
 	}
-	cmd.Flags().StringSliceVar(&steps, "steps", steps,
-		"rising `shares` in percent; after the last one, the version gets all calls")
-	cmd.Flags().DurationVar(&config.StepTime, "step-time", config.StepTime, "shortest time of a step")
-	cmd.Flags().IntVar(&config.MinCalls, "min-calls", config.MinCalls,
-		"calls that the version and the rest each need in a step")
-	cmd.Flags().DurationVar(&config.MaxWait, "max-wait", config.MaxWait,
-		"roll back if a step still waits after this time")
-	return cli.LimitCommonFlags(cmd, "config", "addr", "timeout", "token-file", "ca-file", "tls-dir")
+	flags := cmd.Flags()
+	flags.BoolVar(&f.detach, "detach", false, "begin the rollout, and do not wait for it")
+	flags.BoolVar(&f.abort, "abort", false, "roll back; also after the promotion, while the old version runs")
+	flags.StringSliceVar(&f.steps, "steps", f.steps, "rising `shares` in percent; a last step of 90 follows")
+	flags.DurationVar((*time.Duration)(&f.settings.StepTime), "step-time", time.Duration(defaults.StepTime),
+		"shortest time of a step")
+	flags.IntVar(&f.settings.MinCalls, "min-calls", defaults.MinCalls,
+		"successful calls that the version needs to pass 50%, and again in the last step")
+	flags.DurationVar((*time.Duration)(&f.settings.MaxWait), "max-wait", time.Duration(defaults.MaxWait),
+		"time for the whole rollout; then it ends as undecided")
+	return cmd
 }
 
-// parseSteps leaves out a last step of 100, because that is the end of every rollout.
-func parseSteps(texts []string) (steps []float64, _ error) {
-	previous := 0.0
-	for _, text := range texts {
+func (f *rolloutFlags) run(p *cli.Program, cmd *cobra.Command, args []string) error {
+	ctx := cmd.Context()
+	service := args[0]
+	hasVersion := len(args) > 1
+	hasSettings := slices.ContainsFunc([]string{"steps", "step-time", "min-calls", "max-wait"}, cmd.Flags().Changed)
+	needsVersion := hasSettings || f.detach
+	switch {
+	case hasVersion && f.abort:
+		return cli.Usagef("--abort takes no version: run 'muster rollout %s --abort'", service)
+	case !hasVersion && needsVersion:
+		return cli.Usagef("--detach, --steps, --step-time, --min-calls and --max-wait need a VERSION")
+	case f.abort:
+		return abortLatest(ctx, p, service)
+	case !hasVersion:
+		return showLatest(ctx, p, service)
+	}
+
+	request, err := f.request(args[1])
+	if err != nil {
+		return err
+	}
+	wasCtrlC := watchForCtrlC()
+	// After Ctrl-C, only the response tells which rollout to abort.
+	r, err := cli.Fetch(context.WithoutCancel(ctx), &p.Connection, apiclient.StartRollout(service, request))
+	if err != nil {
+		return err
+	}
+	settingsIgnored := hasSettings && !reflect.DeepEqual(r.RolloutSettings, request.RolloutSettings)
+	if settingsIgnored && r.State.Active() {
+		fmt.Fprintln(p.Stderr, "warning: the rollout had begun before, and keeps its settings")
+	}
+	if f.detach {
+		return p.Print(r, showDetached(r))
+	}
+	return awaitVerdict(ctx, p, r, wasCtrlC)
+}
+
+func (f *rolloutFlags) request(version string) (api.RolloutRequest, error) {
+	request := api.RolloutRequest{Version: version, RolloutSettings: f.settings}
+	for _, text := range f.steps {
 		share, ok := parsePercent(text)
-		if !ok || share <= previous {
-			return nil, cli.Usagef("--steps: %q is not valid: use rising shares above 0, such as 5,25,50", text)
+		if !ok {
+			return request, cli.Usagef("--steps: %q is not valid: use rising shares above 0, such as 5,25,50", text)
 		}
-		previous = share
-		if share < allCalls {
-			steps = append(steps, share)
+		request.Steps = append(request.Steps, share)
+	}
+	if invalid, ok := errors.AsType[*registry.InvalidError](request.Validate()); ok {
+		return request, cli.Usagef("--%s: %s", strings.ReplaceAll(invalid.Field, "_", "-"), invalid.Reason)
+	}
+	return request, nil
+}
+
+// watchForCtrlC returns a function that tells whether SIGINT, and not another signal, has ended the
+// context of the command.
+func watchForCtrlC() (wasCtrlC func() bool) {
+	// timeout(1) sends its signal twice. The second one must not prevent the abort.
+	signal.Notify(make(chan os.Signal, 1), os.Interrupt)
+
+	received := make(chan os.Signal, 1)
+	signal.Notify(received, os.Interrupt)
+	return func() bool {
+		signal.Stop(received) // It waits until the signal has reached all channels.
+		return len(received) > 0
+	}
+}
+
+func showLatest(ctx context.Context, p *cli.Program, service string) error {
+	r, err := cli.Fetch(ctx, &p.Connection, apiclient.GetRollout(service))
+	if err != nil {
+		return err
+	}
+	if p.Connection.Format.Value != cli.FormatTable {
+		return p.Print(r, "")
+	}
+	return awaitVerdict(ctx, p, r, func() bool { return false })
+}
+
+func abortLatest(ctx context.Context, p *cli.Program, service string) error {
+	r, err := abort(ctx, p, service, 0)
+	if err != nil {
+		return err
+	}
+	return p.Print(r, showVerdict(r)+showWarning(r)+cli.ShowDrain(r.DrainResult))
+}
+
+func abort(ctx context.Context, p *cli.Program, service string, id uint64) (api.Rollout, error) {
+	p.Connection.Timeout += cli.PolicyDrain
+	return cli.Fetch(ctx, &p.Connection, apiclient.AbortRollout(service, id, cli.PolicyDrain))
+}
+
+// awaitVerdict shows a rollout until it ends, and returns nil if the version was promoted. If ctx
+// ends before, shouldAbort decides whether the rollout goes on.
+func awaitVerdict(ctx context.Context, p *cli.Program, r api.Rollout, shouldAbort func() bool) error {
+	show := newDisplay(p)
+	err := p.WithClient(func(client *apiclient.Client) (err error) {
+		r, err = Follow(ctx, client, r, show)
+		return err
+	})
+	interrupted := err != nil && ctx.Err() != nil
+	switch {
+	case interrupted && shouldAbort():
+		service := r.Service
+		if r, err = abort(context.WithoutCancel(ctx), p, service, r.ID); err != nil {
+			return noVerdict(fmt.Sprintf("the abort was not confirmed: %s; see 'muster rollout %s'",
+				cli.ErrorMessage(err), service))
 		}
+		show(r)
+	case interrupted:
+		return noVerdict(fmt.Sprintf("the rollout goes on; 'muster rollout %s' shows it", r.Service))
+	case err != nil:
+		return noVerdict("the verdict is unknown: " + cli.ErrorMessage(err))
 	}
-	if len(steps) == 0 {
-		return nil, cli.Usagef("--steps needs a share below 100, so that there is a rest to compare with; " +
-			"'muster split' moves all calls at once")
+	return printVerdict(ctx, p, r)
+}
+
+func printVerdict(ctx context.Context, p *cli.Program, r api.Rollout) error {
+	if r.State == registry.RolloutPromoted {
+		// Callers avoid a single broken instance, so such an instance does not fail the rollout.
+		// RecentCalls adds a hint about it.
+		p.RecentCalls(ctx, r.Service)
+		return p.Print(r, showVerdict(r)+showWayBack(r))
 	}
-	return steps, nil
+	if err := p.Print(r, ""); err != nil {
+		return err
+	}
+	if r.State == registry.RolloutRolledBack {
+		return errors.New(showVerdict(r))
+	}
+	return cli.WithStatus(cli.ExitTimeout, errors.New(showVerdict(r)))
+}
+
+func noVerdict(message string) error {
+	return cli.WithStatus(cli.ExitTimeout, errors.New(paragraph(message)))
 }

@@ -45,19 +45,37 @@ const summarize = memoize(service => {
   let group = 'healthy';
   if (!available.length) group = 'down';
   else if (service.failingCalls) group = 'failing';
-  else if (unhealthy.length || failing.length || !unknown.every(isStarting) || preserved.length) group = 'partly';
+  else if (failing.length || service.failingVersion) group = 'partly';
+  else if (unhealthy.length || !unknown.every(isStarting) || preserved.length) group = 'partly';
   else if (maintenance.length) group = 'maintenance';
   const label = all[0]?.display_name ?? service.name;
   return {...service, label, all, available, unhealthy, failing, unknown, warning, maintenance, preserved, zones, changed, group};
 });
 
+const MAX_NAMED_INSTANCES = 5; // as callreport.MaxInstances
+const MIN_FAILED_TRIES = 3; // of a failing version
+
+// Returns the tries of a version that fails at most of its instances, while another version works. Reports name only the few
+// instances that fail most, and those of a large version can't all be among them.
+function failingVersionOf(calls, service) {
+  if (calls.versions.every(isFailing)) return undefined;
+  const named = new Set(ids(calls.instances));
+  return calls.versions.find(tries => {
+    if (!tries.version || !isFailing(tries) || tries.failed * tries.tries < MIN_FAILED_TRIES) return false;
+    const instances = [...service.instances.values()].filter(instance => instance.metadata?.version === tries.version);
+    const failed = instances.filter(instance => named.has(instance.id)).length;
+    return failed > instances.length / 2 || failed >= MAX_NAMED_INSTANCES;
+  });
+}
+
 // Adds the reported failures to a service. Without failures it stays the same object, so its summary is not computed again.
 const withFailures = memoize(calls => memoize(service => {
   const failing = calls.instances.filter(({id, failing}) => failing && service.instances.has(id));
-  if (!failing.length && !isFailing(calls)) return service;
+  const failingVersion = failingVersionOf(calls, service);
+  if (!failing.length && !isFailing(calls) && !failingVersion) return service;
   const instances = new Map(service.instances);
   for (const {id, cause} of failing) instances.set(id, {...instances.get(id), failsWith: cause});
-  return {...service, instances, failingCalls: isFailing(calls) && calls};
+  return {...service, instances, failingVersion, failingCalls: isFailing(calls) && calls};
 }));
 
 /** Returns the summary of a service by name. If the service is not registered, it is down and has no instances. */
@@ -83,9 +101,16 @@ export const causesOf = ({results}) => Object.keys(FAILED_RESULTS)
 
 export const failedShare = calls => `${percent(calls.failed)} of calls fail`;
 
-/** Returns a text such as "p1 and p2 fail with status 503" for each cause of failing instances. */
-export const describeFailing = failing => [...Map.groupBy(failing, instance => instance.failsWith)].map(([cause, same]) =>
-  `${list(ids(same)).join('')} ${same.length > 1 ? 'fail' : 'fails'} with ${cause}`);
+/** Describes the failing version of a service, and the other failing instances by cause, as in "p1 and p2 fail with status 503". */
+export function describeFailing({failing, failingVersion}) {
+  const others = failing.filter(instance => !failingVersion || instance.metadata?.version !== failingVersion.version);
+  const texts = [...Map.groupBy(others, instance => instance.failsWith)].map(([cause, same]) =>
+    `${list(ids(same)).join('')} ${same.length > 1 ? 'fail' : 'fails'} with ${cause}`);
+  if (failingVersion) {
+    texts.unshift(`version ${failingVersion.version} fails ${percent(failingVersion.failed)} of its tries (${causesOf(failingVersion)[0]})`);
+  }
+  return texts;
+}
 
 // Why an instance is unhealthy, for one instance and for several.
 const FAILURES = {
@@ -118,14 +143,14 @@ export function placeOf(instances) {
 }
 
 /** Says in a few words what is wrong with a service. */
-export const problemsOf = memoize(({all, failingCalls, failing, unhealthy, unknown, preserved, maintenance}) => {
+export const problemsOf = memoize(({all, failingCalls, failingVersion, failing, unhealthy, unknown, preserved, maintenance}) => {
   const parts = [];
   if (failingCalls) {
-    const cause = all.length > 0 && !failing.length && causesOf(failingCalls)[0];
+    const cause = all.length > 0 && !failing.length && !failingVersion && causesOf(failingCalls)[0];
     parts.push(failedShare(failingCalls) + (cause ? ` (${cause})` : ''));
   }
   if (!all.length) parts.push('no instance is registered');
-  parts.push(...describeFailing(failing));
+  parts.push(...describeFailing({failing, failingVersion}));
   parts.push(...failures(unhealthy).map(({verbs, instances, place}) => subject(ids(instances), ...verbs) + place));
   if (preserved.length) parts.push(subject(ids(preserved), 'unresponsive but kept available'));
   if (unknown.length) parts.push(subject(ids(unknown), 'has an unknown status', 'have an unknown status'));

@@ -29,8 +29,11 @@ const RULES = {
 /** Reports whether the registry has removed an instance because of a check, and not because of its lease. */
 export const removedByCheck = ({rule, evidence}) => rule === 'lease_reaped' && /the check has been unhealthy/.test(evidence);
 
-const isPolicy = transition => transition.cause.rule === 'policy';
-const markOf = transition => isPolicy(transition) ? 'maintenance' : transition.to;
+// The titles of the rules that concern a whole service.
+const SERVICE_RULES = {policy: 'The policy has changed', rollout: 'Rollout'};
+
+export const hasInstance = transition => !(transition.cause.rule in SERVICE_RULES);
+const markOf = transition => hasInstance(transition) ? transition.to : 'maintenance';
 
 function describe({from, to, cause: {rule, evidence}}) {
   if (removedByCheck({rule, evidence})) return 'removed after a check had failed for too long';
@@ -94,9 +97,9 @@ export function serviceFeed(view, history) {
     const begin = transitions.at(-1).time;
     const seenBy = distinct(transitions.flatMap(t => t.cause.seen_by)).sort(compareNames).join(', ');
     return feedEntry(time(latest.time, exactClock), markOf(latest),
-      isPolicy(latest) ? 'The policy has changed' : `${instanceNames(transitions, 4)} ${CONDITION_WORDS[latest.to]}`,
+      SERVICE_RULES[latest.cause.rule] ?? `${instanceNames(transitions, 4)} ${CONDITION_WORDS[latest.to]}`,
       latest.time - begin > MINUTE && `${count(transitions.length, 'time')} since ${clock(begin)}`,
-      !isPolicy(latest) && describe(latest) + (seenBy && ` (seen by ${seenBy})`),
+      hasInstance(latest) && describe(latest) + (seenBy && ` (seen by ${seenBy})`),
       evidence,
       by && ['by ', by.identity && by.identity + ' from ', by.address, by.user_agent && ', ' + by.user_agent.replace(/^Mozilla.*/, 'a browser')],
       begin <= history.completeSince && 'and maybe more; muster why shows earlier changes');
@@ -123,6 +126,9 @@ export function overviewFeed(view, history, failedMachines) {
       return feedEntry(time(latest.time), latest.to, `${number(transitions.length)} instances failed`,
         [`all at ${machineOf(latest)}: `, list(services.map(serviceLink))]);
     }
+    if (latest.cause.rule === 'rollout') {
+      return feedEntry(time(latest.time), markOf(latest), serviceLink(latest.service), `rollout of ${latest.cause.evidence}`);
+    }
     const changes = [...Map.groupBy(transitions, describe)].map(([what, same]) => `${instanceNames(same, 1)} ${what}`);
     return feedEntry(time(latest.time), markOf(latest), serviceLink(latest.service),
       changes.reverse().join(', ') + (latest.cause.evidence && ': ' + latest.cause.evidence));
@@ -131,7 +137,7 @@ export function overviewFeed(view, history, failedMachines) {
 
 function kindOf({cause: {rule}}) {
   if (rule === 'registered' || rule === 'deregistered') return 'registration';
-  return rule === 'maintenance' || rule === 'policy' ? rule : 'health';
+  return rule === 'maintenance' || rule in SERVICE_RULES ? rule : 'health';
 }
 
 // A column of blocks for each minute. A block is one instance, or more if the highest column would not fit.

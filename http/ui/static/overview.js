@@ -7,10 +7,11 @@ import {
 } from './components.js';
 import {earliest, isFailing, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
-import {overviewFeed, removedByCheck} from './feed.js';
+import {hasInstance, overviewFeed, removedByCheck} from './feed.js';
 import {HOUR, MINUTE, clock, compareNames, count, distinct, duration, list, number} from './format.js';
 import {callsWarning, readLimit} from './notices.js';
 import {MEASURES, axisFor, currentPoint, plotCells, seriesProblem} from './plots.js';
+import {rolloutBadge} from './rollout.js';
 import {curl} from './session.js';
 import {
   MAX_SERIES, calledServices, calls, callsTo, callsWindow, hasAllCalls, historyOfAll, isLive, may, pointsOf, pollSeries, state,
@@ -34,7 +35,7 @@ const callersByService = memoize(calls => Map.groupBy(calls, call => call.to));
 const callerCount = summary => callersByService(calls()).get(summary.name)?.length ?? 0;
 
 const latestByService = memoize(transitions =>
-  new Map(transitions.filter(t => t.cause.rule !== 'policy').reverse().map(t => [t.service, t])));
+  new Map(transitions.filter(hasInstance).reverse().map(t => [t.service, t])));
 const latestTransitions = () => latestByService(historyOfAll().transitions);
 const changedAt = summary => Math.max(summary.changed, latestTransitions().get(summary.name)?.time ?? 0);
 
@@ -114,10 +115,12 @@ const missingServices = () => distinct([...expiredServices(), ...calledServices(
 
 function headline(all, {down, failing, partly}) {
   const named = services => services.length > 2 ? count(services.length, 'service') : list(services.map(s => serviceLink(s.name)));
-  const {retried = [], lost = []} = Object.groupBy(partly, s => s.failing.length ? 'retried' : 'lost');
+  const {versions = [], others = []} = Object.groupBy(partly, s => s.failingVersion ? 'versions' : 'others');
+  const {retried = [], lost = []} = Object.groupBy(others, s => s.failing.length ? 'retried' : 'lost');
   const parts = [];
   if (down.length) parts.push(named(down), down.length === 1 ? ' is down. ' : ' are down. ');
   if (failing.length) parts.push('Calls to ', named(failing), ' fail. ');
+  if (versions.length) parts.push('A version of ', named(versions), ' is failing. ');
   if (retried.length) {
     const one = retried.flatMap(s => s.failing).length === 1;
     parts.push(one ? 'An instance of ' : 'Instances of ', named(retried), one ? ' is failing. ' : ' are failing. ');
@@ -154,7 +157,7 @@ function whereToLook(view, all, {down, failing, partly}, failedMachines) {
     return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}${removedByCheck(expired.cause) ? ': a check had failed for too long' : ': no heartbeat'}.`];
   }
   const [worst] = [...down, ...failing, ...partly].sort(worstFirst);
-  if (worst?.failingCalls || worst?.failing.length) return ['Look at ', serviceLink(worst.name), ` first: ${problemsOf(worst)}.`];
+  if (worst?.failingCalls || worst?.failingVersion || worst?.failing.length) return ['Look at ', serviceLink(worst.name), ` first: ${problemsOf(worst)}.`];
   if (worst) {
     const failed = [...worst.unhealthy, ...worst.preserved, ...worst.unknown];
     const since = earliest(failed.length ? failed : worst.maintenance);
@@ -237,22 +240,28 @@ function row(summary, plots) {
   const why = h('td', {class: 'why'}, problemsOf(summary));
   const when = h('td', {class: 'num when'}, changed > 0 && age(changed));
   return h('tr', {key: summary.name, class: className, 'data-go': true, onclick},
-    h('th', {scope: 'row'}, rowLink(summary.label, target), tagsOf(summary)),
+    h('th', {scope: 'row'}, rowLink(summary.label, target), rolloutBadge(summary.name), tagsOf(summary)),
     h('td', {class: 'num available'}, h('b', {}, number(summary.available.length)), ` of ${number(summary.all.length)}`),
     marksCell(summary),
     plots ? [callCells(summary, plots), when, why] : [why, h('td', {class: 'num wide'}, callerCount(summary) || ''), when]);
 }
 
-const healthyItem = memoize(summary => h('li', {key: summary.name},
+const healthyItem = (summary, badge) => h('li', {key: summary.name},
   rowLink(summary.label, href('services', summary.name)),
   h('span', {class: 'sr-only'}, `, ${count(summary.all.length, 'instance')}`),
-  strip(summary, 6)));
+  badge,
+  strip(summary, 6));
+const plainHealthyItem = memoize(healthyItem);
 
 function healthyList(view, services) {
   const shown = view.allHealthy ? services : services.slice(0, MAX_HEALTHY);
+  function item(summary) {
+    const badge = rolloutBadge(summary.name);
+    return badge ? healthyItem(summary, badge) : plainHealthyItem(summary);
+  }
   return h('section', {class: 'healthy-list'},
     h('h2', {}, 'Healthy ', h('span', {}, number(services.length))),
-    h('ul', {}, shown.map(healthyItem)),
+    h('ul', {}, shown.map(item)),
     shown.length < services.length &&
       h('p', {class: 'rest'}, button(`Show all ${number(services.length)}`, () => view.allHealthy = true)));
 }

@@ -8,7 +8,7 @@ import {state} from './state.js';
 /** Returns the split of a service as a Map from version to percent. It is empty if there is none. */
 export const splitOf = name => new Map(Object.entries(state.policies.get(name)?.split ?? {}));
 
-const restOf = split => Math.round(100 * [...split.values()].reduce((rest, share) => rest - share, 100)) / 100;
+export const restOf = split => Math.round(100 * [...split.values()].reduce((rest, share) => rest - share, 100)) / 100;
 
 export const shareText = (split, version) => split.has(version) ? `${split.get(version)}%` : `rest: ${restOf(split)}%`;
 

@@ -16,6 +16,7 @@ import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, 
 import {callsWarning, noPermission} from './notices.js';
 import {servicePlots} from './plots.js';
 import {policyOf} from './policy.js';
+import {rolloutOf} from './rollout.js';
 import {calls, callsTo, hasNoLeader, historyOf, may, nodeIsDown, poll, state} from './state.js';
 import {failedTries, triesOf} from './tries.js';
 
@@ -38,6 +39,7 @@ export function service(view, name) {
       h('h1', {}, registered || summary.failingCalls ? headline(summary) : `There is no service “${name}”.`),
       h('p', {class: 'lead'},
         registered ? explanation(summary) : 'Nothing is registered under that name. This page shows it when it registers.'),
+      rolloutOf(summary),
       callsTo(name) && failedTries([callsTo(name)]),
       callsWarning(),
       h('p', {class: 'relations'}, relations(name), watchers.data && watcherList(view, watchers.data.watchers)),
@@ -52,8 +54,10 @@ export function service(view, name) {
 
 // The summary in words
 
-function headline({label, all, available, failing, failingCalls}) {
-  const trouble = failingCalls ? failedShare(failingCalls) : failing.length > 0 && `${count(failing.length, 'instance')} failing`;
+function headline({label, all, available, failing, failingCalls, failingVersion}) {
+  let trouble = failing.length > 0 && `${count(failing.length, 'instance')} failing`;
+  if (failingVersion) trouble = `version ${failingVersion.version} failing`;
+  else if (failingCalls) trouble = failedShare(failingCalls);
   if (trouble) {
     const lost = available.length < all.length && `, ${number(available.length)} of ${count(all.length, 'instance')} available`;
     return [label, ' ', h('span', {class: 'none'}, trouble), h('span', {}, lost)];
@@ -64,11 +68,13 @@ function headline({label, all, available, failing, failingCalls}) {
 
 const callersOf = name => calls().filter(call => call.to === name).map(call => call.from);
 
-function explanation({name, available, failing, failingCalls, unhealthy, unknown, preserved, maintenance, changed}) {
-  const sentences = describeFailing(failing).map(text => text + '.');
+function explanation(summary) {
+  const {name, available, failing, failingCalls, failingVersion, unhealthy, unknown, preserved, maintenance, changed} = summary;
+  const sentences = describeFailing(summary).map(text => text.replace(/^version /, 'Version ') + '.');
   const causes = failingCalls ? causesOf(failingCalls) : [];
-  if (causes.length && !failing.length) sentences.push(`Causes of the failures: ${causes.join(', ')}.`);
-  if (failing.length && !failingCalls) sentences.push(`After retries, ${failedShare(callsTo(name))}.`);
+  if (causes.length && !sentences.length) sentences.push(`Causes of the failures: ${causes.join(', ')}.`);
+  const headlineHasNoShare = failingVersion || (failing.length && !failingCalls);
+  if (headlineHasNoShare) sentences.push(`After retries, ${failedShare(callsTo(name))}.`);
   const unresponsiveZones = new Set(preserved.map(instance => instance.zone));
   const takenOut = new Set(unhealthy.filter(instance => unresponsiveZones.has(instance.zone) && isUnresponsive(instance)));
   if (preserved.length) {

@@ -1,7 +1,7 @@
 // The tries of the calls to a service: by result, by version, and the instances at which they failed.
 
 import {columnHead, serviceLink} from './components.js';
-import {FAILED_RESULTS, isAvailable, isFailing} from './diagnosis.js';
+import {FAILED_RESULTS, isAvailable, isFailing, summaryOf} from './diagnosis.js';
 import {h} from './dom.js';
 import {compareNames, figure, list, number, parseDuration, percent} from './format.js';
 import {shareText, splitOf, versionName} from './policy.js';
@@ -17,7 +17,9 @@ export function failedTries(services) {
   const suspects = services.flatMap(({service, instances}) => instances.map(failures => ({service, ...failures})))
     .filter(({service, id, failing}) => {
       const instance = state.services.get(service)?.instances.get(id);
-      return !failing && instance && isAvailable(instance);
+      if (failing || !instance || !isAvailable(instance)) return false;
+      const {failingVersion} = summaryOf(service); // It is named as a whole.
+      return !failingVersion || instance.metadata?.version !== failingVersion.version;
     })
     .sort((a, b) => b.failed_tries - a.failed_tries);
   const names = suspects.map(({service, id, cause}) => [`${id} of `, serviceLink(service), ` (${cause})`]);

@@ -1,0 +1,104 @@
+package rollout
+
+import (
+	"fmt"
+	"math"
+	"sort"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	// forecastAfter is how long the leader counts calls before it trusts their rate.
+	forecastAfter = 30 * time.Second
+
+	// margin is by how much suggested settings exceed the estimate, because the rate varies.
+	margin = 1.5
+
+	noReports = "nobody has reported a call, which only the SDK and 'muster proxy' do (--ingress for visitors)"
+)
+
+// SettingsWarning returns a text if an active rollout can't pass its steps in time, whatever the
+// calls are. Otherwise it returns "".
+func SettingsWarning(r *registry.Rollout) string {
+	steps := len(r.Plan())
+	if !r.Active() || registry.Duration(steps)*r.StepTime < r.MaxWait {
+		return ""
+	}
+	return fmt.Sprintf("%d steps of %s do not fit into %s; abort, and raise --max-wait or lower --step-time",
+		steps, r.StepTime, r.MaxWait)
+}
+
+// callRate measures the calls to both groups over all steps that one leader has seen.
+type callRate struct {
+	calls  float64
+	period time.Duration
+}
+
+func (c *callRate) add(r *reading) {
+	c.calls += r.tries.count()
+	c.period += readInterval
+}
+
+// warning says why the rollout will not go as its owner expects, or returns "".
+func (s *step) warning(rate callRate, age time.Duration) string {
+	switch {
+	case s.restDownFor > 0:
+		return "the rest has no healthy instance, so the version gets its calls too"
+	case rate.period < forecastAfter || s.restIsBroken():
+		return ""
+	case rate.calls == 0:
+		return noReports + "; a quiet service may need a lower --min-calls or a longer --max-wait"
+	}
+
+	r := s.rollout
+	perSecond := rate.calls / rate.period.Seconds()
+	needed := age.Seconds() + s.secondsLeft(perSecond)
+	allowed := time.Duration(r.MaxWait).Seconds()
+	if needed <= allowed {
+		return ""
+	}
+	return fmt.Sprintf("at %s calls a second, no verdict can come within %s; "+
+		"abort, and start again with --max-wait %.0fm or --min-calls %d",
+		humanize.FtoaWithDigits(perSecond, 3), r.MaxWait,
+		math.Ceil(margin*needed/60), affordableCalls(r.RolloutSettings, perSecond))
+}
+
+// secondsLeft estimates the time until the promotion if all calls succeed.
+func (s *step) secondsLeft(perSecond float64) (seconds float64) {
+	r := s.rollout
+	plan := r.Plan()
+	successful := s.allSteps().canary.successful
+	successfulInStep := s.comparison.total.canary.successful
+	elapsed := s.elapsed
+	for n := r.Step - 1; n < len(plan); n++ {
+		var missing float64
+		if n == len(plan)-1 {
+			missing = float64(r.MinCalls) - successfulInStep
+		} else if plan[n+1] > registry.MaxUnprovenShare {
+			missing = float64(r.MinCalls) - successful
+		}
+		canaryRate := perSecond * plan[n] / 100
+		length := max((time.Duration(r.StepTime) - elapsed).Seconds(), missing/canaryRate, 0)
+
+		seconds += length
+		successful += length * canaryRate
+		successfulInStep = 0
+		elapsed = 0
+	}
+	return seconds
+}
+
+// affordableCalls returns the highest MinCalls with which a new rollout would end in time.
+func affordableCalls(settings registry.RolloutSettings, perSecond float64) int {
+	takesTooLong := func(minCalls int) bool {
+		fresh := &registry.Rollout{RolloutDetails: registry.RolloutDetails{RolloutSettings: settings, Step: 1}}
+		fresh.MinCalls = minCalls
+		first := step{rollout: fresh}
+		return first.secondsLeft(perSecond/margin) > time.Duration(settings.MaxWait).Seconds()
+	}
+	return max(sort.Search(settings.MinCalls, takesTooLong)-1, 1)
+}
