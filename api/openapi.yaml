@@ -2103,7 +2103,7 @@ components:
           description: >-
             `check_failed`: the instance responded that it is unhealthy, or refused the connection. `check_silent`: it did not respond.
             `check_not_run`: the check could not run, for example because its address is forbidden.
-            `exited`: its process has ended without being told to stop. `rollout`: a rollout has started or ended.
+            `exited`: its process has ended without being told to stop. `rollout`: a rollout has started, proceeded or ended.
             `restored`: from a snapshot. `host`: a check of its [host](../guides/consul.md#both-apis). `lease_expired` and `lease_reaped`
             also stand for the `ttl` and the `deregister_after` of a check. `policy`: the policy of the service has changed, and no instance.
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,

@@ -135,11 +135,10 @@ const (
 	ParamIndex       = "index"       // of a long poll: the known index; of a watch: the position to continue from
 	ParamConsistency = "consistency" // see [Linearizable]
 	ParamService     = "service"     // of transitions and calls; repeatable for a watch, call series and targets
-	ParamID          = "id"          // of transitions: the instance
+	ParamID          = "id"          // of transitions: the instance; of an abort: the rollout
 	ParamSince       = "since"       // a time, or a duration before now
 	ParamUntil       = "until"       // like [ParamSince]
 	ParamWindow      = "window"      // of calls: the time before now that the figures cover
-	ParamRollout     = "id"          // of an abort: the ID that the rollout must have
 	ParamLimit       = "limit"       // the maximum number of results
 	ParamAll         = "all"         // of a watch: all services
 	ParamJoin        = "join"        // of a watch: like [ParamService], but it begins with a snapshot despite an index

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -52,6 +53,43 @@ func TestCallsAreReportedSoonAndThenAsTheNodeAsks(t *testing.T) {
 		cluster.log.SetLeader(n.member)
 		_, _ = c.DiscoverWith(t.Context(), "ledger", Linearizable()) // The response names the new leader.
 		want("ledger", 6)
+	})
+}
+
+func TestRolloutIsReportedEveryFiveSecondsInALargeRegistry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, newCluster(t, "c1"))
+		reports := map[string]*atomic.Int64{"payments": {}, "ledger": {}}
+		n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
+			var body api.HeartbeatRequest
+			if r.URL.Path != api.PathHeartbeats || json.Unmarshal(peekBody(r), &body) != nil {
+				return false
+			}
+			for _, report := range body.Calls {
+				reports[report.To].Add(1)
+			}
+			_, _ = io.WriteString(w, `{"renewed": 0, "next_report": "1m"}`)
+			return true
+		})
+		c := newClient(t, nil, n)
+		callFor := func(seconds int, state registry.RolloutState) (payments, ledger int64) {
+			try := traffic.NoInstance()
+			try.Policy = &registry.Policy{Rollout: &registry.Rollout{State: state}}
+			for range seconds {
+				c.CallCounter().AddTry("payments", try)
+				c.RecordCall("payments", 0, true)
+				c.RecordCall("ledger", 0, false)
+				time.Sleep(time.Second + time.Microsecond)
+			}
+			return reports["payments"].Swap(0), reports["ledger"].Swap(0)
+		}
+		callFor(100, registry.RolloutPromoted) // The interval grows to a minute.
+		if payments, ledger := callFor(60, registry.RolloutRunning); payments != 12 || ledger != 1 {
+			t.Errorf("got %d and %d reports in a minute, want 12 and 1", payments, ledger)
+		}
+		if payments, _ := callFor(60, registry.RolloutPromoted); payments != 1 {
+			t.Errorf("got %d reports in a minute after the rollout, want 1", payments)
+		}
 	})
 }
 

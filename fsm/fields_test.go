@@ -32,6 +32,13 @@ var introducedIn = map[int]map[string]string{
 		"Policy.Routes[]": "Prefix Idempotent Timeout TryTimeout Retries",
 		"Policy.Access":   "Allow Enforce",
 
+		"Policy.Rollout":                "Version State Share Since Replaced ReplacedEarlier Rejected",
+		"Policy.Rollout.RolloutDetails": "ID StartedAt StartedBy Step Reason PreviousID PreviousState",
+
+		"Policy.Rollout.RolloutDetails.RolloutSettings": "Steps StepTime MinCalls MaxWait",
+		"Policy.Rollout.RolloutDetails.Canary":          "Calls Successful Failed ClientErrors Crashes Median P90",
+		"Policy.Rollout.RolloutDetails.Rest":            "Calls Successful Failed ClientErrors Crashes Median P90",
+
 		"CheckType": "http tcp grpc ttl",
 	},
 }

@@ -105,8 +105,25 @@ func (r *scriptRun) choose(n int) (choice int) {
 	return choice
 }
 
+func (r *scriptRun) changeRollout() {
+	service := pick(r, "a", "b")
+	policy := r.leader.State().Registry.Policy(service)
+	switch choice := r.choose(4); {
+	case choice == 0:
+		r.propose(corrupted(r, AbortRollout{Key: pick(r, "", "k1"), Service: service}, 4).Encode())
+	case choice == 1 || policy == nil:
+		settings := registry.RolloutSettings{Steps: []float64{50}}.WithDefaults()
+		start := StartRollout{Key: pick(r, "", "k1"), Service: service, Version: pick(r, "1", "2"), Settings: settings}
+		r.propose(corrupted(r, start, 4).Encode())
+	default:
+		action := RolloutAction(r.choose(int(numRolloutActions)))
+		decision := DecideRollout{Service: service, PolicyIndex: policy.ModifyIndex, Action: action}
+		r.propose(corrupted(r, decision, 4).Encode())
+	}
+}
+
 func (r *scriptRun) step() {
-	switch r.choose(24) {
+	switch r.choose(26) {
 	default:
 		w := Write{Key: pick(r, "", "", "", "k1", "k2"), Term: pick[uint64](r, 0, 0, 0, 1)}
 		for range pick(r, 1, 1, 1, 1, 1, 1, 2, 0) {
@@ -137,6 +154,8 @@ func (r *scriptRun) step() {
 		r.restore()
 	case 22:
 		r.installSnapshot()
+	case 24, 25:
+		r.changeRollout()
 	case 23:
 		valid := writeOf(r.operation()).Encode()
 		changed := bytes.Clone(valid)

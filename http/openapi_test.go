@@ -218,7 +218,8 @@ func (c typeComparison) compare(place string, schema *openAPISchema, goType refl
 		var names []string
 		for _, field := range reflect.VisibleFields(goType) {
 			name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-			if field.Anonymous || name == "-" || slices.Contains(setByRegistry[place], name) {
+			isHidden := name == "-" || goType.Field(field.Index[0]).Tag.Get("json") == "-"
+			if field.Anonymous || isHidden || slices.Contains(setByRegistry[place], name) {
 				continue
 			}
 			if names = append(names, name); properties[name] != nil {

@@ -41,7 +41,7 @@ func (h *handler) abortRollout(w *response, r *nethttp.Request) error {
 		return err
 	}
 	p := newParams(r)
-	id, _ := p.index(api.ParamRollout)
+	id, _ := p.index(api.ParamID)
 	drain := p.drain()
 	if err := p.err(); err != nil {
 		return err

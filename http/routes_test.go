@@ -110,7 +110,7 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 	bodies := map[string]string{
 		"register": minimalInstance, "register_as": minimalInstance, "report_health": `{"status": "healthy"}`,
 		"set_maintenance": `{"enabled": true}`, "batch": batchBody(register2),
-		"host_maintenance": `{"enabled": true}`, "set_policy": "{}",
+		"host_maintenance": `{"enabled": true}`, "set_policy": "{}", "start_rollout": `{"version": "2"}`,
 		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
 		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,
 	}
@@ -124,9 +124,7 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 		f := newFixture(t)
 		f.register("payments", "payments-1")
 		f.setPolicy("payments")
-		if name == "policy_tries" {
-			path += "?policy=1"
-		}
+		f.startRollout("payments")
 		if name == "call_series" {
 			path += "?service=payments"
 		}

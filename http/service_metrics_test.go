@@ -69,6 +69,7 @@ func TestServiceMetrics(t *testing.T) {
 func TestServiceMetricsFollowTheConventionsAndIncludeAllThatAreUsed(t *testing.T) {
 	f := newReadFixture(t)
 	f.reportCallsTo("payments")
+	f.startRollout("payments")
 	body := f.get(api.PathServiceMetrics).wantStatus(200).Body.String()
 	if problems, err := promlint.New(strings.NewReader(body)).Lint(); err != nil || len(problems) > 0 {
 		t.Errorf("got %v, %v, want no problems", problems, err)

@@ -63,9 +63,9 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"report_health":   writePayments,
 		"set_maintenance": writePayments, "heartbeat": writePayments, "heartbeats": writePayments,
 		"batch":  writePayments,
-		"policy": readPayments, "policy_tries": readPayments, "set_policy": writePayments,
-		"delete_policy": writePayments,
-		"access":        writePayments, "certificate": "identity on service payments",
+		"policy": readPayments, "rollout": readPayments, "set_policy": writePayments,
+		"delete_policy": writePayments, "start_rollout": writePayments, "abort_rollout": writePayments,
+		"access": writePayments, "certificate": "identity on service payments",
 		"metrics": "metrics", "cluster_events": "metrics", "host_maintenance": "write on service _hosts",
 		"healthz": "nothing", "readyz": "nothing", "openapi": "nothing",
 		"me": "any token", "cluster": "any token", "self": "any token",
@@ -95,7 +95,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 	bodies := map[string]string{
 		"register": minimalInstance, "register_as": minimalInstance, "report_health": `{"status": "healthy"}`,
 		"set_maintenance": `{"enabled": true}`, "batch": batchBody(register2), "acknowledge": `{"index": 1}`,
-		"host_maintenance": `{"enabled": true}`, "set_policy": "{}",
+		"host_maintenance": `{"enabled": true}`, "set_policy": "{}", "start_rollout": `{"version": "2"}`,
 		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
 		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,
 		"certificate":      certificateRequest(t, "payments"),
@@ -116,6 +116,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 			}
 			f.register("payments", "payments-1")
 			f.setPolicy("payments")
+			f.startRollout("payments")
 			expired, revoked := f.tokenUntil("old", operator, time.Now()), f.token("gone", operator)
 			f.propose(fsm.RevokeToken(revoked.id))
 			enough, tooLittle := f.token("enough", permissions[permission][0]), testToken{}
@@ -125,8 +126,6 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 			switch name {
 			case "watch", "calls", "call_series", "transitions", "prometheus_targets":
 				path += "?service=payments"
-			case "policy_tries":
-				path += "?policy=1"
 			case "revoke_token":
 				path = api.PathTokens + "/" + expired.id
 			}
@@ -167,8 +166,6 @@ func TestPublicServicesCanOnlyBeRead(t *testing.T) {
 		f.register("payments", "payments-1")
 		f.setPolicy("payments")
 		switch name {
-		case "policy_tries":
-			f.call(method, path+"?policy=1", "").wantProblem(api.CodeUnauthorized)
 		case "watch": // see TestAnonymousWatchDoesNotAcknowledge
 		case "call_series":
 			f.call(method, path+"?service=payments", "").wantProblem(api.CodeUnauthorized)

@@ -45,7 +45,11 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 	window = max(window, n.callMonitor.ShortestWindow(state.Len()))
 	list := n.callMonitor.Calls(ctx, service, window, func(service, id string) bool {
 		i, err := state.Instance(service, id)
-		return err == nil && i.Discoverable()
+		if err != nil {
+			return false
+		}
+		// Callers name an instance as failing until a try succeeds, but a rollback ends its tries.
+		return i.Discoverable() && !state.Policy(service).LatestRollout().IsRejected(i.Version())
 	})
 
 	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool {

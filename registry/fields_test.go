@@ -50,7 +50,9 @@ func TestEveryFieldHasItsTags(t *testing.T) {
 		}
 	}
 	for _, f := range sample.PolicyFields() {
-		wantJSONName(t, f)
+		if !f.Within("Policy.Rollout.RolloutDetails") { // Only /v1/rollouts shows them.
+			wantJSONName(t, f)
+		}
 	}
 }
 

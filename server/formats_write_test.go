@@ -105,7 +105,8 @@ func (n *testNode) stopAndDescribe() storedContent {
 		ClusterID: self.ClusterID, RaftID: self.RaftID,
 		InBackup: n.responses("/v1/services/old?status=any", "/v1/services/new?status=any", "/v1/maintenance",
 			"/v1/tokens",
-			"/v1/health/service/consul-old", "/v1/health/service/consul-new", "/v1/policies"),
+			"/v1/health/service/consul-old", "/v1/health/service/consul-new", "/v1/policies",
+			"/v1/rollouts/released-old", "/v1/rollouts/released-new"),
 		NotInBackup: n.responses("/v1/services", "/v1/transitions"+until),
 	}
 	time.Sleep(time.Second)
@@ -132,6 +133,7 @@ func (n *testNode) changeEverything(service string) {
 	n.changeChecks(service)
 	n.changeHosts("consul-" + service)
 	n.changePolicies(service)
+	n.changeRollouts("released-" + service)
 	n.interruptRestore(1) // The chunk stays in its table.
 }
 
@@ -168,7 +170,7 @@ func (n *testNode) changePolicies(service string) {
 	path := "/v1/policies/" + service
 	n.request(200, "PUT "+path, `{"split": {"1": 2}, "sticky": {"cookie": "c"}}`, "If-None-Match", "*")
 	n.request(200, "PUT "+path,
-		`{"split": {"": 0, "2.4": 3.07}, "sticky": {"header": "h"}, "pin_header": "p", "timeout": "5s",
+		`{"split": {"": 1, "2.3": 0, "2.4": 3.07}, "sticky": {"header": "h"}, "pin_header": "p", "timeout": "5s",
 		"try_timeout": "4s", "retries": 0,
 		"routes": [{"prefix": "/a", "idempotent": true, "timeout": "7s", "try_timeout": "6s", "retries": 8}]}`,
 		"If-Match", fmt.Sprintf(`"%d"`, n.machine.State().Registry.Policy(service).ModifyIndex), "Idempotency-Key",
@@ -180,6 +182,41 @@ func (n *testNode) changePolicies(service string) {
 	n.request(200, "PUT "+path+"-deleted", `{"access": {"allow": ["a"]}}`)
 	n.request(200, "DELETE "+path+"-deleted", "")
 	n.request(404, "DELETE "+path+"-deleted", "", "Idempotency-Key", "no-policy-"+service)
+}
+
+// changeRollouts leaves versions in all lists of a rollout.
+func (n *testNode) changeRollouts(service string) {
+	path := "/v1/rollouts/" + service
+	n.request(404, "DELETE "+path, "", "Idempotency-Key", "no-rollout-"+service)
+	n.request(200, "PUT "+path, `{"version": "0"}`)
+	n.request(409, "DELETE "+path+"?id=1", "", "Idempotency-Key", "other-rollout-"+service)
+	n.request(200, "DELETE "+path, "")
+	for _, version := range []string{"1", "2", "3", "4"} {
+		n.request(201, "PUT /v1/services/"+service+"/instances/"+version,
+			`{"address": "127.0.0.21", "port": 1, "metadata": {"version": "`+version+`"}}`)
+		n.request(200, "PUT "+path,
+			`{"version": "`+version+`", "steps": [7.5], "step_time": "8m", "min_calls": 9, "max_wait": "10h"}`,
+			"Idempotency-Key", service+version)
+		n.promote(service)
+	}
+	n.request(200, "DELETE /v1/services/"+service+"/instances/1", "")
+}
+
+func (n *testNode) promote(service string) {
+	policy := n.machine.State().Registry.Policy(service)
+	for policy.Rollout.Active() {
+		result, err := RaftLog{n.member}.Propose(n.t.Context(), fsm.DecideRollout{
+			Service: service, PolicyIndex: policy.ModifyIndex, Action: fsm.Proceed, Reason: "it was good",
+			Canary: registry.RolloutFigures{
+				Calls: 1, Successful: 2, Failed: 3, ClientErrors: 4, Crashes: 5, Median: 6, P90: 7,
+			},
+			Rest: registry.RolloutFigures{Calls: 8},
+		})
+		if err != nil {
+			n.t.Fatal(err)
+		}
+		policy = result.Policy
+	}
 }
 
 func (n *testNode) changeInstances(service string) {

@@ -57,7 +57,7 @@ func GetRollout(service string) Call[api.Rollout] {
 func AbortRollout(service string, id uint64, drain time.Duration) Call[api.Rollout] {
 	r := write(http.MethodDelete, api.PathRollout(service), nil).withDrain(drain)
 	if id != 0 {
-		r.query.Set(api.ParamRollout, strconv.FormatUint(id, 10))
+		r.query.Set(api.ParamID, strconv.FormatUint(id, 10))
 	}
 	return validated(r, isRollout)
 }

@@ -62,6 +62,7 @@ var tenantWrites = []string{
 	`POST batch {"operations": [{"health": {"service": "$SERVICE", "id": "$ID", "status": "healthy", ` +
 		`"output": "$TEXT"}}]}`,
 	`PUT policies/$SERVICE {"split": {"$TEXT": 5}}`, `DELETE policies/$SERVICE`,
+	`PUT rollouts/$SERVICE {"version": "$TEXT"}`, `DELETE rollouts/$SERVICE`,
 	`!PUT hosts/$HOST/maintenance {"enabled": $BOOL}`,
 	`!DELETE watch/$ID`, `!POST watch/$ID/ack {"index": 1}`,
 	`!POST cluster {}`, `!POST cluster/leadership {}`, `!DELETE cluster/nodes/$HOST`, `!PUT cluster/snapshot $TEXT`,

@@ -6,8 +6,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// rolloutID is the [Transition.ID] of the start and the end of a rollout. It differs from
-// [policyID], so that steps and other changes of the policy can't displace the verdicts.
+// rolloutID is the [Transition.ID] of the events of a rollout. It differs from [policyID], so that
+// frequent changes of the policy can't displace the verdicts.
 const rolloutID = "version rollout"
 
 // RecordRollout adds what a rollout has done to a policy: its start, a new share, or its end. old
@@ -32,7 +32,9 @@ func (x *Index) RecordRollout(history History, o Origin, old, next *registry.Pol
 	switch {
 	case hasNewState && !r.Active():
 		record("%s %s: %s", r.Version, r.State.Words(), r.Reason)
-	case !isNew && changedPolicyFields(old, next) != nil:
+	case !isNew && before.Step != r.Step:
+		record("%s at %g%%, step %d of %d", r.Version, r.Share, r.Step, len(r.Plan()))
+	case !isNew: // A replaced version has stopped.
 		history = x.RecordPolicy(history, o, old, next)
 	}
 	return history

@@ -31,7 +31,7 @@ const (
 	RulePolicy       // the policy of the service has changed; the transition has no instance
 	RuleCheckNotRun  // the check could not run, for example because its address is forbidden
 	RuleExited       // the instance was deregistered because its process has ended without being told to stop
-	RuleRollout      // a rollout has started or ended; the transition has no instance
+	RuleRollout      // a rollout has started, proceeded or ended; the transition has no instance
 
 	NumRules // one more than the highest rule
 )

@@ -44,14 +44,21 @@ func startLoad(t testing.TB, nodes []string, callsPerSecond int) *load {
 		t.Fatal(err)
 	}
 	transport := mesh.NewTransport(muster)
+	closeAll := func() {
+		if err := errors.Join(transport.Close(), muster.Close()); err != nil {
+			t.Error(err)
+		}
+	}
+	return startLoadWith(t, transport, closeAll, callsPerSecond)
+}
+
+func startLoadWith(t testing.TB, transport http.RoundTripper, closeTransport func(), callsPerSecond int) *load {
 	ctx, cancel := context.WithCancel(t.Context())
 	l := &load{t: t, client: &http.Client{Transport: transport, Timeout: 10 * time.Second}}
 	l.stop = sync.OnceFunc(func() {
 		cancel()
 		l.running.Wait()
-		if err := errors.Join(transport.Close(), muster.Close()); err != nil {
-			t.Error(err)
-		}
+		closeTransport()
 	})
 	t.Cleanup(l.stop)
 	random := testutil.NewRand(t)

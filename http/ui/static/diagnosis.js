@@ -63,6 +63,8 @@ function failingVersionOf(calls, service) {
   return calls.versions.find(tries => {
     if (!tries.version || !isFailing(tries) || tries.failed * tries.tries < MIN_FAILED_TRIES) return false;
     const instances = [...service.instances.values()].filter(instance => instance.metadata?.version === tries.version);
+    const hasOwnShare = Object.hasOwn(state.policies.get(service.name)?.split ?? {}, tries.version);
+    if (instances.length === 1 && !hasOwnShare) return false; // The name of the instance says more.
     const failed = instances.filter(instance => named.has(instance.id)).length;
     return failed > instances.length / 2 || failed >= MAX_NAMED_INSTANCES;
   });

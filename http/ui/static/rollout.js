@@ -9,6 +9,8 @@ import {poll, state} from './state.js';
 
 const STATES = {waiting: 'waiting', running: 'running', promoted: 'promoted', rolled_back: 'rolled back', undecided: 'undecided'};
 
+const MIN_EXCESS = 0.01; // of failures that are shown in red; the leader has the same limit
+
 const isActive = rollout => rollout.state === 'waiting' || rollout.state === 'running';
 
 // The watch brings the state and the share. Like the CLI, this returns a rollout until a day after its end.
@@ -39,7 +41,7 @@ export function rolloutOf({name, available}) {
     details && details.warning && h('p', {class: 'caution'}, sentence(details.warning)),
     h('div', {key: 'body', class: 'rollout-body'},
       h('div', {}, shareBar(splitOf(name), rollout, available), details && steps(details)),
-      details && details.step > 0 && figures(details)),
+      details && details.step > 0 && h('div', {class: 'rollout-figures'}, figures(details))),
     details && h('p', {key: 'origin', class: 'count'}, origin(details)));
 }
 
@@ -68,8 +70,10 @@ function origin(details) {
 // Returns the groups between which callers divide their calls. The one with the version of the rollout is first.
 function groupsOf(split, rollout, available) {
   const versions = distinct(available.map(instance => instance.metadata?.version ?? '')).sort(compareNames);
-  const isShown = version => version === rollout.version || versions.includes(version);
-  const groups = [...split].filter(([version]) => isShown(version)).map(([version, share]) => ({versions: [version], share}));
+  const isInvolved = version => version === rollout.version || rollout.replaced?.includes(version);
+  const groups = [...split]
+    .filter(([version, share]) => share > 0 || isInvolved(version))
+    .map(([version, share]) => ({versions: [version], share}));
   groups.push({versions: versions.filter(version => !split.has(version)), share: restOf(split)});
   for (const group of groups) group.isNew = group.versions.includes(rollout.version);
   return groups.sort((a, b) => b.isNew - a.isNew);
@@ -105,16 +109,18 @@ function steps(details) {
 
 function figures({version, canary, rest}) {
   const latency = text => parseDuration(text) ? `${figure(parseDuration(text))} ms` : '–';
-  function row(name, group) {
+  const failedShare = group => group.failed / Math.max(group.calls, 1);
+  function row(name, group, other) {
+    const failsMore = failedShare(group) >= failedShare(other) + MIN_EXCESS;
     const share = part => group.calls ? percent(part / group.calls) : '–';
     const cells = [
-      number(group.calls), share(group.failed), share(group.client_errors), latency(group.median), latency(group.p90),
-      number(group.crashes),
+      number(group.calls), h('span', {class: failsMore && 'error'}, share(group.failed)), share(group.client_errors),
+      latency(group.median), latency(group.p90), number(group.crashes),
     ];
     return h('tr', {}, h('th', {scope: 'row'}, name), cells.map(cell => h('td', {class: 'num'}, cell)));
   }
   const heads = ['Calls', 'Failed', '4xx', 'Median', 'p90', 'Crashes'];
   return h('table', {'aria-label': 'Figures of the rollout'},
     h('thead', {}, h('tr', {}, columnHead('Version'), heads.map(head => columnHead(head, 'num')))),
-    h('tbody', {}, row(version, canary), row('The rest', rest)));
+    h('tbody', {}, row(version, canary, rest), row('The rest', rest, canary)));
 }

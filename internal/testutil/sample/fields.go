@@ -34,6 +34,7 @@ var (
 		"Instance.Checks[].LeaseIndex",
 		"Policy.ModifyIndex",
 		"Policy.SplitSince",
+		"Policy.Rollout",
 	}
 
 	// onlyForConsul has the fields that only clients of Consul's API set.

@@ -1,0 +1,133 @@
+package rollout_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	musterhttp "github.com/musterhq/muster/http"
+	"github.com/musterhq/muster/internal/testutil/memnet"
+	"github.com/musterhq/muster/node/memlog"
+	"github.com/musterhq/muster/registry"
+)
+
+const service = "payments"
+
+// tester is what testing.T and rapid.T have in common.
+type tester interface {
+	Helper()
+	Fatalf(format string, args ...any)
+	Cleanup(func())
+	Context() context.Context
+}
+
+// cluster has three real nodes in virtual time. The client talks to one that never leads.
+type cluster struct {
+	t       tester
+	log     *memlog.Log
+	leader  *memlog.Member
+	standby *memlog.Member
+	handler http.Handler
+	client  *apiclient.Client
+}
+
+func newCluster(t tester) *cluster {
+	c := &cluster{t: t, log: memlog.New("C1")}
+	c.leader = c.log.Join("n1", "")
+	c.standby = c.log.Join("n2", "")
+	node, err := musterhttp.New(musterhttp.Config{Node: c.log.Join("n3", "").Node})
+	c.must(err)
+	c.handler = node.Handler()
+
+	network := new(memnet.Network)
+	server := network.NewServer(c.handler)
+	c.client, err = apiclient.NewWith(apiclient.Options{
+		Addresses: []string{server.URL}, Transport: &http.Transport{DialContext: network.DialContext},
+	})
+	c.must(err)
+	t.Cleanup(func() {
+		c.client.Close()
+		server.Close()
+		c.log.Close()
+	})
+	return c
+}
+
+func (c *cluster) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatalf("unexpected error: %v", err)
+	}
+}
+
+func send[T any](c *cluster, call apiclient.Call[T]) error {
+	_, err := apiclient.Do(c.t.Context(), c.client, call)
+	return err
+}
+
+func (c *cluster) elect() {
+	c.leader, c.standby = c.standby, c.leader
+	c.log.SetLeader(c.leader)
+}
+
+func instanceOf(version, id string) registry.Instance {
+	metadata := map[string]string{"version": version}
+	return registry.Instance{Service: service, ID: id, Address: "127.0.0.1", Port: 1, Metadata: metadata}
+}
+
+// register registers an instance whose ID is its version.
+func (c *cluster) register(version string) {
+	c.must(send(c, apiclient.Register(instanceOf(version, version))))
+}
+
+func (c *cluster) deregister(id string) { c.must(send(c, apiclient.Deregister(service, id, 0))) }
+
+func (c *cluster) crash(id string) {
+	c.must(send(c, apiclient.DeregisterOwn(service, id, "", "status 3", 0)))
+}
+
+func (c *cluster) setHealth(id string, status registry.Status) {
+	var report api.HealthReport
+	report.Status = status
+	c.must(send(c, apiclient.ReportHealth(service, id, report)))
+}
+
+func (c *cluster) policy() registry.Policy {
+	if p := c.leader.Machine.Catalog().State().Policy(service); p != nil {
+		return *p.Clone()
+	}
+	return registry.Policy{Service: service}
+}
+
+func (c *cluster) setSplit(split registry.Split) error {
+	return send(c, apiclient.ReplacePolicy(c.policy(), registry.Policy{Split: split}, 0))
+}
+
+func (c *cluster) start(version string, settings registry.RolloutSettings) error {
+	return send(c, apiclient.StartRollout(service, api.RolloutRequest{Version: version, RolloutSettings: settings}))
+}
+
+func (c *cluster) abort() error { return send(c, apiclient.AbortRollout(service, 0, 0)) }
+
+// rollout returns the zero value if there has been none.
+func (c *cluster) rollout() api.Rollout {
+	response, err := apiclient.Do(c.t.Context(), c.client, apiclient.GetRollout(service))
+	if !errors.Is(err, registry.ErrRolloutNotFound) {
+		c.must(err)
+	}
+	return response.Body
+}
+
+// report reports tries under the present policy, unless they name another.
+func (c *cluster) report(tries ...api.TryReport) {
+	report := api.CallReport{From: "shop", To: service, Period: registry.Duration(5 * time.Second), Count: 1}
+	for _, t := range tries {
+		t.Policy = cmp.Or(t.Policy, c.policy().ModifyIndex)
+		report.Tries = append(report.Tries, t)
+	}
+	c.must(send(c, apiclient.ReportCalls(report)))
+}
