@@ -20,7 +20,7 @@ var contract = map[Code]int{
 	"invalid_request": 400, "unauthorized": 401, "forbidden": 403,
 	"not_found": 404, "service_not_found": 404, "instance_not_found": 404, "node_not_found": 404,
 	"check_not_found": 404, "watch_not_found": 404, "token_not_found": 404, "policy_not_found": 404,
-	"rollout_not_found": 404,
+	"rollout_not_found":  404,
 	"method_not_allowed": 405, "conflict": 409, "superseded": 409, "precondition_failed": 412, "too_large": 413,
 	"unsupported_media_type": 415, "rate_limited": 429, "internal": 500,
 	"not_ready": 503, "no_leader": 503, "too_stale": 503, "overloaded": 503, "node_too_old": 503,

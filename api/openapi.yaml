@@ -793,7 +793,7 @@ paths:
           description: The rollout.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/Rollout'}}}
-        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: another rollout has not ended, or the split leaves no rest.'}
+        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: another rollout has not ended.'}
         default: {$ref: '#/components/responses/Problem'}
     delete:
       operationId: abortRollout

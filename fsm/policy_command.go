@@ -69,9 +69,10 @@ func (p PolicyChange) apply(t *txn) (Result, error) {
 	content := PolicyChange{Policy: p.Policy, Delete: p.Delete, If: p.If}
 	old := t.registry.Policy(p.Policy.Service)
 	next := p.next(t, old, t.revision())
+	isRepetition := t.machine.records[p.Key] != nil
 	result, err := t.once(p.Key, content, func() error { return p.replace(t, old, next) })
 	result.Policy = next
-	if isRepetition := result.Index != 0; isRepetition {
+	if isRepetition {
 		result.Policy = p.next(t, old, registry.Revision{Index: result.Index})
 	}
 	return result, err

@@ -73,28 +73,38 @@ func (e *rolloutEdit) start(s StartRollout) error {
 			"or take it back with 'muster rollout %[2]s --abort'", fault.ErrConflict, e.service, e.rollout.Version)
 	}
 
-	isHealthy := e.versions[s.Version].Healthy > 0
+	isHealthy := e.isHealthy(s.Version)
 	if isHealthy && e.isStillPromoted(s.Version) {
 		return nil // A pipeline that runs twice must not lose the way back.
 	}
 	if err := e.checkVersions(); err != nil {
-		return fmt.Errorf("%w: %s", fault.ErrConflict, err.Error())
+		return fmt.Errorf("%w: %s", registry.ErrInvalid, err.Error())
 	}
-	hasAllCalls := e.split().Share(s.Version) > 0 && len(e.othersWithShare(s.Version)) == 0
+	others := e.othersWithShare(s.Version)
+	isServing := isHealthy && e.split().Share(s.Version) > 0
 
 	e.rollout = e.newRollout(s)
 	delete(e.manual, s.Version)
-	if err := e.ensureRest(); err != nil {
+	if len(others) == 1 && e.manual.Lists(others[0]) {
+		e.makeOnlyRest(others[0])
+	}
+	if !isServing && !slices.ContainsFunc(others, e.isHealthy) {
+		e.makeFallbackRest()
+	}
+	if err := e.checkRest(others); err != nil {
 		return err
 	}
+
 	switch {
-	case isHealthy && hasAllCalls:
+	case isServing && len(others) == 0:
 		e.promote("no other running version has a share")
 	case isHealthy:
 		e.proceed("")
 	}
 	return nil
 }
+
+func (e *rolloutEdit) isHealthy(version string) bool { return e.versions[version].Healthy > 0 }
 
 // isStillPromoted reports whether the latest rollout has promoted a version, and no other one has
 // joined it since.
@@ -116,7 +126,7 @@ func (e *rolloutEdit) checkVersions() error {
 	}
 	for _, version := range running {
 		if registry.ValidateVersion(version) != nil {
-			return fmt.Errorf("the running version %+.32q is too long or unprintable, so it can't have a share", version)
+			return fmt.Errorf("the running version %+.32q is too long or unprintable for a split", version)
 		}
 	}
 	return nil
@@ -152,17 +162,27 @@ func (e *rolloutEdit) trimRejected(rejected []string) (kept []string) {
 	return kept
 }
 
-// ensureRest makes sure that the manual shares leave calls for the rollout to move.
-func (e *rolloutEdit) ensureRest() error {
-	others := e.othersWithShare(e.rollout.Version)
-	if len(others) == 1 && len(e.rest()) == 0 {
-		// As after 'muster split SERVICE 2.3=100'. That version gets all calls without its share too.
-		delete(e.manual, others[0])
-	}
-	allHaveManualShares := len(others) > 0 && len(e.rest()) == 0
-	if allHaveManualShares || e.manual.Rest() < 1 {
+// makeOnlyRest removes the manual share of the only other version that gets calls, as after
+// 'muster split SERVICE 2.3=100'. The versions for which that share has left nothing stay at 0.
+func (e *rolloutEdit) makeOnlyRest(version string) {
+	e.rollout.ReplacedEarlier = append(e.rollout.ReplacedEarlier, e.rest()...)
+	delete(e.manual, version)
+}
+
+// makeFallbackRest is for a service whose calls go to replaced versions, because their successor
+// has died. If they stayed at 0, the first step would give the canary all calls, with nothing to
+// compare it with.
+func (e *rolloutEdit) makeFallbackRest() {
+	e.rollout.ReplacedEarlier = slices.DeleteFunc(e.rollout.ReplacedEarlier, e.isHealthy)
+}
+
+// checkRest returns an error if the manual shares leave the rollout no calls to move.
+func (e *rolloutEdit) checkRest(othersWithShare []string) error {
+	const minRest = 1 // percent; less can't be divided into steps
+	allHaveManualShares := len(othersWithShare) > 0 && len(e.rest()) == 0
+	if allHaveManualShares || e.manual.Rest() < minRest {
 		return fmt.Errorf("%w: a rollout replaces the versions without a share of their own, and the split %s "+
-			"leaves none; remove shares with 'muster split %s --clear'", fault.ErrConflict, e.manual, e.service)
+			"leaves none; remove shares with 'muster split %s --clear'", registry.ErrInvalid, e.manual, e.service)
 	}
 	return nil
 }
@@ -172,7 +192,7 @@ func (e *rolloutEdit) decide(d DecideRollout) error {
 	e.rollout.Rest = d.Rest
 	switch d.Action {
 	case Proceed:
-		if e.versions[e.rollout.Version].Healthy == 0 {
+		if !e.isHealthy(e.rollout.Version) {
 			return fmt.Errorf("%w: the version has no healthy instance any more", registry.ErrPreconditionFailed)
 		}
 		e.proceed(d.Reason)
@@ -198,12 +218,18 @@ func (e *rolloutEdit) proceed(reasonToPromote string) {
 		e.promote(reasonToPromote)
 	default:
 		// Manual shares stay, so the last step divides only what they leave.
-		lastShare := math.Floor(e.manual.Rest()*plan[len(plan)-1]) / 100
+		lastShare := percentOf(plan[len(plan)-1], e.manual.Rest())
 		r.Share = min(plan[r.Step], lastShare)
 		r.Step++
 		r.State = registry.RolloutRunning
 		r.Since = e.at.Time
 	}
+}
+
+// percentOf returns a part of a share, rounded down to a valid share.
+func percentOf(percent, share float64) float64 {
+	hundredths := math.Floor(percent * share)
+	return hundredths / 100
 }
 
 func (e *rolloutEdit) promote(reason string) {
@@ -241,10 +267,22 @@ func (e *rolloutEdit) abort(a AbortRollout) error {
 		return fmt.Errorf("%w: a newer rollout of %s has begun, of version %s", fault.ErrConflict, e.service, r.Version)
 	case r.IsRejected(r.Version):
 		return nil // It has gone back already.
-	case !r.IsCanary(r.Version) && len(r.Replaced) == 0:
+	case r.State != registry.RolloutPromoted && !r.IsCanary(r.Version):
+		return fmt.Errorf("%w: the rollout of %s %s has ended, and its share was changed by hand since; "+
+			"run 'muster split %[2]s %[3]s=0'", fault.ErrConflict, e.service, r.Version)
+	case r.State == registry.RolloutPromoted && !e.hasWayBack():
 		return fmt.Errorf("%w: the rollout of %s %s has ended, and no version that it has replaced still runs; "+
-			"start the old version and run 'muster split %[2]s %[3]s=0'", fault.ErrConflict, e.service, r.Version)
+			"start the old version first", fault.ErrConflict, e.service, r.Version)
 	}
 	e.reject(registry.RolloutRolledBack, "aborted by "+a.By.String())
 	return nil
+}
+
+// hasWayBack reports whether another version can take the calls of the promoted one. An old
+// version that was stopped and started again is a part of the rest.
+func (e *rolloutEdit) hasWayBack() bool {
+	r := e.rollout
+	isAlternative := func(version string) bool { return version != r.Version && e.isHealthy(version) }
+	runsBesideAnother := e.versions[r.Version].Running > 0 && slices.ContainsFunc(e.rest(), isAlternative)
+	return len(r.Replaced) > 0 || runsBesideAnother
 }

@@ -29,8 +29,15 @@ func (t *txn) checkSplit(old, next *registry.Policy) error {
 			fault.ErrConflict, next.Split)
 	}
 
-	// If all running versions were at 0 before, this change is not to blame, and may prepare the fix.
 	running := t.registry.Versions(next.Service).Running()
+	endsRest := hasRest(before, running) && !hasRest(next.Split, running)
+	if r := next.Rollout; r.Active() && endsRest {
+		return fmt.Errorf("%w: the rollout of %s %s would have no version to compare with or to go back to; "+
+			"to move the calls by hand, run 'muster rollout %[2]s --abort' first",
+			fault.ErrConflict, next.Service, r.Version)
+	}
+
+	// If all running versions were at 0 before, this change is not to blame, and may prepare the fix.
 	if anyHasShare(before, running) && !anyHasShare(next.Split, running) {
 		return fmt.Errorf("%w: the split %s would leave every running version of %s at 0; %s",
 			fault.ErrConflict, next.Split, next.Service, insteadOfAllAtZero(before, next, running))
@@ -49,6 +56,10 @@ func onlyStopsOthers(before, next registry.Split, canary string) bool {
 	return maps.Equal(allowed, next)
 }
 
+func hasRest(split registry.Split, versions []string) bool {
+	return slices.ContainsFunc(versions, func(version string) bool { return !split.Lists(version) })
+}
+
 func anyHasShare(split registry.Split, versions []string) bool {
 	return slices.ContainsFunc(versions, func(version string) bool { return split.Share(version) > 0 })
 }
@@ -65,8 +76,10 @@ func insteadOfAllAtZero(before registry.Split, next *registry.Policy, running []
 	}
 	for _, version := range running {
 		if version != live && !r.Shares().Lists(version) {
-			return fmt.Sprintf("to move the calls to %s, run 'muster split %s --clear %s=0'", version, next.Service, live)
+			return fmt.Sprintf("to move the calls to %s, run 'muster split %s --clear %s=0'",
+				version, next.Service, live)
 		}
 	}
-	return fmt.Sprintf("to give another version calls again, run 'muster rollout %s VERSION'", next.Service)
+	return fmt.Sprintf("to return to a version that a rollout has left at 0, run 'muster rollout %s VERSION', "+
+		"or 'muster split %[1]s --clear VERSION=100' to do it at once", next.Service)
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // Rollout returns the latest rollout of a service, or [registry.ErrRolloutNotFound]. It asks the
@@ -27,26 +26,8 @@ func (v View) Rollout(ctx context.Context, service string) (api.Rollout, error) 
 	if r.State.Active() {
 		rollout.AddProgress(ctx, v.node.peers.CallLeaderIdempotent, &r)
 	}
-	r.Warning = cmp.Or(r.Warning, fallbackWarning(v.state, r))
+	r.Warning = cmp.Or(r.Warning, rollout.StateWarning(v.state.Policy(service), v.state.Versions(service)))
 	return r, nil
-}
-
-// fallbackWarning returns a text if a version gets calls although its rollout has failed.
-func fallbackWarning(state *catalog.State, r api.Rollout) string {
-	record := state.Policy(r.Service).LatestRollout()
-	if !record.IsRejected(r.Version) {
-		return ""
-	}
-	versions := state.Versions(r.Service)
-	if versions[r.Version].Healthy == 0 {
-		return ""
-	}
-	for version, count := range versions {
-		if count.Healthy > 0 && !record.IsRejected(version) {
-			return ""
-		}
-	}
-	return r.Version + " still gets calls, because no other version is healthy"
 }
 
 // StartRollout begins a rollout or joins it, and returns it with the index of the change.
@@ -87,7 +68,7 @@ func (n *Node) changeRollout(
 	if request.Drain > 0 {
 		r.DrainResult = n.drain(ctx, []string{service}, result.Index, request.Drain)
 	}
-	r.Warning = cmp.Or(r.Warning, fallbackWarning(n.state(), r))
+	r.Warning = cmp.Or(r.Warning, rollout.StateWarning(result.Policy, n.state().Versions(service)))
 	return r, result.Index, nil
 }
 

@@ -77,8 +77,8 @@ func TestRouteWithoutTimeoutIsStored(t *testing.T) {
 func TestRolloutArguments(t *testing.T) {
 	addr := serveCluster(t)
 	for _, wrong := range []string{
-		"2 --steps 0,5", "2 --steps 50,25", "2 --steps 100", "2 --min-calls 0", "2 --step-time -1s", "2 --max-wait 999h",
-		"2 --abort", "2 3", "--detach", "--abort --steps 5",
+		"2 --steps 0,5", "2 --steps 50,25", "2 --steps 100", "2 --min-calls 0", "2 --step-time -1s",
+		"2 --max-wait 999h", "2 --abort", "2 3", "--detach", "--abort --steps 5",
 	} {
 		run(t, addr, "rollout payments "+wrong).wantError(exitUsage)
 	}
@@ -94,7 +94,8 @@ func TestRolloutCommands(t *testing.T) {
 		r := run(t, addr, line)
 		for _, text := range texts {
 			if r.status != status || !strings.Contains(r.stdout+r.stderr, text) {
-				t.Errorf("%s: got the status %d, want %d and %q in:\n%s%s", line, r.status, status, text, r.stdout, r.stderr)
+				t.Errorf("%s: got the status %d, want %d and %q in:\n%s%s",
+					line, r.status, status, text, r.stdout, r.stderr)
 			}
 		}
 	}
@@ -124,5 +125,16 @@ func TestRolloutCommands(t *testing.T) {
 	wantOutput("why payments", exitOK, "rollout: 2 started", "rollout: 2 rolled back: aborted by")
 	wantOutput("split payments --clear", exitOK, "is 2=0% (")
 	wantOutput("policy payments --delete", exitOK, "the shares from rollouts stay: 2=0%")
+	run(t, addr, "policy payments").want(exitOK, "service: \"payments\"\n")
+
+	// The last line of a pipeline comes after the rollback.
+	c = start(t, addr, "rollout payments 2")
+	c.stderr.waitFor(t, "another attempt")
+	c.stdout.waitFor(t, "with steps of 10%, 90%")
+	c.stop(cli.ExitTimeout)
+	run(t, addr, "deregister payments 127.0.0.1:1").wantSuccess()
+	wantOutput("rollout payments --abort", exitOK, "2 still gets calls")
+
+	wantOutput("rollout paymnets 2 --detach", exitOK, "paymnets has no instances")
 	wantOutput("rollout payments 4 --max-wait 1ms", cli.ExitTimeout, "do not fit", "was undecided", "version=4")
 }

@@ -130,18 +130,20 @@ func (c *Controller) lead(ctx context.Context, r *run) {
 
 func (c *Controller) lookForInstance(ctx context.Context, r *run, p *registry.Policy) {
 	c.takeCrashes(r) // Crashes count only once the version gets calls.
-	healthy := c.config.State().Versions(r.service)[p.Rollout.Version].Healthy
-	d := decideWaiting(p.Rollout, healthy > 0, ageOf(p.Rollout))
-	if !c.act(ctx, r, p, d, progress{ID: r.id}) {
-		concurrent.Sleep(ctx, pollInterval)
+	d := decideWaiting(p.Rollout, c.config.State().Versions(r.service), ageOf(p.Rollout))
+	if d.action == fsm.Wait {
+		c.publish(r, progress{ID: r.id}, d.reason)
+	} else if c.commit(ctx, p, d, progress{}) {
+		return
 	}
+	concurrent.Sleep(ctx, pollInterval)
 }
 
 // runStep returns when the step of a policy, the run or ctx has ended.
 func (c *Controller) runStep(ctx context.Context, r *run, first *registry.Policy) {
 	s := newStep(first)
 	seen := seenCounters{}
-	c.act(ctx, r, first, decision{fsm.Wait, s.waitingFor()}, r.progressOf(s))
+	c.publish(r, r.progressOf(s), s.waitingFor())
 
 	for concurrent.Sleep(ctx, readInterval) {
 		p := c.policyOf(r)
@@ -149,7 +151,8 @@ func (c *Controller) runStep(ctx context.Context, r *run, first *registry.Policy
 			return
 		}
 
-		// Other fields of the policy may have changed during the step.
+		// The policy can change during a step, for example if another version gets 0.
+		s.comparison.share = canaryShare(p)
 		counters := c.config.Calls.TryCounters(ctx, r.service, first.ModifyIndex, p.ModifyIndex)
 		next := new(reading)
 		next.addTries(p, counters, seen)
@@ -159,7 +162,9 @@ func (c *Controller) runStep(ctx context.Context, r *run, first *registry.Policy
 
 		age := ageOf(p.Rollout)
 		r.warning = s.warning(r.rate, age)
-		if c.act(ctx, r, p, s.decide(age), r.progressOf(s)) {
+		if d := s.decide(age); d.action == fsm.Wait {
+			c.publish(r, r.progressOf(s), d.reason)
+		} else if c.commit(ctx, p, d, r.progressOf(s)) {
 			return
 		}
 	}
@@ -173,20 +178,20 @@ func (r *run) progressOf(s *step) progress {
 // ageOf uses the wall clock, so that elections do not extend a rollout.
 func ageOf(r *registry.Rollout) time.Duration { return time.Since(r.StartedAt.Time()) }
 
-// act carries a decision out, and reports whether that has changed the record.
-func (c *Controller) act(ctx context.Context, r *run, p *registry.Policy, d decision, seen progress) bool {
-	if d.action == fsm.Wait {
-		seen.WaitingFor = d.reason
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		r.progress = seen
-		return false
-	}
+// publish sets what [AddProgress] gets.
+func (c *Controller) publish(r *run, seen progress, waitingFor string) {
+	seen.WaitingFor = waitingFor
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r.progress = seen
+}
 
+// commit writes a decision to the log, and reports whether that has succeeded.
+func (c *Controller) commit(ctx context.Context, p *registry.Policy, d decision, seen progress) bool {
 	ctx, cancel := context.WithTimeout(ctx, readInterval)
 	defer cancel()
 	result, err := c.config.Propose(ctx, fsm.DecideRollout{
-		Service:     r.service,
+		Service:     p.Service,
 		PolicyIndex: p.ModifyIndex,
 		Action:      d.action,
 		Reason:      d.reason,
@@ -194,12 +199,12 @@ func (c *Controller) act(ctx context.Context, r *run, p *registry.Policy, d deci
 		Rest:        seen.Rest,
 	})
 	if err != nil { // The next reading decides again.
-		c.config.Logger.Info("a decision about a rollout was not committed", "service", r.service, "error", err)
+		c.config.Logger.Info("a decision about a rollout was not committed", "service", p.Service, "error", err)
 		return false
 	}
 	if next := result.Policy.Rollout; !next.Active() {
 		c.config.Logger.Info("a rollout has ended",
-			"service", r.service, "version", next.Version, "state", next.State, "reason", next.Reason)
+			"service", p.Service, "version", next.Version, "state", next.State, "reason", next.Reason)
 	}
 	return true
 }

@@ -11,7 +11,7 @@
 //   - verdict.go: when a step ends, and when the rollout does
 //   - comparison.go: the tests for failures and latency within a step
 //   - tries.go: the statistics of those tests
-//   - forecast.go: whether the calls suffice for a verdict in time
+//   - warnings.go: what the owner should know, such as too few calls for a verdict in time
 //   - progress.go: how other nodes learn what the leader has seen
 //
 // Decision 41 has the reasons for the rules, and simulation_test.go measures them.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -134,25 +135,48 @@ func (m *model) runs(version string) bool {
 
 func (m *model) startRollout(version string) {
 	settings := registry.RolloutSettings{
-		Steps: []float64{50}, StepTime: registry.Duration(time.Second), MinCalls: 5, MaxWait: registry.Duration(time.Minute),
+		Steps: []float64{50}, StepTime: registry.Duration(time.Second), MinCalls: 5,
+		MaxWait: registry.Duration(time.Minute),
 	}
 	before := m.policy().Split
 	withShare := slices.DeleteFunc(slices.Clone(versions), func(v string) bool {
 		return v == version || !m.runs(v) || before.Share(v) == 0
 	})
-	if !m.accepted(m.start(version, settings)) {
+	isServed := slices.ContainsFunc(versions, func(v string) bool { return m.isHealthy(v) && before.Share(v) > 0 })
+	if !m.accepted(m.start(version, settings)) || m.rollout().ID == m.announced.ID {
 		return
 	}
 	delete(m.manual, version)
 	delete(m.rejected, version)
 	delete(m.replaced, version)
-	if len(withShare) == 1 && !m.hasManualShare(withShare[0]) { // Only such a version may become the rest.
+
+	// The versions that have had the calls so far become the rest.
+	if len(withShare) == 1 && m.manual.Lists(withShare[0]) {
+		const byHand = math.MaxUint64
+		m.replaceRest(version, byHand)
 		delete(m.manual, withShare[0])
+	}
+	if !isServed {
+		maps.DeleteFunc(m.replaced, func(v string, _ uint64) bool { return m.isHealthy(v) })
 	}
 }
 
-func (m *model) hasManualShare(version string) bool {
-	return new(m.policy()).ManualSplit().Lists(version)
+func (m *model) isHealthy(version string) bool {
+	for id, i := range m.instances {
+		if id[:1] == version && i.healthy {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *model) replaceRest(except string, by uint64) {
+	for _, v := range versions {
+		isRest := v != except && !m.manual.Lists(v) && !m.isHeldBack(v)
+		if isRest && m.runs(v) {
+			m.replaced[v] = by
+		}
+	}
 }
 
 func (m *model) runPipeline(t *rapid.T) {
@@ -244,12 +268,7 @@ func (m *model) followVerdict() {
 	switch {
 	case !isNew || r.ID == 0 || r.State.Active():
 	case r.State == registry.RolloutPromoted:
-		for _, v := range versions {
-			isRest := v != r.Version && !m.manual.Lists(v) && !m.isHeldBack(v)
-			if isRest && m.runs(v) {
-				m.replaced[v] = r.ID
-			}
-		}
+		m.replaceRest(r.Version, r.ID)
 	case r.Share == 0:
 		m.rejected[r.Version] = true
 		delete(m.manual, r.Version)
@@ -369,7 +388,7 @@ func (m *model) listedByConsul() map[string]uint64 {
 	m.must(json.Unmarshal(response.Body.Bytes(), &entries))
 	listed := map[string]uint64{}
 	for _, entry := range entries {
-		listed[entry.Service.ID[len(entry.Service.ID)-2:]]++
+		listed[entry.Service.ID]++
 	}
 	return listed
 }

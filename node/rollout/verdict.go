@@ -3,10 +3,12 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 const (
@@ -30,17 +32,19 @@ type decision struct {
 }
 
 // decideWaiting decides about a rollout that has no step yet. age is the time since its start.
-func decideWaiting(r *registry.Rollout, isHealthy bool, age time.Duration) decision {
+func decideWaiting(r *registry.Rollout, versions catalog.Versions, age time.Duration) decision {
 	limit := min(maxWaitForInstance, r.MaxWait)
 	switch {
 	case age >= time.Duration(limit):
 		reason := fmt.Sprintf("no healthy instance with the metadata version=%s came within %s", r.Version, limit)
 		return decision{fsm.GiveUp, reason}
-	case isHealthy:
+	case versions[r.Version].Healthy > 0:
 		return decision{action: fsm.Proceed}
-	default:
-		return decision{fsm.Wait, "a healthy instance with the metadata version=" + r.Version}
 	}
+	// The running versions reveal a typing error.
+	running := cmp.Or(strings.Join(versions.Running(), ", "), "none")
+	const format = "a healthy instance with the metadata version=%s, for up to %s; running versions: %.200s"
+	return decision{fsm.Wait, fmt.Sprintf(format, r.Version, limit, running)}
 }
 
 // step is what one leader has seen of one step. It has no clock: each reading counts as
@@ -60,10 +64,15 @@ func newStep(p *registry.Policy) *step {
 	r := p.Rollout
 	return &step{
 		rollout:       r,
-		comparison:    comparison{share: r.Share / (r.Share + p.Split.Rest()), minCalls: float64(r.MinCalls)},
+		comparison:    comparison{share: canaryShare(p), minCalls: float64(r.MinCalls)},
 		canaryCrashes: r.Canary.Crashes,
 		restCrashes:   r.Rest.Crashes,
 	}
+}
+
+// canaryShare returns the value for [comparison.share].
+func canaryShare(p *registry.Policy) float64 {
+	return p.Rollout.Share / (p.Rollout.Share + p.Split.Rest())
 }
 
 func (s *step) add(r *reading) {
@@ -114,12 +123,18 @@ func (s *step) reasonToRollBack() string {
 		return "" // Never go back to something worse.
 	}
 	restIsHealthy := s.restDownFor == 0
+	whileBroken := s.comparison.whileBroken.withClientErrors().canary
+	keepsFailing := s.comparison.brokenInARow >= brokenReadings && whileBroken.count >= windowTries
 	switch {
 	case s.crashesMore() && s.canaryCrashes >= maxCrashes:
 		return fmt.Sprintf("its instances crashed or turned unhealthy %d times, and the rest's %d",
 			s.canaryCrashes, s.restCrashes)
 	case s.canaryDownFor >= maxUnhealthy && restIsHealthy:
 		return fmt.Sprintf("it has had no healthy instance for %s", maxUnhealthy)
+	case s.restIsDead() && keepsFailing:
+		// At 0, the canary keeps the calls unless an older version is healthy.
+		return fmt.Sprintf("%.0f of its last %.0f calls got 4xx or failed, and the rest has no healthy instance",
+			whileBroken.failed, whileBroken.count)
 	}
 	return s.comparison.reasonToRollBack()
 }
@@ -147,7 +162,7 @@ func (s *step) waitingForCalls() string {
 	c := &s.comparison
 	if s.restIsDead() || s.restIsBroken() {
 		// There is nothing to compare with, and the canary may be the fix.
-		if c.total.withClientErrors().canary.failedShare() > brokenExcess {
+		if s.canaryFailsMost() {
 			return "successful calls, because most of its calls fail"
 		}
 		return ""
@@ -166,6 +181,10 @@ func (s *step) waitingForCalls() string {
 		return "more calls, because callers have avoided it lately"
 	}
 	return ""
+}
+
+func (s *step) canaryFailsMost() bool {
+	return s.comparison.total.withClientErrors().canary.failedShare() > brokenExcess
 }
 
 // countedCalls returns the canary's successful calls that count for MinCalls, and whether this step
@@ -210,8 +229,10 @@ func (s *step) reasonToPromote() string {
 
 func (s *step) giveUp(waitingFor string) decision {
 	reason := fmt.Sprintf("after --max-wait of %s, it was still waiting for %s", s.rollout.MaxWait, waitingFor)
+	// A canary at 0 still gets the calls of a dead rest. A failing one must lose them when the rest returns.
+	restIsGone := s.restIsDead() || s.restDownFor == s.elapsed
 	switch {
-	case s.restDownFor > 0:
+	case restIsGone && !s.canaryFailsMost():
 		return decision{fsm.GiveUpAndKeepShare, reason + "; it keeps its share, because the rest is not healthy"}
 	case s.restIsWorse():
 		return decision{fsm.GiveUpAndKeepShare, reason + "; it keeps its share, because the rest fails more"}

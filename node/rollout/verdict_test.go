@@ -118,7 +118,8 @@ func TestVerdicts(t *testing.T) {
 		},
 		"few calls, and all fail": {tries: reports{failed("new", 3), old}, state: back, seconds: 15},
 		"a fifth gets 404": {
-			tries: reports{good, tried("new", api.ResultClientError, 45, 1), old}, state: back, seconds: 25, says: "4xx",
+			tries: reports{good, tried("new", api.ResultClientError, 45, 1), old},
+			state: back, seconds: 25, says: "4xx",
 		},
 		"a twentieth gets 404": {
 			tries: reports{good, tried("new", api.ResultClientError, 9, 1), old}, state: promoted, seconds: 30,
@@ -127,7 +128,9 @@ func TestVerdicts(t *testing.T) {
 			tries: reports{tried("new", api.ResultSuccess, 90, 10), old}, state: back, seconds: 30,
 			says: "median latency is 10ms",
 		},
-		"slow by less than 5 ms": {tries: reports{tried("new", api.ResultSuccess, 180, 4), old}, state: promoted, seconds: 30},
+		"slow by less than 5 ms": {
+			tries: reports{tried("new", api.ResultSuccess, 180, 4), old}, state: promoted, seconds: 30,
+		},
 		"the failures of the rest are fast": {
 			tries: reports{
 				tried("new", api.ResultSuccess, 180, 50), failed("new", 60),
@@ -159,18 +162,23 @@ func TestVerdicts(t *testing.T) {
 		},
 		"the rest is dead": {events: []event{oldDies}, state: promoted, seconds: 30, says: "nothing to compare"},
 		"the rest is dead, and the fix fails": {
-			events: []event{oldDies}, tries: reports{failed("new", 9)}, state: undecided, after: "new=10%", seconds: 420,
+			events: []event{oldDies}, tries: reports{failed("new", 9)}, state: back, seconds: 15,
 		},
 		"the rest is worse": {
 			tries: reports{succeeded("new", 2), succeeded("old", 7), failed("old", 3)},
 			state: undecided, after: "new=50%", seconds: 420, says: "keeps its share",
 		},
 		"the rest restarts": {
-			events:   []event{at(23, func(c *cluster) { c.deregister("old") }), at(28, func(c *cluster) { c.register("old") })},
+			events: []event{
+				at(23, func(c *cluster) { c.deregister("old") }),
+				at(28, func(c *cluster) { c.register("old") }),
+			},
 			lastStep: both, state: undecided, seconds: 420,
 		},
 
-		"crashes":   {tries: both, events: []event{every(9, crashAndReturn("new"))}, state: back, seconds: 30, says: "3 times"},
+		"crashes": {
+			tries: both, events: []event{every(9, crashAndReturn("new"))}, state: back, seconds: 30, says: "3 times",
+		},
 		"one crash": {tries: both, events: []event{at(3, crashAndReturn("new"))}, state: promoted, seconds: 55},
 		"both crash": {
 			tries: both, events: []event{every(4, crashAndReturn("new")), every(4, crashAndReturn("old"))},
@@ -208,18 +216,25 @@ func TestVerdicts(t *testing.T) {
 			says: "no healthy instance for 30s",
 		},
 		"starts late": {
-			events: []event{at(0, func(c *cluster) { c.deregister("new") }), at(100, func(c *cluster) { c.register("new") })},
-			tries:  both, state: promoted, seconds: 130,
+			events: []event{
+				at(0, func(c *cluster) { c.deregister("new") }),
+				at(100, func(c *cluster) { c.register("new") }),
+			},
+			tries: both, state: promoted, seconds: 130,
 		},
 
 		"an election": {
-			tries: both, events: []event{at(16, (*cluster).elect)}, state: promoted, seconds: 36, says: "1260 successful",
+			tries: both, events: []event{at(16, (*cluster).elect)},
+			state: promoted, seconds: 36, says: "1260 successful",
 		},
-		"elections all the time": {tries: both, events: []event{every(8, (*cluster).elect)}, state: undecided, seconds: 421},
+		"elections all the time": {
+			tries: both, events: []event{every(8, (*cluster).elect)}, state: undecided, seconds: 421,
+		},
 		"the policy changes all the time": {
 			tries: reports{failed("new", 9), old}, state: back, seconds: 15,
 			events: []event{every(1, func(c *cluster) {
-				c.must(send(c, apiclient.ReplacePolicy(c.policy(), registry.Policy{PinHeader: fmt.Sprint(time.Now().Unix())}, 0)))
+				next := registry.Policy{PinHeader: fmt.Sprint(time.Now().Unix())}
+				c.must(send(c, apiclient.ReplacePolicy(c.policy(), next, 0)))
 			})},
 		},
 
@@ -227,7 +242,8 @@ func TestVerdicts(t *testing.T) {
 		"has all calls already":  {before: split{"new": 100}, state: promoted},
 		"beside a broken beta": {
 			before: split{"beta": 20, "next": 0}, events: []event{at(0, func(c *cluster) { c.register("beta") })},
-			tries: reports{good, old, failed("beta", 9000)}, state: promoted, after: "beta=20% next=0% old=0%", seconds: 30,
+			tries: reports{good, old, failed("beta", 9000)},
+			state: promoted, after: "beta=20% next=0% old=0%", seconds: 30,
 			says: "passed all steps",
 		},
 	} {
@@ -237,7 +253,8 @@ func TestVerdicts(t *testing.T) {
 				seconds, warnings := test.run(c)
 				r := c.rollout()
 				if r.State != test.state || seconds != test.seconds {
-					t.Errorf("got %s after %d s, want %s after %d s: %s", r.State, seconds, test.state, test.seconds, r.Reason)
+					t.Errorf("got %s after %d s, want %s after %d s: %s",
+						r.State, seconds, test.state, test.seconds, r.Reason)
 				}
 				if said := r.Reason + "; " + warnings; !strings.Contains(said, test.says) {
 					t.Errorf("got %q, want %q", said, test.says)
@@ -293,6 +310,46 @@ func TestOnlyStepsAreWrittenAndTheLastPromotionCanBeAborted(t *testing.T) {
 	})
 }
 
+func TestAfterAPromotion(t *testing.T) {
+	startNext := func(c *cluster) {
+		c.must(c.start("next", registry.RolloutSettings{}))
+		c.register("next")
+		time.Sleep(time.Second)
+	}
+	for name, test := range map[string]func(*cluster){
+		"the version dies, so its fix is compared with the old one": func(c *cluster) {
+			c.setHealth("new", registry.Unhealthy)
+			startNext(c)
+			c.wantSplit("next=5%")
+		},
+		"the calls go back by hand": func(c *cluster) {
+			c.must(c.setSplit(split{"old": 100}))
+			startNext(c)
+			c.wantSplit("new=0% next=5%")
+		},
+		"the old version stops and starts for an abort": func(c *cluster) {
+			c.deregister("old")
+			c.wantSplit("")
+			c.wantConflict(c.abort(), "start the old version")
+			c.register("old")
+			c.must(c.abort())
+			c.wantSplit("new=0%")
+		},
+		"the next rollout keeps its rest": func(c *cluster) {
+			startNext(c)
+			c.wantConflict(c.setSplit(split{"new": 0}), "no version to compare with")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
+				release{tries: reports{succeeded("new", 200), succeeded("old", 200)}}.run(c)
+				test(c)
+			})
+		})
+	}
+}
+
 func TestOutdatedDecisionIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -339,6 +396,8 @@ func TestRecordIsBounded(t *testing.T) {
 		for n := range 32 {
 			c.register(fmt.Sprint(n))
 		}
-		c.wantConflict(c.start("new", registry.RolloutSettings{}), "33 versions")
+		if err := c.start("new", registry.RolloutSettings{}); !errors.Is(err, registry.ErrInvalid) {
+			t.Errorf("with 33 versions, got the error %v", err)
+		}
 	})
 }

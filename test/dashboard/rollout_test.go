@@ -58,7 +58,9 @@ func (r *release) callUntil(share float64) {
 func (r *release) reportSecond(p registry.Policy) {
 	canary := uint64(p.Rollout.Share)
 	failed := uint64(p.Rollout.Share * r.failedShare)
-	report := api.CallReport{From: "orders", To: "payments", Period: registry.Duration(time.Second), Count: 100, Failed: failed}
+	report := api.CallReport{
+		From: "orders", To: "payments", Period: registry.Duration(time.Second), Count: 100, Failed: failed,
+	}
 	add := func(version string, result api.Result, count uint64) {
 		if count == 0 {
 			return

@@ -131,7 +131,8 @@ func (e environment) rollOutWithKills(t *testing.T, b fakeservice.Behavior, from
 
 	e.awaitRollout(t, lastStep+1)
 	_ = watcher.Wait()
-	t.Logf("after %s and %d calls at the new version:\n%s", time.Since(began).Round(time.Second), countCalls(canary), output)
+	t.Logf("after %s and %d calls at the new version:\n%s",
+		time.Since(began).Round(time.Second), countCalls(canary), output)
 	status, version := 1, ""
 	if isGood {
 		status, version = 0, "2"

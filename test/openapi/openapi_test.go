@@ -61,7 +61,8 @@ func (c client) tryPolicies() {
 	const rollout = "/v1/rollouts/payments"
 	c.call(404, "GET "+rollout, "")
 	c.call(404, "DELETE "+rollout, "")
-	c.call(200, "PUT "+rollout, `{"version": "2.4", "steps": [10], "step_time": "5s", "min_calls": 1, "max_wait": "1h"}`)
+	c.call(200, "PUT "+rollout,
+		`{"version": "2.4", "steps": [10], "step_time": "5s", "min_calls": 1, "max_wait": "1h"}`)
 	c.call(409, "PUT "+rollout, `{"version": "2.5"}`)
 	c.call(409, "PUT "+path, `{"split": {"2.4": 50}}`)
 	c.call(200, "GET "+rollout, "")

@@ -81,7 +81,8 @@ func showTransitions(transitions []api.Transition) string {
 		if client := t.Cause.By; client != nil {
 			by = codec.Client(*client).String()
 		}
-		concernsNoInstance := t.Cause.Rule == history.RulePolicy.String() || t.Cause.Rule == history.RuleRollout.String()
+		rule := t.Cause.Rule
+		concernsNoInstance := rule == history.RulePolicy.String() || rule == history.RuleRollout.String()
 		if concernsNoInstance {
 			t.ID = ""
 			t.From = ""

@@ -80,7 +80,9 @@ func showServices(services []api.ServiceSummary, calls []api.ServiceCalls) strin
 	if len(calls) > 0 {
 		header = append(header, "CALLS/S", "FAILED")
 	}
-	hasRollouts := slices.ContainsFunc(services, func(s api.ServiceSummary) bool { return showRollout(s.Rollout) != "" })
+	hasRollouts := slices.ContainsFunc(services, func(s api.ServiceSummary) bool {
+		return showRollout(s.Rollout) != ""
+	})
 	if hasRollouts {
 		header = append(header, "ROLLOUT")
 	}

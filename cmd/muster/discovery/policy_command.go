@@ -83,6 +83,10 @@ func showPolicy(r apiclient.Response[registry.Policy]) string {
 	policy := r.Body.Normalize()
 	policy.Service = ""
 	_ = cli.Encode(&text, cli.FormatYAML, policy) // The policy was decoded from JSON, so it can be encoded.
+	hasOnlyRollout := r.Body.Rollout != nil && strings.TrimSpace(text.String()) == "{}"
+	if hasOnlyRollout { // One can't append fields to {}.
+		return fmt.Sprintf("service: %q\n", r.Body.Service)
+	}
 	return text.String()
 }
 

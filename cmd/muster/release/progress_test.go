@@ -20,7 +20,7 @@ func TestLogHasShortLinesForChangesOnly(t *testing.T) {
 	show := LogChanges(func(lines string) { log.WriteString(lines) })
 	r := running()
 	r.Warning = strings.Repeat("a long warning \x1b ", 20)
-	for _, r.WaitingFor = range []string{"", "200 calls (1 so far)", "", "200 calls (25 so far)", "a healthy instance"} {
+	for _, r.WaitingFor = range []string{"", "200 calls (1 so far)", "", "200 calls (25 so far)", "an instance"} {
 		r.Canary.Calls++
 		show(r)
 	}

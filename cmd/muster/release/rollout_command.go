@@ -97,6 +97,22 @@ func (f *rolloutFlags) run(p *cli.Program, cmd *cobra.Command, args []string) er
 	if err != nil {
 		return err
 	}
+	earlier, err := cli.Fetch(ctx, &p.Connection, apiclient.GetRollout(service))
+	if err != nil && !errors.Is(err, registry.ErrRolloutNotFound) {
+		return err
+	}
+	if earlier.State == registry.RolloutRolledBack && earlier.Version == request.Version {
+		fmt.Fprint(p.Stderr, paragraph("warning: this is another attempt; "+Verdict(earlier)))
+		if !hasSettings && !f.detach { // The command may have been meant to join that rollout.
+			request.RolloutSettings = earlier.RolloutSettings
+		}
+	}
+	return f.start(ctx, p, service, request, hasSettings)
+}
+
+func (f *rolloutFlags) start(
+	ctx context.Context, p *cli.Program, service string, request api.RolloutRequest, hasSettings bool,
+) error {
 	wasCtrlC := watchForCtrlC()
 	// After Ctrl-C, only the response tells which rollout to abort.
 	r, err := cli.Fetch(context.WithoutCancel(ctx), &p.Connection, apiclient.StartRollout(service, request))
@@ -177,11 +193,15 @@ func awaitVerdict(ctx context.Context, p *cli.Program, r api.Rollout, shouldAbor
 	interrupted := err != nil && ctx.Err() != nil
 	switch {
 	case interrupted && shouldAbort():
+		seen := r
 		service := r.Service
 		if r, err = abort(context.WithoutCancel(ctx), p, service, r.ID); err != nil {
 			return noVerdict(fmt.Sprintf("the abort was not confirmed: %s; see 'muster rollout %s'",
 				cli.ErrorMessage(err), service))
 		}
+		// The record lacks the figures of the step that was aborted.
+		r.Canary = seen.Canary
+		r.Rest = seen.Rest
 		show(r)
 	case interrupted:
 		return noVerdict(fmt.Sprintf("the rollout goes on; 'muster rollout %s' shows it", r.Service))

@@ -63,7 +63,7 @@ Without shares, the command shows them, with the calls of the last minute.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&remove, "clear", false, "remove the shares that were set by hand, except those in the arguments")
+	cmd.Flags().BoolVar(&remove, "clear", false, "remove the manual shares, except those in the arguments")
 	return cmd
 }
 

@@ -3,12 +3,14 @@ package rollout
 import (
 	"fmt"
 	"math"
+	"slices"
 	"sort"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 const (
@@ -30,6 +32,23 @@ func SettingsWarning(r *registry.Rollout) string {
 	}
 	return fmt.Sprintf("%d steps of %s do not fit into %s; abort, and raise --max-wait or lower --step-time",
 		steps, r.StepTime, r.MaxWait)
+}
+
+// StateWarning returns a text if the calls do not go where the state of a policy's rollout suggests.
+// Otherwise it returns "".
+func StateWarning(p *registry.Policy, versions catalog.Versions) string {
+	r := p.Rollout
+	isAlternative := func(version string) bool { return versions[version].Healthy > 0 && !r.IsRejected(version) }
+	isLastResort := versions[r.Version].Healthy > 0 && !slices.ContainsFunc(versions.Running(), isAlternative)
+	switch {
+	case isLastResort:
+		return r.Version + " still gets calls, because no other version is healthy"
+	case r.State == registry.RolloutPromoted && p.Split.Share(r.Version) == 0:
+		return fmt.Sprintf("the split has since left %s at 0; see 'muster split %s'", r.Version, p.Service)
+	case r.State == registry.RolloutWaiting && len(versions) == 0:
+		return p.Service + " has no instances, so the version will be promoted as soon as it is healthy"
+	}
+	return ""
 }
 
 // callRate measures the calls to both groups over all steps that one leader has seen.
