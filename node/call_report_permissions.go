@@ -48,8 +48,10 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 		if err != nil {
 			return false
 		}
-		// Callers name an instance as failing until a try succeeds, but a rollback ends its tries.
-		return i.Discoverable() && !state.Policy(service).LatestRollout().IsRejected(i.Version())
+		// Callers name an instance as failing until a try succeeds, but a verdict ends its tries.
+		r := state.Policy(service).LatestRollout()
+		isRetired := r.IsRejected(i.Version()) || r.IsReplaced(i.Version())
+		return i.Discoverable() && !isRetired
 	})
 
 	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool {

@@ -203,8 +203,12 @@ func (s *step) restIsDead() bool { return s.restDownFor >= time.Duration(s.rollo
 func (s *step) restIsBroken() bool { return s.restFailsMore(brokenExcess, certainP) }
 
 // restIsWorse accepts less certainty for a large excess, because open circuit breakers leave a
-// broken rest only single tries.
+// broken rest only single tries, or none.
 func (s *step) restIsWorse() bool {
+	all := s.allSteps()
+	if all.rest.successful == 0 && all.canary.successful >= windowTries {
+		return true
+	}
 	return s.restFailsMore(minFailureExcess, certainP) || s.restFailsMore(brokenExcess, suspectP)
 }
 
@@ -235,7 +239,7 @@ func (s *step) giveUp(waitingFor string) decision {
 	case restIsGone && !s.canaryFailsMost():
 		return decision{fsm.GiveUpAndKeepShare, reason + "; it keeps its share, because the rest is not healthy"}
 	case s.restIsWorse():
-		return decision{fsm.GiveUpAndKeepShare, reason + "; it keeps its share, because the rest fails more"}
+		return decision{fsm.GiveUpAndKeepShare, reason + "; it keeps its share, because the rest does worse"}
 	case s.allSteps().count() == 0:
 		return decision{fsm.GiveUp, reason + "; " + noReports}
 	default:

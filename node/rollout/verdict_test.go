@@ -168,6 +168,9 @@ func TestVerdicts(t *testing.T) {
 			tries: reports{succeeded("new", 2), succeeded("old", 7), failed("old", 3)},
 			state: undecided, after: "new=50%", seconds: 420, says: "keeps its share",
 		},
+		"the breakers of the rest stay open": {
+			tries: reports{succeeded("new", 2)}, state: undecided, after: "new=50%", seconds: 420,
+		},
 		"the rest restarts": {
 			events: []event{
 				at(23, func(c *cluster) { c.deregister("old") }),
