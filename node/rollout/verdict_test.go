@@ -160,6 +160,10 @@ func TestVerdicts(t *testing.T) {
 			tries: reports{tried("new", api.ResultSuccess, 20, 100), failed("old", 20), succeeded("old", 1)},
 			state: promoted, seconds: 30, says: "the rest fails most",
 		},
+		"a crashing fix for a broken rest": {
+			tries: reports{good, failed("old", 20)}, events: []event{every(9, crashAndReturn("new"))},
+			state: undecided, after: "new=10%", seconds: 420,
+		},
 		"the rest is dead": {events: []event{oldDies}, state: promoted, seconds: 30, says: "nothing to compare"},
 		"the rest is dead, and the fix fails": {
 			events: []event{oldDies}, tries: reports{failed("new", 9)}, state: back, seconds: 15,

@@ -30,7 +30,6 @@ func newDisplay(p *cli.Program) func(api.Rollout) {
 	if isFile && canMoveCursor {
 		return updateInPlace(file)
 	}
-	p.DetachOutput(cli.ReportLostLines) // A reader that stops or leaves must not prevent an abort.
 	return LogChanges(func(text string) { fmt.Fprint(p.Stdout, text) })
 }
 
