@@ -131,13 +131,18 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 	})
 	testcluster.Batch(t, cluster.Leader().HTTP, []string{`{"deregister": {"service": "removed", "id": "a"}}`})
 	checkAlerts := func() error {
-		samples, err := query(t, `ALERTS{alertname=~"MusterService.*", alertstate="firing"}`)
+		samples, err := query(t, `ALERTS{alertname=~"Muster(Service|Rollout).*", alertstate="firing"}`)
 		var got []string
 		for _, s := range samples {
 			got = append(got, s.Metric["alertname"]+" "+s.Metric["service"])
 		}
 		slices.Sort(got)
-		want := []string{"MusterServiceCallsFail broken", "MusterServiceDown expired", "MusterServiceDown removed"}
+		want := []string{
+			"MusterRolloutFailed payments",
+			"MusterServiceCallsFail broken",
+			"MusterServiceDown expired",
+			"MusterServiceDown removed",
+		}
 		if !slices.Equal(got, want) {
 			time.Sleep(time.Second) // leaves the CPUs to the other processes
 			return errors.Join(err, fmt.Errorf("got the alerts %q, want %q", got, want))
@@ -317,6 +322,7 @@ func startWithTraffic(t *testing.T, flags ...string) *testcluster.Processes {
 		// refuses connections
 		`{"register": {"service": "broken", "id": "a", "address": "` + second + `", "port": 8080}}`,
 	})
+	rollBack(t, former.HTTP, "payments")
 
 	proxy := []string{"proxy", "--addr", former.HTTP, "--listen", proxyAddr, "--tcp", proxyTCPAddr + "=payments"}
 	if former.PKI != "" {
@@ -332,6 +338,19 @@ func startWithTraffic(t *testing.T, flags ...string) *testcluster.Processes {
 		}
 	}))
 	return cluster
+}
+
+// rollBack begins a rollout of a service and aborts it.
+func rollBack(t *testing.T, node, service string) {
+	t.Helper()
+	call := func(method, body string) {
+		response, err := testcluster.Do(t.Context(), method, node+"/v1/rollouts/"+service, body)
+		if err != nil || response.Status != http.StatusOK {
+			t.Fatalf("%s of the rollout: got %s, %v, want status 200", method, response.Body, err)
+		}
+	}
+	call(http.MethodPut, `{"version": "2"}`)
+	call(http.MethodDelete, "")
 }
 
 // sendTraffic makes one call of each kind. It returns an error if a call of a node's API has failed.
