@@ -135,7 +135,7 @@ func TestDemoExportsEachServiceUnderItsName(t *testing.T) {
 		return nil
 	})
 	d.checkFailingInstance()
-	d.press("b", "step 1 of 2, 25%: started")
+	d.press("b", "step 1 of 3, 25%: waiting")
 	d.waitForStatus("payments-11", registry.Healthy)
 	d.press("q", "Stopped after")
 	if err := d.command.Wait(); err != nil {
