@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/clienttest"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
@@ -22,14 +24,7 @@ func TestRunListsProcessWhileItsPortIsOpen(t *testing.T) {
 	addr, address := s.URL, testutil.FreeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
 	number, _ := strconv.Atoi(port)
-	killed, err := s.Client().
-		Register(t.Context(), registry.Instance{Service: "web", ID: "w1", Address: "127.0.0.1", Port: number})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := killed.Report(t.Context(), registry.Unhealthy, "the port refuses connections"); err != nil {
-		t.Fatal(err)
-	}
+	registerKilledProcess(t, s, number)
 	wait, exit := exitOnRequest(t)
 	c := start(t, addr, "run web --port "+port+" --id w1 -- sh -c", "echo started; "+wait+"; exit 7")
 	wantStatus := func(want registry.Status) {
@@ -57,6 +52,33 @@ func TestRunListsProcessWhileItsPortIsOpen(t *testing.T) {
 	exit()
 	c.wantStatus(7)
 	waitForInstance(t, addr, "web", "w1", false)
+}
+
+// registerKilledProcess leaves web w1 as a process does that reports its closed port and is killed.
+// It does not use the SDK, which would register the instance again after its successor has gone.
+func registerKilledProcess(t *testing.T, s *clienttest.Server, port int) {
+	t.Helper()
+	s.Register(registry.Instance{
+		Service:        "web",
+		ID:             "w1",
+		Address:        "127.0.0.1",
+		Port:           port,
+		Lease:          &registry.Lease{TTL: registry.Duration(time.Minute)},
+		RegistrationID: "killed",
+	})
+	client, err := apiclient.New(s.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	report := api.HealthReport{
+		Status:         registry.Unhealthy,
+		Output:         "the port refuses connections",
+		RegistrationID: "killed",
+	}
+	if _, err := apiclient.Do(t.Context(), client, apiclient.ReportHealth("web", "w1", report)); err != nil {
+		t.Fatal(err)
+	}
 }
 
 func TestRunWithoutCluster(t *testing.T) {
