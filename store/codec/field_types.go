@@ -114,8 +114,8 @@ func message(c *Coder, number protowire.Number, name string, fields func()) {
 	}
 }
 
-// optional describes a message that is left out only if it is nil.
-func optional[T any](c *Coder, number protowire.Number, name string, p **T, fields func(*T)) {
+// Optional describes a message that is left out only if it is nil.
+func Optional[T any](c *Coder, number protowire.Number, name string, p **T, fields func(*T)) {
 	switch {
 	case !c.decoding && *p != nil:
 		c.writeMessage(number, func() { fields(*p) })

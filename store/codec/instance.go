@@ -52,7 +52,7 @@ func instanceFields(c *Coder, i *registry.Instance) {
 	String(c, 20, "registration_id", &i.RegistrationID)
 	Strings(c, 21, "superseded", &i.Superseded)
 	String(c, 22, "host_failure", &i.HostFailure)
-	optional(c, 23, "consul", &i.Consul, func(consul *registry.Consul) {
+	Optional(c, 23, "consul", &i.Consul, func(consul *registry.Consul) {
 		String(c, 1, "host", &consul.Host)
 		String(c, 2, "id", &consul.ID)
 		Bool(c, 3, "agent", &consul.Agent)
@@ -76,7 +76,7 @@ func documentFields(c *Coder, i *registry.Instance, withResults bool) {
 	Number(c, 6, "weight", &i.Weight)
 	Strings(c, 7, "tags", &i.Tags)
 	pairs(c, 8, "metadata", &i.Metadata)
-	optional(c, 9, "lease", &i.Lease, func(l *registry.Lease) {
+	Optional(c, 9, "lease", &i.Lease, func(l *registry.Lease) {
 		Number(c, 1, "ttl", &l.TTL)
 		Number(c, 2, "deregister_after", &l.DeregisterAfter)
 		if withResults {
@@ -112,7 +112,7 @@ func checkFields(c *Coder, check *registry.Check, withResults bool) {
 	}
 	Number(c, 21, "ttl", &check.TTL)
 	Number(c, 22, "deregister_after", &check.DeregisterAfter)
-	optional(c, 23, "consul", &check.Consul, func(consul *registry.ConsulCheck) {
+	Optional(c, 23, "consul", &check.Consul, func(consul *registry.ConsulCheck) {
 		String(c, 1, "name", &consul.Name)
 		String(c, 2, "notes", &consul.Notes)
 		String(c, 3, "address", &consul.Address)

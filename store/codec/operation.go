@@ -112,7 +112,7 @@ func leaseFields(c *Coder, l *operation.LeaseName, cause *operation.Cause) {
 
 // ResultFields describes the result of an operation.
 func ResultFields(c *Coder, r *operation.Result) {
-	optional(c, 1, "instance", &r.Instance, func(i *registry.Instance) { instanceFields(c, i) })
+	Optional(c, 1, "instance", &r.Instance, func(i *registry.Instance) { instanceFields(c, i) })
 	Bool(c, 2, "created", &r.Created)
 	Bool(c, 3, "changed", &r.Changed)
 }

@@ -16,7 +16,7 @@ func Policy(c *Coder, number protowire.Number, name string, p *registry.Policy) 
 
 // OptionalPolicy describes a field with a policy that can be nil.
 func OptionalPolicy(c *Coder, number protowire.Number, name string, p **registry.Policy) {
-	optional(c, number, name, p, func(p *registry.Policy) { PolicyFields(c, p) })
+	Optional(c, number, name, p, func(p *registry.Policy) { PolicyFields(c, p) })
 }
 
 // PolicyFields describes the fields of a policy.
@@ -32,14 +32,14 @@ func PolicyFields(c *Coder, p *registry.Policy) {
 	List(c, 9, "routes", &p.Routes, func(r *registry.Route) { routeFields(c, r) })
 	Number(c, 10, "modify_index", &p.ModifyIndex)
 	Number(c, 11, "split_since", &p.SplitSince)
-	optional(c, 12, "access", &p.Access, func(a *registry.Access) {
+	Optional(c, 12, "access", &p.Access, func(a *registry.Access) {
 		if c.decoding && a.Allow == nil {
 			a.Allow = []string{} // [] instead of null in JSON
 		}
 		Strings(c, 1, "allow", &a.Allow)
 		Bool(c, 2, "enforce", &a.Enforce)
 	})
-	optional(c, 13, "rollout", &p.Rollout, func(r *registry.Rollout) { rolloutFields(c, r) })
+	Optional(c, 13, "rollout", &p.Rollout, func(r *registry.Rollout) { rolloutFields(c, r) })
 }
 
 // routeFields stores a timeout of 0 as a flag, because a number that is 0 is not written.
@@ -64,7 +64,7 @@ func routeFields(c *Coder, r *registry.Route) {
 }
 
 func retries(c *Coder, number protowire.Number, n **int) {
-	optional(c, number, "retries", n, func(n *int) { Number(c, 1, "value", n) })
+	Optional(c, number, "retries", n, func(n *int) { Number(c, 1, "value", n) })
 }
 
 // split stores the shares in the order of their versions.
