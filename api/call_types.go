@@ -117,16 +117,14 @@ type CallList struct {
 type CallStats struct {
 	Rate    float64           `json:"rate"`    // calls per second
 	Failed  float64           `json:"failed"`  // share, 0 to 1
+	Failing bool              `json:"failing"` // see [IsFailing]
 	Retries float64           `json:"retries"` // the share of retries and hedged tries in all tries, 0 to 1
 	P99     registry.Duration `json:"p99"`     // 0 if no latency was measured
 }
 
-// failingShare is the share of failed calls from which a service is failing.
-// The dashboard has the same rule.
-const failingShare = 0.01
-
-// Failing reports whether at least 1% of the calls fail.
-func (s CallStats) Failing() bool { return s.Failed >= failingShare }
+// IsFailing reports whether a share of failed calls, from 0 to 1, makes them count as failing. Only
+// the nodes apply this rule, for incidents and for the field "failing" that all displays follow.
+func IsFailing(failedShare float64) bool { return failedShare >= 0.01 }
 
 // Percent formats a share from 0 to 1. It shows 0% and 100% only if they are exact.
 func Percent(share float64) string {
@@ -171,15 +169,15 @@ type ServiceCalls struct {
 // It can contain text from clients.
 func (s *ServiceCalls) Problem() string {
 	var parts []string
-	if s.Failing() {
+	if s.Failing {
 		parts = append(parts, Percent(s.Failed)+" of the calls fail")
 	}
 	switch {
 	case len(s.Instances) > 0 && s.Instances[0].Failing:
 		parts = append(parts, fmt.Sprintf("%s is failing (%s)", s.Instances[0].ID, s.Instances[0].Cause))
-	case s.Failing() && s.Results[ResultNoInstance] > 0:
+	case s.Failing && s.Results[ResultNoInstance] > 0:
 		parts = append(parts, "callers found no instance")
-	case s.Failing() && len(s.Instances) > 0:
+	case s.Failing && len(s.Instances) > 0:
 		parts = append(parts, fmt.Sprintf("%s fails most (%s)", s.Instances[0].ID, s.Instances[0].Cause))
 	}
 	return strings.Join(parts, ", and ")
@@ -189,9 +187,10 @@ func (s *ServiceCalls) Problem() string {
 type VersionTries struct {
 	Version string            `json:"version"` // empty for instances without metadata.version
 	Tries   uint64            `json:"tries"`
-	Share   float64           `json:"share"`  // of the tries at all versions, 0 to 1
-	Failed  float64           `json:"failed"` // share of Tries, 0 to 1
-	P99     registry.Duration `json:"p99"`    // 0 if no latency was measured
+	Share   float64           `json:"share"`   // of the tries at all versions, 0 to 1
+	Failed  float64           `json:"failed"`  // share of Tries, 0 to 1
+	Failing bool              `json:"failing"` // see [IsFailing]
+	P99     registry.Duration `json:"p99"`     // 0 if no latency was measured
 	Results map[Result]uint64 `json:"results"`
 }
 
@@ -204,9 +203,10 @@ type CallSeries struct {
 
 // CallPoint describes the calls of all clients to one service in one step.
 type CallPoint struct {
-	Time   time.Time         `json:"time"`   // when the step begins
-	Count  float64           `json:"count"`  // A report that covers several steps is shared between them.
-	Rate   float64           `json:"rate"`   // calls per second
-	Failed float64           `json:"failed"` // share, 0 to 1
-	P99    registry.Duration `json:"p99"`    // 0 if no latency was measured
+	Time    time.Time         `json:"time"`    // when the step begins
+	Count   float64           `json:"count"`   // A report that covers several steps is shared between them.
+	Rate    float64           `json:"rate"`    // calls per second
+	Failed  float64           `json:"failed"`  // share, 0 to 1
+	Failing bool              `json:"failing"` // see [IsFailing]
+	P99     registry.Duration `json:"p99"`     // 0 if no latency was measured
 }

@@ -577,7 +577,7 @@ paths:
       tags: [activity]
       summary: List the transitions of all instances
       description: >-
-        The [history](api-concepts.md#history) of the services that the caller may read, including instances and services that are gone.
+        The [history](history.md) of the services that the caller may read, including instances and services that are gone.
         With `index`, it waits for a later transition that matches. `--public` does not open the transitions. Permission: any token.
       parameters:
         - {name: service, in: query, description: Only this service. Needs `read` on it., schema: {$ref: '#/components/schemas/Name'}}
@@ -596,6 +596,34 @@ paths:
           description: The transitions, the newest first.
           headers: *readHeaders
           content: {application/json: {schema: {$ref: '#/components/schemas/TransitionList'}}}
+        default: {$ref: '#/components/responses/Problem'}
+
+  /v1/history:
+    get:
+      operationId: listHistoryEvents
+      tags: [activity]
+      summary: Tell what has happened
+      description: >-
+        The [history](history.md) of the services that the caller may read, in the sentences of `muster why` and the dashboard. It includes
+        each incident that overlaps the period. `--public` does not open it. Permission: any token; `metrics` adds the starts of nodes.
+      parameters:
+        - {name: service, in: query, description: Only this service. Needs `read` on it., schema: {$ref: '#/components/schemas/Name'}}
+        - {name: id, in: query, description: Only instances with this id., schema: {$ref: '#/components/schemas/Name'}}
+        - $ref: '#/components/parameters/since'
+        - $ref: '#/components/parameters/until'
+        - name: limit
+          in: query
+          description: At most this many events. With `since` it applies to each kind, so that routine changes hide no incident.
+          schema: {type: integer, minimum: 1, default: 100}
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/max_stale'
+        - $ref: '#/components/parameters/consistency'
+        - $ref: '#/components/parameters/cluster'
+      responses:
+        '200':
+          description: The events, the newest first.
+          headers: *readHeaders
+          content: {application/json: {schema: {$ref: '#/components/schemas/HistoryEventList'}}}
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/services/{service}/watchers:
@@ -2066,6 +2094,43 @@ components:
       required: [transitions]
       properties:
         transitions: {type: array, items: {$ref: '#/components/schemas/Transition'}}
+    HistoryEventList:
+      type: object
+      required: [index, summary, events]
+      properties:
+        index: {$ref: '#/components/schemas/Index'}
+        summary: {type: string, description: 'Counts all events of the period, as in `1 incident and 2 crashes`. Empty if all are routine.'}
+        events: {type: array, items: {$ref: '#/components/schemas/HistoryEvent'}}
+        more: {type: boolean, description: 'Older events match too, but exceed the limit.'}
+        complete_since: {$ref: '#/components/schemas/Time', description: Earlier events may be missing. Absent if none is missing since `since`.}
+    HistoryEvent:
+      type: object
+      description: Transitions that belong together.
+      required: [kind, text, time, end, transitions]
+      properties:
+        kind: {type: string, enum: [incident, crash, unhealthy, rollback, release, nodes, change], description: 'See [the kinds](history.md#events).'}
+        service: {$ref: '#/components/schemas/Name', description: Absent for a failed machine and for nodes.}
+        text: {type: string, description: 'A sentence that begins with the service. Its wording may change, and it can contain text from clients.'}
+        time: {$ref: '#/components/schemas/Time', description: When it began.}
+        end: {$ref: '#/components/schemas/Time', description: 'When it ended, or when it was last recorded.'}
+        ongoing: {type: boolean, description: An incident that is still open.}
+        by: {type: string, description: 'A short name of the client. Absent if the registry has decided, or if the clients differ.'}
+        transitions: {type: array, items: {$ref: '#/components/schemas/Transition'}, description: 'The first ten, the oldest first.'}
+        more_transitions: {type: integer, description: How many are left out.}
+    Incident:
+      type: object
+      description: A time in which [the calls to a service were failing](history.md#incidents). It names no caller.
+      required: [begin, end, calls, failed_calls]
+      properties:
+        begin: {$ref: '#/components/schemas/Time', description: When the first failures were reported.}
+        end: {$ref: '#/components/schemas/Time', description: 'When the last ones were, so far.'}
+        calls: {type: integer, format: int64, description: From `begin` to `end`.}
+        failed_calls: {type: integer, format: int64}
+        incomplete: {type: boolean, description: 'The leader was not running for a part of it, so the figures are lower bounds.'}
+        calls_stopped: {type: boolean, description: It has ended because no more calls were reported.}
+        result: {type: string, description: 'The main result of the failed tries at its beginning, such as `5xx`.'}
+        version: {type: string, description: If the failures were those of one version.}
+        instances: {type: array, items: {type: string}, description: If the failures were those of a few instances.}
     TransitionList:
       type: object
       required: [index, transitions]
@@ -2082,7 +2147,9 @@ components:
       required: [service, id, index, time, from, to, cause]
       properties:
         service: {$ref: '#/components/schemas/Name'}
-        id: {type: string, description: 'Of the instance. With the rules `policy` and `rollout` it is `traffic policy` and `version rollout`, and `from` and `to` are `absent`.'}
+        id: {type: string, description: 'Of the instance. For a policy, a rollout or an incident it is `traffic policy`, `version rollout` or `failing calls`, and `from` and `to` are `absent`.'}
+        version: {type: string, description: Of the instance or the rollout.}
+        address: {type: string, description: Of the instance.}
         index: {$ref: '#/components/schemas/Index', description: The index of the log entry with the change.}
         time:
           $ref: '#/components/schemas/Time'
@@ -2106,8 +2173,10 @@ components:
             `exited`: its process has ended without being told to stop. `rollout`: a rollout has started, proceeded or ended.
             `restored`: from a snapshot. `host`: a check of its [host](../guides/consul.md#both-apis). `lease_expired` and `lease_reaped`
             also stand for the `ttl` and the `deregister_after` of a check. `policy`: the policy of the service has changed, and no instance.
+            `incident` and `incident_ended`: the calls to the service have begun and ceased to fail.
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
-            check_silent, check_not_run, restored, host, policy, exited, rollout]
+            check_silent, check_not_run, restored, host, policy, exited, rollout, incident, incident_ended]
+        incident: {$ref: '#/components/schemas/Incident'}
         evidence:
           type: string
           description: >-
@@ -2155,7 +2224,7 @@ components:
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
     CallSummary:
       type: object
-      required: [from, to, rate, failed, retries, p99]
+      required: [from, to, rate, failed, failing, retries, p99]
       properties:
         from: {$ref: '#/components/schemas/Name'}
         to: {$ref: '#/components/schemas/Name'}
@@ -2165,6 +2234,7 @@ components:
             Calls per second in the time that the reports cover. With several clients it is an estimate: up to 10% too low, and more in the
             first minutes of a pair.
         failed: {type: number, description: 'The share of calls that have failed after all retries, 0 to 1.'}
+        failing: {type: boolean, description: At least 1% have failed.}
         retries: {type: number, description: 'The share of retries and hedged tries in all tries, 0 to 1.'}
         encrypted: {type: number, description: 'The share of calls with mutual TLS, up to 1. Missing if there are none.'}
         access: {$ref: '#/components/schemas/Verdict', description: The worst one among the clients with this name. Missing if the service has no access rules.}
@@ -2173,12 +2243,13 @@ components:
           description: The 99th percentile of the latency, rounded up by at most 25%, from `100µs` to `1m40s`. `0s` if none was reported.
     ServiceCalls:
       type: object
-      description: The calls of all callers to one service, and their tries. The first four figures mean the same as in a pair.
-      required: [service, rate, failed, retries, p99, results, versions, instances]
+      description: The calls of all callers to one service, and their tries. The first five figures mean the same as in a pair.
+      required: [service, rate, failed, failing, retries, p99, results, versions, instances]
       properties:
         service: {$ref: '#/components/schemas/Name'}
         rate: {type: number}
         failed: {type: number}
+        failing: {type: boolean, description: At least 1% have failed.}
         retries: {type: number}
         p99: {$ref: '#/components/schemas/Duration'}
         results: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of tries with each result.}
@@ -2186,12 +2257,13 @@ components:
         instances: {type: array, items: {$ref: '#/components/schemas/InstanceFailures'}, description: 'At most 5, the worst first.'}
     VersionTries:
       type: object
-      required: [version, tries, share, failed, p99, results]
+      required: [version, tries, share, failed, failing, p99, results]
       properties:
         version: {type: string, description: Empty for instances without `metadata.version`.}
         tries: {type: integer, format: int64}
         share: {type: number, description: 'Of the tries at all versions, 0 to 1.'}
         failed: {type: number, description: 'The share of failed tries, 0 to 1.'}
+        failing: {type: boolean, description: At least 1% have failed.}
         p99: {$ref: '#/components/schemas/Duration'}
         results: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of tries with each result.}
     CallSeries:
@@ -2206,7 +2278,7 @@ components:
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
     CallPoint:
       type: object
-      required: [time, count, rate, failed, p99]
+      required: [time, count, rate, failed, failing, p99]
       properties:
         time: {$ref: '#/components/schemas/Time', description: When the step begins.}
         count:
@@ -2216,6 +2288,7 @@ components:
             minute for which a node has added them up.
         rate: {type: number, description: Calls per second.}
         failed: {type: number, description: 'The share of failed calls, 0 to 1.'}
+        failing: {type: boolean, description: At least 1% have failed.}
         p99: {$ref: '#/components/schemas/Duration'}
 
     Cluster:

@@ -83,6 +83,8 @@ type TransitionList struct {
 type Transition struct {
 	Service string    `json:"service"`
 	ID      string    `json:"id"`
+	Version string    `json:"version,omitempty"` // of the instance or the rollout
+	Address string    `json:"address,omitempty"` // of the instance
 	Index   uint64    `json:"index"`
 	Time    time.Time `json:"time"` // by the clock of the leader
 	From    string    `json:"from"`
@@ -97,6 +99,8 @@ type Cause struct {
 	By       *Origin  `json:"by,omitempty"` // who requested it; nil if the registry decided it
 	SeenBy   []string `json:"seen_by"`      // nodes that observed it; empty if a client caused the transition
 	Term     uint64   `json:"term"`         // of the leader that proposed it
+
+	Incident *Incident `json:"incident,omitempty"` // with the rules "incident" and "incident_ended"
 }
 
 // Origin tells who sent a request.

@@ -19,7 +19,8 @@ import (
 const CommandVersion = 1
 
 // Command is a change of the state that the log carries: a [Write], a [PolicyChange], a
-// [HostMaintenanceChange], a step of a restore, or a change of a rollout or of the tokens.
+// [HostMaintenanceChange], a [RecordIncidents], a step of a restore, or a change of a rollout or of
+// the tokens.
 type Command interface {
 	// Keys names what the command changes. Commands with a common key need different log entries. A
 	// command without keys needs an entry of its own.
@@ -65,6 +66,7 @@ func commandDecoders() decoders {
 		kindStartRollout:          decodeStartRollout,
 		kindAbortRollout:          decodeAbortRollout,
 		kindDecideRollout:         decodeDecideRollout,
+		kindRecordIncidents:       decodeRecordIncidents,
 	}
 }
 

@@ -42,6 +42,16 @@ func (m *Machine) Transitions(q history.Query) history.List {
 	return m.history.Select(m.current.Load().History(), q)
 }
 
+// Incidents returns the transitions of incidents; see [history.Index.Incidents].
+func (m *Machine) Incidents(q history.Query) []*history.Transition {
+	return m.history.Incidents(m.current.Load().History(), q)
+}
+
+// LatestIncidents returns the latest record of each service that has had an incident.
+func (m *Machine) LatestIncidents() map[string]*history.Incident {
+	return m.history.LatestIncidents(m.current.Load().History())
+}
+
 // TransitionCount returns how many transitions to a condition this node has recorded since its
 // start.
 func (m *Machine) TransitionCount(to history.Condition, rule history.Rule) uint64 {

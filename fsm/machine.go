@@ -206,6 +206,9 @@ type txn struct {
 	entry    *logEntry // the entry that is being applied
 	replaced bool      // a restore has replaced the state
 	recorded int       // how many of the changes in registry were passed to the history
+
+	// incidents has the services with new records of incidents. Readers of the history wait for them.
+	incidents []string
 }
 
 func (m *Machine) newTxn() *txn {
@@ -254,7 +257,7 @@ func (t *txn) publish() {
 		return
 	}
 	m.current.Store(&next)
-	m.catalog.Publish(next.Registry, t.registry.Changed())
+	m.catalog.Publish(next.Registry, append(t.registry.Changed(), t.incidents...))
 	for _, o := range m.observers {
 		o.Applied(t.registry.ChangesFrom(0))
 	}

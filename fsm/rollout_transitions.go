@@ -138,7 +138,7 @@ func (e *rolloutEdit) newRollout(s StartRollout) *registry.Rollout {
 	r.ID = e.at.Index
 	r.RolloutSettings = s.Settings
 	r.StartedAt = e.at.Time
-	r.StartedBy = s.By.String()
+	r.StartedBy = s.By.Name()
 	if previous := e.rollout; previous != nil {
 		previous.Forget(s.Version)
 		r.PreviousID = previous.ID
@@ -274,7 +274,7 @@ func (e *rolloutEdit) abort(a AbortRollout) error {
 		return fmt.Errorf("%w: the rollout of %s %s has ended, and no version that it has replaced still runs; "+
 			"start the old version first", fault.ErrConflict, e.service, r.Version)
 	}
-	e.reject(registry.RolloutRolledBack, "aborted by "+a.By.String())
+	e.reject(registry.RolloutRolledBack, "aborted by "+a.By.Name())
 	return nil
 }
 

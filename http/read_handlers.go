@@ -132,11 +132,28 @@ func (h *handler) watchers(w *response, r *nethttp.Request) error {
 // It includes services that have no instances any more.
 func (h *handler) transitions(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	query := history.Query{Service: p.service(api.ParamService), ID: p.name(api.ParamID), Limit: p.limit()}
-	query.Since, query.Until = p.period()
+	query := p.historyQuery()
 	view, err := h.readOrPoll(w, r, p, node.Poll{Transitions: &query})
 	if err != nil {
 		return err
 	}
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.Transitions(query) })
+}
+
+// historyEvents returns the same history as [handler.transitions], in sentences.
+func (h *handler) historyEvents(w *response, r *nethttp.Request) error {
+	p := newParams(r)
+	query := p.historyQuery()
+	view, err := h.read(w, r, p)
+	if err != nil {
+		return err
+	}
+	return h.computeResponse(w, r, func(ctx context.Context) (any, error) { return view.HistoryEvents(ctx, query) })
+}
+
+// historyQuery takes the parameters that select a part of the history.
+func (p *params) historyQuery() history.Query {
+	query := history.Query{Service: p.service(api.ParamService), ID: p.name(api.ParamID), Limit: p.limit()}
+	query.Since, query.Until = p.period()
+	return query
 }

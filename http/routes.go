@@ -72,6 +72,7 @@ func (h *handler) routes() []route {
 		{"maintenance", get, api.PathMaintenances, maxBody, h.listMaintenance},
 		{"history", get, instance + "/history", maxBody, h.history},
 		{"transitions", get, api.PathTransitions, maxBody, h.transitions},
+		{"history_events", get, api.PathHistoryEvents, maxBody, h.historyEvents},
 		{"heartbeat", post, instance + "/heartbeat", maxBody, noParams(h.heartbeat)},
 		{"heartbeats", post, api.PathHeartbeats, maxBatchBody, noParams(h.heartbeats)},
 		{"batch", post, api.PathBatch, maxBatchBody, h.batch},

@@ -2,17 +2,21 @@ package node
 
 import (
 	"cmp"
-	"fmt"
-	"strings"
-	"time"
+	"context"
+	"math"
+	"slices"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/store/codec"
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/node/story"
 	"github.com/musterhq/muster/store/history"
 )
 
-// defaultTransitions is the limit of a query that has none.
-const defaultTransitions = 1_000
+// The limits of a query that has none.
+const (
+	defaultTransitions = 1_000
+	defaultEvents      = 100
+)
 
 // History returns the transitions of an instance, the newest first. They are kept for some time
 // after the instance was removed. After that, the error is [registry.ErrServiceNotFound] or
@@ -26,7 +30,7 @@ func (v View) History(service, id string) ([]api.Transition, error) {
 	if _, err := v.state.Instance(service, id); err != nil && len(transitions) == 0 {
 		return nil, err
 	}
-	return apiTransitions(transitions), nil
+	return story.Transitions(transitions), nil
 }
 
 // Transitions returns the transitions that a query includes, up to the index of the view.
@@ -41,53 +45,48 @@ func (v View) Transitions(q history.Query) (api.TransitionList, error) {
 	q.Limit = cmp.Or(q.Limit, defaultTransitions)
 	q.Visible = v.mayRead
 	found := v.node.machine.Transitions(q)
-	list := api.TransitionList{Index: v.Index(), Transitions: apiTransitions(found.Transitions), More: found.More}
+	list := api.TransitionList{Index: v.Index(), Transitions: story.Transitions(found.Transitions), More: found.More}
 	if !found.CompleteSince.IsZero() {
 		list.CompleteSince = new(found.CompleteSince.UTC())
 	}
 	return list, nil
 }
 
-func apiTransitions(transitions []*history.Transition) []api.Transition {
-	list := make([]api.Transition, len(transitions))
-	for n, t := range transitions {
-		list[n] = api.Transition{
-			Service: t.Service,
-			ID:      t.ID,
-			Index:   t.Index,
-			Time:    time.Unix(0, t.Time).UTC(),
-			From:    t.From.String(),
-			To:      t.To.String(),
-			Cause: api.Cause{
-				Rule:     t.Cause.Rule.String(),
-				Evidence: evidence(t.Cause),
-				SeenBy:   append([]string{}, t.Cause.SeenBy...), // [] instead of null
-				Term:     t.Cause.Term,
-			},
-		}
-		if by := t.Cause.By; by != (codec.Client{}) {
-			list[n].Cause.By = new(api.Origin(by))
-		}
+// HistoryEvents is like [View.Transitions], but returns events; see [story.Tell]. A limit of 0 means
+// 100. A query for all services includes the starts of nodes if the caller may see the events of the
+// cluster.
+func (v View) HistoryEvents(ctx context.Context, q history.Query) (api.HistoryEventList, error) {
+	v.caller = v.caller.withoutPublic()
+	if err := v.node.authorizeList(v.caller, q.Service); err != nil {
+		return api.HistoryEventList{}, err
 	}
-	return list
-}
 
-// evidence describes a cause in one string, such as "http: connection refused" or "port 8080 →
-// 8081, checks".
-func evidence(c *history.Cause) string {
-	var parts []string
-	for _, change := range c.Changes {
-		part := change.Field
-		if change.Old != "" || change.New != "" {
-			part += fmt.Sprintf(" %s → %s", cmp.Or(change.Old, `""`), cmp.Or(change.New, `""`))
+	limit := cmp.Or(q.Limit, defaultEvents)
+	q.Limit = math.MaxInt // The summary counts everything.
+	q.UpTo = v.Index()
+	q.Visible = v.mayRead
+	found := v.node.machine.Transitions(q)
+	source := story.Source{
+		Since:       q.Since,
+		Until:       q.Until,
+		Transitions: found.Transitions,
+		Incidents:   v.node.machine.Incidents(q),
+	}
+	isAboutAll := q.Service == "" && q.ID == ""
+	if isAboutAll && v.node.allows(v.caller, auth.Metrics, "") {
+		var err error
+		source.Cluster, err = v.node.ClusterEvents(ctx, v.caller, q.Since, q.Until, 0)
+		if err != nil {
+			return api.HistoryEventList{}, err
 		}
-		parts = append(parts, part)
 	}
-	if len(parts) > 0 {
-		return strings.Join(parts, ", ")
+	slices.Reverse(source.Transitions)
+	slices.Reverse(source.Cluster)
+
+	list := story.Tell(source, limit)
+	list.Index = v.Index()
+	if !found.CompleteSince.IsZero() {
+		list.CompleteSince = new(found.CompleteSince.UTC())
 	}
-	if c.Check != "" && c.Evidence != "" {
-		return c.Check + ": " + c.Evidence
-	}
-	return c.Check + c.Evidence
+	return list, nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/node/incident"
 	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
@@ -137,16 +138,28 @@ func New(c Config) *Node {
 	return n
 }
 
-// Run forwards heartbeats. While this node is the leader, it expires leases, runs rollouts and
-// aborts restores that have stalled. It returns when ctx has ended.
+// Run forwards heartbeats. While this node is the leader, it expires leases, runs rollouts, records
+// incidents and aborts restores that have stalled. It returns when ctx has ended.
 func (n *Node) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	running.Go(func() { n.leases.Run(ctx) })
 	running.Go(func() { n.rollouts.Run(ctx) })
+	running.Go(func() { n.detectIncidents(ctx) })
 	running.Go(func() { n.heartbeats.Run(ctx) })
 	running.Go(func() { n.machine.AbortStalledRestores(ctx, n.log.ProposeAsLeader, n.config.Logger) })
 	running.Go(func() { n.machine.SettleRestores(ctx, n.log.ProposeAsLeader) })
 	running.Wait()
+}
+
+func (n *Node) detectIncidents(ctx context.Context) {
+	incident.Run(ctx, incident.Config{
+		Machine:    n.machine,
+		HasLeader:  n.HasLeader,
+		LeaderTerm: n.LeaderTerm,
+		Propose:    n.log.ProposeAsLeader,
+		Calls:      n.callMonitor,
+		Logger:     n.config.Logger,
+	})
 }
 
 // Name returns the name of the node.

@@ -89,7 +89,16 @@ type TransitionQuery struct {
 
 // GetTransitions returns the transitions of many instances.
 func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
-	r := Query{Linearizable: q.Linearizable}.read(api.PathTransitions)
+	return Call[api.TransitionList]{q.read(api.PathTransitions)}
+}
+
+// GetHistoryEvents returns the events that describe the selected transitions. The limit counts events.
+func GetHistoryEvents(q TransitionQuery) Call[api.HistoryEventList] {
+	return Call[api.HistoryEventList]{q.read(api.PathHistoryEvents)}
+}
+
+func (q TransitionQuery) read(path string) request {
+	r := Query{Linearizable: q.Linearizable}.read(path)
 	selection := map[string]string{
 		api.ParamService: q.Service,
 		api.ParamID:      q.ID,
@@ -100,7 +109,7 @@ func GetTransitions(q TransitionQuery) Call[api.TransitionList] {
 	if q.Limit > 0 {
 		r.query.Set(api.ParamLimit, strconv.Itoa(q.Limit))
 	}
-	return Call[api.TransitionList]{r}
+	return r
 }
 
 // ListCalls returns the reported calls from and to a service within a window, or all calls if the

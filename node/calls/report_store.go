@@ -163,11 +163,12 @@ func (r *record) addPart(start time.Time, part *slot) {
 // store holds the reports that one node has received.
 // The methods that lock mu are safe for concurrent use.
 type store struct {
-	mu      sync.Mutex
-	records map[key]*record
-	byKind  [numKinds]int // the number of records
-	bytes   int
-	cleaned time.Time
+	mu       sync.Mutex
+	records  map[key]*record
+	services map[string]*serviceTotal
+	byKind   [numKinds]int // the number of records
+	bytes    int
+	cleaned  time.Time
 }
 
 // add stores valid reports of a client. The number of registered instances determines the memory
@@ -204,6 +205,8 @@ func (s *store) addReport(client string, report api.CallReport) {
 		Retries:   float64(report.Retries),
 		Latencies: histogramOf(report.Latencies),
 	})
+	s.services[report.To].count += report.Count
+	s.services[report.To].failed += report.Failed
 
 	for _, t := range report.Tries {
 		tries := sum{Count: float64(t.Count), Latencies: histogramOf(t.Latencies)}
@@ -249,6 +252,7 @@ func (s *store) recordOf(k key, client string) *record {
 			r.running = &runningTotal{id: rand.Uint64()}
 		}
 		s.records[k] = r
+		s.retainService(k.Service)
 		s.byKind[k.Kind]++
 		s.bytes += r.size()
 	}
@@ -257,6 +261,7 @@ func (s *store) recordOf(k key, client string) *record {
 
 func (s *store) remove(r *record) {
 	delete(s.records, r.key)
+	s.releaseService(r.Service)
 	s.byKind[r.Kind]--
 	s.bytes -= r.size()
 }

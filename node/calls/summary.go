@@ -46,11 +46,14 @@ func (t *total) rate(window time.Duration) float64 {
 func (s *sum) stats(rate float64) api.CallStats {
 	return api.CallStats{
 		Rate:    rounded(rate),
-		Failed:  rounded(s.Failed / s.Count),
+		Failed:  s.failedShare(),
+		Failing: api.IsFailing(s.failedShare()),
 		Retries: rounded(s.Retries / (s.Count + s.Retries)),
 		P99:     s.Latencies.p99(),
 	}
 }
+
+func (s *sum) failedShare() float64 { return rounded(s.Failed / s.Count) }
 
 // rounded returns a number with six significant digits. That hides the rounding errors of shares.
 func rounded(x float64) float64 {
@@ -174,7 +177,8 @@ func summarizeVersions(tries []*total) []api.VersionTries {
 			v.Tries += whole(t.Count)
 		}
 		v.Share = rounded(s.Count / all)
-		v.Failed = rounded(s.Failed / s.Count)
+		v.Failed = s.failedShare()
+		v.Failing = api.IsFailing(v.Failed)
 		v.P99 = s.Latencies.p99()
 		versions = append(versions, v)
 	}

@@ -137,6 +137,27 @@ func (c Client) String() string {
 	return strings.TrimSpace(c.Identity + " " + c.UserAgent + " " + c.Address)
 }
 
+// Name returns a short name for people, such as "token ci", "operator anna" or "anna@laptop". In a
+// secure cluster, it has nothing that the client says about itself. Rollouts store it, so it must not
+// change.
+func (c Client) Name() string {
+	if c.Identity == "operator operator" { // The certificate has the default name.
+		return "operator"
+	}
+	if c.Identity != "" {
+		withoutTokenID, _, _ := strings.Cut(c.Identity, " (")
+		return withoutTokenID
+	}
+
+	// The SDK and the command line send "application (user@host)".
+	_, comment, _ := strings.Cut(c.UserAgent, "(")
+	comment, _, _ = strings.Cut(comment, ")")
+	if strings.Contains(comment, "@") {
+		return comment
+	}
+	return c.Address
+}
+
 // maxClientBytes limits each string of a [Client].
 const maxClientBytes = 256
 

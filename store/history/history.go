@@ -1,6 +1,7 @@
-// Package history records how and why instances have changed. A [Transition] is one change, and
-// [Explain] finds its cause. [History] is the table of transitions in the replicated state. An
-// [Index] keeps it within its limits and serves queries.
+// Package history records how and why instances and policies have changed, and the rollouts and
+// incidents of services. A [Transition] is one change, and [Explain] finds its cause. [History] is
+// the table of transitions in the replicated state. An [Index] keeps it within its limits and serves
+// queries.
 //
 // This package is part of the Muster server. It is not a stable API.
 package history
@@ -79,6 +80,8 @@ func transitionHash(number uint64, t *Transition) codec.Hash {
 // If the condition stays the same, it is an update.
 type Transition struct {
 	Service, ID string
+	Version     string // of the instance or the rollout, shortened
+	Address     string // of the instance
 	Index       uint64 // of the log entry
 	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
 	From, To    Condition
@@ -88,13 +91,6 @@ type Transition struct {
 	Truncated bool
 
 	Cause *Cause // transitions may share it
-}
-
-// isUpdate reports whether an instance has changed in something other than its condition, such as
-// its port.
-func (t *Transition) isUpdate() bool {
-	hasInstance := t.ID != policyID && t.ID != rolloutID
-	return hasInstance && t.From == t.To
 }
 
 // Condition summarizes an instance in its history. The numbers are part of the replicated state.
@@ -134,17 +130,21 @@ func (c Condition) String() string {
 // Cause is the reason for a transition.
 type Cause struct {
 	Rule  Rule
+	Stage Stage        // with [RuleRollout]
 	By    codec.Client // who requested the change; zero if the registry decided it
 	Term  uint64       // in which the entry was committed
 	Check string       // the name of the check that was reported; empty for the whole instance
 	operation.Cause
 
-	Changes []FieldChange // the fields in which a registration differs from the one that it replaced
+	Changes  []FieldChange // the fields in which a registration differs from the one that it replaced
+	Incident *Incident     // with [RuleIncident] and [RuleIncidentEnded]
 }
 
-// Equal reports whether two causes are equal.
+// Equal reports whether two causes are equal. No two records of incidents are.
 func (c *Cause) Equal(other *Cause) bool {
 	return c.Rule == other.Rule &&
+		c.Stage == other.Stage &&
+		c.Incident == other.Incident &&
 		c.By == other.By &&
 		c.Term == other.Term &&
 		c.Check == other.Check &&
@@ -172,6 +172,10 @@ func (t *Transition) fields(c *codec.Coder) {
 		codec.String(c, 3, "new", &change.New)
 	})
 	codec.Bool(c, 13, "truncated", &t.Truncated)
+	codec.String(c, 14, "version", &t.Version)
+	codec.String(c, 15, "address", &t.Address)
+	codec.Enum(c, 16, "stage", &t.Cause.Stage, numStages)
+	codec.Optional(c, 17, "incident", &t.Cause.Incident, func(i *Incident) { i.Fields(c) })
 }
 
 func appendTransition(b []byte, t *Transition) []byte { return codec.Append(b, t.fields) }

@@ -13,10 +13,11 @@ import (
 type Index struct {
 	counts [NumConditions][NumRules]atomic.Uint64
 
-	mu     sync.Mutex
-	lists  lists
-	full   map[instanceKey]struct{} // instances at MaxTransitionsPerInstance, which may have lost transitions
-	totals [numKinds]struct {
+	mu        sync.Mutex
+	lists     lists                    // of the kinds that are limited by instance
+	byService [numKinds]serviceLists   // of the other kinds
+	full      map[instanceKey]struct{} // instances with MaxTransitionsPerInstance or more, which may have lost some
+	totals    [numKinds]struct {
 		bytes  int
 		oldest uint64 // no transition of the kind has a lower number
 	}
@@ -29,6 +30,7 @@ func (x *Index) Reset(history History) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.lists = newLists()
+	x.byService = [numKinds]serviceLists{kindRollout: {}, kindIncident: {}}
 	x.full = map[instanceKey]struct{}{}
 	clear(x.totals[:])
 	for number, t := range history.Since(0) {
@@ -40,6 +42,9 @@ func (x *Index) Reset(history History) {
 // add adds a transition to its list, and returns the list.
 func (x *Index) add(t *Transition, number uint64) []uint64 {
 	k := kindOf(t)
+	if k.isLimitedByService() {
+		return x.byService[k].add(t.Service, number)
+	}
 	key := listOf(t.Service, t.ID, k)
 	numbers := append(x.lists.get(key), number)
 	x.lists.set(key, numbers)
@@ -52,16 +57,52 @@ func (x *Index) add(t *Transition, number uint64) []uint64 {
 func (x *Index) remove(history History, number uint64) History {
 	t := history.At(number)
 	k := kindOf(t)
-	key := listOf(t.Service, t.ID, k)
-	numbers := x.lists.get(key)
-	n, _ := slices.BinarySearch(numbers, number)
-	numbers = slices.Delete(numbers, n, n+1)
-	x.lists.set(key, numbers)
 	x.totals[k].bytes -= sizeOf(t, t.Cause)
+	if k.isLimitedByService() {
+		x.byService[k].remove(t.Service, number)
+		return history.Remove(number)
+	}
+
+	key := listOf(t.Service, t.ID, k)
+	numbers := without(x.lists.get(key), number)
+	x.lists.set(key, numbers)
 	if k == kindCondition && len(numbers) < MaxTransitionsPerInstance {
 		delete(x.full, instanceKey{service: t.Service, id: t.ID})
 	}
 	return history.Remove(number)
+}
+
+// without removes a number from a sorted list that has it.
+func without(numbers []uint64, number uint64) []uint64 {
+	n, _ := slices.BinarySearch(numbers, number)
+	return slices.Delete(numbers, n, n+1)
+}
+
+// serviceLists holds the numbers of the transitions of one kind by service, the oldest first.
+// No list is empty.
+type serviceLists map[string][]uint64
+
+func (l serviceLists) add(service string, number uint64) []uint64 {
+	l[service] = append(l[service], number)
+	return l[service]
+}
+
+func (l serviceLists) remove(service string, number uint64) {
+	l[service] = without(l[service], number)
+	if len(l[service]) == 0 {
+		delete(l, service)
+	}
+}
+
+// longest returns the longest list. Among equals, all nodes choose the one with the oldest number.
+func (l serviceLists) longest() (longest []uint64) {
+	for _, numbers := range l {
+		winsTie := len(numbers) == len(longest) && numbers[0] < longest[0]
+		if len(numbers) > len(longest) || winsTie {
+			longest = numbers
+		}
+	}
+	return longest
 }
 
 // lists holds the numbers of the transitions of each instance and kind, the oldest first.

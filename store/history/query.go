@@ -62,14 +62,16 @@ type List struct {
 
 	// CompleteSince is set if older transitions may have been removed: the list is complete only
 	// from this time on. Removed updates do not count. It is zero if the history reaches back to
-	// [Query.Since].
+	// [Query.Since], and with [Query.After].
 	CompleteSince time.Time
 }
 
 // Select returns transitions of all instances. The instances may have been deregistered.
 func (x *Index) Select(history History, q Query) (list List) {
-	if begin := x.historyBegin(history, &q); begin.After(q.Since) {
-		list.CompleteSince = begin
+	if q.After == 0 {
+		if begin := x.historyBegin(history, &q); begin.After(q.Since) {
+			list.CompleteSince = begin
+		}
 	}
 	for _, t := range history.Backward() {
 		if t.Index <= q.After {
@@ -96,7 +98,7 @@ func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	// Collect the oldest transition that each limit has left: the size limit, and the limits of
+	// Collect the oldest transition that each limit has left: the size limits, and the limits of
 	// single instances.
 	var oldest []uint64
 	if history.truncated() {
@@ -105,9 +107,13 @@ func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 	for key := range x.full {
 		if q.includes(key.service, key.id) {
 			numbers := x.lists.get(listOf(key.service, key.id, kindCondition))
-			oldest = append(oldest, numbers[0])
+			if first, found := latestBurst(history, numbers); found {
+				oldest = append(oldest, first)
+			}
 		}
 	}
+	oldest = append(oldest, x.oldestByService(history, kindRollout, rolloutID, q)...)
+	oldest = append(oldest, x.oldestByService(history, kindIncident, incidentID, q)...)
 
 	for _, number := range oldest {
 		if t := history.At(number); t != nil && time.Unix(0, t.Time).After(begin) {
@@ -115,6 +121,38 @@ func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 		}
 	}
 	return begin
+}
+
+// latestBurst returns the first of the latest transitions that have reached the limit of their
+// instance.
+func latestBurst(history History, numbers []uint64) (first uint64, found bool) {
+	for n := len(numbers) - MaxTransitionsPerInstance; n >= 0; n-- {
+		if isBurst(history, numbers[n:n+MaxTransitionsPerInstance]) {
+			return numbers[n], true
+		}
+	}
+	return 0, false
+}
+
+// oldestByService returns the oldest transitions that [Index.nextToRemove] may have left of a kind:
+// the oldest of all, and those of the services that have the most. id is the ID of the kind's
+// transitions.
+func (x *Index) oldestByService(history History, k kind, id string, q *Query) (oldest []uint64) {
+	const maxTransitionBytes = 4 << 10
+	isFull := x.totals[k].bytes+maxTransitionBytes > sizeLimits[k].Bytes(0)
+	if !isFull {
+		return nil
+	}
+	oldest = append(oldest, x.oldest(history, k))
+
+	// A service that has just lost a transition has two fewer than one that has just gained one.
+	fewest := len(x.byService[k].longest()) - 2
+	for service, numbers := range x.byService[k] {
+		if len(numbers) >= fewest && q.includes(service, id) {
+			oldest = append(oldest, numbers[0])
+		}
+	}
+	return oldest
 }
 
 // newestFirst returns the numbers of an instance's transitions.

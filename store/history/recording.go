@@ -38,6 +38,8 @@ func (x *Index) Record(history History, o Origin, change operation.Change) Histo
 	t := Transition{
 		Service: instance.Service,
 		ID:      instance.ID,
+		Version: instance.Version(),
+		Address: instance.Address,
 		Index:   o.Index,
 		Time:    o.ProposedAt.UnixNano(),
 		From:    from,

@@ -2,63 +2,90 @@ package history
 
 import (
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/musterhq/muster/store/memlimit"
 )
 
 const (
-	// MaxTransitionsPerInstance keeps an instance that changes all the time from displacing the
-	// history of other instances.
+	// MaxTransitionsPerInstance is how many changes of one instance's condition are kept within a
+	// burstPeriod. So an instance that changes all the time displaces neither the history of other
+	// instances nor its own earlier days.
 	MaxTransitionsPerInstance = 100
+	burstPeriod               = 24 * time.Hour
 
-	// MaxUpdatesPerInstance is how many updates of one instance are kept; see
-	// [Transition.isUpdate]. Updates have limits of their own, because some clients register again
-	// with new metadata every few seconds.
+	// protectedAge is how long the rollouts and incidents of a service are kept while another
+	// service has more of them.
+	protectedAge = 15 * 24 * time.Hour
+
+	// maxVersionBytes limits [Transition.Version].
+	maxVersionBytes = 128
+
+	// MaxUpdatesPerInstance is how many updates of one instance are kept. Updates have limits of
+	// their own, because some clients register again with new metadata every few seconds.
 	MaxUpdatesPerInstance = 10
 
 	// transitionBytes estimates the memory of a transition without its strings. It assumes that the
 	// transition has a cause and an entry in the [Index] of its own.
-	transitionBytes = 384
+	transitionBytes = 416
 
 	// The memory of an element of the lists in a [Cause], without the content of its strings.
 	seenByBytes      = 16
 	fieldChangeBytes = 48
+
+	// The memory of an [Incident] and of one of its instances, likewise.
+	incidentBytes         = 128
+	incidentInstanceBytes = 16
 )
 
 // kind separates transitions with different limits.
 type kind int
 
 const (
-	kindCondition kind = iota // the condition has changed
-	kindUpdate                // see [Transition.isUpdate]
+	kindCondition kind = iota // the condition of an instance has changed, or a policy
+	kindUpdate                // something else of an instance has changed, such as its port
+	kindRollout
+	kindIncident
 	numKinds
 )
 
 func kindOf(t *Transition) kind {
-	if t.isUpdate() {
+	switch {
+	case t.ID == rolloutID:
+		return kindRollout
+	case t.ID == incidentID:
+		return kindIncident
+	case t.ID != policyID && t.From == t.To:
 		return kindUpdate
+	default:
+		return kindCondition
 	}
-	return kindCondition
 }
 
-var historyLimits = [numKinds]struct {
-	perInstance int
-	total       memlimit.Records
-}{
-	kindCondition: {MaxTransitionsPerInstance, memlimit.Transitions},
-	kindUpdate:    {MaxUpdatesPerInstance, memlimit.Updates},
+// isLimitedByService reports whether the services share the size limit of the kind fairly. The other
+// kinds are too frequent for that search, and have a limit for each instance instead.
+func (k kind) isLimitedByService() bool { return k == kindRollout || k == kindIncident }
+
+var sizeLimits = [numKinds]memlimit.Records{
+	kindCondition: memlimit.Transitions,
+	kindUpdate:    memlimit.Updates,
+	kindRollout:   memlimit.Rollouts,
+	kindIncident:  memlimit.Incidents,
 }
 
 // maxRecords returns how many transitions can fit into the largest size limits.
 func maxRecords() int {
-	conditions := memlimit.Transitions.Bytes(memlimit.MaxInstances)
-	updates := memlimit.Updates.Bytes(memlimit.MaxInstances)
-	return (conditions + updates) / transitionBytes
+	bytes := 0
+	for _, limit := range sizeLimits {
+		bytes += limit.Bytes(memlimit.MaxInstances)
+	}
+	return bytes / transitionBytes
 }
 
 // sizeOf estimates the memory of a transition; see package memlimit.
 func sizeOf(t *Transition, c *Cause) int {
-	size := transitionBytes + len(t.Service) + len(t.ID)
+	size := transitionBytes + len(t.Service) + len(t.ID) + len(t.Version) + len(t.Address)
 	size += len(c.By.Address) + len(c.By.UserAgent) + len(c.By.Identity)
 	size += len(c.Check) + len(c.Evidence)
 	for _, node := range c.SeenBy {
@@ -67,45 +94,86 @@ func sizeOf(t *Transition, c *Cause) int {
 	for _, change := range c.Changes {
 		size += fieldChangeBytes + len(change.Field) + len(change.Old) + len(change.New)
 	}
+	if i := c.Incident; i != nil {
+		size += incidentBytes + len(i.Service) + len(i.Result) + len(i.Version)
+		for _, id := range i.Instances {
+			size += incidentInstanceBytes + len(id)
+		}
+	}
 	return size
 }
 
 // addWithinLimits adds a transition to the history of a registry with a number of instances. It
-// removes the oldest transitions that exceed a size limit, and one transition of the same instance
-// if the instance has too many.
+// removes the transitions that exceed a size limit, and one transition of the same instance if the
+// instance has too many.
 func (x *Index) addWithinLimits(history History, t Transition, cause Cause, instances int) History {
+	t.copyStrings()
 	k := kindOf(&t)
 	t.Truncated = history.truncated()
 	x.totals[k].bytes += sizeOf(&t, &cause)
 
-	// Check the size limits of both kinds, because both shrink with the registry.
+	// Check the size limits of all kinds, because they shrink with the registry.
 	for each := range numKinds {
-		for x.totals[each].bytes > historyLimits[each].total.Bytes(instances) {
-			oldest := x.oldest(history, each)
-			if oldest+1 >= history.Next() {
+		for x.totals[each].bytes > sizeLimits[each].Bytes(instances) {
+			number := x.nextToRemove(history, each, t.Time)
+			if number+1 >= history.Next() {
 				break // The newest transition must stay; see [History.Remove].
 			}
-			history = x.remove(history, oldest)
+			history = x.remove(history, number)
 			t.Truncated = t.Truncated || each == kindCondition
 		}
 	}
 
-	// Copy both names with one allocation, because a substring would keep the whole registration in
-	// memory.
-	names := t.Service + t.ID
-	serviceLen := len(t.Service)
-	t.Service = names[:serviceLen]
-	t.ID = names[serviceLen:]
 	numbers := x.add(&t, history.Next())
 	history = history.Add(&t, cause)
 
-	if len(numbers) <= historyLimits[k].perInstance {
-		return history
-	}
-	if k == kindUpdate {
+	if k == kindUpdate && len(numbers) > MaxUpdatesPerInstance {
 		return x.remove(history, mostRepeated(history, numbers))
 	}
-	return x.remove(history, numbers[0])
+	if k == kindCondition && len(numbers) > MaxTransitionsPerInstance {
+		latest := numbers[len(numbers)-MaxTransitionsPerInstance-1:]
+		if isBurst(history, latest) {
+			return x.remove(history, latest[0])
+		}
+	}
+	return history
+}
+
+// copyStrings copies the strings with one allocation, because a substring would keep the whole
+// registration in memory.
+func (t *Transition) copyStrings() {
+	if len(t.Version) > maxVersionBytes {
+		t.Version = strings.ToValidUTF8(t.Version[:maxVersionBytes], "")
+	}
+	copied := t.Service + t.ID + t.Version + t.Address
+	for _, field := range [...]*string{&t.Service, &t.ID, &t.Version, &t.Address} {
+		length := len(*field)
+		*field = copied[:length]
+		copied = copied[length:]
+	}
+}
+
+// isBurst reports whether a list of transitions lies within a burstPeriod.
+func isBurst(history History, numbers []uint64) bool {
+	first := history.At(numbers[0])
+	last := history.At(numbers[len(numbers)-1])
+	if first == nil || last == nil {
+		return false // The history of a reader is older than the numbers.
+	}
+	return time.Duration(last.Time-first.Time) < burstPeriod
+}
+
+// nextToRemove returns the number of the transition that makes room in a kind at a time, or the
+// next number if the kind has none.
+func (x *Index) nextToRemove(history History, k kind, now int64) uint64 {
+	oldest := x.oldest(history, k)
+	if !k.isLimitedByService() || oldest == history.Next() {
+		return oldest
+	}
+	if age := time.Duration(now - history.At(oldest).Time); age > protectedAge {
+		return oldest
+	}
+	return x.byService[k].longest()[0]
 }
 
 // mostRepeated groups the updates of an instance by the fields that they change, and returns the

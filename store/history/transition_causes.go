@@ -32,28 +32,32 @@ const (
 	RuleCheckNotRun  // the check could not run, for example because its address is forbidden
 	RuleExited       // the instance was deregistered because its process has ended without being told to stop
 	RuleRollout      // a rollout has started, proceeded or ended; the transition has no instance
+	RuleIncident     // the calls to the service are failing; the transition has no instance
+	RuleIncidentEnded
 
 	NumRules // one more than the highest rule
 )
 
 func (r Rule) String() string {
 	return [NumRules]string{
-		RuleRegistered:   "registered",
-		RuleDeregistered: "deregistered",
-		RuleReported:     "reported",
-		RuleMaintenance:  "maintenance",
-		RuleLeaseExpired: "lease_expired",
-		RuleLeaseRevived: "lease_revived",
-		RuleLeaseReaped:  "lease_reaped",
-		RuleCheckPassed:  "check_passed",
-		RuleCheckFailed:  "check_failed",
-		RuleCheckTimeout: "check_silent",
-		RuleRestored:     "restored",
-		RuleHost:         "host",
-		RulePolicy:       "policy",
-		RuleCheckNotRun:  "check_not_run",
-		RuleExited:       "exited",
-		RuleRollout:      "rollout",
+		RuleRegistered:    "registered",
+		RuleDeregistered:  "deregistered",
+		RuleReported:      "reported",
+		RuleMaintenance:   "maintenance",
+		RuleLeaseExpired:  "lease_expired",
+		RuleLeaseRevived:  "lease_revived",
+		RuleLeaseReaped:   "lease_reaped",
+		RuleCheckPassed:   "check_passed",
+		RuleCheckFailed:   "check_failed",
+		RuleCheckTimeout:  "check_silent",
+		RuleRestored:      "restored",
+		RuleHost:          "host",
+		RulePolicy:        "policy",
+		RuleCheckNotRun:   "check_not_run",
+		RuleExited:        "exited",
+		RuleRollout:       "rollout",
+		RuleIncident:      "incident",
+		RuleIncidentEnded: "incident_ended",
 	}[r]
 }
 

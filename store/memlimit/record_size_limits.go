@@ -11,10 +11,12 @@ package memlimit
 // Records is the size limit for one kind of record.
 type Records int
 
-// The size limits. The first four are for the replicated state.
+// The size limits. The first six are for the replicated state.
 const (
 	Transitions  Records = iota // changes of the condition in the history
-	Updates                     // other changes in the history
+	Updates                     // other changes of instances in the history
+	Rollouts                    // in the history
+	Incidents                   // in the history
 	Idempotency                 // results of writes with an idempotency key
 	Maintenances                // of deregistered instances
 	ChangeLogs                  // earlier versions of instances, for watches
@@ -30,6 +32,8 @@ func (r Records) Bytes(instances int) int {
 	limit := [...]struct{ base, perInstance int }{
 		Transitions:     {5 << 20, 512},
 		Updates:         {1 << 20, 128},
+		Rollouts:        {2 << 20, 0},
+		Incidents:       {2 << 20, 0},
 		Idempotency:     {12 << 20, 256}, // enough for 5,000 writes per second during the SDK's timeout of 10 s
 		Maintenances:    {2 << 20, 0},
 		ChangeLogs:      {4 << 20, 1024},

@@ -22,7 +22,9 @@ certificates, tokens, clocks, free disk space, disk sync time, and the calls, we
 address of one node or of a load balancer is enough, and the cluster needs no leader. In a secure cluster, it needs
 the permissions of an operator.
 
-The exit status is 1 if a check fails, and 4 if no node responds. Warnings do not change it.`,
+Notes name the incidents, crashes and rollbacks of the last day.
+
+The exit status is 1 if a check fails, and 4 if no node responds. Warnings and notes do not change it.`,
 		Example: `  muster doctor --addr http://10.0.0.1:7300
   muster doctor -o json | jq '.results[] | select(.status == "failed")'`,
 		Args: cli.ExactArgs(),
@@ -73,6 +75,9 @@ func showReport(report doctor.Report) string {
 	}
 	if report.Status == doctor.Warning {
 		fmt.Fprintf(&b, "No check failed; %s.\n", cli.CountOf(report.Count(doctor.Warning), "warning"))
+	}
+	if report.Count(doctor.Note) > 0 {
+		b.WriteString("There were problems in the last day; see 'muster why --since 24h'.\n")
 	}
 	return strings.TrimPrefix(b.String(), "\n")
 }

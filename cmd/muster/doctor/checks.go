@@ -11,6 +11,7 @@ type Status string
 // The values of a [Status].
 const (
 	OK      Status = "ok"
+	Note    Status = "note"    // something that has happened; it says nothing about the present
 	Skipped Status = "skipped" // another failure prevents the check
 	Warning Status = "warning" // the cluster needs no action now
 	Failed  Status = "failed"
@@ -18,7 +19,7 @@ const (
 
 // Report has the results of all checks.
 type Report struct {
-	Status  Status   `json:"status"` // the worst of the results; never [Skipped]
+	Status  Status   `json:"status"` // the worst of the results; never [Note] or [Skipped]
 	Results []Result `json:"results"`
 }
 
@@ -87,6 +88,7 @@ func (s *survey) checks() []check {
 		{group: "services", name: "calls", run: s.checkCalls},
 		{group: "services", name: "weights", run: s.checkWeights},
 		{group: "services", name: "splits", run: s.checkSplits},
+		{group: "services", name: "last_day", run: s.checkLastDay},
 	}
 }
 

@@ -72,6 +72,9 @@ type survey struct {
 
 	policies    api.PolicyList
 	policiesErr error
+
+	lastDay    api.HistoryEventList
+	lastDayErr error
 }
 
 // seed is an address that the user has given. If it belongs to a load balancer, each request may
@@ -144,6 +147,10 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 		})
 		requests.Go(func() {
 			s.policies, s.policiesErr = get(ctx, client, apiclient.ListPolicies())
+		})
+		requests.Go(func() {
+			query := apiclient.TransitionQuery{Since: "24h", Limit: maxNamedEvents + 1}
+			s.lastDay, s.lastDayErr = get(ctx, client, apiclient.GetHistoryEvents(query))
 		})
 	}
 	if s.isSecure() && s.cluster.Writes.Available {

@@ -1,0 +1,42 @@
+package doctor
+
+import (
+	"slices"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cmd/muster/cli"
+)
+
+// maxNamedEvents limits how many events of each kind a report names.
+const maxNamedEvents = 5
+
+var namedKinds = []api.HistoryKind{api.KindIncident, api.KindCrash, api.KindRollback}
+
+// checkLastDay names the incidents, crashes and rollbacks of the last 24 hours, the latest first.
+func (s *survey) checkLastDay() (f findings) {
+	if s.lastDayErr != nil || !s.cluster.Writes.Available {
+		return skip("the history could not be read")
+	}
+	seen := map[api.HistoryKind]int{}
+	hasMore := false
+	for _, e := range s.lastDay.Events {
+		if !slices.Contains(namedKinds, e.Kind) {
+			continue
+		}
+		seen[e.Kind]++
+		if seen[e.Kind] > maxNamedEvents {
+			hasMore = true
+			continue
+		}
+		f.add(Note, "", cli.LocalTime(e.Time)+" "+cli.SingleLine(e.Text), "")
+	}
+	if hasMore {
+		f.add(Note, "", "and earlier ones; in all "+s.lastDay.Summary, "")
+	}
+
+	if begin := s.lastDay.CompleteSince; begin != nil {
+		return f.orOK("no incident, crash or rollback is known, but the history is incomplete before %s",
+			cli.LocalTime(*begin))
+	}
+	return f.orOK("no incident, crash or rollback")
+}

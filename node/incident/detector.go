@@ -1,0 +1,137 @@
+package incident
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/node/calls"
+	"github.com/musterhq/muster/store/history"
+)
+
+// Config has what [Run] needs of its node.
+type Config struct {
+	Machine    *fsm.Machine
+	HasLeader  func() bool   // whether this node receives new writes
+	LeaderTerm func() uint64 // 0 unless this node may decide as the leader
+	Propose    fsm.Propose   // fails unless this node is the leader
+	Calls      *calls.Monitor
+	Logger     *slog.Logger
+}
+
+// Run follows the calls to all services until ctx ends. While its node is the leader, it records
+// incidents, with at most one log entry in 5 s.
+func Run(ctx context.Context, config Config) {
+	d := &detector{Config: config, counters: newCounterReader(), trackers: map[string]*tracker{}}
+	for concurrent.Sleep(ctx, readInterval) {
+		// The order matters: a leader has applied the records of all earlier leaders.
+		isLeader := d.LeaderTerm() != 0
+		p := d.periods()
+		d.read(ctx, p)
+		if isLeader {
+			d.record(ctx, p)
+		}
+	}
+}
+
+// detector belongs to the goroutine of [Run].
+type detector struct {
+	Config
+	counters *counterReader
+	trackers map[string]*tracker // by service
+}
+
+func (d *detector) periods() periods {
+	instances := d.Machine.Catalog().State().Len()
+	return periods{
+		window: max(callreport.RecentWindow, d.Calls.ShortestWindow(instances)),
+		// The time between two reports of a failing caller is no recovery.
+		recovery: max(minRecovery, 2*d.Calls.NextReport(instances)),
+	}
+}
+
+// read brings all trackers up to date with the history and the counters.
+func (d *detector) read(ctx context.Context, p periods) {
+	gains := d.counters.gains(d.Calls.CallCounters(ctx))
+	latest := d.Machine.LatestIncidents()
+	for service, incident := range latest {
+		if incident.IsOpen() && d.trackers[service] == nil {
+			d.trackers[service] = new(tracker) // It takes over the incident below.
+		}
+	}
+	for _, service := range d.knownAmong(gains) {
+		d.trackers[service] = &tracker{recorded: latest[service]}
+	}
+
+	// Without a leader, an outage could end before anybody has recorded it. And the node may be
+	// cut off from the reports.
+	mayRecover := d.HasLeader()
+	now := time.Now()
+	for service, t := range d.trackers {
+		failing := t.add(reading{counts: gains[service], at: now}, p.window)
+		t.follow(latest[service])
+		if !failing && mayRecover {
+			t.countRecovery(p.recovery)
+		}
+		if t.isIdle() {
+			delete(d.trackers, service)
+		}
+	}
+}
+
+// knownAmong returns the untracked services that are registered, or that the history knows. A report
+// can name anything, and invented names must take neither memory nor room in the history.
+func (d *detector) knownAmong(gains map[string]counts) (known []string) {
+	state := d.Machine.Catalog().State()
+	var unregistered []string
+	for service, gain := range gains {
+		switch {
+		case d.trackers[service] != nil:
+		case state.Service(service) != nil:
+			known = append(known, service)
+		case gain.areFailing():
+			unregistered = append(unregistered, service)
+		}
+	}
+	if len(unregistered) == 0 {
+		return known
+	}
+
+	slices.Sort(unregistered)
+	query := history.Query{Services: unregistered, UpTo: math.MaxUint64, Limit: math.MaxInt}
+	for _, t := range d.Machine.Transitions(query).Transitions {
+		known = append(known, t.Service)
+	}
+	return known
+}
+
+// record proposes the records that the history lacks. If they do not fit into one command, the
+// oldest incidents go first.
+func (d *detector) record(ctx context.Context, p periods) {
+	var records []history.Incident
+	for service, t := range d.trackers {
+		if next := t.nextRecord(service, p.recovery); next != nil {
+			records = append(records, *next)
+		}
+	}
+	if len(records) == 0 {
+		return
+	}
+	slices.SortFunc(records, func(a, b history.Incident) int {
+		return cmp.Or(cmp.Compare(a.Begin, b.Begin), cmp.Compare(a.Service, b.Service))
+	})
+	records = records[:min(len(records), fsm.MaxIncidents)]
+	d.addCauses(ctx, records, p.window)
+
+	ctx, cancel := context.WithTimeout(ctx, readInterval)
+	defer cancel()
+	if _, err := d.Propose(ctx, fsm.RecordIncidents{Incidents: records}); err != nil {
+		d.Logger.Info("incidents were not recorded; the next reading tries again", "error", err)
+	}
+}

@@ -1,0 +1,192 @@
+package incident
+
+import (
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/store/history"
+)
+
+const (
+	// minDuration is how long the calls must have been failing before an incident is recorded.
+	minDuration = 30 * time.Second
+
+	// minFailedCalls keeps two stray failures of a quiet service from making an incident.
+	minFailedCalls = 5
+
+	// minRecovery is how long the calls must have been well before an incident ends.
+	minRecovery = time.Minute
+
+	// maxSilence ends an incident without calls. It is longer than minRecovery, because missing
+	// reports do not show that a service works.
+	maxSilence = callreport.Window
+)
+
+// periods are the times that depend on how often clients report.
+type periods struct {
+	window   time.Duration // whose calls tell whether a service is failing, as on the dashboard
+	recovery time.Duration // at least minRecovery
+}
+
+// tracker follows the calls to one service.
+type tracker struct {
+	recent   []reading         // those with calls within the window, the oldest first
+	outage   *outage           // nil while the calls are well
+	recorded *history.Incident // the latest record of the service in the history; can be nil
+}
+
+// outage is a series of failing readings without a recovery in between.
+// It becomes an incident if it lasts.
+type outage struct {
+	begin, end time.Time // of the first and of the last failing reading
+	during     counts    // the calls from begin to end
+	afterwards counts    // the calls since end
+	incomplete bool      // this node has not seen its beginning
+
+	// After the end, silent is the time until the next call, and well the time since that call. Both
+	// grow with each reading and not with the clock, so a paused node sees no recovery.
+	silent, well time.Duration
+}
+
+// follow takes over the latest record of the service, which another leader may have written.
+func (t *tracker) follow(latest *history.Incident) {
+	isNew := latest != nil && !isSameRecord(latest, t.recorded)
+	t.recorded = latest
+	switch {
+	case !isNew:
+	case latest.Ended:
+		t.outage = nil
+	case !t.hasSeenBeginning(latest):
+		t.outage = &outage{
+			begin:      time.Unix(0, latest.Begin),
+			end:        time.Unix(0, latest.End),
+			during:     counts{calls: latest.Calls, failed: latest.FailedCalls},
+			incomplete: true,
+		}
+	}
+}
+
+// hasSeenBeginning reports whether this node has seen about as much of an incident as the leader that
+// has recorded it. It compares durations, because the clocks of the nodes may differ.
+func (t *tracker) hasSeenBeginning(incident *history.Incident) bool {
+	const tolerance = 3 * readInterval
+	return t.outage != nil && t.outage.duration()+tolerance >= time.Duration(incident.End-incident.Begin)
+}
+
+func isSameRecord(a, b *history.Incident) bool {
+	if a == nil || b == nil {
+		return false
+	}
+	return a.Begin == b.Begin && a.Ended == b.Ended
+}
+
+// add adds a reading, which may have no calls, and reports whether it is failing. Both the window
+// and the reading itself must fail: the window alone would go on failing for a minute after the last
+// failure, and the reading alone has too few calls.
+func (t *tracker) add(r reading, window time.Duration) (failing bool) {
+	t.recent = slices.DeleteFunc(t.recent, func(old reading) bool { return r.at.Sub(old.at) >= window })
+	if r.calls == 0 {
+		return false
+	}
+	t.recent = append(t.recent, r)
+
+	failing = r.areFailing() && sumOf(t.recent).areFailing()
+	switch {
+	case failing && t.outage == nil:
+		t.outage = newOutage(t.recent)
+	case failing:
+		t.outage.extend(r)
+	case t.outage != nil:
+		t.outage.afterwards = t.outage.afterwards.plus(r.counts)
+	}
+	return failing
+}
+
+func sumOf(readings []reading) (sum counts) {
+	for _, r := range readings {
+		sum = sum.plus(r.counts)
+	}
+	return sum
+}
+
+// newOutage begins with the failing readings at the end of a list. There are several if the share of
+// failures is so low that the window has taken a while to fail.
+func newOutage(recent []reading) *outage {
+	last := len(recent) - 1
+	first := last
+	for first > 0 && recent[first-1].areFailing() {
+		first--
+	}
+	return &outage{begin: recent[first].at, end: recent[last].at, during: sumOf(recent[first:])}
+}
+
+func (o *outage) duration() time.Duration { return o.end.Sub(o.begin) }
+
+func (o *outage) extend(r reading) {
+	o.end = r.at
+	o.during = o.during.plus(o.afterwards).plus(r.counts)
+	o.afterwards = counts{}
+	o.silent = 0
+	o.well = 0
+}
+
+// countRecovery counts a reading that was not failing towards the end of the outage.
+func (t *tracker) countRecovery(recovery time.Duration) {
+	o := t.outage
+	if o == nil {
+		return
+	}
+	if o.afterwards.calls > 0 {
+		o.well += readInterval
+	} else {
+		o.silent += readInterval
+	}
+	if o.isOver(recovery) && !t.recorded.IsOpen() {
+		t.outage = nil
+	}
+}
+
+func (o *outage) isOver(recovery time.Duration) bool {
+	return o.well >= recovery || o.silent >= maxSilence
+}
+
+func (t *tracker) isIdle() bool { return t.outage == nil && len(t.recent) == 0 }
+
+// nextRecord returns what the history lacks, or nil. The record of a beginning has no causes yet.
+func (t *tracker) nextRecord(service string, recovery time.Duration) *history.Incident {
+	o := t.outage
+	if o == nil {
+		return nil
+	}
+	if t.recorded.IsOpen() {
+		if !o.isOver(recovery) {
+			return nil
+		}
+		return o.endOf(*t.recorded)
+	}
+
+	hasLasted := o.duration() >= minDuration
+	if !hasLasted || o.during.failed < minFailedCalls {
+		return nil
+	}
+	return &history.Incident{
+		Service:     service,
+		Begin:       o.begin.UnixNano(),
+		End:         o.end.UnixNano(),
+		Calls:       o.during.calls,
+		FailedCalls: o.during.failed,
+	}
+}
+
+// endOf completes the record of an incident's beginning. No figure shrinks, although that record may
+// come from a leader with another clock and other readings.
+func (o *outage) endOf(incident history.Incident) *history.Incident {
+	incident.Ended = true
+	incident.End = max(incident.End, incident.Begin+o.duration().Nanoseconds())
+	incident.Calls = max(incident.Calls, o.during.calls)
+	incident.FailedCalls = max(incident.FailedCalls, o.during.failed)
+	incident.Incomplete = o.incomplete
+	incident.CallsStopped = o.afterwards.calls == 0
+	return &incident
+}

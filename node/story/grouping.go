@@ -1,0 +1,235 @@
+package story
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/store/history"
+)
+
+// maxGap is the longest time between two transitions of instances that belong together.
+const maxGap = 2 * time.Minute
+
+// group has the transitions of one event.
+type group struct {
+	groupKey
+	position int // among all groups
+
+	main []*history.Transition // those with the action of the group
+	all  []*history.Transition // also the first checks and the returns that followed them
+
+	returned  int  // how many of the main transitions a return has undone
+	revived   int  // how many of them were followed by heartbeats of the same process, at any time
+	isRelease bool // the started version has replaced another one without a rollout
+}
+
+// groupKey is what the main transitions of a group have in common.
+type groupKey struct {
+	service, version string
+	action           action
+	evidence         string
+	identity         string // of the client
+}
+
+func (g *group) first() *history.Transition { return g.all[0] }
+func (g *group) last() *history.Transition  { return g.all[len(g.all)-1] }
+
+func (g *group) addMain(t *history.Transition) {
+	g.main = append(g.main, t)
+	g.all = append(g.all, t)
+}
+
+// grouper reads the history from the oldest transition to the newest.
+type grouper struct {
+	groups    []*group
+	latest    map[groupKey]*group
+	instances map[api.InstanceName]instanceState
+	services  map[string]*serviceState
+}
+
+// instanceState is the latest transition of an instance, and its group.
+type instanceState struct {
+	transition *history.Transition
+	group      *group
+}
+
+type serviceState struct {
+	// firstOpen is the position of the first group that may still grow. Nothing is grouped across a
+	// verdict or a new policy, because the order of these events matters.
+	firstOpen int
+
+	versions   map[string]bool // that the history has shown so far
+	newVersion *group          // the first start of the newest version, unless a rollout has followed
+	rollout    *group          // the steps of the rollout that has no verdict yet
+}
+
+// groupTransitions returns the groups in the order of their first transitions. It skips incidents.
+func groupTransitions(transitions []*history.Transition) []*group {
+	r := &grouper{
+		latest:    map[groupKey]*group{},
+		instances: map[api.InstanceName]instanceState{},
+		services:  map[string]*serviceState{},
+	}
+	for _, t := range transitions {
+		if t.Cause.Incident == nil {
+			r.add(t)
+		}
+	}
+	return r.groups
+}
+
+func (r *grouper) add(t *history.Transition) {
+	service := r.services[t.Service]
+	if service == nil {
+		service = &serviceState{versions: map[string]bool{}}
+		r.services[t.Service] = service
+	}
+
+	key := groupKey{service: t.Service, version: t.Version, action: actionOf(t), identity: t.Cause.By.Identity}
+	switch key.action {
+	case rolledOut:
+		if service.rollout == nil || t.Cause.Stage == history.StageStarted {
+			service.rollout = r.newGroup(key)
+		}
+		service.rollout.addMain(t)
+		service.newVersion = nil
+	case judged:
+		r.newGroup(key).addMain(t)
+		service.rollout = nil
+		service.firstOpen = len(r.groups)
+	case changedPolicy:
+		r.newGroup(key).addMain(t)
+		service.firstOpen = len(r.groups)
+	default:
+		key.evidence = evidence(t)
+		service.lookForRelease(key, r.addOfInstance(t, key, service))
+	}
+	service.versions[t.Version] = true
+}
+
+func (r *grouper) newGroup(key groupKey) *group {
+	g := &group{groupKey: key, position: len(r.groups)}
+	r.groups = append(r.groups, g)
+	return g
+}
+
+// addOfInstance adds the transition of an instance to a group, and returns that group.
+func (r *grouper) addOfInstance(t *history.Transition, key groupKey, service *serviceState) *group {
+	name := api.InstanceName{Service: t.Service, ID: t.ID}
+	previous := r.instances[name]
+	g := previous.group
+	if g != nil && t.Cause.Rule == history.RuleLeaseRevived {
+		g.revived++
+	}
+
+	if previous.leadsTo(t) {
+		g.all = append(g.all, t)
+		if t.To == history.ConditionHealthy {
+			g.returned++
+		}
+	} else {
+		firstOpen := service.firstOpen
+		if previous.group != nil {
+			// The events of an instance keep their order, or a failed one could seem to have recovered.
+			firstOpen = max(firstOpen, previous.group.position)
+		}
+		g = r.latest[key]
+		if g == nil || !g.canGrow(t, firstOpen) {
+			g = r.newGroup(key)
+			r.latest[key] = g
+		}
+		g.addMain(t)
+	}
+	r.instances[name] = instanceState{transition: t, group: g}
+	return g
+}
+
+func (g *group) canGrow(t *history.Transition, firstOpen int) bool {
+	return g.position >= firstOpen && followsClosely(g.last(), t)
+}
+
+func followsClosely(before, after *history.Transition) bool {
+	return timeOf(after).Sub(timeOf(before)).Abs() <= maxGap
+}
+
+// leadsTo reports whether a transition only completes the previous one of its instance: as the first
+// check after a start, or as a quick return after a loss.
+func (s instanceState) leadsTo(t *history.Transition) bool {
+	if s.transition == nil {
+		return false
+	}
+	if s.transition.Version != t.Version || !followsClosely(s.transition, t) {
+		return false
+	}
+	before := actionOf(s.transition)
+	switch actionOf(t) {
+	case turnedHealthy:
+		return before.isStart() || before.isLoss()
+	case started:
+		return before.isLoss()
+	default:
+		return false
+	}
+}
+
+// lookForRelease finds the releases without a rollout: a new version starts, and then another stops.
+// g is the group to which a transition with the key was added.
+func (s *serviceState) lookForRelease(key groupKey, g *group) {
+	isNewVersion := key.version != "" && !s.versions[key.version]
+	switch {
+	case key.action == upgraded && isNewVersion:
+		g.isRelease = true
+		s.newVersion = nil
+	case key.action == started && isNewVersion:
+		s.newVersion = g
+	case key.action == stopped && s.newVersion != nil:
+		if key.version != s.newVersion.version {
+			s.newVersion.isRelease = true
+		}
+	}
+}
+
+func (g *group) event() event {
+	e := event{
+		kind:        g.kind(),
+		service:     g.service,
+		begin:       timeOf(g.first()),
+		end:         time.Unix(0, max(g.first().Time, g.last().Time)), // The clocks of leaders differ.
+		count:       len(g.main),
+		transitions: g.all,
+		sentence:    g.sentence,
+	}
+	if e.kind == api.KindRelease {
+		e.count = 1
+	}
+	if g.first().Cause.Stage == history.StagePromoted {
+		e.count = 0 // The start of the rollout has counted.
+	}
+	return e
+}
+
+func (g *group) kind() api.HistoryKind {
+	switch g.action {
+	case crashed, takenOver:
+		return api.KindCrash
+	case lostHeartbeats:
+		// Nobody reports the exit status of a process with the SDK.
+		if g.revived < len(g.main) {
+			return api.KindCrash
+		}
+		return api.KindUnhealthy
+	case turnedUnhealthy:
+		return api.KindUnhealthy
+	case rolledOut:
+		return api.KindRelease
+	case judged:
+		if g.first().Cause.Stage == history.StagePromoted {
+			return api.KindRelease
+		}
+		return api.KindRollback
+	}
+	if g.isRelease {
+		return api.KindRelease
+	}
+	return api.KindChange
+}

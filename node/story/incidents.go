@@ -1,0 +1,154 @@
+package story
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/store/history"
+)
+
+// maxRelapse is the longest time between two incidents of a service that are told as one. A service
+// that flaps slowly is well for more than a minute in between.
+const maxRelapse = 5 * time.Minute
+
+var resultWords = map[api.Result]string{
+	api.ResultOverloaded:  "with status 429",
+	api.ResultServerError: "with status 5xx",
+	api.ResultRefused:     "because no connection could be opened",
+	api.ResultBroken:      "with broken connections",
+	api.ResultTimeout:     "with timeouts",
+	api.ResultNoInstance:  "because no instance was available",
+}
+
+// incidentSeries is an incident with its relapses.
+type incidentSeries struct {
+	incidents   []*history.Incident // the latest record of each
+	transitions []*history.Transition
+}
+
+func (s *incidentSeries) last() *history.Incident { return s.incidents[len(s.incidents)-1] }
+
+// incidentEvents returns the incidents that overlap the period.
+func incidentEvents(source Source) (events []event) {
+	for _, s := range incidentSeriesOf(source.Incidents) {
+		first := s.incidents[0]
+		e := event{
+			kind:        api.KindIncident,
+			service:     first.Service,
+			begin:       time.Unix(0, first.Begin),
+			end:         time.Unix(0, s.last().End),
+			ongoing:     s.last().IsOpen(),
+			count:       1,
+			transitions: s.transitions,
+			sentence:    s.sentence,
+		}
+		endsBefore := !e.ongoing && e.end.Before(source.Since)
+		beginsAfter := !source.Until.IsZero() && e.begin.After(source.Until)
+		if !endsBefore && !beginsAfter {
+			events = append(events, e)
+		}
+	}
+	return events
+}
+
+func incidentSeriesOf(transitions []*history.Transition) (all []*incidentSeries) {
+	latest := map[string]*incidentSeries{}
+	for _, t := range transitions {
+		incident := t.Cause.Incident
+		s := latest[t.Service]
+		switch {
+		case s != nil && s.last().IsOpen():
+			s.incidents[len(s.incidents)-1] = incident // It is the record of the end.
+		case s != nil && isRelapse(s.last(), incident):
+			s.incidents = append(s.incidents, incident)
+		default:
+			s = &incidentSeries{incidents: []*history.Incident{incident}}
+			latest[t.Service] = s
+			all = append(all, s)
+		}
+		s.transitions = append(s.transitions, t)
+	}
+	return all
+}
+
+func isRelapse(before, after *history.Incident) bool {
+	pause := time.Duration(after.Begin - before.End)
+	followsClosely := pause >= 0 && pause <= maxRelapse
+	hasSameCause := before.Result == after.Result && before.Version == after.Version
+	return followsClosely && hasSameCause
+}
+
+func (s *incidentSeries) sentence() string {
+	text := s.last().Service + ": " + describeIncidents(s.incidents...)
+	if s.last().IsOpen() {
+		text += "; the incident is still open"
+	}
+	return text
+}
+
+// describeIncidents returns, for example, "24% of the calls failed for 3 minutes (583 calls), mostly
+// with status 5xx at version 2.4". The incidents after the first are its relapses.
+func describeIncidents(incidents ...*history.Incident) string {
+	first := incidents[0]
+	last := incidents[len(incidents)-1]
+	var calls, failed float64
+	var atLeast string
+	for _, i := range incidents {
+		calls += float64(i.Calls)
+		failed += float64(i.FailedCalls)
+		if i.Incomplete {
+			atLeast = "at least "
+		}
+	}
+
+	text := wholePercent(failed/max(calls, 1)) + " of the calls "
+	if last.IsOpen() {
+		text += "began to fail"
+	} else {
+		text += "failed"
+	}
+	if len(incidents) > 1 {
+		text += " on and off"
+	}
+	if last.Ended {
+		duration := durationWords(time.Duration(last.End - first.Begin))
+		text += fmt.Sprintf(" for %s%s (%s%s calls)", atLeast, duration, atLeast, humanize.Commaf(failed))
+	}
+
+	text = joined(text, ", mostly ", joined(resultWords[api.Result(first.Result)], " ", placeOf(incidents)))
+	if last.CallsStopped {
+		text += "; then no more calls were reported"
+	}
+	return text
+}
+
+// placeOf names the version and the instances that have failed in all incidents, or is "".
+func placeOf(incidents []*history.Incident) string {
+	first := incidents[0]
+	instances := series(first.Instances)
+	for _, relapse := range incidents[1:] {
+		if !slices.Equal(relapse.Instances, first.Instances) {
+			instances = ""
+		}
+	}
+	switch {
+	case first.Version != "":
+		return "at " + joined(instances, " of ", "version "+first.Version)
+	case instances != "":
+		return "at " + instances
+	default:
+		return ""
+	}
+}
+
+// wholePercent is like [api.Percent], without decimal places where they say little.
+func wholePercent(share float64) string {
+	if share >= 0.1 && share <= 0.99 {
+		return fmt.Sprintf("%.0f%%", 100*share)
+	}
+	return api.Percent(share)
+}

@@ -1,0 +1,91 @@
+package story
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/store/history"
+)
+
+// A machine has failed if the nodes have lost its instances of minServices within machineFailureTime.
+const (
+	minServices        = 3
+	machineFailureTime = 30 * time.Second
+)
+
+// machineFailure has the groups that were lost at one address at about the same time.
+type machineFailure struct {
+	groups []*group
+	losses []*history.Transition
+}
+
+// splitOffMachines returns an event for each failed machine, and the groups that belong to none.
+func splitOffMachines(groups []*group) (events []event, others []*group) {
+	var failures []*machineFailure
+	latest := map[string]*machineFailure{} // by address
+	for _, g := range groups {
+		if !g.suggestsMachineFailure() {
+			continue
+		}
+		address := g.first().Address
+		f := latest[address]
+		if f == nil || timeOf(g.first()).Sub(timeOf(f.losses[0])).Abs() > machineFailureTime {
+			f = new(machineFailure)
+			latest[address] = f
+			failures = append(failures, f)
+		}
+		f.groups = append(f.groups, g)
+		f.losses = append(f.losses, g.main...)
+	}
+
+	isTold := map[*group]bool{}
+	for _, f := range failures {
+		if len(distinct(f.losses, serviceOf)) < minServices {
+			continue
+		}
+		events = append(events, f.event())
+		for _, g := range f.groups {
+			isTold[g] = true
+		}
+	}
+	return events, slices.DeleteFunc(groups, func(g *group) bool { return isTold[g] })
+}
+
+// suggestsMachineFailure reports whether the nodes have lost instances at one address, once each.
+func (g *group) suggestsMachineFailure() bool {
+	isFailure := g.action == lostHeartbeats || g.action == turnedUnhealthy
+	if !isFailure || g.first().Cause.Rule == history.RuleReported {
+		return false
+	}
+	isRepeated := len(g.main) > len(distinct(g.main, idOf))
+	return !isRepeated && len(distinct(g.main, addressOf)) == 1
+}
+
+func (f *machineFailure) event() event {
+	e := event{kind: api.KindUnhealthy, count: len(f.losses), sentence: f.sentence}
+	for _, g := range f.groups {
+		e.transitions = append(e.transitions, g.all...)
+		if g.kind() == api.KindCrash {
+			e.kind = api.KindCrash
+		}
+	}
+	slices.SortStableFunc(e.transitions, func(a, b *history.Transition) int { return timeOf(a).Compare(timeOf(b)) })
+	e.begin = timeOf(e.transitions[0])
+	e.end = timeOf(e.transitions[len(e.transitions)-1])
+	return e
+}
+
+func (f *machineFailure) sentence() string {
+	services := series(distinct(f.losses, serviceOf))
+	text := fmt.Sprintf("%d instances at %s turned unhealthy: %s", len(f.losses), f.losses[0].Address, services)
+	back := 0
+	for _, g := range f.groups {
+		back += g.returned
+	}
+	if back > 0 {
+		text += fmt.Sprintf("; %d came back", back)
+	}
+	return text
+}
