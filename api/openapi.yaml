@@ -616,6 +616,7 @@ paths:
           description: At most this many events. With `since` it applies to each kind, so that routine changes hide no incident.
           schema: {type: integer, minimum: 1, default: 100}
         - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/max_stale'
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/cluster'
@@ -2140,7 +2141,7 @@ components:
         more: {type: boolean, description: 'Older transitions match too, but exceed the limit.'}
         complete_since:
           $ref: '#/components/schemas/Time'
-          description: From this time on, no change of a condition is missing. Absent if none is missing since `since`.
+          description: From this time on, only updates of registrations can be missing. Absent if none is missing since `since`.
     Transition:
       type: object
       description: '`from` and `to` are equal if only the registration or the reason of a maintenance has changed.'

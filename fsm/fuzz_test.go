@@ -122,8 +122,19 @@ func (r *scriptRun) changeRollout() {
 	}
 }
 
+func (r *scriptRun) recordIncidents() {
+	var command RecordIncidents
+	for range pick(r, 1, 3) {
+		incident := history.Incident{Service: pick(r, "a", "a", "b"), Ended: pick(r, false, true)}
+		incident.Begin = pick[int64](r, 1, 1, 2)
+		incident.Instances = []string{"1"}
+		command.Incidents = append(command.Incidents, incident)
+	}
+	r.propose(corrupted(r, command, 4).Encode())
+}
+
 func (r *scriptRun) step() {
-	switch r.choose(26) {
+	switch r.choose(27) {
 	default:
 		w := Write{Key: pick(r, "", "", "", "k1", "k2"), Term: pick[uint64](r, 0, 0, 0, 1)}
 		for range pick(r, 1, 1, 1, 1, 1, 1, 2, 0) {
@@ -156,6 +167,8 @@ func (r *scriptRun) step() {
 		r.installSnapshot()
 	case 24, 25:
 		r.changeRollout()
+	case 26:
+		r.recordIncidents()
 	case 23:
 		valid := writeOf(r.operation()).Encode()
 		changed := bytes.Clone(valid)

@@ -76,6 +76,7 @@ func FuzzRequest(f *testing.F) {
 		"/v1/services/payments?index=1&wait=1s&status=any", "/v1/services/payments/watchers", instance1 + "/history",
 		api.PathWatch + "?service=payments&ack=w&caller=shop", api.PathWatch + "?all&transitions&index=1",
 		api.PathTransitions + "?service=payments&id=payments-1&since=1h&until=2030-01-01T00:00:00Z&limit=5",
+		api.PathHistoryEvents + "?service=payments&since=1h&limit=5",
 		api.PathEvents + "?since=1h&limit=1", api.PathCalls + "?service=payments", api.PathMaintenances,
 		api.PathSelf + "?node=n1",
 		api.PathCallSeries + "?service=payments&service=web",

@@ -143,7 +143,8 @@ func TestOpenAPIHasTheEnumerations(t *testing.T) {
 	}
 	wantDocumented(t, "conditions", schemas["Condition"].Enum, conditions)
 	for name := range schemas {
-		if event, ok := strings.CutSuffix(name, "Event"); ok && event != "Watch" && event != "Cluster" {
+		event, ok := strings.CutSuffix(name, "Event")
+		if ok && !slices.Contains([]string{"Watch", "Cluster", "History"}, event) {
 			events = append(events, strings.ToLower(event))
 		}
 	}
@@ -159,7 +160,7 @@ func TestEveryFieldIsInOpenAPI(t *testing.T) {
 		api.HeartbeatResponse{}, api.ServiceList{}, api.MaintenanceList{}, api.Delta{}, api.Bookmark{}, api.Hello{},
 		api.AckRequest{},
 		api.History{}, api.TransitionList{}, api.WatcherList{}, api.CallList{}, api.CallSeries{}, api.Cluster{},
-		api.ClusterAddresses{},
+		api.ClusterAddresses{}, api.HistoryEventList{},
 		api.Self{}, api.Diagnosis{}, api.ClusterEventList{}, api.InitClusterRequest{}, api.InitClusterResponse{},
 		api.TransferRequest{},
 		api.TransferResponse{}, api.RemoveNodeResponse{}, api.RestoreResponse{}, api.Me{}, api.CreateTokenRequest{},

@@ -189,7 +189,8 @@ func TestHistory(t *testing.T) {
 			LeaseName: operation.LeaseName{Service: "payments", ID: "payments-1", Index: 1},
 			Cause:     operation.Cause{Evidence: "no heartbeat for 3s", SeenBy: []string{"n2"}},
 		})
-		const name, at = `{"service":"payments","id":"payments-1","index":`, `,"time":"2000-01-01T00:00:00.123456789Z",`
+		const name = `{"service":"payments","id":"payments-1","address":"127.0.0.1","index":`
+		const at = `,"time":"2000-01-01T00:00:00.123456789Z",`
 		r := f.get(path).wantStatus(200)
 		r.wantHeader(api.HeaderIndex, "4")
 		r.wantBody(`{"transitions":[` +
@@ -224,7 +225,7 @@ func TestTransitions(t *testing.T) {
 		r.Header.Set("User-Agent", "deploy")
 		f.serve(r).wantStatus(200)
 		f.get("/v1/transitions?consistency=linearizable&limit=1").wantStatus(200).wantBody(
-			`{"index":2,"transitions":[{"service":"payments","id":"payments-1","index":2,` +
+			`{"index":2,"transitions":[{"service":"payments","id":"payments-1","address":"10.0.0.7","index":2,` +
 				`"time":"2000-01-01T00:00:00Z",` +
 				`"from":"healthy","to":"unknown","cause":{"rule":"registered","evidence":"port 8080 → 81, ` +
 				`zone \"\" → a, checks",` +

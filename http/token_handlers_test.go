@@ -57,7 +57,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 	needs := map[string]string{
 		"discover": readPayments, "watchers": readPayments, "instance": readPayments, "history": readPayments,
 		"watch": readPayments,
-		"calls": readPayments, "call_series": readPayments, "transitions": readPayments,
+		"calls": readPayments, "call_series": readPayments, "transitions": readPayments, "history_events": readPayments,
 		"prometheus_targets": readPayments,
 		"register":           writePayments, "register_as": writePayments, "deregister": writePayments,
 		"report_health":   writePayments,
@@ -124,7 +124,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 				tooLittle = f.token("little", permissions[permission][1])
 			}
 			switch name {
-			case "watch", "calls", "call_series", "transitions", "prometheus_targets":
+			case "watch", "calls", "call_series", "transitions", "history_events", "prometheus_targets":
 				path += "?service=payments"
 			case "revoke_token":
 				path = api.PathTokens + "/" + expired.id
@@ -196,6 +196,7 @@ func TestPublicOpensOnlyTheInstances(t *testing.T) {
 
 		for _, path := range []string{
 			api.PathTransitions, api.PathMaintenances, api.PathCalls, "/v1/services/payments/watchers",
+			api.PathHistoryEvents,
 		} {
 			for _, header := range []string{owner, other, "Accept: */*"} {
 				if body := n.get(path, header).Body.String(); strings.Contains(body,
@@ -257,7 +258,7 @@ func TestListsShowOnlyReadableServices(t *testing.T) {
 		}
 		for _, path := range []string{
 			api.PathServices, api.PathMaintenances, api.PathTransitions, api.PathCalls, api.PathPolicies,
-			"/v1/services/payments/watchers",
+			"/v1/services/payments/watchers", api.PathHistoryEvents,
 		} {
 			check(path, n.get(path, shop.header).wantStatus(200).Body.String())
 			if all := n.get(path, admin.header).Body.String(); !strings.Contains(all, "secret") {

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/history"
 )
 
 // TestWriteFormats replaces the files of the unreleased version, or writes those of a release such as 0.1:
@@ -134,6 +135,7 @@ func (n *testNode) changeEverything(service string) {
 	n.changeHosts("consul-" + service)
 	n.changePolicies(service)
 	n.changeRollouts("released-" + service)
+	n.recordIncident(service)
 	n.interruptRestore(1) // The chunk stays in its table.
 }
 
@@ -182,6 +184,21 @@ func (n *testNode) changePolicies(service string) {
 	n.request(200, "PUT "+path+"-deleted", `{"access": {"allow": ["a"]}}`)
 	n.request(200, "DELETE "+path+"-deleted", "")
 	n.request(404, "DELETE "+path+"-deleted", "", "Idempotency-Key", "no-policy-"+service)
+}
+
+func (n *testNode) recordIncident(service string) {
+	open := history.Incident{
+		Service: service, Begin: 1, End: 2, Calls: 4, FailedCalls: 3, Result: "5xx", Version: "5",
+		Instances: []string{"full"},
+	}
+	ended := open
+	ended.Ended = true
+	ended.Incomplete = true
+	ended.CallsStopped = true
+	command := fsm.RecordIncidents{Incidents: []history.Incident{open, ended}}
+	if _, err := (RaftLog{n.member}).Propose(n.t.Context(), command); err != nil {
+		n.t.Fatal(err)
+	}
 }
 
 // changeRollouts leaves versions in all lists of a rollout.

@@ -56,7 +56,7 @@ func TestFormatsMatchResponse(t *testing.T) {
 	const instance = "/v1/services/payments/instances/p1"
 	for line, path := range map[string]string{
 		"services":                       "/v1/services",
-		"why payments p1":                instance + "/history",
+		"why payments p1":                "/v1/transitions?service=payments&id=p1",
 		"why payments --since 1h":        "/v1/transitions?service=payments",
 		"discover payments --status any": "/v1/services/payments?status=any",
 		"calls":                          "/v1/calls?window=1m",

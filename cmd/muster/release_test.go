@@ -1,10 +1,12 @@
 package main
 
 import (
+	"encoding/json"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/testutil"
 )
@@ -54,7 +56,7 @@ SERVICE   TIMEOUT  TRY TIMEOUT  RETRIES  ROUTES  SPLIT
 payments  5s       -            -        0       2.9=0%
 `)
 	wantWarning("policy payments --delete", "the split 2.9=0% is removed")
-	if r := run(t, addr, "why payments"); !strings.Contains(r.stdout, "policy: split 2.10=0% 3=2.5% → 2.9=0%") {
+	if r := run(t, addr, "why payments"); !strings.Contains(r.stdout, "gave 0% to version 2.10 and 2.5% to version 3") {
 		t.Errorf("the history is:\n%s", r.stdout)
 	}
 }
@@ -105,7 +107,12 @@ func TestRolloutCommands(t *testing.T) {
 
 	wantOutput("rollout payments 2 --detach --steps 10,100", exitOK, "waits for its instances")
 	wantOutput("rollout payments 2 --detach --steps 20", exitOK, "keeps its settings")
-	wantOutput("rollout payments -o json", exitOK, `"state": "waiting"`, `"share": 0`, `"started_by": "muster`)
+	var rollout api.Rollout
+	err := json.Unmarshal([]byte(run(t, addr, "rollout payments -o json").stdout), &rollout)
+	if err != nil || !strings.Contains(rollout.StartedBy, "@") {
+		t.Errorf("the rollout was started by %q, want user@host; error: %v", rollout.StartedBy, err)
+	}
+	wantOutput("rollout payments -o json", exitOK, `"state": "waiting"`, `"share": 0`)
 	for _, refused := range []string{"rollout payments 3", "split payments 2=50", "split payments --clear"} {
 		wantOutput(refused, exitConflict, "'muster rollout payments --abort'")
 	}
@@ -121,8 +128,8 @@ func TestRolloutCommands(t *testing.T) {
 	for range 2 {
 		wantOutput("rollout payments --abort", exitOK, "payments 2 was rolled back")
 	}
-	wantOutput("rollout payments", exitFailed, "aborted by muster")
-	wantOutput("why payments", exitOK, "rollout: 2 started", "rollout: 2 rolled back: aborted by")
+	wantOutput("rollout payments", exitFailed, "aborted by "+rollout.StartedBy)
+	wantOutput("why payments", exitOK, "payments 2 began its rollout", "payments 2 rolled back: aborted by")
 	wantOutput("split payments --clear", exitOK, "is 2=0% (")
 	wantOutput("policy payments --delete", exitOK, "the shares from rollouts stay: 2=0%")
 	run(t, addr, "policy payments").want(exitOK, "service: \"payments\"\n")

@@ -23,12 +23,11 @@ func TestWhy(t *testing.T) {
 	run(t, addr, "register orders --address 10.0.0.7 --port 90 --id o1").wantSuccess()
 	run(t, addr, "deregister payments p1").wantSuccess()
 	want := `
-TIME                 SERVICE   ID  FROM       TO         BY                          WHY
-<6>  payments  p1  unknown    absent     test (anna@host) 127.0.0.1  deregistered
-<4>  payments  p1  unhealthy  unknown    test (anna@host) 127.0.0.1  registered: port 80 → 81
-<3>  payments  p1  healthy    unhealthy  test (anna@host) 127.0.0.1  reported: out of [31m memory
-<2>  payments  p1  unknown    healthy    test (anna@host) 127.0.0.1  reported: http
-<1>  payments  p1  absent     unknown    test (anna@host) 127.0.0.1  registered
+TIME                 KIND       EVENT
+<6>  -          payments: p1 stopped [by anna@host]
+<4>  -          payments: p1 changed the port from 80 to 81 [by anna@host]
+<3>  unhealthy  payments: p1 turned unhealthy (out of [31m memory) [by anna@host]
+<1>  -          payments: p1 started [by anna@host]
 `
 	var history struct{ Transitions []api.Transition }
 	if err := json.Unmarshal([]byte(run(t, addr, "why payments -o json").stdout), &history); err != nil {
@@ -39,16 +38,16 @@ TIME                 SERVICE   ID  FROM       TO         BY                     
 	}
 	run(t, addr, "why payments p1").want(exitOK, want)
 	run(t, addr, "why payments").want(exitOK, want)
-	run(t, addr, "why payments p1 --since 1h").want(exitOK, want)
+	run(t, addr, "why payments p1 --since 1h").want(exitOK, "1 health failure\n"+want)
 	if got := run(t, addr, "why").wantSuccess().stdout; !strings.Contains(got, "orders") ||
-		strings.Count(got, "\n") != 7 {
-		t.Errorf("all services, want 6 rows, one for orders: %s", got)
+		strings.Count(got, "\n") != 6 {
+		t.Errorf("all services, want 5 rows, one for orders: %s", got)
 	}
 	limited := run(t, addr, "why payments --limit 1").wantSuccess()
-	if !strings.HasSuffix(limited.stdout, "  deregistered\n") || !strings.Contains(limited.stderr, "--limit") {
+	if !strings.HasSuffix(limited.stdout, "p1 stopped [by anna@host]\n") || !strings.Contains(limited.stderr, "--limit") {
 		t.Errorf("%s%s, want the deregistration and a hint at --limit", limited.stdout, limited.stderr)
 	}
-	if got := run(t, addr, "why missing").wantSuccess().stderr; got != "no changes were found\n" {
+	if got := run(t, addr, "why missing").wantSuccess().stderr; got != "no events were found\n" {
 		t.Errorf("a service without history: %q", got)
 	}
 	run(t, addr, "why payments p9").wantError(exitNotFound, "payments")

@@ -44,7 +44,8 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 		m := NewMonitor(singleNode{})
 		time.Sleep(time.Second) // Each report lies within one slot.
 		for _, instances := range []int{0, 1000} {
-			want := memlimit.CallReports.Bytes(instances) / (slotBytes + recordBytes + len("s00000payments"))
+			room := memlimit.CallReports.Bytes(instances) - serviceTotalBytes
+			want := room / (slotBytes + recordBytes + len("s00000payments"))
 			for n := range want {
 				m.Report("client", []api.CallReport{
 					{From: fmt.Sprintf("s%05d", n), To: "payments", Period: second, Count: 1},

@@ -62,11 +62,11 @@ func (d *detector) read(ctx context.Context, p periods) {
 	latest := d.Machine.LatestIncidents()
 	for service, incident := range latest {
 		if incident.IsOpen() && d.trackers[service] == nil {
-			d.trackers[service] = new(tracker) // It takes over the incident below.
+			d.trackers[service] = new(tracker)
 		}
 	}
 	for _, service := range d.knownAmong(gains) {
-		d.trackers[service] = &tracker{recorded: latest[service]}
+		d.trackers[service] = new(tracker)
 	}
 
 	// Without a leader, an outage could end before anybody has recorded it. And the node may be
@@ -74,8 +74,7 @@ func (d *detector) read(ctx context.Context, p periods) {
 	mayRecover := d.HasLeader()
 	now := time.Now()
 	for service, t := range d.trackers {
-		failing := t.add(reading{counts: gains[service], at: now}, p.window)
-		t.follow(latest[service])
+		failing := t.update(reading{counts: gains[service], at: now}, latest[service], p.window)
 		if !failing && mayRecover {
 			t.countRecovery(p.recovery)
 		}

@@ -49,15 +49,20 @@ type outage struct {
 	silent, well time.Duration
 }
 
-// follow takes over the latest record of the service, which another leader may have written.
-func (t *tracker) follow(latest *history.Incident) {
-	isNew := latest != nil && !isSameRecord(latest, t.recorded)
+// update adds a reading, and reports whether it is failing. It also takes over the latest record of
+// the service, which another node may have written.
+func (t *tracker) update(r reading, latest *history.Incident, window time.Duration) (failing bool) {
+	isNewRecord := latest != nil && !isSameRecord(latest, t.recorded)
 	t.recorded = latest
-	switch {
-	case !isNew:
-	case latest.Ended:
-		t.outage = nil
-	case !t.hasSeenBeginning(latest):
+	if isNewRecord && latest.Ended {
+		t.outage = nil // The reading may begin the next one.
+	}
+
+	failing = t.add(r, window)
+
+	isNewIncident := isNewRecord && latest.IsOpen()
+	if isNewIncident && !t.hasSeenBeginning(latest) {
+		// The record replaces the readings so far, because both may have the same calls.
 		t.outage = &outage{
 			begin:      time.Unix(0, latest.Begin),
 			end:        time.Unix(0, latest.End),
@@ -65,6 +70,7 @@ func (t *tracker) follow(latest *history.Incident) {
 			incomplete: true,
 		}
 	}
+	return failing
 }
 
 // hasSeenBeginning reports whether this node has seen about as much of an incident as the leader that

@@ -61,6 +61,7 @@ type serviceState struct {
 	versions   map[string]bool // that the history has shown so far
 	newVersion *group          // the first start of the newest version, unless a rollout has followed
 	rollout    *group          // the steps of the rollout that has no verdict yet
+	lastStop   *group
 }
 
 // groupTransitions returns the groups in the order of their first transitions. It skips incidents.
@@ -92,6 +93,9 @@ func (r *grouper) add(t *history.Transition) {
 			service.rollout = r.newGroup(key)
 		}
 		service.rollout.addMain(t)
+		if g := service.newVersion; g != nil && g.version == t.Version {
+			g.isRelease = false // The rollout is the release.
+		}
 		service.newVersion = nil
 	case judged:
 		r.newGroup(key).addMain(t)
@@ -172,7 +176,8 @@ func (s instanceState) leadsTo(t *history.Transition) bool {
 	}
 }
 
-// lookForRelease finds the releases without a rollout: a new version starts, and then another stops.
+// lookForRelease finds the releases without a rollout: a new version starts, and another one stops
+// later, or has just stopped.
 // g is the group to which a transition with the key was added.
 func (s *serviceState) lookForRelease(key groupKey, g *group) {
 	isNewVersion := key.version != "" && !s.versions[key.version]
@@ -182,8 +187,10 @@ func (s *serviceState) lookForRelease(key groupKey, g *group) {
 		s.newVersion = nil
 	case key.action == started && isNewVersion:
 		s.newVersion = g
-	case key.action == stopped && s.newVersion != nil:
-		if key.version != s.newVersion.version {
+		g.isRelease = s.lastStop != nil && followsClosely(s.lastStop.last(), g.first())
+	case key.action == stopped:
+		s.lastStop = g
+		if s.newVersion != nil && key.version != s.newVersion.version {
 			s.newVersion.isRelease = true
 		}
 	}

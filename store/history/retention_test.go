@@ -5,11 +5,13 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/memlimit"
 )
 
@@ -74,6 +76,9 @@ func (r *recorder) wantConsistent(t *testing.T, transitions int) {
 			len(got.single), len(got.several), len(want.single), len(want.several))
 	}
 	for k := range numKinds {
+		if !maps.EqualFunc(r.index.byService[k], fresh.byService[k], slices.Equal) {
+			t.Errorf("the lists of kind %d differ from those of a new index", k)
+		}
 		if got, want := r.index.totals[k].bytes, fresh.totals[k].bytes; got != want {
 			t.Errorf("the index counts %d bytes of kind %d, want %d like a new one", got, k, want)
 		}
@@ -151,4 +156,120 @@ func TestUpdatesOfManyInstancesKeepTransitions(t *testing.T) {
 		t.Error("the history is truncated, want all changes of conditions")
 	}
 	r.wantConsistent(t, updates+instances)
+}
+
+func (r *recorder) origin(at time.Time) Origin {
+	by := codec.Client{
+		Address:   "192.168.100.100",
+		UserAgent: "muster (deploy@production-worker-12)",
+		Identity:  "token payment-gateway (5d41402abc4b2a76)",
+	}
+	return Origin{Index: r.history.Next() + 1, ProposedAt: at, Instances: r.instances, By: by}
+}
+
+func (r *recorder) incident(service string, at time.Time) {
+	for _, ended := range []bool{false, true} {
+		incident := Incident{Service: service, Begin: at.UnixNano(), Ended: ended}
+		r.history = r.index.RecordIncident(r.history, r.origin(at), incident)
+	}
+}
+
+// release records a rollout with four steps, which replaces ten instances that keep their IDs.
+func (r *recorder) release(service string, at time.Time) {
+	const version = "2027.01.02-5d41402"
+	for n := range 10 {
+		unknown := registry.Instance{Service: service, ID: fmt.Sprint("192.168.100.100:808", n)}
+		unknown.Address = "192.168.100.100"
+		unknown.Metadata = map[string]string{"version": version}
+		healthy := unknown
+		healthy.Status = registry.Healthy
+		for _, change := range []operation.Change{
+			{Old: &healthy, Op: operation.Deregister{}},
+			{New: &unknown, Op: operation.Register{}},
+			{Old: &unknown, New: &healthy, Op: operation.UpdateCheck{Check: "http"}},
+		} {
+			r.history = r.index.Record(r.history, r.origin(at), change)
+		}
+	}
+
+	var old *registry.Policy
+	for step := range 6 {
+		rollout := &registry.Rollout{Version: version, State: registry.RolloutRunning}
+		rollout.Step = step
+		if step == 5 {
+			rollout.State = registry.RolloutPromoted
+			rollout.Reason = strings.Repeat("x", MaxEvidenceBytes)
+		}
+		next := &registry.Policy{Service: service, Rollout: rollout}
+		r.history = r.index.RecordRollout(r.history, r.origin(at), old, next)
+		old = next
+	}
+}
+
+func (r *recorder) of(service string) List {
+	return r.index.Select(r.history, Query{Service: service, UpTo: math.MaxUint64, Limit: math.MaxInt})
+}
+
+func TestTwoWeeksOfReleasesAreKept(t *testing.T) {
+	const releasesPerDay = 20
+	for _, released := range []int{50, 1} { // The releases are spread over all services, or one has them all.
+		r := newRecorder()
+		r.instances = 50 * 10
+		for n := range 14 * releasesPerDay {
+			at := time.Unix(0, 0).Add(time.Duration(n) * 24 * time.Hour / releasesPerDay)
+			service := fmt.Sprint("payment-gateway-", n%released)
+			r.release(service, at)
+			r.incident(service, at)
+		}
+		r.wantConsistent(t, 14*releasesPerDay*(30+6+2))
+		if since := r.of("").CompleteSince; !since.IsZero() {
+			t.Errorf("%d services: the history is complete only since %s", released, since)
+		}
+	}
+}
+
+func TestFloodOfIncidentsKeepsTheHistoryOfOthers(t *testing.T) {
+	r := newRecorder()
+	start := time.Unix(1, 0)
+	r.release("orders", start)
+	for n := range 10 {
+		r.incident("orders", start.Add(time.Duration(n)))
+	}
+	want := len(r.of("orders").Transitions)
+	for n := range 3000 {
+		r.incident(fmt.Sprint("forged-", n%50), start.Add(time.Duration(n)*time.Minute))
+	}
+
+	if got := len(r.of("orders").Transitions); got != want {
+		t.Errorf("orders has %d transitions, want all %d", got, want)
+	}
+	if got := r.index.totals[kindIncident].bytes; got > memlimit.Incidents.Bytes(0) {
+		t.Errorf("the incidents have %d bytes, which is above their limit", got)
+	}
+	forged := r.of("forged-7")
+	if oldest := forged.Transitions[len(forged.Transitions)-1]; forged.CompleteSince.UnixNano() != oldest.Time {
+		t.Errorf("a forged service is complete since %s, want its oldest record", forged.CompleteSince)
+	}
+	r.wantConsistent(t, r.history.Len())
+
+	r.incident("forged-0", start.Add(protectedAge+time.Second))
+	if got := len(r.of("orders").Transitions); got >= want {
+		t.Error("old incidents of orders have not made room")
+	}
+}
+
+func TestFlappingInstanceKeepsItsEarlierDays(t *testing.T) {
+	r := newRecorder()
+	r.release("orders", time.Unix(1, 0))
+	flapping := time.Unix(1, 0).Add(2 * burstPeriod)
+	for range MaxTransitionsPerInstance {
+		r.release("orders", flapping)
+	}
+	kept := r.index.OfInstance(r.history, "orders", "192.168.100.100:8080", math.MaxUint64)
+	if len(kept) != MaxTransitionsPerInstance+3 {
+		t.Errorf("%d transitions are kept, want the latest %d and the first 3", len(kept), MaxTransitionsPerInstance)
+	}
+	if got := r.of("orders").CompleteSince; !got.Equal(flapping) {
+		t.Errorf("the history is complete since %s, want %s", got, flapping)
+	}
 }

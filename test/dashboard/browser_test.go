@@ -17,12 +17,18 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/fakeservice"
+	"github.com/musterhq/muster/test/subprocess"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
 const timeout = time.Minute
 
-func TestMain(m *testing.M) { testcluster.RunTests(m) }
+func TestMain(m *testing.M) {
+	if !subprocess.RunRole(map[string]subprocess.Role{fakeservice.Role: fakeservice.Run}) {
+		testcluster.RunTests(m)
+	}
+}
 
 // browser is one tab of Chromium. Exceptions and violations of the content security policy fail the test.
 type browser struct {

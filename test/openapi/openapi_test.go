@@ -186,6 +186,7 @@ func (c client) tryReads() {
 		"/v1/services": selection + "&index=1", "/v1/services/payments": selection + "&index=1&status=any",
 		"/v1/prometheus/targets": selection + "&service=payments&service=web&status=any",
 		"/v1/transitions":        "&index=1&service=payments&id=p1&since=1h&until=0s&limit=1",
+		"/v1/history":            "&service=payments&id=p1&since=1h&until=0s&limit=1",
 		"/v1/maintenance":        "", "/v1/cluster/snapshot": "&stale=true", p1: "", p1 + "/history": "",
 	} {
 		c.call(200, "GET "+path, "")

@@ -56,6 +56,7 @@ func (s *system) activities() []activity {
 		{"GET search", 300 * time.Millisecond, allNodes, fromAll(http.MethodGet, "search")},
 		{"POST ledger", time.Second, allNodes, fromAll(http.MethodPost, "ledger")},
 		{"POST legacy", time.Second, allNodes, fromAll(http.MethodPost, "legacy")},
+		{"POST stock", 200 * time.Millisecond, allNodes, s.callStock},
 		{"short jobs", 50 * time.Millisecond, oneNode, s.runJob},
 		// The callers' caches of 1,000 services must fill in the first half.
 		{"tenants", 3 * time.Second, noFault, s.runTenant},
@@ -252,6 +253,7 @@ func (s *system) monitor(ctx context.Context) error {
 		s.find(ctx, node, api.PathServiceMetrics, "payments"),
 		s.find(ctx, node, api.PathServices, "payments"),
 		s.find(ctx, node, api.PathCalls, "services"),
+		s.find(ctx, node, api.PathHistoryEvents+"?since=24h", "payments"),
 	)
 }
 

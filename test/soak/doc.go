@@ -8,4 +8,6 @@
 // The test fails if a call fails that the documentation promises, or if the memory, goroutines, files or disk of a
 // process grow in the second half. The first half fills the histories and caches, which have limits. A restart would
 // hide a leak, so only one node is ever restarted. The other two lead in turn.
+//
+// One service also has outages. Each that lasts must make exactly one incident, and nothing else may make any.
 package soak

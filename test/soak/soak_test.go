@@ -47,11 +47,14 @@ func TestSoak(t *testing.T) {
 		running.Go(func() { s.repeat(ctx, a) })
 	}
 	running.Go(func() { s.usage.record(ctx, t, duration) })
+	var outages []outage
+	running.Go(func() { outages = s.injectOutages(ctx, duration) })
 	s.operate(duration)
 	cancel()
 	running.Wait()
 
 	testcluster.RequireSameState(t, s.cluster)
+	s.checkIncidents(outages)
 	table, problems := s.usage.compare(duration)
 	fmt.Print(table)
 	if duration < fullRun {
@@ -71,6 +74,7 @@ func TestSoak(t *testing.T) {
 //	ledger    is called with the SDK, for the whole run
 //	payments  gets new versions and rolling restarts
 //	search    has instances that are killed
+//	stock     has outages
 type system struct {
 	t       *testing.T
 	cluster *testcluster.Processes
@@ -85,6 +89,7 @@ type system struct {
 	sdk           *client.Client // of the operator
 	callers       []caller
 	shop, tunnel  string // addresses of shop, and of edge's TCP port for payments
+	stock         []*fakeservice.Instance
 
 	// Only the goroutine of the test uses these.
 	tokens           map[string]string // by service
@@ -110,8 +115,11 @@ func startSystem(t *testing.T) *system {
 	s.usage.add("SDK, called", fakeservice.Start(t, ledger).PID(), ledger.Profiles, "")
 	s.payments = s.startPayments(fakeservice.Behavior{Version: s.version, Latency: latency})
 	s.search = []*fakeservice.Instance{s.startSearch(), s.startSearch(), s.startSearch()}
+	for range 2 {
+		s.stock = append(s.stock, fakeservice.Start(t, s.withSDK("stock", fakeservice.Behavior{})))
+	}
 
-	for _, service := range []string{"legacy", "ledger", "payments", "search"} {
+	for _, service := range []string{"legacy", "ledger", "payments", "search", "stock"} {
 		s.muster("allow", service, "shop", "edge", "legacy", "tenant-*")
 		s.muster("enforce", service, "on", "--force")
 	}

@@ -40,7 +40,7 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 	flags := cmd.Flags()
 	flags.StringVar(&query.Since, "since", "", "only events from this time on")
 	flags.StringVar(&query.Until, "until", "", "only events up to this time")
-	flags.IntVar(&query.Limit, "limit", 0, "maximum number of events; with --since, of each kind (default 100)")
+	flags.IntVar(&query.Limit, "limit", 100, "maximum number of events; with --since, of each kind")
 	cli.AddConsistentFlag(flags, &query.Linearizable)
 	return cmd
 }

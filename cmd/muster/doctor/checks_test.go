@@ -3,6 +3,7 @@ package doctor
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -65,15 +66,18 @@ func TestChecks(t *testing.T) {
 		"no quorum": {
 			func(s *survey) { kill(s, 0, 1); loseLeader(s) },
 			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, " +
-				"skipped calls, skipped weights, skipped splits",
+				"skipped calls, skipped weights, skipped splits, " +
+				"skipped last_day",
 		},
 		"no leader": {
 			loseLeader,
-			"failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights, skipped splits",
+			"failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights, skipped splits, " +
+				"skipped last_day",
 		},
 		"no writes": {
 			func(s *survey) { s.cluster.Writes.Available = false },
-			"failed quorum, skipped tokens, skipped calls, skipped weights, skipped splits",
+			"failed quorum, skipped tokens, skipped calls, skipped weights, skipped splits, " +
+				"skipped last_day",
 		},
 		"closed HTTP port": {func(s *survey) { s.nodes[1].directErr = refused }, "failed reachability n2"},
 		"tunnel to one node": {func(s *survey) {
@@ -124,7 +128,7 @@ func TestChecks(t *testing.T) {
 
 		"failing calls": {func(s *survey) {
 			s.calls.Services = []api.ServiceCalls{
-				{CallStats: api.CallStats{Failed: 0.009}}, {CallStats: api.CallStats{Failed: 0.01}},
+				{CallStats: api.CallStats{Failed: 0.009, Failing: true}}, {CallStats: api.CallStats{Failed: 0.01}},
 			}
 		}, "warning calls"},
 		"failing instance": {func(s *survey) {
@@ -225,6 +229,25 @@ func TestServicesCAs(t *testing.T) {
 			ca(99, "a", "a", "b"), third
 		if got := s.checkCertificates(); len(got) != 1 || !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("got %v, want %q", got, want)
+		}
+	}
+}
+
+func TestLastDayIsNamedWithoutAWarning(t *testing.T) {
+	s := healthySurvey()
+	s.lastDay.Summary = "1 incident and 9 crashes"
+	crash := api.HistoryEvent{Kind: api.KindCrash, Text: "web: w1 crashed"}
+	s.lastDay.Events = append(slices.Repeat([]api.HistoryEvent{crash}, maxNamedEvents+1),
+		api.HistoryEvent{Kind: api.KindRelease, Text: "web 2 promoted"},
+		api.HistoryEvent{Kind: api.KindIncident, Text: "web: the calls failed"})
+
+	report := s.report()
+	if report.Status != OK || report.Count(Note) != maxNamedEvents+2 {
+		t.Errorf("got the status %s and %d notes", report.Status, report.Count(Note))
+	}
+	for _, want := range []string{"w1 crashed", "the calls failed", "9 crashes"} {
+		if !strings.Contains(fmt.Sprint(report), want) {
+			t.Errorf("%q is missing in %v", want, report)
 		}
 	}
 }
