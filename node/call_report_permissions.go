@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // mayReport reports whether a caller may read the service that was called, and does not report in
@@ -49,9 +50,7 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 			return false
 		}
 		// Callers name an instance as failing until a try succeeds, but a verdict ends its tries.
-		r := state.Policy(service).LatestRollout()
-		isRetired := r.IsRejected(i.Version()) || r.IsReplaced(i.Version())
-		return i.Discoverable() && !isRetired
+		return i.Discoverable() && !isRetired(state, service, i.Version())
 	})
 
 	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool {
@@ -64,6 +63,26 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 		return !n.mayList(caller.withoutPublic(), s.Service)
 	})
 	return list, nil
+}
+
+// isRetired reports whether a rollout has taken all calls from a version. Callers fall back to such
+// a version while no better one is healthy.
+func isRetired(state *catalog.State, service, version string) bool {
+	r := state.Policy(service).LatestRollout()
+	if !r.IsRejected(version) && !r.IsReplaced(version) {
+		return false
+	}
+	for other, count := range state.Versions(service) {
+		// A replaced version is better only than a rejected one.
+		isBetter := !r.IsRejected(other)
+		if r.IsReplaced(other) {
+			isBetter = r.IsRejected(version)
+		}
+		if isBetter && count.Healthy > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // CallSeries returns the calls to each of 1 to [calls.MaxSeries] services over time. Like

@@ -408,3 +408,30 @@ func TestRecordIsBounded(t *testing.T) {
 		}
 	})
 }
+
+func TestRejectedInstanceIsFailingOnlyAsTheFallback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.register("1")
+		c.must(c.start("2", registry.RolloutSettings{}))
+		c.register("2")
+		c.must(c.abort())
+		c.must(send(c, apiclient.ReportCalls(api.CallReport{
+			From: "shop", To: service, Period: registry.Duration(time.Second), Count: 2, Failed: 2,
+			Instances: []api.InstanceFailures{{ID: "2", FailedTries: 2, Cause: "status 500", Failing: true}},
+		})))
+		isFailing := func() bool {
+			calls, err := apiclient.Do(t.Context(), c.client, apiclient.ListCalls(service, time.Minute))
+			c.must(err)
+			return calls.Body.Services[0].Instances[0].Failing
+		}
+
+		if isFailing() {
+			t.Error("the instance is failing although it gets no calls")
+		}
+		c.deregister("1")
+		if !isFailing() {
+			t.Error("the instance is not failing although it gets all calls")
+		}
+	})
+}
