@@ -1905,7 +1905,7 @@ components:
             waiting_for: {type: string, description: 'What keeps the rollout in its step, for people.'}
             warning: {type: string, description: 'What needs attention, such as too few calls for a verdict.'}
             started_at: {$ref: '#/components/schemas/Time'}
-            started_by: {type: string, description: 'The token or certificate, the user agent and the address.'}
+            started_by: {type: string, description: 'The name of the token or certificate; without one, the user or the address. The history has the details.'}
             canary: {$ref: '#/components/schemas/RolloutFigures', description: Of the version.}
             rest: {$ref: '#/components/schemas/RolloutFigures', description: Of the versions without a share of their own.}
             replaced: {type: array, items: {type: string}, description: The versions to which an abort would return after the promotion.}
