@@ -65,7 +65,7 @@ func (d *detector) read(ctx context.Context, p periods) {
 			d.trackers[service] = new(tracker)
 		}
 	}
-	for _, service := range d.knownAmong(gains) {
+	for _, service := range d.servicesToTrack(gains) {
 		d.trackers[service] = new(tracker)
 	}
 
@@ -84,9 +84,9 @@ func (d *detector) read(ctx context.Context, p periods) {
 	}
 }
 
-// knownAmong returns the untracked services that are registered, or that the history knows. A report
+// servicesToTrack returns the untracked services that are registered, or that the history knows. A report
 // can name anything, and invented names must take neither memory nor room in the history.
-func (d *detector) knownAmong(gains map[string]counts) (known []string) {
+func (d *detector) servicesToTrack(gains map[string]counts) (known []string) {
 	state := d.Machine.Catalog().State()
 	var unregistered []string
 	for service, gain := range gains {

@@ -29,8 +29,8 @@ const (
 
 	// These actions have no instance.
 	changedPolicy
-	rolledOut // began a rollout, or its next step
-	judged    // ended a rollout
+	rolloutStep    // began a rollout, or its next step
+	rolloutVerdict // ended a rollout
 )
 
 const (
@@ -44,9 +44,9 @@ func actionOf(t *history.Transition) action {
 		return changedPolicy
 	case history.RuleRollout:
 		if t.Cause.Stage == history.StageStarted || t.Cause.Stage == history.StageProceeded {
-			return rolledOut
+			return rolloutStep
 		}
-		return judged
+		return rolloutVerdict
 	case history.RuleRegistered:
 		return registrationAction(t)
 	case history.RuleMaintenance:
@@ -117,8 +117,8 @@ func healthAction(t *history.Transition) action {
 	}
 }
 
-// isStart reports whether the first check of the instance may follow the action.
-func (a action) isStart() bool {
+// restartsChecks reports whether the first check of the instance may follow the action.
+func (a action) restartsChecks() bool {
 	return slices.Contains([]action{started, upgraded, takenOver, updated}, a)
 }
 

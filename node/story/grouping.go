@@ -88,7 +88,7 @@ func (r *grouper) add(t *history.Transition) {
 
 	key := groupKey{service: t.Service, version: t.Version, action: actionOf(t), identity: t.Cause.By.Identity}
 	switch key.action {
-	case rolledOut:
+	case rolloutStep:
 		if service.rollout == nil || t.Cause.Stage == history.StageStarted {
 			service.rollout = r.newGroup(key)
 		}
@@ -97,7 +97,7 @@ func (r *grouper) add(t *history.Transition) {
 			g.isRelease = false // The rollout is the release.
 		}
 		service.newVersion = nil
-	case judged:
+	case rolloutVerdict:
 		r.newGroup(key).addMain(t)
 		service.rollout = nil
 		service.firstOpen = len(r.groups)
@@ -168,7 +168,7 @@ func (s instanceState) leadsTo(t *history.Transition) bool {
 	before := actionOf(s.transition)
 	switch actionOf(t) {
 	case turnedHealthy:
-		return before.isStart() || before.isLoss()
+		return before.restartsChecks() || before.isLoss()
 	case started:
 		return before.isLoss()
 	default:
@@ -227,9 +227,9 @@ func (g *group) kind() api.HistoryKind {
 		return api.KindUnhealthy
 	case turnedUnhealthy:
 		return api.KindUnhealthy
-	case rolledOut:
+	case rolloutStep:
 		return api.KindRelease
-	case judged:
+	case rolloutVerdict:
 		if g.first().Cause.Stage == history.StagePromoted {
 			return api.KindRelease
 		}

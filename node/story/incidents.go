@@ -129,7 +129,7 @@ func describeIncidents(incidents ...*history.Incident) string {
 // placeOf names the version and the instances that have failed in all incidents, or is "".
 func placeOf(incidents []*history.Incident) string {
 	first := incidents[0]
-	instances := series(first.Instances)
+	instances := wordList(first.Instances)
 	for _, relapse := range incidents[1:] {
 		if !slices.Equal(relapse.Instances, first.Instances) {
 			instances = ""

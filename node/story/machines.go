@@ -78,7 +78,7 @@ func (f *machineFailure) event() event {
 }
 
 func (f *machineFailure) sentence() string {
-	services := series(distinct(f.losses, serviceOf))
+	services := wordList(distinct(f.losses, serviceOf))
 	text := fmt.Sprintf("%d instances at %s turned unhealthy: %s", len(f.losses), f.losses[0].Address, services)
 	back := 0
 	for _, g := range f.groups {

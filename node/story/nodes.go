@@ -46,7 +46,7 @@ func describeStarts(starts []api.ClusterEvent) string {
 	}
 	slices.Sort(names)
 
-	text := "Muster started on " + series(names)
+	text := "Muster started on " + wordList(names)
 	if starts[0].Cause == api.CauseAfterCrash {
 		text += " after a crash"
 	}

@@ -13,9 +13,9 @@ func (g *group) sentence() string {
 	switch g.action {
 	case changedPolicy:
 		return g.policySentence()
-	case rolledOut:
+	case rolloutStep:
 		return g.rolloutSentence()
-	case judged:
+	case rolloutVerdict:
 		return g.subject() + " " + verdict(g.first().Cause)
 	default:
 		return g.instanceSentence()

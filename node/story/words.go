@@ -14,8 +14,8 @@ import (
 // countOf returns "1 crash" or "1,200 crashes".
 func countOf(n int, noun string) string { return english.Plural(n, noun, "") }
 
-// series returns "a, b and c". It counts the words beyond the fifth.
-func series(words []string) string {
+// wordList returns "a, b and c". It counts the words beyond the fifth.
+func wordList(words []string) string {
 	const maxWords = 5
 	if more := len(words) - maxWords; more > 0 {
 		words = append(slices.Clone(words[:maxWords]), fmt.Sprintf("%d more", more))
