@@ -2144,7 +2144,7 @@ components:
           description: From this time on, only updates of registrations can be missing. Absent if none is missing since `since`.
     Transition:
       type: object
-      description: '`from` and `to` are equal if only the registration or the reason of a maintenance has changed.'
+      description: '`from` and `to` are equal if only the registration or the reason of a maintenance has changed, or if the lease of an unhealthy instance has expired.'
       required: [service, id, index, time, from, to, cause]
       properties:
         service: {$ref: '#/components/schemas/Name'}

@@ -79,7 +79,7 @@ type TransitionList struct {
 
 // Transition is a change of an instance's status. From and To are "absent", "healthy", "unhealthy",
 // "unknown" or "maintenance". They are equal if only the registration has changed, such as the
-// port, or the reason of a maintenance.
+// port, or the reason of a maintenance, or if the lease of an unhealthy instance has expired.
 type Transition struct {
 	Service string    `json:"service"`
 	ID      string    `json:"id"`

@@ -44,7 +44,8 @@ TIME                 KIND       EVENT
 		t.Errorf("all services, want 5 rows, one for orders: %s", got)
 	}
 	limited := run(t, addr, "why payments --limit 1").wantSuccess()
-	if !strings.HasSuffix(limited.stdout, "p1 stopped [by anna@host]\n") || !strings.Contains(limited.stderr, "--limit") {
+	if !strings.HasSuffix(limited.stdout, "p1 stopped [by anna@host]\n") ||
+		!strings.Contains(limited.stderr, "--limit") {
 		t.Errorf("%s%s, want the deregistration and a hint at --limit", limited.stdout, limited.stderr)
 	}
 	if got := run(t, addr, "why missing").wantSuccess().stderr; got != "no events were found\n" {

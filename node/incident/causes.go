@@ -1,6 +1,7 @@
 package incident
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -97,6 +98,9 @@ func failingVersion(calls api.ServiceCalls, state *catalog.State) string {
 // failingInstances returns the fewest instances that have nearly all failed tries, sorted. It returns
 // nil if they are more than half of the service.
 func failingInstances(calls api.ServiceCalls, state *catalog.State) (ids []string) {
+	slices.SortStableFunc(calls.Instances, func(a, b api.InstanceFailures) int {
+		return cmp.Compare(b.FailedTries, a.FailedTries)
+	})
 	unexplained := minBlame * failedAtInstances(calls.Results)
 	for _, i := range calls.Instances {
 		if _, err := state.Instance(calls.Service, i.ID); err == nil && unexplained > 0 {

@@ -82,8 +82,9 @@ func reportOf(service string, calls, failed uint64) api.CallReport {
 // repeat sends the same reports in each interval of a time.
 func (c *cluster) repeat(d time.Duration, reports ...api.CallReport) {
 	c.t.Helper()
+	request := api.HeartbeatRequest{Calls: reports}
 	for range d / interval {
-		if _, err := c.leader.Node.Heartbeat(c.t.Context(), node.Caller{}, api.HeartbeatRequest{Calls: reports}); err != nil {
+		if _, err := c.leader.Node.Heartbeat(c.t.Context(), node.Caller{}, request); err != nil {
 			c.t.Fatalf("report: %v", err)
 		}
 		time.Sleep(interval)

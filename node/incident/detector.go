@@ -30,7 +30,7 @@ type Config struct {
 func Run(ctx context.Context, config Config) {
 	d := &detector{Config: config, counters: newCounterReader(), trackers: map[string]*tracker{}}
 	for concurrent.Sleep(ctx, readInterval) {
-		// The order matters: a leader has applied the records of all earlier leaders.
+		// Ask before the history is read. It then has the records of all earlier leaders.
 		isLeader := d.LeaderTerm() != 0
 		p := d.periods()
 		d.read(ctx, p)
@@ -107,7 +107,8 @@ func (d *detector) servicesToTrack(gains map[string]counts) (known []string) {
 	for _, t := range d.Machine.Transitions(query).Transitions {
 		known = append(known, t.Service)
 	}
-	return known
+	slices.Sort(known)
+	return slices.Compact(known)
 }
 
 // record proposes the records that the history lacks. If they do not fit into one command, the

@@ -50,12 +50,13 @@ func newCounterReader() *counterReader {
 // gains returns what the counters have gained, by service. No call counts twice.
 func (r *counterReader) gains(counters []calls.CallCounter) map[string]counts {
 	now := time.Now()
-	remembered := min(now.Sub(r.started), keepUnseen)
+	// An unknown counter that is older began before this reader, or the reader has forgotten it.
+	maxNewAge := min(now.Sub(r.started), keepUnseen)
 	gains := map[string]counts{}
 	for _, c := range counters {
 		before, isKnown := r.seen[c.ID]
 		r.seen[c.ID] = seenCounter{counts: counts{calls: c.Count, failed: c.Failed}, at: now}
-		if !isKnown && c.Age > remembered {
+		if !isKnown && c.Age > maxNewAge {
 			continue // Its calls may be hours old.
 		}
 		if c.Count > before.calls {

@@ -53,15 +53,17 @@ type outage struct {
 // the service, which another node may have written.
 func (t *tracker) update(r reading, latest *history.Incident, window time.Duration) (failing bool) {
 	isNewRecord := latest != nil && !isSameRecord(latest, t.recorded)
+	hasJustBegun := isNewRecord && latest.IsOpen()
+	hasJustEnded := isNewRecord && latest.Ended
 	t.recorded = latest
-	if isNewRecord && latest.Ended {
+
+	if hasJustEnded {
 		t.outage = nil // The reading may begin the next one.
 	}
 
 	failing = t.add(r, window)
 
-	isNewIncident := isNewRecord && latest.IsOpen()
-	if isNewIncident && !t.hasSeenBeginning(latest) {
+	if hasJustBegun && !t.hasSeenBeginning(latest) {
 		// The record replaces the readings so far, because both may have the same calls.
 		t.outage = &outage{
 			begin:      time.Unix(0, latest.Begin),

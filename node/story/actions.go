@@ -33,10 +33,7 @@ const (
 	rolloutVerdict // ended a rollout
 )
 
-const (
-	versionField = "metadata.version"
-	processField = "registration_id"
-)
+const versionField = "metadata.version"
 
 func actionOf(t *history.Transition) action {
 	switch t.Cause.Rule {
@@ -67,11 +64,11 @@ func actionOf(t *history.Transition) action {
 }
 
 func registrationAction(t *history.Transition) action {
-	isNewProcess := changesField(t, processField)
+	isNewProcess := t.Cause.HasChanged(history.ProcessField)
 	switch {
 	case t.From == history.ConditionAbsent:
 		return started
-	case changesField(t, versionField):
+	case t.Cause.HasChanged(versionField):
 		return upgraded
 	case isNewProcess && t.From == history.ConditionUnhealthy:
 		return started // The history already has the failure of the old process.
@@ -82,10 +79,6 @@ func registrationAction(t *history.Transition) action {
 	default:
 		return updated
 	}
-}
-
-func changesField(t *history.Transition, field string) bool {
-	return slices.ContainsFunc(t.Cause.Changes, func(c history.FieldChange) bool { return c.Field == field })
 }
 
 func removalAction(t *history.Transition) action {
@@ -106,7 +99,7 @@ func removalAction(t *history.Transition) action {
 
 func healthAction(t *history.Transition) action {
 	switch {
-	case t.Cause.Rule == history.RuleLeaseExpired && t.Cause.Check == "":
+	case t.Cause.IsLostHeartbeat():
 		return lostHeartbeats
 	case t.To == history.ConditionHealthy:
 		return turnedHealthy

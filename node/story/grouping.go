@@ -18,8 +18,10 @@ type group struct {
 	main []*history.Transition // those with the action of the group
 	all  []*history.Transition // also the first checks and the returns that followed them
 
-	returned  int  // how many of the main transitions a return has undone
-	revived   int  // how many of them were followed by heartbeats of the same process, at any time
+	// What has followed the main transitions, if they are losses.
+	returned int // The instance was healthy again within maxGap.
+	died     int // Its process has lost its lease for good, or another one has replaced it.
+
 	isRelease bool // the started version has replaced another one without a rollout
 }
 
@@ -33,6 +35,9 @@ type groupKey struct {
 
 func (g *group) first() *history.Transition { return g.all[0] }
 func (g *group) last() *history.Transition  { return g.all[len(g.all)-1] }
+
+// duration is never negative, although the clocks of leaders differ.
+func (g *group) duration() time.Duration { return max(timeOf(g.last()).Sub(timeOf(g.first())), 0) }
 
 func (g *group) addMain(t *history.Transition) {
 	g.main = append(g.main, t)
@@ -106,7 +111,8 @@ func (r *grouper) add(t *history.Transition) {
 		service.firstOpen = len(r.groups)
 	default:
 		key.evidence = evidence(t)
-		service.lookForRelease(key, r.addOfInstance(t, key, service))
+		g := r.addOfInstance(t, key, service)
+		service.lookForRelease(key, g)
 	}
 	service.versions[t.Version] = true
 }
@@ -122,10 +128,6 @@ func (r *grouper) addOfInstance(t *history.Transition, key groupKey, service *se
 	name := api.InstanceName{Service: t.Service, ID: t.ID}
 	previous := r.instances[name]
 	g := previous.group
-	if g != nil && t.Cause.Rule == history.RuleLeaseRevived {
-		g.revived++
-	}
-
 	if previous.leadsTo(t) {
 		g.all = append(g.all, t)
 		if t.To == history.ConditionHealthy {
@@ -145,7 +147,27 @@ func (r *grouper) addOfInstance(t *history.Transition, key groupKey, service *se
 		g.addMain(t)
 	}
 	r.instances[name] = instanceState{transition: t, group: g}
+	previous.countDeath(t, g)
 	return g
+}
+
+// countDeath updates [group.died] for the next transition of the instance, which belongs to g. Nobody
+// reports the exit status of a process with the SDK, so its lease and its successor must tell.
+func (s instanceState) countDeath(t *history.Transition, g *group) {
+	if t.Cause.IsLostHeartbeat() {
+		g.died++
+		return
+	}
+	if s.transition == nil {
+		return
+	}
+	before := actionOf(s.transition)
+	switch {
+	case before == lostHeartbeats && actionOf(t) == turnedHealthy:
+		s.group.died-- // It was only paused or cut off.
+	case before == turnedUnhealthy && t.Cause.HasChanged(history.ProcessField):
+		s.group.died++
+	}
 }
 
 func (g *group) canGrow(t *history.Transition, firstOpen int) bool {
@@ -157,7 +179,7 @@ func followsClosely(before, after *history.Transition) bool {
 }
 
 // leadsTo reports whether a transition only completes the previous one of its instance: as the first
-// check after a start, or as a quick return after a loss.
+// check after a start, as a quick return after a loss, or as the expiry after a failed check.
 func (s instanceState) leadsTo(t *history.Transition) bool {
 	if s.transition == nil {
 		return false
@@ -171,6 +193,8 @@ func (s instanceState) leadsTo(t *history.Transition) bool {
 		return before.restartsChecks() || before.isLoss()
 	case started:
 		return before.isLoss()
+	case lostHeartbeats:
+		return before == turnedUnhealthy
 	default:
 		return false
 	}
@@ -190,42 +214,53 @@ func (s *serviceState) lookForRelease(key groupKey, g *group) {
 		g.isRelease = s.lastStop != nil && followsClosely(s.lastStop.last(), g.first())
 	case key.action == stopped:
 		s.lastStop = g
-		if s.newVersion != nil && key.version != s.newVersion.version {
+		if s.newVersion != nil && s.newVersion.hasReplaced(g) {
 			s.newVersion.isRelease = true
 		}
 	}
 }
 
+// hasReplaced reports whether a group of starts is the likely reason for a group of stops.
+func (g *group) hasReplaced(stops *group) bool {
+	const maxOverlap = time.Hour
+	overlap := timeOf(stops.last()).Sub(timeOf(g.last()))
+	return g.version != stops.version && overlap <= maxOverlap
+}
+
 func (g *group) event() event {
-	e := event{
+	return event{
 		kind:        g.kind(),
 		service:     g.service,
 		begin:       timeOf(g.first()),
-		end:         time.Unix(0, max(g.first().Time, g.last().Time)), // The clocks of leaders differ.
-		count:       len(g.main),
+		end:         timeOf(g.first()).Add(g.duration()),
+		count:       g.count(),
 		transitions: g.all,
 		sentence:    g.sentence,
 	}
-	if e.kind == api.KindRelease {
-		e.count = 1
+}
+
+// count returns how many crashes, releases and so on the group stands for.
+func (g *group) count() int {
+	switch {
+	case g.first().Cause.Stage == history.StagePromoted:
+		return 0 // The start of the rollout has counted.
+	case g.kind() == api.KindRelease:
+		return 1
+	case g.died > 0:
+		return g.died
+	default:
+		return len(g.main)
 	}
-	if g.first().Cause.Stage == history.StagePromoted {
-		e.count = 0 // The start of the rollout has counted.
-	}
-	return e
 }
 
 func (g *group) kind() api.HistoryKind {
 	switch g.action {
 	case crashed, takenOver:
 		return api.KindCrash
-	case lostHeartbeats:
-		// Nobody reports the exit status of a process with the SDK.
-		if g.revived < len(g.main) {
+	case lostHeartbeats, turnedUnhealthy:
+		if g.died > 0 {
 			return api.KindCrash
 		}
-		return api.KindUnhealthy
-	case turnedUnhealthy:
 		return api.KindUnhealthy
 	case rolloutStep:
 		return api.KindRelease

@@ -77,9 +77,9 @@ func incidentSeriesOf(transitions []*history.Transition) (all []*incidentSeries)
 
 func isRelapse(before, after *history.Incident) bool {
 	pause := time.Duration(after.Begin - before.End)
-	followsClosely := pause >= 0 && pause <= maxRelapse
+	isSoon := pause >= 0 && pause <= maxRelapse
 	hasSameCause := before.Result == after.Result && before.Version == after.Version
-	return followsClosely && hasSameCause
+	return isSoon && hasSameCause
 }
 
 func (s *incidentSeries) sentence() string {
@@ -119,7 +119,8 @@ func describeIncidents(incidents ...*history.Incident) string {
 		text += fmt.Sprintf(" for %s%s (%s%s calls)", atLeast, duration, atLeast, humanize.Commaf(failed))
 	}
 
-	text = joined(text, ", mostly ", joined(resultWords[api.Result(first.Result)], " ", placeOf(incidents)))
+	cause := joined(resultWords[api.Result(first.Result)], " ", placeOf(incidents))
+	text = joined(text, ", mostly ", cause)
 	if last.CallsStopped {
 		text += "; then no more calls were reported"
 	}

@@ -16,11 +16,11 @@ var verbs = map[action]string{
 	lostHeartbeats:     "stopped sending heartbeats",
 	turnedHealthy:      "turned healthy",
 	turnedUnknown:      "had no known status",
-	removed:            "got removed",
+	removed:            "left the registry",
 	enteredMaintenance: "went into maintenance",
 	leftMaintenance:    "left maintenance",
 	restored:           "came from a restored backup",
-	removedByRestore:   "got removed by the restore of a backup",
+	removedByRestore:   "left the registry with the restore of a backup",
 }
 
 // instanceSentence returns, for example, "payments 2.4 started on 3 machines", or "payments 2.3: p2
@@ -34,7 +34,7 @@ func (g *group) instanceSentence() string {
 	var text string
 	switch {
 	case g.action == started && isOnePerMachine:
-		text = fmt.Sprintf("%s started on %d machines", g.subject(), machines)
+		text = fmt.Sprintf("%s started on %s", g.subject(), countOf(machines, "machine"))
 	case len(ids) == 1:
 		text = fmt.Sprintf("%s: %s %s", g.subject(), ids[0], g.verb())
 	default:
@@ -76,7 +76,7 @@ func unhealthyVerb(rule history.Rule) string {
 	case history.RuleCheckTimeout:
 		return "stopped responding"
 	case history.RuleHost:
-		return "turned unhealthy with the host"
+		return "failed a check of the host"
 	default:
 		return "turned unhealthy"
 	}
@@ -108,15 +108,19 @@ func (g *group) outcome(instances int) string {
 		}
 	}
 
+	wasConfirmedByLease := g.action == turnedUnhealthy && g.last().Cause.IsLostHeartbeat()
+	isStarting := instances == 1 && actionOf(g.last()) == started
 	switch {
-	case back == 0 && actionOf(g.last()) == started:
+	case back == 0 && isStarting:
 		return "started again"
+	case back == 0 && wasConfirmedByLease:
+		return verbs[lostHeartbeats]
 	case back == 0:
 		return ""
 	case back < instances:
 		return fmt.Sprintf("%d came back", back)
 	case len(g.main) == 1:
-		return "was back after " + durationWords(timeOf(g.last()).Sub(timeOf(g.first())))
+		return "was back after " + durationWords(g.duration())
 	default:
 		return "came back"
 	}

@@ -65,11 +65,16 @@ func (g *group) suggestsMachineFailure() bool {
 
 func (f *machineFailure) event() event {
 	e := event{kind: api.KindUnhealthy, count: len(f.losses), sentence: f.sentence}
+	crashes := 0
 	for _, g := range f.groups {
 		e.transitions = append(e.transitions, g.all...)
 		if g.kind() == api.KindCrash {
-			e.kind = api.KindCrash
+			crashes += g.count()
 		}
+	}
+	if crashes > 0 {
+		e.kind = api.KindCrash
+		e.count = crashes
 	}
 	slices.SortStableFunc(e.transitions, func(a, b *history.Transition) int { return timeOf(a).Compare(timeOf(b)) })
 	e.begin = timeOf(e.transitions[0])
@@ -80,6 +85,9 @@ func (f *machineFailure) event() event {
 func (f *machineFailure) sentence() string {
 	services := wordList(distinct(f.losses, serviceOf))
 	text := fmt.Sprintf("%d instances at %s turned unhealthy: %s", len(f.losses), f.losses[0].Address, services)
+	if reasons := distinct(f.losses, evidence); len(reasons) == 1 && reasons[0] != "" {
+		text += " (" + reasons[0] + ")"
+	}
 	back := 0
 	for _, g := range f.groups {
 		back += g.returned

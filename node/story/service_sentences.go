@@ -26,14 +26,17 @@ func (g *group) sentence() string {
 func (g *group) subject() string { return joined(g.service, " ", g.version) }
 
 func (g *group) rolloutSentence() string {
-	share := g.last().Cause.Evidence
+	progress := fmt.Sprintf(", and had %s of the calls", g.last().Cause.Evidence)
+	if len(g.all) > 1 {
+		progress += " after " + durationWords(g.duration())
+	}
 	switch {
 	case g.first().Cause.Stage != history.StageStarted:
-		return fmt.Sprintf("%s reached %s of the calls in its rollout", g.subject(), share)
-	case share == "0%":
+		return g.subject() + " continued its rollout" + progress
+	case len(g.all) == 1:
 		return g.subject() + " began its rollout"
 	default:
-		return fmt.Sprintf("%s began its rollout, and reached %s of the calls", g.subject(), share)
+		return g.subject() + " began its rollout" + progress
 	}
 }
 
@@ -113,7 +116,7 @@ func describeChanges(changes []history.FieldChange) string {
 	for _, c := range changes {
 		part := "the " + fieldWords(c.Field)
 		switch {
-		case c.Field == processField:
+		case c.Field == history.ProcessField:
 			continue // A new version implies a new process.
 		case c.Old != "" && c.New != "":
 			part += " from " + c.Old + " to " + c.New

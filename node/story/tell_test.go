@@ -145,7 +145,7 @@ func wantStory(t *testing.T, want string, run func(s *script)) {
 
 func TestTwoReleasesAreNotAddedUp(t *testing.T) {
 	wantStory(t, `
-		00:00 release | p 2 began its rollout, and reached 25% of the calls
+		00:00 release | p 2 began its rollout, and had 25% of the calls after 6 seconds
 		00:01 change | p 2 started on 2 machines
 		00:07 rollback | p 2 rolled back: the reason
 		00:08 change | p 2: 2 instances stopped
@@ -227,9 +227,27 @@ func TestCrashes(t *testing.T) {
 		})
 }
 
+func TestCrashThatACheckNoticesFirst(t *testing.T) {
+	wantStory(t, `
+		00:00 crash | p 1: p1 failed a health check (http), and was back after 2 seconds
+		00:03 crash | q 1: q1 failed a health check (http), and stopped sending heartbeats
+		00:05 unhealthy | p 1: p2 failed a health check (tcp), and was back after 2 seconds
+		2 crashes and 1 health failure`,
+		func(s *script) {
+			s.check("p1", registry.Unhealthy)
+			s.start("1", "p1")
+			s.check("q1", registry.Unhealthy)
+			s.expire("q1")
+			paused := operation.UpdateCheck{Check: "tcp", Report: registry.Report{Status: registry.Unhealthy}}
+			s.setStatus("p2", paused, registry.Unhealthy)
+			s.expire("p2")
+			s.check("p2", registry.Healthy)
+		})
+}
+
 func TestFailedMachineIsOneEvent(t *testing.T) {
 	wantStory(t, `
-		00:00 unhealthy | 3 instances at 127.0.0.1 turned unhealthy: p, q and r; 1 came back
+		00:00 unhealthy | 3 instances at 127.0.0.1 turned unhealthy: p, q and r (http); 1 came back
 		3 health failures`,
 		func(s *script) {
 			for _, id := range []string{"p1", "q1", "r1"} {

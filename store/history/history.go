@@ -140,7 +140,8 @@ type Cause struct {
 	Incident *Incident     // with [RuleIncident] and [RuleIncidentEnded]
 }
 
-// Equal reports whether two causes are equal. No two records of incidents are.
+// Equal reports whether two causes are equal. It compares incidents by their pointers, because no
+// incident is recorded twice with the same content.
 func (c *Cause) Equal(other *Cause) bool {
 	return c.Rule == other.Rule &&
 		c.Stage == other.Stage &&

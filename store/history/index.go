@@ -35,13 +35,13 @@ func (x *Index) Reset(history History) {
 	clear(x.totals[:])
 	for number, t := range history.Since(0) {
 		x.add(t, number)
-		x.totals[kindOf(t)].bytes += sizeOf(t, t.Cause)
+		x.totals[kindOf(t, t.Cause)].bytes += sizeOf(t, t.Cause)
 	}
 }
 
 // add adds a transition to its list, and returns the list.
 func (x *Index) add(t *Transition, number uint64) []uint64 {
-	k := kindOf(t)
+	k := kindOf(t, t.Cause)
 	if k.isLimitedByService() {
 		return x.byService[k].add(t.Service, number)
 	}
@@ -56,7 +56,7 @@ func (x *Index) add(t *Transition, number uint64) []uint64 {
 
 func (x *Index) remove(history History, number uint64) History {
 	t := history.At(number)
-	k := kindOf(t)
+	k := kindOf(t, t.Cause)
 	x.totals[k].bytes -= sizeOf(t, t.Cause)
 	if k.isLimitedByService() {
 		x.byService[k].remove(t.Service, number)

@@ -145,10 +145,20 @@ func (x *Index) oldestByService(history History, k kind, id string, q *Query) (o
 	}
 	oldest = append(oldest, x.oldest(history, k))
 
+	longest := x.byService[k].longest()
+	first := history.At(oldest[0])
+	last := history.At(longest[len(longest)-1])
+	if first == nil || last == nil {
+		return oldest // The history of a reader is older than the numbers.
+	}
+	if time.Duration(last.Time-first.Time) > protectedAge {
+		return oldest // There has always been an old transition to remove.
+	}
+
 	// A service that has just lost a transition has two fewer than one that has just gained one.
-	fewest := len(x.byService[k].longest()) - 2
+	nearlyTheMost := len(longest) - 2
 	for service, numbers := range x.byService[k] {
-		if len(numbers) >= fewest && q.includes(service, id) {
+		if len(numbers) >= nearlyTheMost && q.includes(service, id) {
 			oldest = append(oldest, numbers[0])
 		}
 	}

@@ -17,7 +17,7 @@ type Origin struct {
 }
 
 // Record adds a change to the newest history if it changes the condition of the instance, its
-// registration or the reason of its maintenance.
+// registration or the reason of its maintenance, or if the lease of an unhealthy instance expires.
 func (x *Index) Record(history History, o Origin, change operation.Change) History {
 	from := ConditionOf(change.Old)
 	to := ConditionOf(change.New)
@@ -27,7 +27,10 @@ func (x *Index) Record(history History, o Origin, change operation.Change) Histo
 	cause := Explain(change)
 	// The details are the registration, and the reason of the maintenance.
 	detailsChanged := cause.Changes != nil || cause.Rule == RuleMaintenance
-	if from == to && !detailsChanged {
+	// If a check has failed first, only the lease tells that the process is gone.
+	confirmsCrash := from == ConditionUnhealthy && cause.IsLostHeartbeat()
+	isWorthRecording := from != to || detailsChanged || confirmsCrash
+	if !isWorthRecording {
 		return history
 	}
 

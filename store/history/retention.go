@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// MaxTransitionsPerInstance is how many changes of one instance's condition are kept within a
-	// burstPeriod. So an instance that changes all the time displaces neither the history of other
-	// instances nor its own earlier days.
+	// MaxTransitionsPerInstance is how many changes of one instance's condition are kept of one
+	// version, and of one burstPeriod. So an instance that changes all the time does not displace the
+	// history of other instances, and one that keeps its ID does not lose its earlier releases.
 	MaxTransitionsPerInstance = 100
 	burstPeriod               = 24 * time.Hour
 
@@ -43,23 +43,23 @@ const (
 type kind int
 
 const (
-	kindCondition kind = iota // the condition of an instance has changed, or a policy
+	kindCondition kind = iota // the condition or the process of an instance has changed, or a policy
 	kindUpdate                // something else of an instance has changed, such as its port
 	kindRollout
 	kindIncident
 	numKinds
 )
 
-func kindOf(t *Transition) kind {
+func kindOf(t *Transition, cause *Cause) kind {
 	switch {
 	case t.ID == rolloutID:
 		return kindRollout
 	case t.ID == incidentID:
 		return kindIncident
-	case t.ID != policyID && t.From == t.To:
-		return kindUpdate
-	default:
+	case t.ID == policyID, t.From != t.To, cause.HasChanged(ProcessField), cause.IsLostHeartbeat():
 		return kindCondition
+	default:
+		return kindUpdate
 	}
 }
 
@@ -108,7 +108,7 @@ func sizeOf(t *Transition, c *Cause) int {
 // instance has too many.
 func (x *Index) addWithinLimits(history History, t Transition, cause Cause, instances int) History {
 	t.copyStrings()
-	k := kindOf(&t)
+	k := kindOf(&t, &cause)
 	t.Truncated = history.truncated()
 	x.totals[k].bytes += sizeOf(&t, &cause)
 
@@ -124,8 +124,8 @@ func (x *Index) addWithinLimits(history History, t Transition, cause Cause, inst
 		}
 	}
 
-	numbers := x.add(&t, history.Next())
 	history = history.Add(&t, cause)
+	numbers := x.add(&t, history.Next()-1)
 
 	if k == kindUpdate && len(numbers) > MaxUpdatesPerInstance {
 		return x.remove(history, mostRepeated(history, numbers))
@@ -153,14 +153,15 @@ func (t *Transition) copyStrings() {
 	}
 }
 
-// isBurst reports whether a list of transitions lies within a burstPeriod.
+// isBurst reports whether a list of transitions lies within a burstPeriod, or has one version at both
+// ends.
 func isBurst(history History, numbers []uint64) bool {
 	first := history.At(numbers[0])
 	last := history.At(numbers[len(numbers)-1])
 	if first == nil || last == nil {
 		return false // The history of a reader is older than the numbers.
 	}
-	return time.Duration(last.Time-first.Time) < burstPeriod
+	return first.Version == last.Version || time.Duration(last.Time-first.Time) < burstPeriod
 }
 
 // nextToRemove returns the number of the transition that makes room in a kind at a time, or the
@@ -210,7 +211,7 @@ func mostRepeated(history History, numbers []uint64) (oldest uint64) {
 // none.
 func (x *Index) oldest(history History, k kind) uint64 {
 	for number, t := range history.Since(x.totals[k].oldest) {
-		if kindOf(t) == k {
+		if kindOf(t, t.Cause) == k {
 			x.totals[k].oldest = number
 			return number
 		}

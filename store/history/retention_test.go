@@ -176,7 +176,7 @@ func (r *recorder) incident(service string, at time.Time) {
 
 // release records a rollout with four steps, which replaces ten instances that keep their IDs.
 func (r *recorder) release(service string, at time.Time) {
-	const version = "2027.01.02-5d41402"
+	version := at.Format("2006.01.02-15.04.05")
 	for n := range 10 {
 		unknown := registry.Instance{Service: service, ID: fmt.Sprint("192.168.100.100:808", n)}
 		unknown.Address = "192.168.100.100"
@@ -272,4 +272,16 @@ func TestFlappingInstanceKeepsItsEarlierDays(t *testing.T) {
 	if got := r.of("orders").CompleteSince; !got.Equal(flapping) {
 		t.Errorf("the history is complete since %s, want %s", got, flapping)
 	}
+}
+
+func TestHourlyJobHasTheLimitOfAnInstance(t *testing.T) {
+	r := newRecorder()
+	for hour := range int64(3 * MaxTransitionsPerInstance) {
+		old, next := version(0, 1), version(0, 2)
+		old.RegistrationID = "a"
+		next.RegistrationID = "b"
+		change := operation.Change{Old: old, New: next, Op: operation.Register{}}
+		r.history = r.index.Record(r.history, r.origin(time.Unix(hour*3600, 0)), change)
+	}
+	r.wantConsistent(t, MaxTransitionsPerInstance)
 }

@@ -127,6 +127,17 @@ type FieldChange struct {
 	Old, New string // shortened; empty if the field was missing or has no short form
 }
 
+// ProcessField is the field that changes when another process registers an instance.
+const ProcessField = "registration_id"
+
+// HasChanged reports whether a field is among the changes.
+func (c *Cause) HasChanged(field string) bool {
+	return slices.ContainsFunc(c.Changes, func(change FieldChange) bool { return change.Field == field })
+}
+
+// IsLostHeartbeat reports whether the lease of the instance has expired, and not that of a check.
+func (c *Cause) IsLostHeartbeat() bool { return c.Rule == RuleLeaseExpired && c.Check == "" }
+
 // The limits of what [Explain] tells about the fields of an instance.
 const (
 	maxFieldChanges     = 8
@@ -177,7 +188,7 @@ func changedFields(old, next *registry.Instance) (changes []FieldChange) {
 		add("checks", "", "")
 	}
 	if next.Supersedes(old.RegistrationID) {
-		add("registration_id", "", "")
+		add(ProcessField, "", "")
 	}
 
 	firstMetadata := len(changes)

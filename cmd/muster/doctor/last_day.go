@@ -2,9 +2,10 @@ package doctor
 
 import (
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/escape"
 )
 
 // maxNamedEvents limits how many events of each kind a report names.
@@ -28,7 +29,7 @@ func (s *survey) checkLastDay() (f findings) {
 			hasMore = true
 			continue
 		}
-		f.add(Note, "", cli.LocalTime(e.Time)+" "+cli.SingleLine(e.Text), "")
+		f.add(Note, "", localTime(e.Time)+" "+escape.Line(e.Text), "")
 	}
 	if hasMore {
 		f.add(Note, "", "and earlier ones; in all "+s.lastDay.Summary, "")
@@ -36,7 +37,9 @@ func (s *survey) checkLastDay() (f findings) {
 
 	if begin := s.lastDay.CompleteSince; begin != nil {
 		return f.orOK("no incident, crash or rollback is known, but the history is incomplete before %s",
-			cli.LocalTime(*begin))
+			localTime(*begin))
 	}
 	return f.orOK("no incident, crash or rollback")
 }
+
+func localTime(t time.Time) string { return t.Local().Format("Mon 15:04:05") }
