@@ -133,6 +133,22 @@ func (b *browser) await(selector, pattern string) {
 	})
 }
 
+// awaitOnScreen waits until a selector matches elements, and all can be seen without scrolling.
+func (b *browser) awaitOnScreen(selector string) {
+	b.t.Helper()
+	const outside = `[...document.querySelectorAll(%q)].filter(e => {
+		const {left, top, right, bottom, width} = e.getBoundingClientRect();
+		return !width || Math.min(left, top, innerWidth - right, innerHeight - bottom) < 0;
+	}).map(e => e.textContent)`
+	b.await(selector, "")
+	testutil.Eventually(b.t, timeout, func() error {
+		if texts := eval[[]string](b, outside, selector); len(texts) > 0 {
+			return fmt.Errorf("%s: %q is not on the screen", selector, texts)
+		}
+		return nil
+	})
+}
+
 type screen struct{ width, height int64 }
 
 var desktop, phone = screen{1440, 900}, screen{390, 844}
@@ -170,7 +186,10 @@ func (b *browser) inspect(name string) {
 	for _, variant := range []struct {
 		suffix, scheme string
 		screen         screen
-	}{{"-phone-light", "light", phone}, {"-dark", "dark", desktop}, {"-light", "light", desktop}} {
+	}{
+		{"-phone-light", "light", phone}, {"-phone-dark", "dark", phone},
+		{"-dark", "dark", desktop}, {"-light", "light", desktop},
+	} {
 		b.resize(variant.screen)
 		b.setColorScheme(variant.scheme)
 		for _, problem := range eval[[]string](b, problems) {

@@ -57,7 +57,8 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	b.await("[aria-label=Result] td:last-child, [aria-label=Result] tbody th",
 		"^success 79% status 5xx 18% status 4xx 2% timeout 1%$")
 	b.await("[aria-label=Version] tbody", `^2\.8\.0 81% 0% \d+ ms 2\.9\.0 19% 100% \d+ ms$`)
-	b.await(".instances .failing", `^p4 2\.9\.0 \S+ pci canary failing with status 500 100 none$`)
+	b.await(".instances tbody:has(.failing)",
+		`^Version 2\.9\.0 1 of 1 available p4 \S+ eu-1a pci canary failing with status 500 100 none$`)
 	b.inspect("failing-service")
 
 	// Any client can report any text, and call a service that does not exist.

@@ -112,14 +112,14 @@ func TestRemovedInstanceKeepsItsRowWhileTheTableIsInUse(t *testing.T) {
 	all[1].Address = "2001:db8:85a3:1234:5678:8a2e:370:7334"
 	register(t, node, all...)
 	b.open(node + "/ui/#/services/payments")
-	b.click("tbody:last-child .switch")
+	b.click(`[aria-label^="Maintenance of iii"]`)
 	send(t, http.MethodDelete, instanceURL(node, "payments", "p1"), "")
 	b.await(".gone", "^p1 is no longer registered")
 	b.inspect("state-long-names")
 
 	// The form ends with its instance.
 	send(t, http.MethodDelete, instanceURL(node, "payments", all[1].ID), "")
-	b.await(".group", "^eu-1c 1 of 1 available$")
+	b.await(".group, .gone, .confirm", `^Version 2\.8\.0 1 of 1 available$`)
 }
 
 func TestOutageIsExplained(t *testing.T) {
@@ -161,7 +161,8 @@ func TestOutageIsExplained(t *testing.T) {
 	b.show("services/payments")
 	b.await("h1", `^payments 2\.1% of calls fail, 6 of 9 instances available$`)
 	b.await(".lead", `^2 instances at 127\.2\.0\.31 refuse connections since .* p9 is in maintenance: kernel update\.$`)
-	b.await(".instances [data-step]", "^p5 p8 p2 p3 p9 p6 p1 p4 p7$")
+	b.await(".instances [data-step]", "^p5 p8 p3 p9 p1 p2 p4 p6 p7$")
+	b.await(".group", `^Version 2\.8\.0 5 of 8 available Version 2\.9\.0-rc1 1 of 1 available$`)
 	b.await(".relations", `^Called by booking and checkout\. Calls .* No client watches it\.$`)
 	b.await(".feed", "p5, p8 unhealthy")
 	b.inspect("service")
@@ -238,7 +239,7 @@ func TestLargeServiceListsOnlyTrouble(t *testing.T) {
 	b.await(".feed", "27 instances unhealthy")
 	b.inspect("state-10000-instances")
 	b.click(".rest button")
-	b.await(".instances [data-step]", `^(u\d+ ?){19}$`)
+	b.await(".instances [data-step]", `^(u\d+ ?){27}$`)
 	b.press("/u4711")
 	b.await(".instances [data-step]", "^u4711$")
 }

@@ -6,7 +6,7 @@ import {CONDITIONS, isFailing} from './diagnosis.js';
 import {h, redraw} from './dom.js';
 import {MINUTE, SECOND, clock, count, distinct, exactClock, figure, list, parseDuration, percent} from './format.js';
 import {readLimit} from './notices.js';
-import {SERIES_SPAN, callsTo, pointsOf, pollSeries} from './state.js';
+import {SERIES_SPAN, callsTo, callsWindow, pointsOf, pollSeries} from './state.js';
 
 const STEP = 10 * SECOND; // of the points
 const LABEL_WIDTH = 24; // of the text at a status change, in percent of the plot
@@ -120,6 +120,13 @@ export function servicePlots(view, name, transitions) {
   const events = list(changes.find(change => change.step === step)?.texts ?? []).join('');
   const values = point ? MEASURES.map(m => `${m.label}: ${valueText(point, m)}`).join('; ') : 'no report';
 
+  // Until the user chooses a step, the figures are those of the headline. The last step alone would contradict it.
+  const figures = view.step ? point : currentPoint(name);
+  const figuresPeriod = view.step ? `at ${exactClock(step)}` : `last ${callsWindow()}`;
+  const readout = view.step
+    ? [`Values from ${period}`, !point && ': no report', '. ', events && h('b', {}, events)]
+    : 'Point at a plot to see the values of that time.';
+
   function choose(time) {
     view.step = time;
     redraw();
@@ -138,6 +145,7 @@ export function servicePlots(view, name, transitions) {
   const tickLabel = tickInterval(axis) < MINUTE ? exactClock : clock;
   const cursor = view.step &&
     h('rect', {class: 'cursor', x: axis.x(step) + '%', width: axis.x(axis.begin + STEP) + '%', height: '100%'});
+  const overlay = [cursor, changes.map(change => vertical('change ' + change.condition, change.x))];
 
   return h('section', {key: 'plots', class: 'plots'},
     h('h2', {}, 'Calls ', h('span', {}, `since ${exactClock(axis.begin)}, after retries.`,
@@ -149,11 +157,9 @@ export function servicePlots(view, name, transitions) {
       onpointerleave: ({currentTarget, pointerType}) => pointerType === 'touch' || currentTarget.matches(':focus-visible') || choose(null),
     },
     h('svg', {class: 'changes'}, changeMarks(changes)),
-    MEASURES.map(measure => largePlot(measure, points, point, axis, [
-      cursor, changes.map(change => vertical('change ' + change.condition, change.x)),
-    ])),
+    MEASURES.map(measure => [plotLabel(measure, figures, figuresPeriod), largePlot(measure, points, axis, overlay)]),
     h('svg', {class: 'times'}, ticks(axis).map(tick => h('text', {x: axis.x(tick) + '%', y: 16}, tickLabel(tick))))),
-    h('p', {class: 'count'}, `Values from ${period}`, !point && ': no report', '. ', events && h('b', {}, events)));
+    h('p', {class: 'count'}, readout));
 }
 
 const tickInterval = ({begin, end}) =>
@@ -166,15 +172,15 @@ function ticks({begin, end, x}) {
   return all.filter(tick => x(tick) > 2);
 }
 
-function largePlot(measure, points, point, axis, overlay) {
+const plotLabel = (measure, point, period) => h('p', {},
+  measure.label, ' ', h('b', {class: valueClass(point, measure)}, valueText(point, measure)), ' ', h('small', {}, period));
+
+function largePlot(measure, points, axis, overlay) {
   const top = scaleTop(points, measure);
   const scale = [[0, top], [50, top / 2]].map(([y, value]) => [y, measure.format(value) + measure.unit]);
-  return [
-    h('p', {}, measure.label, ' ', h('b', {class: valueClass(point, measure)}, valueText(point, measure))),
-    h('svg', {class: 'plot'},
-      [...scale, [100, '0']].map(([y, label]) => [horizontal(y), h('text', {x: '100%', dx: 8, y: y + '%', dy: 4}, label)]),
-      ticks(axis).map(tick => vertical('grid', axis.x(tick))), curve(points, measure, axis), overlay),
-  ];
+  return h('svg', {class: 'plot'},
+    [...scale, [100, '0']].map(([y, label]) => [horizontal(y), h('text', {x: '100%', dx: 8, y: y + '%', dy: 4}, label)]),
+    ticks(axis).map(tick => vertical('grid', axis.x(tick))), curve(points, measure, axis), overlay);
 }
 
 // A mark has its text on a side that has room.

@@ -1,8 +1,8 @@
-// The view of one service: its instances by zone, their last hour, and the switch for maintenance.
+// The view of one service: what is wrong, the release, the plots, the instances by version, and then the details.
 
 import {now, servicePath, write} from './api.js';
 import {
-  CONDITION_WORDS, age, availability, button, columnHead, definitions, groupRow, hostPort, href, link, mark,
+  CONDITION_WORDS, age, availability, button, columnHead, definitions, groupRow, hasAddress, hostPort, href, link, mark,
   searchField, searchText, searchWords, serviceLink, tagList,
 } from './components.js';
 import {
@@ -22,7 +22,7 @@ import {failedTries, triesOf} from './tries.js';
 
 const SEARCH_ABOVE = 30; // instances
 const LARGE_ABOVE = 100; // instances; a large service lists only the first ones in trouble
-const TROUBLE_ROWS = 5; // of each zone of a large service
+const TROUBLE_ROWS = 15; // of each version of a large service
 const MORE_ROWS = 100; // for each click
 
 export function service(view, name) {
@@ -39,16 +39,18 @@ export function service(view, name) {
       h('h1', {}, registered || summary.failingCalls ? headline(summary) : `There is no service “${name}”.`),
       h('p', {class: 'lead'},
         registered ? explanation(summary) : 'Nothing is registered under that name. This page shows it when it registers.'),
-      rolloutOf(summary),
       callsTo(name) && failedTries([callsTo(name)]),
       callsWarning(),
-      h('p', {class: 'relations'}, relations(name), watchers.data && watcherList(view, watchers.data.watchers)),
-      policyOf(name),
-      triesOf(name),
+      rolloutOf(summary),
       servicePlots(view, name, history.transitions),
-      registered && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {class: 'tools'},
+      registered && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {key: 'tools', class: 'tools'},
         searchField(view, 'Find instances', 'Id, tag or address')),
-      registered && table(view, summary, history)),
+      registered && table(view, summary, history),
+      triesOf(name),
+      policyOf(name),
+      h('section', {key: 'clients', class: 'clients'},
+        h('h2', {}, 'Clients'),
+        h('p', {class: 'relations'}, relations(name), watchers.data && watcherList(view, watchers.data.watchers)))),
     serviceFeed(view, history));
 }
 
@@ -130,48 +132,48 @@ function watcherList(view, watchers) {
 const severity = instance => CONDITIONS.indexOf(conditionOf(instance));
 const byTrouble = (a, b) => severity(a) - severity(b) || compareNames(a.id, b.id);
 
-const zonesByTrouble = memoize(({zones}) => zones
-  .map(([zone, instances]) => [zone, instances.toSorted(byTrouble)])
-  .sort(([, [a]], [, [b]]) => severity(a) - severity(b)));
+const versionOf = instance => instance.metadata?.version ?? '';
 
-const usualVersion = memoize(({all}) =>
-  [...Map.groupBy(all, instance => instance.metadata?.version)].sort(([, a], [, b]) => b.length - a.length)[0][0]);
+// The version with the worst instance is first, and otherwise the newest.
+const versionsByTrouble = memoize(({all}) => [...Map.groupBy(all.toSorted(byTrouble), versionOf)]
+  .sort(([, [a]], [, [b]]) => severity(a) - severity(b) || compareNames(versionOf(b), versionOf(a))));
 
 const byInstance = memoize(transitions => Map.groupBy(transitions, t => t.id));
 
-// Returns the zones with the ids to show. While the table is in use, rows keep their place and new ones go last.
+// Returns the versions with the ids to show. While the table is in use, rows keep their place and new ones go last.
 function arrange(view, summary) {
   const keepOrder = view.order && view.searched === view.search && (view.form || isInUse('.instances'));
   if (!keepOrder) Object.assign(view, {order: new Map(), searched: view.search});
   view.limits ??= new Map();
   const words = searchWords(view);
-  const current = new Map(zonesByTrouble(summary));
-  const zones = [];
-  for (const zone of new Set([...view.order.keys(), ...current.keys()])) {
-    const all = current.get(zone) ?? [];
+  const current = new Map(versionsByTrouble(summary));
+  const versions = [];
+  for (const version of new Set([...view.order.keys(), ...current.keys()])) {
+    const all = current.get(version) ?? [];
     const found = all.filter(instance => words.every(word => searchText(instance).includes(word)));
     let limit = LARGE_ABOVE;
     if (summary.all.length > LARGE_ABOVE && !words.length) {
       limit = Math.min(TROUBLE_ROWS, found.filter(instance => conditionOf(instance) !== 'healthy').length);
     }
-    const order = new Set([...view.order.get(zone) ?? [], ...ids(found.slice(0, view.limits.get(zone) ?? limit))]);
-    view.order.set(zone, order);
+    const order = new Set([...view.order.get(version) ?? [], ...ids(found.slice(0, view.limits.get(version) ?? limit))]);
+    view.order.set(version, order);
     const hidden = found.filter(instance => !order.has(instance.id));
-    if (order.size || hidden.length) zones.push({zone, all, shown: [...order], hidden});
+    if (order.size || hidden.length) versions.push({version, all, shown: [...order], hidden});
   }
-  return zones;
+  return versions;
 }
 
 function table(view, summary, history) {
-  const zones = arrange(view, summary);
-  if (!zones.length) return h('p', {class: 'rest count'}, 'No instance matches.');
+  const versions = arrange(view, summary);
+  if (!versions.length) return h('p', {class: 'rest count'}, 'No instance matches.');
   const axis = timeAxis(summary, history);
-  function rowsOf(id, zone) {
+  const hasVersions = summary.all.some(versionOf);
+  function rowsOf(id, version) {
     const instance = summary.instances.get(id);
     if (!instance) return wideRow('gone', `${id} is no longer registered.`, '.' + id);
-    if ((instance.zone ?? '') !== zone) return wideRow('gone', `${id} has moved to another zone.`, '.' + id);
+    if (versionOf(instance) !== version) return wideRow('gone', `${id} has another version now.`, '.' + id);
     return [
-      row(view, summary, instance, timeline(axis, instance, history)),
+      row(view, instance, timeline(axis, instance, history)),
       view.form?.id === id && wideRow('confirm', maintenanceForm(view, summary, instance)),
       view.failure?.id === id && wideRow('error', h('p', {role: 'alert'}, view.failure.message)),
       view.opened === id && wideRow('details', details(instance)),
@@ -181,33 +183,31 @@ function table(view, summary, history) {
     h('thead', {}, h('tr', {},
       columnHead('Instance'), columnHead(axisLabels(axis), 'hour'), columnHead('Status'),
       columnHead('Weight', 'num'), columnHead('Lease', 'num lease'), columnHead('Maintenance', 'num'))),
-    zones.map(zone => h('tbody', {key: zone.zone},
-      (zone.zone || summary.zones.length > 1) && groupRow(zone.zone || 'No zone', availability(zone.all)),
-      zone.shown.map(id => rowsOf(id, zone.zone)),
-      zone.hidden.length > 0 && wideRow('rest', showMore(view, zone)))));
+    versions.map(group => h('tbody', {key: group.version},
+      hasVersions && groupRow(group.version ? `Version ${group.version}` : 'No version', availability(group.all)),
+      group.shown.map(id => rowsOf(id, group.version)),
+      group.hidden.length > 0 && wideRow('rest', showMore(view, group)))));
 }
 
 const wideRow = (className, content, key = '.' + className) =>
   h('tr', {key, class: className}, h('td', {colspan: 6}, content));
 
-function showMore(view, {zone, shown, hidden}) {
+function showMore(view, {version, shown, hidden}) {
   const trouble = hidden.filter(instance => conditionOf(instance) !== 'healthy').length;
   const left = trouble || hidden.length;
   const more = Math.min(MORE_ROWS, left);
   const label = `Show ${more < left ? more + ' of ' : ''}${number(left)} ${trouble ? 'more with problems' : 'healthy ones'}`;
-  return button(label, () => view.limits.set(zone, shown.length + more));
+  return button(label, () => view.limits.set(version, shown.length + more));
 }
 
-function row(view, summary, instance, hour) {
+function row(view, instance, hour) {
   const {id, lease, weight} = instance;
   const condition = conditionOf(instance);
-  const version = instance.metadata?.version;
   const opened = view.opened === id;
   return h('tr', {key: id, class: condition},
     h('th', {scope: 'row'}, h('div', {class: 'name'}, mark(condition), h('div', {},
       button(id, () => view.opened = !opened && id, {class: 'inline', 'data-step': id, 'aria-expanded': String(opened)}),
-      version && version !== usualVersion(summary) && h('span', {class: 'version'}, ' ' + version),
-      h('code', {}, hostPort(instance)),
+      whereabouts(instance),
       tagList(instance.tags)))),
     h('td', {class: 'hour'}, hour),
     h('td', {class: 'now'},
@@ -219,6 +219,14 @@ function row(view, summary, instance, hour) {
       lease ? duration(parseDuration(lease.ttl)) : h('span', {}, 'none'),
       instance.expired && h('span', {}, expiry(lease))),
     h('td', {class: 'num'}, maintenanceSwitch(view, instance)));
+}
+
+// An id often is the address, or contains it.
+function whereabouts(instance) {
+  let address = hostPort(instance);
+  if (hasAddress(instance.id, address)) address = '';
+  else if (hasAddress(instance.id, instance.address)) address = `port ${instance.port}`;
+  return h('p', {class: 'where'}, address && h('code', {}, address), instance.zone && h('span', {}, instance.zone));
 }
 
 function expiry({expired_at: expiredAt, deregister_after: delay}) {

@@ -37,17 +37,18 @@ export function triesOf(name) {
     [RESULTS[result] ?? result, number(tries), redIf(result in FAILED_RESULTS, percent(tries / total))];
   return h('section', {key: 'tries', class: 'tries'},
     h('h2', {}, 'Tries ', h('span', {}, `in the last ${callsWindow()}. ${percent(calls.retries)} were retries.`)),
+    h('p', {class: 'count'}, 'A call can take several tries. It fails only if its last try fails.'),
     h('div', {},
-      table(['Result', 'Tries', 'Share'], results.map(resultRow)),
+      table(['Result', 'Tries', 'Of all tries'], results.map(resultRow)),
       versionTable(calls.versions, splitOf(name)),
-      calls.instances.length > 0 && table(['Instance and last failure', 'Failed'], calls.instances.map(instanceRow))));
+      calls.instances.length > 0 && table(['Instance and last failure', 'Failed tries'], calls.instances.map(instanceRow))));
 }
 
 const redIf = (red, text) => h('span', {class: red && 'error'}, text);
 
 // With a split, the table has the share of each version beside the measured one. It includes versions that should get calls, but have none.
 function versionTable(versions, split) {
-  const heads = split.size ? ['Share', 'Measured'] : ['Share'];
+  const heads = split.size ? ['Planned', 'Of all tries'] : ['Of all tries'];
   const missing = [...split.keys()].filter(version => split.get(version) > 0 && !versions.some(v => v.version === version));
   const all = [...versions, ...missing.map(version => ({version, share: 0, failed: 0, p99: '0s'}))];
   const row = tries => {
@@ -56,7 +57,7 @@ function versionTable(versions, split) {
     return [versionName(tries.version), ...shares, redIf(isFailing(tries), percent(tries.failed)), p99 ? `${figure(p99)} ms` : '–'];
   };
   return all.some(v => v.version) &&
-    table(['Version', ...heads, 'Failed', 'p99'], all.sort((a, b) => compareNames(a.version, b.version)).map(row));
+    table(['Version', ...heads, 'Failed tries', 'p99 of a try'], all.sort((a, b) => compareNames(a.version, b.version)).map(row));
 }
 
 const instanceRow = ({id, cause, failing, failed_tries: tries}) => [[id, ': ', redIf(failing, cause)], number(tries)];

@@ -1,0 +1,38 @@
+//go:build !race
+
+package dashboard
+
+import (
+	"net/http"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/api"
+)
+
+func TestPageOfAServiceHasAnOrderAndRepeatsNothing(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	payments := instances("payments", 3)
+	payments[0].ID = "" // becomes the address and the port
+	payments[1].ID = "payments:" + payments[1].Address
+	payments[2].ID = "x:" + payments[2].Address + "0"
+	register(t, node, payments...)
+	send(t, http.MethodPut, node+api.PathRollout("payments"), `{"version": "2.9.0"}`)
+	// The last step of the plot has more failures than the last minute.
+	reportSteadyCalls(t, node, "web", "payments", 3*time.Minute, 20, 5)
+	reportSteadyCalls(t, node, "orders", "payments", 30*time.Second, 20, 50)
+	b.open(node + "/ui/#/services/payments")
+
+	b.await("h1, section h2, .group",
+		`^payments \S+ of calls fail Rolling out 2\.9\.0 Calls since .* Version 2\.8\.0 .* Policy Clients$`)
+	b.await(".instances .name", regexp.QuoteMeta(
+		"127.1.0.40:8443 eu-1a payments:127.2.0.41 port 8443 eu-1b x:127.3.0.420 127.3.0.42:8443 eu-1c"))
+	shares := eval[[]string](b,
+		`['h1 .none', '.plots b.error'].map(s => document.querySelector(s).innerText.split(' ')[0])`)
+	if shares[0] != shares[1] {
+		t.Errorf("the headline and the plot have the shares %q, want the same", shares)
+	}
+	b.inspect("service-order")
+}
