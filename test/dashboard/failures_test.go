@@ -44,7 +44,7 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	})
 	b.open(node)
 	b.await("h1, title", `^Calls to payments fail\. · Muster Calls to payments fail\.$`)
-	b.await(".tabs", "Down 0 Failing 1 Partly down 0 In maintenance 0 Healthy 3$")
+	b.await(".tabs", "Down 0 Calls fail 1 Partly down 0 In maintenance 0 Healthy 3$")
 	b.await(".services .failing", "^payments canary pci 4 of 4 .* 10% of calls fail; p4 fails with status 500$")
 	b.await(".caution", `^Failed tries in the last 60 s: o1 of orders \(status 502\)\.$`)
 	// The points fill the plot from 0 to 100%.
@@ -58,7 +58,7 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 		"^success 79% status 5xx 18% status 4xx 2% timeout 1%$")
 	b.await("[aria-label=Version] tbody", `^2\.8\.0 81% 0% \d+ ms 2\.9\.0 19% 100% \d+ ms$`)
 	b.await(".instances tbody:has(.failing)",
-		`^Version 2\.9\.0 1 of 1 available p4 \S+ eu-1a pci canary failing with status 500 100 none$`)
+		`^Version 2\.9\.0 1 of 1 available p4 \S+ eu-1a pci canary fails calls with status 500 100 none$`)
 	b.inspect("failing-service")
 
 	// Any client can report any text, and call a service that does not exist.

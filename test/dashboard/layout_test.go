@@ -5,6 +5,7 @@ package dashboard
 import (
 	"net/http"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -35,4 +36,43 @@ func TestPageOfAServiceHasAnOrderAndRepeatsNothing(t *testing.T) {
 		t.Errorf("the headline and the plot have the shares %q, want the same", shares)
 	}
 	b.inspect("service-order")
+}
+
+func TestTwentyHealthyServicesFitOnOneScreen(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	names := strings.Fields(`accounts audit basket booking checkout currency email fares feature-flags fraud identity
+		invoices journey-planner ledger notifications payments recommendations search tickets web`)
+	for n, name := range names {
+		all := instances(name, 2+n%7)
+		all[0].Tags = []string{"http", "pci", "stable", "team-shop"}[:1+n%4]
+		register(t, node, all...)
+		if name != "web" {
+			reportSteadyCalls(t, node, "web", name, 5*time.Minute, uint64(1+7*n*n), 0)
+		}
+		if n%3 == 0 {
+			send(t, http.MethodPut, node+api.PathRollout(name), `{"version": "2.9.0"}`)
+		}
+	}
+	b.open(node)
+	b.await("h1", `^All 20 services are healthy\.$`)
+	b.await(".services [data-step]", `^(\S+ ){19}web$`)
+	b.await(".no-calls", "It calls")
+	b.await(".rollout-badge", "waiting")
+	b.inspect("twenty-services")
+	b.awaitOnScreen(".services tr")
+}
+
+func TestMapBeginsAtTheFailingServiceOnAPhone(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	reportPairs(t, node, smallShop)
+	b.resize(phone)
+	b.open(node + "/ui/#/calls")
+	b.awaitOnScreen(`.map [data-name="ledger"]`)
+
+	// New data does not undo the user's scrolling.
+	eval[int](b, "document.querySelector('.map').scrollLeft = 0")
+	b.pollCalls()
+	b.awaitOnScreen(`.map [data-name="web"]`)
 }

@@ -41,6 +41,7 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 
 	b.click(".partly a")
 	b.await(".unhealthy .output", `^<img src=x`)
+	b.await(".unhealthy .now", "^unhealthy .*, gets no calls")
 	b.inspect("state-long-text")
 	report(t, node, name, "t1", registry.Unhealthy, "another reason") // causes no event
 	b.await(".unhealthy .output", "^another reason$")

@@ -11,6 +11,9 @@ export const href = (...parts) => '#/' + parts.map(encodeURIComponent).join('/')
 export const link = (text, target) => h('a', {href: target}, text);
 export const serviceLink = name => link(name, href('services', name));
 
+export const brand = () => h('a', {class: 'brand', href: href('services'), 'aria-label': 'Muster'},
+  h('img', {src: 'icon.svg', alt: '', width: 22, height: 22}), h('span', {}, 'Muster'));
+
 /** A link that the keys j and k reach. */
 export const rowLink = (text, target) => h('a', {href: target, 'data-step': target, title: text}, text);
 
@@ -99,7 +102,7 @@ export const tagList = (tags = []) => tags.length > 0 && h('div', {class: 'tags'
 // Marks
 
 export const CONDITION_WORDS = {
-  healthy: 'healthy', warning: 'warning', unhealthy: 'unhealthy', failing: 'failing', unknown: 'unknown',
+  healthy: 'healthy', warning: 'warning', unhealthy: 'unhealthy', failing: 'fails calls', unknown: 'unknown',
   maintenance: 'in maintenance', absent: 'no longer registered',
 };
 
@@ -107,15 +110,17 @@ export const CONDITION_WORDS = {
 const SHAPES = {
   healthy: [['healthy', 0, 0, 4, 16]],
   warning: [['warning', 0, 0, 4, 4], ['warning', 0, 6, 4, 10]],
-  unhealthy: [['gone', 0, 0, 4, 16], ['unhealthy', -1, 11, 6, 5]],
-  failing: [['unhealthy', -1, 0, 6, 10], ['unhealthy', -1, 12, 6, 4]],
+  failing: [['failing', 0, 0, 4, 10], ['failing', 0, 12, 4, 4]],
   maintenance: [['maintenance', 0.5, 0.5, 3, 15]],
   unknown: [['unknown', 0, 0, 4, 4], ['unknown', 0, 6, 4, 4], ['unknown', 0, 12, 4, 4]],
   absent: [['unknown', -1, 13, 6, 3]],
 };
 
-const shape = (condition, left) =>
-  SHAPES[condition].map(([style, x, y, width, height]) => h('rect', {class: 'm-' + style, x: left + x, y, width, height}));
+// An unhealthy instance is crossed out, because it gets no calls. A failing one still stands, as an exclamation mark.
+function shape(condition, left) {
+  if (condition === 'unhealthy') return h('path', {class: 'm-unhealthy', d: `M${left - 1},4 l6,8 m0,-8 l-6,8`});
+  return SHAPES[condition].map(([style, x, y, width, height]) => h('rect', {class: 'm-' + style, x: left + x, y, width, height}));
+}
 
 export const mark = condition => h('svg', {class: 'mark', width: 6, height: 16, 'aria-hidden': 'true'}, shape(condition, 1));
 
@@ -155,7 +160,7 @@ function inProportion(conditions, limit) {
 export const legend = () => definitions('legend', [
   [[mark('healthy'), 'Healthy'], 'receives calls'],
   [[mark('warning'), 'Warning'], 'receives calls, but a check warns'],
-  [[mark('failing'), 'Failing'], 'passes its checks, but fails requests'],
+  [[mark('failing'), 'Fails calls'], 'although it passes its checks'],
   [[mark('unhealthy'), 'Unhealthy'], 'receives no calls'],
   [[mark('maintenance'), 'Maintenance'], 'disabled by a user'],
   [[mark('unknown'), 'Unknown'], 'no check has a result yet'],

@@ -3,7 +3,7 @@
 import {servicePath} from './api.js';
 import {callGraph} from './calls.js';
 import {cluster, nodeCondition} from './cluster.js';
-import {button, copyable, href, mark} from './components.js';
+import {brand, button, copyable, href, mark} from './components.js';
 import {$, h, patch, redraw} from './dom.js';
 import {SECOND, distinct, exactClock} from './format.js';
 import {handleKeys, showHelp} from './keyboard.js';
@@ -44,7 +44,7 @@ function topBar(section) {
   const health = `${nodes.filter(condition => condition === 'healthy').length} of ${nodes.length} nodes healthy`;
   const tab = (name, ...label) => h('a', {href: href(name), 'aria-current': name === section && 'page'}, label);
   return [
-    h('a', {class: 'brand', href: href('services')}, 'Muster'),
+    brand(),
     h('nav', {'aria-label': 'Main'},
       tab('services', 'Services'),
       tab('calls', 'Calls'),

@@ -18,6 +18,9 @@ const HEAD_LENGTH = 8;
 const LOCK = 'm-5,-1 h1 v-2 a4,4 0 0 1 8,0 v2 h1 v8 h-10 z m3,0 h4 v-2 a2,2 0 0 0 -4,0 z';
 const CROSS = 'm-6,-6 l12,12 m0,-12 l-12,12';
 
+// The mark for each kind of problem, the worst first.
+const MARKS = {down: 'unhealthy', calls: 'failing', instance: 'failing', checks: 'unhealthy'};
+
 const clamp = (value, min, max) => Math.max(min, Math.min(value, max));
 
 /** Returns the worst problem of a service, if it has one. */
@@ -59,6 +62,7 @@ export function serviceMap(calls, layout) {
   const arrows = drawn
     .sort((a, b) => isActive(a) - isActive(b) || isFailing(a) - isFailing(b)) // The last one is on top.
     .map(call => arrow(call, pointsOf(call, layout, columns), thickness(call), isActive(call)));
+  beginAtTrouble(boxes.map(([name]) => name), drawn);
 
   return [
     width > $('#main').clientWidth && h('p', {class: 'count'}, 'Scroll sideways to see the whole map.'),
@@ -70,6 +74,23 @@ export function serviceMap(calls, layout) {
     legend(drawn),
     unconnected([...state.services.keys()].filter(name => !places.has(name))),
   ];
+}
+
+let scrolledAtWidth; // of the window
+
+// Scrolls a map that does not fit to the service that fails. Afterwards the position is the user's, until the phone is turned.
+function beginAtTrouble(names, calls) {
+  if ($('.map') && scrolledAtWidth === innerWidth) return;
+  scrolledAtWidth = innerWidth;
+  // Failures spread to the callers on the left, so the last service is the likeliest cause.
+  const byKind = Object.keys(MARKS).map(kind => names.findLast(name => problemOf(name)?.kind === kind));
+  const worst = byKind.find(Boolean) ?? calls.find(isFailing)?.to;
+  if (!worst) return;
+  queueMicrotask(() => { // The map is on the page by then.
+    const map = $('.map');
+    const item = $(`[data-name="${CSS.escape(worst)}"]`, map).parentElement;
+    map.scrollLeft = item.offsetLeft - (map.clientWidth - item.offsetWidth) / 2;
+  });
 }
 
 const classes = (...names) => names.filter(Boolean).join(' ');
@@ -108,7 +129,7 @@ function serviceBox(name, tall) {
     onpointerenter: redraw, onpointerleave: redraw, onfocus: redraw, onblur: redraw,
   },
   h('b', {}, name),
-  tall ? [registered && strip(summaryOf(name), 6), h('span', {}, facts[0] ?? 'no callers')] : problem && mark(problem.style));
+  tall ? [registered && strip(summaryOf(name), 6), h('span', {}, facts[0] ?? 'no callers')] : problem && mark(MARKS[problem.kind]));
 }
 
 // Returns the points [x, y] of an arrow from the caller to the called service.
@@ -186,7 +207,7 @@ const legend = calls => h('ul', {class: 'map-legend'},
     h('li', {}, symbol('refused', 'cross', CROSS), 'Refused'),
   ],
   h('li', {}, h('i', {class: 'box unhealthy'}), 'Down, or calls to it fail'),
-  h('li', {}, h('i', {class: 'box warning'}), 'An instance is failing or unhealthy'),
+  h('li', {}, h('i', {class: 'box warning'}), 'An instance fails calls or is unhealthy'),
   h('li', {}, h('i', {class: 'box unregistered'}), 'Not registered'));
 
 function unconnected(names) {

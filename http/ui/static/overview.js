@@ -20,9 +20,9 @@ import {failedTries} from './tries.js';
 
 const MAX_ROWS = 100; // of the table, until the user asks for more
 const MAX_HEALTHY = 200; // likewise, of the list of healthy services
-const MAX_TALL_ROWS = 10; // With more services, the plots are one line high.
+const MAX_TALL_ROWS = 8; // With more services, the plots are one line high.
 
-const GROUPS = {down: 'Down', failing: 'Failing', partly: 'Partly down', maintenance: 'In maintenance', healthy: 'Healthy'};
+const GROUPS = {down: 'Down', failing: 'Calls fail', partly: 'Partly down', maintenance: 'In maintenance', healthy: 'Healthy'};
 
 const byName = (a, b) => compareNames(a.name, b.name);
 const share = ({available, all}) => available.length / (all.length || 1);

@@ -213,6 +213,7 @@ function row(view, instance, hour) {
     h('td', {class: 'now'},
       h('b', {}, CONDITION_WORDS[condition]), ' ',
       condition === 'failing' ? `with ${instance.failsWith}` : h('span', {}, age(conditionSince(instance))),
+      condition === 'unhealthy' && h('span', {}, ', gets no calls'),
       h('span', {class: 'output'}, evidence(instance))),
     h('td', {class: 'num weight'}, weight),
     h('td', {class: 'num two-lines lease'},

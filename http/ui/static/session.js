@@ -1,7 +1,7 @@
 // Signing in to a secure cluster with a token, and signing out.
 
 import {Problem, read, storeToken, storedToken, url} from './api.js';
-import {button, href, message} from './components.js';
+import {brand, button, message} from './components.js';
 import {$, h, patch} from './dom.js';
 import {sentence} from './format.js';
 import {user} from './state.js';
@@ -17,7 +17,7 @@ export async function signIn() {
     if (error.status !== 401) return undefined;
     const failure = storedToken() && 'You were signed out. ' + describe(error);
     if (failure) storeToken('');
-    patch($('header'), h('a', {class: 'brand', href: href('services')}, 'Muster'));
+    patch($('header'), brand());
     document.title = 'Sign in · Muster';
     return new Promise(resolve => isSecureContext ? showForm(failure, resolve) : patch($('#main'), needsHTTPS()));
   }
