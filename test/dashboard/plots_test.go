@@ -41,7 +41,7 @@ func TestPlotsShowCallsAndStatusChanges(t *testing.T) {
 	b.inspect("plots-overview")
 
 	b.click(".failing a")
-	b.await(".plots", `^Calls since .* Calls per second \d+/s last 60 s .* Failed calls 5% .* Latency, p99 100 ms `)
+	b.await(".plots", `^Calls since .* Calls per second 20/s last 60 s .* Failed calls 5% .* Latency, p99 100 ms `)
 	b.await(".plot .change.unhealthy", "")
 	b.inspect("plots-service")
 
@@ -115,6 +115,5 @@ func TestPlotsCountOnlyReadableCallers(t *testing.T) {
 	b.signIn(node.createToken("team", auth.Permissions{Read: auth.Patterns{"fare*"}}).Secret)
 	b.await(`.measure [aria-label="at most 3/s"]`, "")
 	b.show("services/fares")
-	b.await(`[aria-valuetext*="Calls per second: 3/s"]`, "")
-	b.await(".plots", `Your token shows only fare\*\..* Calls per second (3|[12](\.\d)?)/s`)
+	b.await(".plots", `Your token shows only fare\*\..* Calls per second 3/s`)
 }

@@ -3,13 +3,13 @@
 import {now, write} from './api.js';
 import {button, columnHead, definitions, mark, message, time} from './components.js';
 import {h} from './dom.js';
-import {feed, feedEntry} from './feed.js';
 import {DAY, SECOND, bytes, clock, count, distinct, duration, exactClock, list, number, parseDuration, sentence}
   from './format.js';
 import {adviceWithoutLeader, quorumOf, responds, unavailable, votersOf} from './notices.js';
 import {nodeIsDown, nodeName, poll, pollCluster, state, user} from './state.js';
 
 const MAX_LOST_LEADERS = 2; // in a day, for a cluster that counts as stable
+const FEED_LENGTH = 10; // events, until the user asks for more
 const EXPIRY_WARNING = 30 * DAY; // as in muster doctor
 
 const names = nodes => list(nodes.map(node => node.id));
@@ -34,9 +34,7 @@ export function cluster(view) {
       definitions('questions', nodeIsDown() ? [] : [...questions, ['Are the certificates valid?', certificateAnswer(c)]]),
       nodeTable(view, c),
       view.failure && h('p', {class: 'error rest', role: 'alert'}, view.failure)),
-    feed(view, 'What happened',
-      !maySeeEvents() && h('p', {class: 'count'}, 'Elections, starts and stops need a token that was created with --metrics.'),
-      events ?? [], eventEntry));
+    eventColumn(view, events ?? []));
 }
 
 // Questions
@@ -232,6 +230,18 @@ const EVENTS = {
   lost_vote: ['warning', 'lost its vote'],
   node_removed: ['absent', 'was removed'],
 };
+
+function eventColumn(view, events) {
+  const length = view.feedLength ?? FEED_LENGTH;
+  return h('aside', {class: 'rail', 'aria-labelledby': 'feed-title'},
+    h('h2', {id: 'feed-title'}, 'What happened'),
+    !maySeeEvents() && h('p', {class: 'count'}, 'Elections, starts and stops need a token that was created with --metrics.'),
+    h('ol', {class: 'feed'}, events.slice(0, length).map(eventEntry)),
+    events.length > length && button('Show earlier changes', () => view.feedLength = length + 3 * FEED_LENGTH));
+}
+
+const feedEntry = (when, condition, title, ...lines) => h('li', {class: 'node-event'},
+  when, mark(condition), h('div', {}, h('b', {}, title), lines.map(line => line && h('span', {}, line))));
 
 function eventEntry(event) {
   const [condition, what] = EVENTS[event.type] ?? ['unknown', event.type];

@@ -23,6 +23,11 @@ const isStarting = instance => !instance.reported && instance.checks?.some(c => 
 /** Reports whether at least 1% of the calls fail. The CLI has the same rule. */
 export const isFailing = calls => calls.failed >= 0.01;
 
+const SERVICE_RULES = ['policy', 'rollout', 'incident', 'incident_ended'];
+
+/** Reports whether a transition concerns an instance, and not a whole service. */
+export const hasInstance = transition => !SERVICE_RULES.includes(transition.cause.rule);
+
 export const ids = instances => instances.map(instance => instance.id);
 
 /** Returns since when an instance has its condition. A warning does not change the status, so its check has the time. */

@@ -36,9 +36,16 @@ export const distinct = values => [...new Set(values)];
 /** Turns a message of the API into a sentence. Node names such as n1 keep their case. */
 export const sentence = text => text.replace(/^[a-z](?=[a-z]*[ :])/, first => first.toUpperCase()).replace(/\.?$/, '.');
 
+export const exactTimeOfDay = time => new Date(time).toTimeString().slice(0, 8);
+export const timeOfDay = time => exactTimeOfDay(time).slice(0, 5);
+
+/** Returns "Mon, Dec 14". */
+export const dayOf = new Intl.DateTimeFormat('en', {weekday: 'short', day: 'numeric', month: 'short'}).format;
+export const dayAndClock = time => `${dayOf(time)}, ${timeOfDay(time)}`;
+
 /** Returns "02:51", or "Dec 14, 02:51" if that was too long ago to be clear. */
-export const clock = time => datePrefix(time) + new Date(time).toTimeString().slice(0, 5);
-export const exactClock = time => datePrefix(time) + new Date(time).toTimeString().slice(0, 8);
+export const clock = time => datePrefix(time) + timeOfDay(time);
+export const exactClock = time => datePrefix(time) + exactTimeOfDay(time);
 
 function datePrefix(time) {
   if (Math.abs(now() - new Date(time)) < 20 * HOUR) return '';

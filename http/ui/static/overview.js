@@ -5,9 +5,9 @@ import {
   age, button, columnHead, command, groupRow, href, legend, mark, message, rowLink, searchField, searchText, searchWords,
   serviceLink, strip, tagList,
 } from './components.js';
-import {earliest, isFailing, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
+import {earliest, hasInstance, isFailing, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
-import {hasInstance, overviewFeed, removedByCheck} from './feed.js';
+import {feed, sinceYesterday} from './feed.js';
 import {HOUR, MINUTE, clock, compareNames, count, distinct, duration, list, number} from './format.js';
 import {callsWarning, readLimit} from './notices.js';
 import {MEASURES, axisFor, currentPoint, plotCells, seriesProblem} from './plots.js';
@@ -88,6 +88,7 @@ export function overview(view) {
       h('p', {class: 'lead'}, whereToLook(view, all, groups, failedMachines), ' ', readLimit()),
       failedTries(calledServices()),
       callsWarning(),
+      sinceYesterday(),
       h('div', {class: 'tools'},
         searchField(view, 'Find services', 'Name, tag, instance or address'),
         tabs(view, all, groups),
@@ -99,7 +100,7 @@ export function overview(view) {
       filtered && !rows.length && h('p', {key: 'none', class: 'rest count'},
         'No service matches. The search looks at names, tags, versions, zones, instance ids and addresses.'),
       listsHealthy && groups.healthy.length > 0 && healthyList(view, groups.healthy)),
-    overviewFeed(view, history, failedMachines));
+    feed(view));
 }
 
 const matches = (summary, words) => words.every(word =>
@@ -108,6 +109,9 @@ const matches = (summary, words) => words.every(word =>
 // The last transitions of services that lost all instances to expired leases. The registry no longer lists them.
 const expiredServices = () => [...latestTransitions().values()]
   .filter(t => t.cause.rule === 'lease_reaped' && now() - t.time < HOUR && !state.services.has(t.service));
+
+// The registry also uses the rule lease_reaped if it removes an instance because of a check.
+const removedByCheck = ({evidence}) => /the check has been unhealthy/.test(evidence);
 
 // The names of services that are not registered but should be: their leases have expired, or calls to them fail.
 const missingServices = () => distinct([...expiredServices(), ...calledServices().filter(isFailing)].map(s => s.service))

@@ -121,7 +121,7 @@ function figures({version, canary, rest}) {
   }
   const heads = ['Calls', 'Failed', '4xx', 'Median', 'p90', 'Crashes'];
   return h('table', {'aria-label': 'Figures of the rollout'},
-    h('caption', {}, 'Counted by the rollout, not over the last minute'),
+    h('caption', {}, 'First tries during the whole rollout'),
     h('thead', {}, h('tr', {}, columnHead('Version'), heads.map(head => columnHead(head, 'num')))),
     h('tbody', {}, row(version, canary, rest), row('The rest', rest, canary)));
 }

@@ -10,7 +10,7 @@ import {
   isUnresponsive, outages, placeOf, summarizeAll, summaryOf,
 } from './diagnosis.js';
 import {h, isInUse, memoize, redraw, redrawAndFocus} from './dom.js';
-import {serviceFeed} from './feed.js';
+import {feed} from './feed.js';
 import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, subject}
   from './format.js';
 import {callsWarning, noPermission} from './notices.js';
@@ -51,7 +51,7 @@ export function service(view, name) {
       h('section', {key: 'clients', class: 'clients'},
         h('h2', {}, 'Clients'),
         h('p', {class: 'relations'}, relations(name), watchers.data && watcherList(view, watchers.data.watchers)))),
-    serviceFeed(view, history));
+    feed(view, name));
 }
 
 // The summary in words
@@ -101,7 +101,8 @@ function explanation(summary) {
     const callers = list(callersOf(name)).join('');
     sentences.push(`Bring an instance back, or start another. Until then every call${callers && ' from ' + callers} fails.`);
   }
-  const latest = Math.max(changed, historyOf(name).transitions[0]?.time ?? 0); // The history includes removed instances.
+  const lastChange = historyOf(name).transitions.find(t => !t.cause.incident); // The history includes removed instances.
+  const latest = Math.max(changed, lastChange?.time ?? 0);
   return sentences.join(' ') || `The last change was at ${exactClock(latest)}.`;
 }
 

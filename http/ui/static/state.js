@@ -158,7 +158,7 @@ function addPoints({step, services}) {
 class History {
   transitions = []; // newest first, with times in milliseconds
   completeSince = Infinity; // older transitions may be missing
-  loaded = false;
+  changedAt = performance.now(); // when the watch last brought transitions, or may have missed some
   #index = 0; // of the state that was loaded
   #request = {due: 0};
 
@@ -171,7 +171,6 @@ class History {
     if (!state.watching || performance.now() < this.#request.due) return this;
     const filter = this.service && '&service=' + encodeURIComponent(this.service);
     refresh(this.#request, `transitions?limit=${MAX_TRANSITIONS}&min_index=${state.index}${filter}`, Infinity, response => {
-      this.loaded = true;
       this.#index = response.index;
       this.completeSince = Date.parse(response.complete_since) || 0;
       this.#set([...this.transitions.filter(t => t.index > response.index), ...response.transitions.map(parseTime)]);
@@ -179,17 +178,15 @@ class History {
     return this;
   }
 
-  /** Whether the token may read the service only because it is public. */
-  get forbidden() {
-    return this.#request.error?.status === 403;
-  }
-
   reload() {
     this.#request = {due: 0};
+    this.changedAt = performance.now();
   }
 
   add(transitions) {
-    const added = transitions.filter(t => t.index > this.#index && (!this.service || t.service === this.service));
+    const own = transitions.filter(t => !this.service || t.service === this.service);
+    if (own.length) this.changedAt = performance.now();
+    const added = own.filter(t => t.index > this.#index);
     if (added.length) this.#set([...added.map(parseTime), ...this.transitions]);
   }
 
