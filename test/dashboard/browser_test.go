@@ -113,6 +113,12 @@ func (b *browser) click(selector string) {
 	eval[bool](b, "document.querySelector(%q).click(), true", selector)
 }
 
+func (b *browser) focus(selector string) {
+	b.t.Helper()
+	b.await(selector, "")
+	eval[bool](b, "document.querySelector(%q).focus(), true", selector)
+}
+
 // await waits until a selector matches elements, and their text matches a regular expression.
 func (b *browser) await(selector, pattern string) {
 	b.t.Helper()

@@ -148,7 +148,7 @@ func TestBusyMorningDoesNotHideAnIncident(t *testing.T) {
 	b.await(".feed", `\w{3}, \w{3} \d+ \d\d:\d\d ledger: <img src=x> turned unhealthy$`)
 	b.inspect("history-week")
 	b.click(".periods :first-child")
-	b.await(".feed", "15 routine changes$")
+	b.await(".feed", "s9 started 40 routine changes$")
 	b.await("#since-yesterday", summary)
 
 	b.resize(phone)
@@ -192,7 +192,7 @@ func TestSentenceOpensAndStaysOpen(t *testing.T) {
 	register(t, node, payments[:2]...)
 	b.open(node)
 	b.await(".event", `^\d\d:\d\d payments 2\.8\.0 started on 2 machines$`)
-	eval[bool](b, "document.querySelector('.feed summary').focus(), true")
+	b.focus(".feed summary")
 	b.press(kb.Enter)
 	b.await(".feed [open]", `By 127\.0\.0\.1, Go-http-client\S+ Instances p1 at 127\.1\.0\.40`)
 

@@ -41,11 +41,12 @@ func TestPlotsShowCallsAndStatusChanges(t *testing.T) {
 	b.inspect("plots-overview")
 
 	b.click(".failing a")
-	b.await(".plots", `^Calls since .* Calls per second 20/s last 60 s .* Failed calls 5% .* Latency, p99 100 ms `)
+	b.await(".plots", `^Calls since .* Calls per second \d+/s last 60 s .* Failed calls 5% .* Latency, p99 100 ms `)
 	b.await(".plot .change.unhealthy", "")
 	b.inspect("plots-service")
 
-	eval[bool](b, "document.querySelector('[role=slider]').focus(), true")
+	b.focus("[role=slider]")
+	b.await(".plots", `Calls per second 20/s at .* Failed calls 5% at .* Latency, p99 100 ms at `)
 	b.press(kb.Home + strings.Repeat(kb.ArrowRight, 2))
 	b.await(`[aria-valuetext*="Calls per second: 20/s; Failed calls: 5%; Latency, p99: 100 ms"]`, "")
 	b.press(kb.End)
@@ -115,5 +116,6 @@ func TestPlotsCountOnlyReadableCallers(t *testing.T) {
 	b.signIn(node.createToken("team", auth.Permissions{Read: auth.Patterns{"fare*"}}).Secret)
 	b.await(`.measure [aria-label="at most 3/s"]`, "")
 	b.show("services/fares")
+	b.focus("[role=slider]")
 	b.await(".plots", `Your token shows only fare\*\..* Calls per second 3/s`)
 }

@@ -45,7 +45,7 @@ export function feed(view, service) {
     unfold(view, [event]);
   }
   return h('aside', {class: 'rail', 'aria-labelledby': 'feed-title'},
-    h('div', {class: 'rail-head'}, h('h2', {id: 'feed-title', tabindex: -1}, 'What happened'), periodChooser()),
+    h('div', {class: 'rail-head'}, h('h2', {id: 'feed-title', tabindex: -1}, 'What happened'), periodChooser(view)),
     data && timeline(data, period, show),
     doubt && h('p', {class: 'history-note'}, doubt),
     data?.more && h('p', {class: 'history-note'}, 'There are too many events. The oldest ones are left out.'),
@@ -53,8 +53,12 @@ export function feed(view, service) {
     h('ol', {class: 'feed'}, data && items(view, data.events, service)));
 }
 
-function periodChooser() {
-  const tab = choice => button(choice.label, () => period = choice,
+function periodChooser(view) {
+  function choose(choice) {
+    period = choice;
+    view.unfoldedEvents.clear(); // They would push the rest of the new period off the screen.
+  }
+  const tab = choice => button(choice.label, () => choose(choice),
     {'aria-pressed': String(choice === period), title: sentence(choice.words)});
   return h('div', {class: 'periods', role: 'group', 'aria-label': 'Period'}, Object.values(PERIODS).map(tab));
 }

@@ -20,7 +20,7 @@ const RIGHT = WIDTH - 6;
 const ROW_HEIGHT = 20;
 const MIN_SPAN_WIDTH = 4;
 const TARGET_MARGIN = 6; // around a mark, for the pointer
-const NOW_WIDTH = 40; // in which the label of a tick would touch "now"
+const NOW_WIDTH = 58; // in which the label of a tick would touch "now"
 const QUARTER = 15 * MINUTE; // Every time zone is a multiple of it.
 
 /** Draws the data of pollEvents. A click on a mark calls show with its event. The keyboard reaches the same events in the list. */
@@ -37,8 +37,8 @@ export function timeline({events, completeSince}, period, show) {
     h('line', {class: 'grid', x1: LEFT, x2: RIGHT}),
     byKind[kind]?.map(event => eventMark(event, x, show)));
   const tick = ({time, label}) => [
-    h('line', {class: 'grid', x1: x(time), x2: x(time), y2: bottom + 2}),
-    x(time) < RIGHT - NOW_WIDTH && h('text', {x: x(time), y: bottom + 16, 'text-anchor': 'middle'}, label),
+    h('line', {class: 'grid', x1: x(time), x2: x(time), y2: bottom + 6}),
+    x(time) < RIGHT - NOW_WIDTH && h('text', {x: x(time) + 3, y: bottom + 16}, label),
   ];
   const label = `Incidents, releases and crashes in ${period.words}`;
   return h('svg', {class: 'chart', viewBox: `0 0 ${WIDTH} ${bottom + 20}`, role: 'img', 'aria-label': label},
