@@ -42,7 +42,7 @@ export function callGraph(view, name, next) {
     focused && columns(all, focused, next),
     layout && serviceMap(data.calls, layout),
     (focused || layout) && h('div', {key: 'rankings', class: 'pair'},
-      ranking('Highest failure rates of all services', all.filter(isFailing), 'All failure rates are below 1%.'),
+      ranking('Highest failure rates of all services', all.filter(isFailing), 'Few or no calls fail.'),
       ranking('Slowest calls of all services', slowestFirst(data.calls), 'No latency was reported.')));
 }
 
@@ -99,7 +99,7 @@ function mapHeadline(calls) {
     instance.length && `${few(instance)} ${instance.length > 1 ? 'have failing instances' : 'has a failing instance'}.`);
   if (problems) return problems;
   if (!hasAllCalls()) return 'Some reports of calls are missing.';
-  return calls.every(call => !call.failed) ? 'All reported calls succeed.' : 'Less than 1% of the reported calls fail.';
+  return calls.every(call => !call.failed) ? 'All reported calls succeed.' : 'Almost all reported calls succeed.';
 }
 
 function serviceHeadline(name, calls) {

@@ -20,8 +20,8 @@ export const isAvailable = instance => instance.status === 'healthy' && !instanc
 // A new instance that waits for its first check is no loss.
 const isStarting = instance => !instance.reported && instance.checks?.some(c => c.status === 'unknown' && !c.output);
 
-/** Reports whether at least 1% of the calls fail. The CLI has the same rule. */
-export const isFailing = calls => calls.failed >= 0.01;
+/** Reports whether too many calls fail. The node decides that, by the rule that it also has for incidents. */
+export const isFailing = calls => Boolean(calls.failing);
 
 const SERVICE_RULES = ['policy', 'rollout', 'incident', 'incident_ended'];
 

@@ -200,7 +200,7 @@ const symbol = (style, kind, shape) =>
 
 const legend = calls => h('ul', {class: 'map-legend'},
   h('li', {}, h('i', {class: 'line'}), 'Wider: more calls'),
-  h('li', {}, h('i', {class: 'line bad'}), '1% or more fail'),
+  h('li', {}, h('i', {class: 'line bad'}), 'Calls fail'),
   calls.some(securityText) && [
     h('li', {}, symbol(null, 'lock', LOCK), 'Encrypted'),
     h('li', {}, symbol('would_be_refused', 'cross', CROSS), 'Would be refused'),
