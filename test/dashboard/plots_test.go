@@ -46,6 +46,7 @@ func TestPlotsShowCallsAndStatusChanges(t *testing.T) {
 	b.inspect("plots-service")
 
 	b.focus("[role=slider]")
+	b.press(kb.ArrowLeft)
 	b.await(".plots", `Calls per second 20/s at .* Failed calls 5% at .* Latency, p99 100 ms at `)
 	b.press(kb.Home + strings.Repeat(kb.ArrowRight, 2))
 	b.await(`[aria-valuetext*="Calls per second: 20/s; Failed calls: 5%; Latency, p99: 100 ms"]`, "")
@@ -117,5 +118,6 @@ func TestPlotsCountOnlyReadableCallers(t *testing.T) {
 	b.await(`.measure [aria-label="at most 3/s"]`, "")
 	b.show("services/fares")
 	b.focus("[role=slider]")
+	b.press(kb.ArrowLeft)
 	b.await(".plots", `Your token shows only fare\*\..* Calls per second 3/s`)
 }
