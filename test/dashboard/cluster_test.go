@@ -72,7 +72,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	register(t, n1.HTTP, instances("latecomer", 1)...)
 	n2.Start()
 	b.await(".healthy-list", "latecomer")
-	b.await(".feed", "latecomer l1 registered")
+	b.await(".feed", `latecomer 2\.8\.0: l1 started`)
 	b.await("#fresh", "^Live from n2$")
 }
 

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"regexp"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -125,6 +126,13 @@ func (b *browser) point(selector string) {
 	run(b, chromedp.MouseClickXY(at[0], at[1]))
 }
 
+// openEvent clicks the latest sentence of the history that contains a text.
+func (b *browser) openEvent(text string) {
+	b.t.Helper()
+	b.await(".feed summary", regexp.QuoteMeta(text))
+	eval[bool](b, "[...document.querySelectorAll('summary')].find(e => e.innerText.includes(%q)).click(), true", text)
+}
+
 func TestBusyMorningDoesNotHideAnIncident(t *testing.T) {
 	b := newBrowser(t)
 	b.open(startInventedPast(t, badNightAndBusyMorning()).url)
@@ -191,7 +199,7 @@ func TestSentenceOpensAndStaysOpen(t *testing.T) {
 	payments := instances("payments", 3)
 	register(t, node, payments[:2]...)
 	b.open(node)
-	b.await(".event", `^\d\d:\d\d payments 2\.8\.0 started on 2 machines$`)
+	b.await(".event.k-change", `^\d\d:\d\d payments 2\.8\.0 started on 2 machines$`)
 	b.focus(".feed summary")
 	b.press(kb.Enter)
 	b.await(".feed [open]", `By 127\.0\.0\.1, Go-http-client\S+ Instances p1 at 127\.1\.0\.40`)

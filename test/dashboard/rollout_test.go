@@ -107,7 +107,7 @@ func TestRolloutIsShownUntilItsVerdict(t *testing.T) {
 	bad.callUntil(0)
 	b.await(".rollout", `^3\.0\.0 was rolled back .* calls failed \(80%\)`)
 	b.await("h1", `^payments version 3\.0\.0 failing$`)
-	b.await(".feed li", `Rollout 3\.0\.0 rolled back: `)
+	b.await(".event.k-rollback", `payments 3\.0\.0 rolled back: `)
 	b.inspect("rollout-rolled-back")
 	b.show("services")
 	b.await(".rollout-badge", `3\.0\.0 rolled back$`)

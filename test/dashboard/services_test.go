@@ -36,7 +36,9 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	report(t, node, name, "t1", registry.Unhealthy, markup)
 	b.await("h1", `^1 service has lost instances\.$`)
 	b.await(".partly", "1 of 2.* t1 is reported as unhealthy")
-	b.await("#feed-title", "^1 instance lost in 30 minutes$")
+	b.await(".event.k-unhealthy", `t1 turned unhealthy \(<img src=x`)
+	b.await(".chart .k-unhealthy", "")
+	b.await("#since-yesterday", "^Since yesterday: 1 ")
 	b.await("#announcement", "lost instances")
 
 	b.click(".partly a")
@@ -47,10 +49,11 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	b.await(".unhealthy .output", "^another reason$")
 	send(t, http.MethodDelete, instanceURL(node, name, "t1"), "")
 	b.await("h1", "1 of 1 instance available")
-	b.await(".feed li:first-child", `t1 no longer registered deregistered by 127\.0\.0\.1`)
+	b.openEvent("t1 stopped")
+	b.await(".feed [open]", `By 127\.0\.0\.1`)
 	register(t, node, instances(name, 1)...)
 	send(t, http.MethodDelete, instanceURL(node, name, "t1")+"?exit=status+3", "")
-	b.await(".feed li:first-child", "t1 no longer registered exited without being told to stop status 3")
+	b.await(".event.k-crash", "t1 crashed with status 3")
 
 	// A service whose last lease has expired disappears from the registry. The page must not look healthy then.
 	last := instances(name, 2)[1]
@@ -86,7 +89,7 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 
 	register(t, node, payments[1])
 	b.show("services/payments")
-	b.await(".feed b", "^p2 healthy p1 unhealthy p1 healthy$")
+	b.await(".event p", `^payments 2\.8\.0: p1 turned unhealthy payments 2\.8\.0 started on 2 machines$`)
 	restore, err := http.NewRequestWithContext(t.Context(), http.MethodPut, node+"/v1/cluster/snapshot",
 		bytes.NewReader(snapshot.Body))
 	if err != nil {
@@ -96,7 +99,7 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 	if r, err := testcluster.Send(restore); err != nil || r.Status != http.StatusOK {
 		t.Fatalf("restore: %v, %s, want status 200", err, r.Body)
 	}
-	b.await(".feed", "p2 no longer registered removed by the restore")
+	b.await(".feed", "p2 got removed by the restore")
 
 	// The user returns to the tab, and the new watch gets no response.
 	b.show("services")
@@ -154,7 +157,7 @@ func TestOutageIsExplained(t *testing.T) {
 	b.await("h1", `^refunds is down\. Calls to 3 services fail\. 2 other services have lost instances\.$`)
 	b.await(".lead", `^All 7 instances at 127\.2\.0\.31 have failed.*Look at that machine first\.$`)
 	b.await(".services", "[23] instances unresponsive but kept")
-	b.await(".feed", `7 instances failed all at 127\.2\.0\.31`)
+	b.await(".feed", `7 instances at 127\.2\.0\.31 turned unhealthy`)
 	b.inspect("overview")
 	b.click(".lead button")
 	b.await(".tools .count", "^5 services$")
@@ -165,12 +168,13 @@ func TestOutageIsExplained(t *testing.T) {
 	b.await(".instances [data-step]", "^p5 p8 p3 p9 p1 p2 p4 p6 p7$")
 	b.await(".group", `^Version 2\.8\.0 5 of 8 available Version 2\.9\.0-rc1 1 of 1 available$`)
 	b.await(".relations", `^Called by booking and checkout\. Calls .* No client watches it\.$`)
-	b.await(".feed", "p5, p8 unhealthy")
+	b.openEvent("2 instances failed a health check")
+	b.await(".feed [open]", `(p[58] at 127\.2\.0\.31: unhealthy ){2}`)
 	b.inspect("service")
 
 	b.show("services/refunds")
 	b.await(".lead", `Until then every call from admin and checkout fails\.$`)
-	b.await(".feed", "r1, r2 unhealthy")
+	b.await(".feed", `refunds 2\.8\.0: 2 instances failed a health check`)
 	b.inspect("state-all-unhealthy")
 
 	b.show("services/gate-scanner")
@@ -205,7 +209,7 @@ func TestKeyboard(t *testing.T) {
 	b.await(".switch[aria-checked=true]:focus", "")
 	b.await(".instances [data-step]", "^p1 p2 p3$")
 	b.press(kb.Enter)
-	b.await(".feed li:first-child", "p1 healthy back from maintenance")
+	b.await(".event", "p1 left maintenance")
 
 	eval[bool](b, "history.back(), true")
 	b.await(".services :focus", "^payments$")
@@ -237,7 +241,7 @@ func TestLargeServiceListsOnlyTrouble(t *testing.T) {
 	b.open(node + "/ui/#/services/units")
 	b.await("h1", "^units 9,973 of 10,000 instances available$")
 	b.await(".instances [data-step]", `^(u\d+ ?){15}$`)
-	b.await(".feed", "27 instances unhealthy")
+	b.await(".feed", "27 instances stopped sending heartbeats")
 	b.inspect("state-10000-instances")
 	b.click(".rest button")
 	b.await(".instances [data-step]", `^(u\d+ ?){27}$`)

@@ -150,7 +150,9 @@ func TestSignInAndOut(t *testing.T) {
 	b.await("#curl code", `^echo "Authorization: Bearer \$MUSTER_TOKEN" \| curl -H @- 'https://`)
 	b.click(".switch")
 	b.press(kb.Enter)
-	b.await(".feed", `by token shop \(`+token.ID+`\) from 127\.0\.0\.1, a browser .* by operator ana`)
+	b.openEvent("went into maintenance")
+	b.openEvent("started on 2 machines")
+	b.await(".feed", `By token shop \(`+token.ID+`\) from 127\.0\.0\.1, a browser .* By operator ana`)
 	b.inspect("signed-in")
 	b.expectNowhere(token.Secret)
 
