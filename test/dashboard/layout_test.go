@@ -59,6 +59,7 @@ func TestTwentyHealthyServicesFitOnOneScreen(t *testing.T) {
 	b.await(".services [data-step]", `^(\S+ ){19}web$`)
 	b.await(".no-calls", "It calls")
 	b.await(".rollout-badge", "waiting")
+	b.await("#since-yesterday", "^Since yesterday")
 	b.inspect("twenty-services")
 	b.awaitOnScreen(".services tr")
 }

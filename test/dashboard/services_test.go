@@ -169,7 +169,7 @@ func TestOutageIsExplained(t *testing.T) {
 	b.await(".group", `^Version 2\.8\.0 5 of 8 available Version 2\.9\.0-rc1 1 of 1 available$`)
 	b.await(".relations", `^Called by booking and checkout\. Calls .* No client watches it\.$`)
 	b.openEvent("2 instances failed a health check")
-	b.await(".feed [open]", `(p[58] at 127\.2\.0\.31: unhealthy ){2}`)
+	b.await(".feed [open]", `Instances p5 at 127\.2\.0\.31 p8 at 127\.2\.0\.31 Seen by n`)
 	b.inspect("service")
 
 	b.show("services/refunds")
@@ -299,6 +299,7 @@ func TestInstancesOfConsulsAPIAreShown(t *testing.T) {
 	b.await("main", "is on a host that fails a check")
 	b.show("services/web")
 	b.await(".unhealthy .output", "^the check disk of the host does not pass")
+	b.await(".lead", `^web:127\.0\.0\.1 is on a host`)
 	b.click(`[data-step="web:127.0.0.1"]`)
 	b.await("main", "unhealthy after 1h without a report")
 	b.inspect("state-consul")

@@ -52,12 +52,6 @@ export const searchWords = view => view.search.toLowerCase().split(/\s+/).filter
 
 export const hostPort = ({address, port}) => address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`;
 
-/** Reports whether an id such as web:10.0.0.7 shows an address. That id does not show 10.0.0.70, nor the reverse. */
-export function hasAddress(id, address) {
-  const words = text => ` ${text.replace(/[^a-z\d.]+/gi, ' ').trim()} `;
-  return words(id).includes(words(address));
-}
-
 /** What a search finds in an instance. */
 export const searchText = memoize(instance =>
   [instance.id, hostPort(instance), instance.zone, instance.tags, instance.metadata?.version].join(' ').toLowerCase());

@@ -143,7 +143,15 @@ export const isUnresponsive = instance => failureOf(instance) === FAILURES.unres
 export const failures = unhealthy =>
   [...Map.groupBy(unhealthy, failureOf)].map(([verbs, instances]) => ({verbs, instances, place: placeOf(instances)}));
 
+/** Reports whether an id such as web:10.0.0.7 shows an address. That id does not show 10.0.0.70, nor the reverse. */
+export function hasAddress(id, address) {
+  const words = text => ` ${text.replace(/[^a-z\d.]+/gi, ' ').trim()} `;
+  return words(id).includes(words(address));
+}
+
 export function placeOf(instances) {
+  const idTellsPlace = instances.length === 1 && hasAddress(instances[0].id, instances[0].address);
+  if (idTellsPlace) return '';
   const shared = field => instances.every(instance => instance[field] === instances[0][field]) && instances[0][field];
   if (shared('address')) return ' at ' + shared('address');
   return shared('zone') ? ' in ' + shared('zone') : '';

@@ -1,7 +1,7 @@
 // One event of the history: its symbol, its sentence, and what opens on a click.
 
-import {CONDITION_WORDS, definitions, hasAddress, serviceLink, time} from './components.js';
-import {hasInstance} from './diagnosis.js';
+import {definitions, serviceLink, time} from './components.js';
+import {hasAddress, hasInstance} from './diagnosis.js';
 import {h, redraw} from './dom.js';
 import {compareNames, count, dayOf, distinct, exactTimeOfDay, timeOfDay} from './format.js';
 
@@ -42,11 +42,12 @@ function particulars(event) {
   const causes = event.transitions.map(transition => transition.cause);
   const instances = event.transitions.filter(hasInstance).map(transition => instanceLine(transition, event));
   const blamed = causes.flatMap(cause => cause.incident?.instances ?? []);
+  const furtherEvidence = causes.map(cause => cause.evidence).filter(evidence => !event.text.includes(evidence));
   return definitions(null, [
     ['When', when(event)],
-    ['By', lines(causes.map(cause => cause.by && origin(cause.by)))],
-    ['Instances', lines([...instances, ...blamed])],
-    ['Recorded', lines(causes.map(cause => cause.evidence))],
+    [event.kind === 'crash' ? 'Reporter' : 'By', lines(causes.map(cause => cause.by && origin(cause.by)))],
+    ['Instances', lines([...instances, ...blamed].sort(compareNames))],
+    ['Recorded', lines(furtherEvidence)],
     ['Seen by', distinct(causes.flatMap(cause => cause.seen_by ?? [])).sort(compareNames).join(', ')],
     ['Not shown', event.more_transitions && count(event.more_transitions, 'more change')],
   ]);
@@ -70,8 +71,8 @@ function origin({identity, address, user_agent: userAgent}) {
   return userAgent ? `${who}, ${userAgent.replace(/^Mozilla.*/, 'a browser')}` : who;
 }
 
-function instanceLine({service, id, address, to}, event) {
+function instanceLine({service, id, address}, event) {
   const name = event.service ? id : `${service} ${id}`;
   const place = address && !hasAddress(id, address) ? ` at ${address}` : '';
-  return `${name}${place}: ${CONDITION_WORDS[to]}`;
+  return name + place;
 }

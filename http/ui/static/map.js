@@ -89,7 +89,7 @@ function beginAtTrouble(names, calls) {
   queueMicrotask(() => { // The map is on the page by then.
     const map = $('.map');
     const item = $(`[data-name="${CSS.escape(worst)}"]`, map).parentElement;
-    map.scrollLeft = item.offsetLeft + item.offsetWidth + MARGIN - map.clientWidth; // leaves room for its callers
+    map.scrollLeft = item.offsetLeft + item.offsetWidth + HEAD_LENGTH - map.clientWidth; // leaves room for its callers
   });
 }
 

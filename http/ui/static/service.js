@@ -2,16 +2,16 @@
 
 import {now, servicePath, write} from './api.js';
 import {
-  CONDITION_WORDS, age, availability, button, columnHead, definitions, groupRow, hasAddress, hostPort, href, link, mark,
+  CONDITION_WORDS, age, availability, button, columnHead, definitions, groupRow, hostPort, href, link, mark,
   searchField, searchText, searchWords, serviceLink, tagList,
 } from './components.js';
 import {
-  CONDITIONS, causesOf, conditionOf, conditionSince, describeFailing, earliest, failedShare, failures, ids, isAvailable,
-  isUnresponsive, outages, placeOf, summarizeAll, summaryOf,
+  CONDITIONS, causesOf, conditionOf, conditionSince, describeFailing, earliest, failedShare, failures, hasAddress, ids,
+  isAvailable, isUnresponsive, outages, placeOf, summarizeAll, summaryOf,
 } from './diagnosis.js';
 import {h, isInUse, memoize, redraw, redrawAndFocus} from './dom.js';
 import {feed} from './feed.js';
-import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, subject}
+import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, percent, subject}
   from './format.js';
 import {callsWarning, noPermission} from './notices.js';
 import {servicePlots} from './plots.js';
@@ -76,7 +76,7 @@ function explanation(summary) {
   const causes = failingCalls ? causesOf(failingCalls) : [];
   if (causes.length && !sentences.length) sentences.push(`Causes of the failures: ${causes.join(', ')}.`);
   const headlineHasNoShare = failingVersion || (failing.length && !failingCalls);
-  if (headlineHasNoShare) sentences.push(`After retries, ${failedShare(callsTo(name))}.`);
+  if (headlineHasNoShare) sentences.push(`After retries, ${percent(callsTo(name).failed)} of all calls fail.`);
   const unresponsiveZones = new Set(preserved.map(instance => instance.zone));
   const takenOut = new Set(unhealthy.filter(instance => unresponsiveZones.has(instance.zone) && isUnresponsive(instance)));
   if (preserved.length) {
