@@ -34,7 +34,7 @@ export function eventItem(event, opened, withLink) {
       h('summary', {'data-event': key, onclick},
         time(event.time, timeOfDay),
         h('svg', {width: 12, height: 20, viewBox: '-6 -10 12 20', 'aria-hidden': 'true'}, symbolOf(kind)),
-        h('p', {}, words, event.ongoing && [' ', h('em', {}, 'ongoing')])),
+        h('p', {}, words)),
       opened.has(key) && particulars(event)));
 }
 
