@@ -67,7 +67,8 @@ function when({time, end, ongoing}) {
 }
 
 function origin({identity, address, user_agent: userAgent}) {
-  const who = identity ? `${identity} from ${address}` : address;
+  const name = identity === 'operator operator' ? 'operator' : identity; // The certificate has the default name.
+  const who = name ? `${name} from ${address}` : address;
   return userAgent ? `${who}, ${userAgent.replace(/^Mozilla.*/, 'a browser')}` : who;
 }
 

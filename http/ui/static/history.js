@@ -62,7 +62,7 @@ function parseResponse(response, period) {
 // The text and the end of an event change while it grows. Its first transition stays.
 function parseEvent(event) {
   const [first] = event.transitions;
-  const key = first ? [first.index, first.service, first.id, first.cause.rule] : [event.kind, event.time];
+  const key = first ? [first.index, first.service, first.id, first.cause.rule, first.cause.evidence] : [event.kind, event.time];
   return {...event, key: key.join(' '), time: Date.parse(event.time), end: Date.parse(event.end)};
 }
 

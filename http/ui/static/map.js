@@ -65,7 +65,7 @@ export function serviceMap(calls, layout) {
   beginAtTrouble(boxes.map(([name]) => name), drawn);
 
   return [
-    width > $('#main').clientWidth && h('p', {class: 'count'}, 'Scroll sideways to see the whole map.'),
+    width > $('#main').clientWidth && h('p', {class: 'count'}, 'Scroll the map to see all of it.'),
     h('section', {class: classes('map', box.tall && 'tall', active && 'highlighted'), 'aria-label': 'Map of the services'},
       h('div', {},
         h('svg', {width, height, 'aria-hidden': 'true'}, arrows),
@@ -90,6 +90,7 @@ function beginAtTrouble(names, calls) {
     const map = $('.map');
     const item = $(`[data-name="${CSS.escape(worst)}"]`, map).parentElement;
     map.scrollLeft = item.offsetLeft + item.offsetWidth + HEAD_LENGTH - map.clientWidth; // leaves room for its callers
+    map.scrollTop = item.offsetTop - map.clientHeight / 3;
   });
 }
 

@@ -85,7 +85,9 @@ function statusChanges(transitions, axis) {
     const conditions = ['unhealthy', 'absent', ...CONDITIONS.slice(1)].filter(condition => byCondition.has(condition));
     const texts = conditions.map(condition => {
       const ids = distinct(byCondition.get(condition).map(t => t.id));
-      return `${ids.length === 1 && ids[0].length <= 16 ? ids[0] : count(ids.length, 'instance')} ${CONDITION_WORDS[condition]}`;
+      const hasShortName = ids.length === 1 && ids[0].length <= 16;
+      const words = checked.length ? CONDITION_WORDS[condition] : 'started';
+      return `${hasShortName ? ids[0] : count(ids.length, 'instance')} ${words}`;
     });
     return {step, condition: conditions[0], texts, x: Math.min(100, axis.x(byCondition.get(conditions[0]).at(-1).time))};
   });
