@@ -57,7 +57,7 @@ type Incident struct {
 	Begin time.Time `json:"begin"` // when the first failures were reported
 	End   time.Time `json:"end"`   // when the last ones were, so far
 
-	Calls       uint64 `json:"calls"` // from Begin to End
+	Calls       uint64 `json:"calls"` // between the first failure and the last; an estimate
 	FailedCalls uint64 `json:"failed_calls"`
 
 	// Incomplete means that the leader was not running for a part of the incident. It may then have

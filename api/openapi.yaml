@@ -2125,7 +2125,7 @@ components:
       properties:
         begin: {$ref: '#/components/schemas/Time', description: When the first failures were reported.}
         end: {$ref: '#/components/schemas/Time', description: 'When the last ones were, so far.'}
-        calls: {type: integer, format: int64, description: From `begin` to `end`.}
+        calls: {type: integer, format: int64, description: An estimate of the calls between the first failure and the last.}
         failed_calls: {type: integer, format: int64}
         incomplete: {type: boolean, description: 'The leader was not running for a part of it, so the figures are lower bounds.'}
         calls_stopped: {type: boolean, description: It has ended because no more calls were reported.}

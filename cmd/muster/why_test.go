@@ -48,7 +48,7 @@ TIME                 KIND       EVENT
 		!strings.Contains(limited.stderr, "--limit") {
 		t.Errorf("%s%s, want the deregistration and a hint at --limit", limited.stdout, limited.stderr)
 	}
-	if got := run(t, addr, "why missing").wantSuccess().stderr; got != "no events were found\n" {
+	if got := run(t, addr, "why missing").wantSuccess().stderr; !strings.HasPrefix(got, "no events were found;") {
 		t.Errorf("a service without history: %q", got)
 	}
 	run(t, addr, "why payments p9").wantError(exitNotFound, "payments")

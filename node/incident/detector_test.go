@@ -72,6 +72,16 @@ func TestLowShareIsCountedFromItsFirstFailure(t *testing.T) {
 	})
 }
 
+func TestTotalOutageBetweenTwoReportsHasFailedAllCalls(t *testing.T) {
+	withCluster(t, func(c *cluster) {
+		c.repeat(interval, reportOf(service, 100, 30))
+		c.repeat(40*time.Second, reportOf(service, 100, 100))
+		c.repeat(interval, reportOf(service, 100, 20))
+		c.work(time.Minute)
+		c.want("100% of the calls began to fail", "100% of the calls failed for 45 seconds (850 calls)")
+	})
+}
+
 func TestSilenceIsNoRecovery(t *testing.T) {
 	withCluster(t, func(c *cluster) {
 		for range 10 {

@@ -1,6 +1,7 @@
 package incident
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -39,10 +40,11 @@ type tracker struct {
 // outage is a series of failing readings without a recovery in between.
 // It becomes an incident if it lasts.
 type outage struct {
-	begin, end time.Time // of the first and of the last failing reading
-	during     counts    // the calls from begin to end
-	afterwards counts    // the calls since end
-	incomplete bool      // this node has not seen its beginning
+	begin, end  time.Time // of the first and of the last failing reading
+	during      counts    // the calls from begin to end
+	first, last counts    // the parts of during from the readings at begin and at end
+	afterwards  counts    // the calls since end
+	incomplete  bool      // this node has not seen its beginning
 
 	// After the end, silent is the time until the next call, and well the time since that call. Both
 	// grow with each reading and not with the clock, so a paused node sees no recovery.
@@ -121,18 +123,37 @@ func sumOf(readings []reading) (sum counts) {
 // newOutage begins with the failing readings at the end of a list. There are several if the share of
 // failures is so low that the window has taken a while to fail.
 func newOutage(recent []reading) *outage {
-	last := len(recent) - 1
-	first := last
+	first := len(recent) - 1
 	for first > 0 && recent[first-1].areFailing() {
 		first--
 	}
-	return &outage{begin: recent[first].at, end: recent[last].at, during: sumOf(recent[first:])}
+	r := recent[first]
+	o := &outage{begin: r.at, end: r.at, during: r.counts, first: r.counts}
+	for _, r := range recent[first+1:] {
+		o.extend(r)
+	}
+	return o
+}
+
+// calls estimates the calls between the first failure and the last. The first and the last reading
+// also have calls from before and after, with which a total outage would have failed only 90%. So
+// they count with the share of the readings in between, if those have most of the failures.
+func (o *outage) calls() uint64 {
+	edges := o.first.plus(o.last)
+	inner := counts{calls: o.during.calls - edges.calls, failed: o.during.failed - edges.failed}
+	if inner.failed <= edges.failed {
+		return o.during.calls
+	}
+	callsPerFailure := float64(inner.calls) / float64(inner.failed)
+	atEdges := uint64(math.Round(float64(edges.failed) * callsPerFailure))
+	return inner.calls + min(atEdges, edges.calls)
 }
 
 func (o *outage) duration() time.Duration { return o.end.Sub(o.begin) }
 
 func (o *outage) extend(r reading) {
 	o.end = r.at
+	o.last = r.counts
 	o.during = o.during.plus(o.afterwards).plus(r.counts)
 	o.afterwards = counts{}
 	o.silent = 0
@@ -182,7 +203,7 @@ func (t *tracker) nextRecord(service string, recovery time.Duration) *history.In
 		Service:     service,
 		Begin:       o.begin.UnixNano(),
 		End:         o.end.UnixNano(),
-		Calls:       o.during.calls,
+		Calls:       o.calls(),
 		FailedCalls: o.during.failed,
 	}
 }
@@ -192,7 +213,7 @@ func (t *tracker) nextRecord(service string, recovery time.Duration) *history.In
 func (o *outage) endOf(incident history.Incident) *history.Incident {
 	incident.Ended = true
 	incident.End = max(incident.End, incident.Begin+o.duration().Nanoseconds())
-	incident.Calls = max(incident.Calls, o.during.calls)
+	incident.Calls = max(incident.Calls, o.calls())
 	incident.FailedCalls = max(incident.FailedCalls, o.during.failed)
 	incident.Incomplete = o.incomplete
 	incident.CallsStopped = o.afterwards.calls == 0

@@ -66,6 +66,7 @@ type serviceState struct {
 	versions   map[string]bool // that the history has shown so far
 	newVersion *group          // the first start of the newest version, unless a rollout has followed
 	rollout    *group          // the steps of the rollout that has no verdict yet
+	replaced   string          // the version that newVersion has replaced; a return to it is a release too
 	lastStop   *group
 }
 
@@ -102,6 +103,7 @@ func (r *grouper) add(t *history.Transition) {
 			g.isRelease = false // The rollout is the release.
 		}
 		service.newVersion = nil
+		service.replaced = ""
 	case rolloutVerdict:
 		r.newGroup(key).addMain(t)
 		service.rollout = nil
@@ -204,27 +206,34 @@ func (s instanceState) leadsTo(t *history.Transition) bool {
 // later, or has just stopped.
 // g is the group to which a transition with the key was added.
 func (s *serviceState) lookForRelease(key groupKey, g *group) {
-	isNewVersion := key.version != "" && !s.versions[key.version]
+	isNewVersion := !s.versions[key.version] || key.version == s.replaced
 	switch {
+	case key.version == "":
 	case key.action == upgraded && isNewVersion:
 		g.isRelease = true
 		s.newVersion = nil
 	case key.action == started && isNewVersion:
 		s.newVersion = g
-		g.isRelease = s.lastStop != nil && followsClosely(s.lastStop.last(), g.first())
+		s.replaced = ""
+		if s.lastStop != nil && followsClosely(s.lastStop.last(), g.first()) {
+			s.noteReplacement()
+		}
 	case key.action == stopped:
 		s.lastStop = g
-		if s.newVersion != nil && s.newVersion.hasReplaced(g) {
-			s.newVersion.isRelease = true
-		}
+		s.noteReplacement()
 	}
 }
 
-// hasReplaced reports whether a group of starts is the likely reason for a group of stops.
-func (g *group) hasReplaced(stops *group) bool {
+// noteReplacement makes the newest version a release if it is the likely reason for the last stop.
+func (s *serviceState) noteReplacement() {
 	const maxOverlap = time.Hour
-	overlap := timeOf(stops.last()).Sub(timeOf(g.last()))
-	return g.version != stops.version && overlap <= maxOverlap
+	if s.newVersion == nil || s.newVersion.version == s.lastStop.version {
+		return
+	}
+	if timeOf(s.lastStop.last()).Sub(timeOf(s.newVersion.last())) <= maxOverlap {
+		s.newVersion.isRelease = true
+		s.replaced = s.lastStop.version
+	}
 }
 
 func (g *group) event() event {

@@ -46,13 +46,17 @@ func incidentEvents(source Source) (events []event) {
 			transitions: s.transitions,
 			sentence:    s.sentence,
 		}
-		endsBefore := !e.ongoing && e.end.Before(source.Since)
-		beginsAfter := !source.Until.IsZero() && e.begin.After(source.Until)
-		if !endsBefore && !beginsAfter {
+		if slices.ContainsFunc(s.incidents, source.overlaps) {
 			events = append(events, e)
 		}
 	}
 	return events
+}
+
+func (s Source) overlaps(i *history.Incident) bool {
+	endsBefore := i.Ended && time.Unix(0, i.End).Before(s.Since)
+	beginsAfter := !s.Until.IsZero() && time.Unix(0, i.Begin).After(s.Until)
+	return !endsBefore && !beginsAfter
 }
 
 func incidentSeriesOf(transitions []*history.Transition) (all []*incidentSeries) {
@@ -90,8 +94,8 @@ func (s *incidentSeries) sentence() string {
 	return text
 }
 
-// describeIncidents returns, for example, "24% of the calls failed for 3 minutes (583 calls), mostly
-// with status 5xx at version 2.4". The incidents after the first are its relapses.
+// describeIncidents returns, for example, "24% of the calls failed for 3 minutes (583 calls), at first
+// mostly with status 5xx at version 2.4". The incidents after the first are its relapses.
 func describeIncidents(incidents ...*history.Incident) string {
 	first := incidents[0]
 	last := incidents[len(incidents)-1]
@@ -106,21 +110,23 @@ func describeIncidents(incidents ...*history.Incident) string {
 	}
 
 	text := wholePercent(failed/max(calls, 1)) + " of the calls "
+	cause := joined(resultWords[api.Result(first.Result)], " ", placeOf(incidents))
 	if last.IsOpen() {
 		text += "began to fail"
-	} else {
-		text += "failed"
-	}
-	if len(incidents) > 1 {
-		text += " on and off"
-	}
-	if last.Ended {
-		duration := durationWords(time.Duration(last.End - first.Begin))
-		text += fmt.Sprintf(" for %s%s (%s%s calls)", atLeast, duration, atLeast, humanize.Commaf(failed))
+		if len(incidents) > 1 {
+			text += " on and off"
+		}
+		return joined(text, ", mostly ", cause)
 	}
 
-	cause := joined(resultWords[api.Result(first.Result)], " ", placeOf(incidents))
-	text = joined(text, ", mostly ", cause)
+	if len(incidents) > 1 {
+		text += fmt.Sprintf("failed in %d periods within ", len(incidents))
+	} else {
+		text += "failed for "
+	}
+	duration := durationWords(time.Duration(last.End - first.Begin))
+	text += fmt.Sprintf("%s%s (%s%s calls)", atLeast, duration, atLeast, humanize.Commaf(failed))
+	text = joined(text, ", at first mostly ", cause) // The cause may have changed later.
 	if last.CallsStopped {
 		text += "; then no more calls were reported"
 	}

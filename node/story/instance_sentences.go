@@ -42,7 +42,7 @@ func (g *group) instanceSentence() string {
 	}
 	if isRepeated {
 		period := timeOf(g.main[len(g.main)-1]).Sub(timeOf(g.first()))
-		text += fmt.Sprintf(" %d times in %s", len(g.main), durationWords(period))
+		text += fmt.Sprintf(", %d times in %s", len(g.main), durationWords(period))
 	}
 	if reason := g.reason(); reason != "" {
 		text += " (" + reason + ")"

@@ -101,7 +101,7 @@ func (s *script) setPolicy(next registry.Policy) {
 
 // incident records an incident that begins now. It stays open if the duration is 0.
 func (s *script) incident(d time.Duration) {
-	i := history.Incident{Service: "p", Calls: 5000, FailedCalls: 1200, Result: "5xx"}
+	i := history.Incident{Service: "p", Calls: 5000, FailedCalls: 1200, Instances: []string{"p1"}}
 	i.Begin = s.now.UnixNano()
 	i.End = s.now.Add(d).UnixNano()
 	s.history = s.index.RecordIncident(s.history, s.origin(), i)
@@ -178,7 +178,9 @@ func TestReleasesWithoutARollout(t *testing.T) {
 		00:09 release | q 2: q1 changed the version from 1 to 2
 		00:11 change | r 1: r1 stopped
 		00:12 release | r 2: r1 started
-		3 releases`,
+		00:14 change | r 2: r1 stopped
+		00:15 release | r 1: r1 started
+		4 releases`,
 		func(s *script) {
 			for _, id := range []string{"p1", "p2", "p3"} {
 				s.stop(id)
@@ -187,6 +189,8 @@ func TestReleasesWithoutARollout(t *testing.T) {
 			s.start("2", "q1")
 			s.stop("r1")
 			s.start("2", "r1")
+			s.stop("r1")
+			s.start("1", "r1")
 		})
 }
 
@@ -202,7 +206,7 @@ func TestRollingRestartIsOneEvent(t *testing.T) {
 func TestCrashes(t *testing.T) {
 	wantStory(t, `
 		00:00 crash | p 1: p1 crashed with SIGKILL, and was back after 2 seconds
-		10:03 crash | p 1: p2 crashed with SIGKILL 21 times in 4 minutes
+		10:03 crash | p 1: p2 crashed with SIGKILL, 21 times in 4 minutes
 		14:24 crash | q 1: q1 stopped sending heartbeats
 		14:25 unhealthy | r 1: r1 stopped sending heartbeats, and was back after 1 second
 		24:27 change | q 1: q1 started
@@ -277,8 +281,8 @@ func TestPoliciesAndNodes(t *testing.T) {
 
 func TestSlowFlappingIsOneIncident(t *testing.T) {
 	wantStory(t, `
-		00:00 incident | p: 24% of the calls failed on and off for 5 minutes (3,600 calls), mostly with status 5xx
-		16:06 incident | p: 24% of the calls began to fail, mostly with status 5xx; the incident is still open
+		00:00 incident | p: 24% of the calls failed in 3 periods within 5 minutes (3,600 calls), at first mostly at p1
+		16:06 incident | p: 24% of the calls began to fail, mostly at p1; the incident is still open
 		2 incidents`,
 		func(s *script) {
 			for range 3 {

@@ -18,7 +18,8 @@ func Why(p *cli.Program) *cobra.Command {
 		Use:   "why [SERVICE [ID]]",
 		Short: "Tell what has happened: incidents, crashes, releases and other changes",
 		Long: `Tell what has happened to an instance, to a service or to all services, the latest first: failing calls,
-crashes, releases, starts and stops, and changes of policies. The times are local.
+crashes, releases, starts and stops, and changes of policies. The times are local, and say when Muster noticed it.
+Calls that fail for less than 30 seconds are not recorded.
 
 With -o json or -o yaml, it lists the single transitions behind these events, with all ids and addresses.
 
@@ -68,7 +69,7 @@ func runWhy(ctx context.Context, p *cli.Program, query apiclient.TransitionQuery
 	}
 	p.RecentCalls(ctx, query.Service) // Failures take 30 s to become an incident.
 	if len(list.Events) == 0 {
-		p.Hintf("no events were found")
+		p.Hintf("no events were found; check the name and the period")
 	}
 	if begin := list.CompleteSince; begin != nil {
 		p.Hintf("the history is incomplete before %s, because it has reached a limit", cli.LocalTime(*begin))
@@ -94,6 +95,9 @@ func showEvents(events []api.HistoryEvent) string {
 		text := e.Text
 		if e.By != "" && e.Kind != api.KindRollback { // The reason of an abort names its client.
 			text += " [by " + e.By + "]"
+		}
+		if e.Kind == api.KindIncident && !e.Ongoing {
+			text += " [until " + e.End.Local().Format(time.TimeOnly) + "]"
 		}
 		rows = append(rows, []string{e.Time.Local().Format(time.DateTime), kind, cli.SingleLine(text)})
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // maxNamedEvents limits how many events of each kind a report names.
-const maxNamedEvents = 5
+const maxNamedEvents = 10
 
 var namedKinds = []api.HistoryKind{api.KindIncident, api.KindCrash, api.KindRollback}
 
