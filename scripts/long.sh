@@ -103,7 +103,7 @@ slow-followers)
 	;;
 dashboard)
 	mkdir -p bin/screenshots
-	MUSTER_SCREENSHOTS=$PWD/bin/screenshots long_test test 20m -bench . -benchtime 10x ./dashboard
+	MUSTER_SCREENSHOTS=$PWD/bin/screenshots long_test test 30m -bench . -benchtime 10x ./dashboard
 	;;
 latency)
 	go -C test test -p 1 -run '^$' -bench 'Adaptive|Recovery' -benchtime 1x ./balancing ./integration ./mesh

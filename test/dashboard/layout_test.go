@@ -3,6 +3,7 @@
 package dashboard
 
 import (
+	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
@@ -76,4 +77,19 @@ func TestMapBeginsAtTheFailingServiceOnAPhone(t *testing.T) {
 	eval[int](b, "document.querySelector('.map').scrollLeft = 0")
 	b.pollCalls()
 	b.awaitOnScreen(`.map [data-name="web"]`)
+}
+
+func TestTallMapBeginsAtTheFailingServiceOnAPhone(t *testing.T) {
+	b := newBrowser(t)
+	b.resize(phone)
+	for _, failing := range []string{"s10", "s49"} { // One of them is at the bottom.
+		var pairs strings.Builder
+		for n := 10; n < 50; n++ {
+			fmt.Fprintf(&pairs, " s%d:10", n)
+		}
+		node := startNode(t)
+		reportPairs(t, node, "web"+strings.Replace(pairs.String(), failing+":10", failing+":10:50", 1))
+		b.open(node + "/ui/#/calls")
+		b.awaitOnScreen(fmt.Sprintf(".map [data-name=%q]", failing))
+	}
 }

@@ -96,7 +96,7 @@ func TestRolloutIsShownUntilItsVerdict(t *testing.T) {
 	b.await(".rollout", `Step 2 of 3 .* Waiting for 200 successful calls .* 25% to 2\.9\.0 75% to 2\.8\.0`)
 	b.await(".steps .present", "^25%$")
 	b.await(".rollout tbody", `^2\.9\.0 \d+ 0% 0% \d+ ms \d+ ms 0 The rest \d+ 0%`)
-	b.await(".event.k-release", "reached 25% of the calls")
+	b.await(".event.k-release", "had 25% of the calls after")
 	b.inspect("rollout-running")
 	good.callUntil(100)
 	b.await(".rollout", `^2\.9\.0 was promoted .* 100% to 2\.9\.0 0% to 2\.8\.0 .* muster rollout payments --abort$`)

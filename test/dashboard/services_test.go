@@ -99,7 +99,7 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 	if r, err := testcluster.Send(restore); err != nil || r.Status != http.StatusOK {
 		t.Fatalf("restore: %v, %s, want status 200", err, r.Body)
 	}
-	b.await(".feed", "p2 got removed by the restore")
+	b.await(".feed", "p2 left the registry with the restore")
 
 	// The user returns to the tab, and the new watch gets no response.
 	b.show("services")

@@ -32,7 +32,7 @@ type outage struct {
 func allOutages() []outage {
 	flapping := fakeservice.Period{Length: 15 * time.Second, Every: 40 * time.Second}
 	return []outage{
-		{name: "all calls fail", length: 80 * time.Second, behavior: fakeservice.Behavior{FailedShare: 1}, incidents: 1},
+		{name: "all fail", length: 80 * time.Second, behavior: fakeservice.Behavior{FailedShare: 1}, incidents: 1},
 		{name: "flapping", length: 140 * time.Second, behavior: fakeservice.Behavior{Failing: flapping}, incidents: 1},
 		{name: "a blip", length: 3 * time.Second, behavior: fakeservice.Behavior{FailedShare: 0.2}},
 		{name: "5% fail", length: 100 * time.Second, behavior: fakeservice.Behavior{FailedShare: 0.05}, incidents: 1},
