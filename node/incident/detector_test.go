@@ -27,7 +27,7 @@ func TestIncidentBeginsAfter30SecondsAndEndsAfterAMinute(t *testing.T) {
 		c.work(55 * time.Second)
 		c.want(began)
 		c.work(interval)
-		c.want(began, "24% of the calls failed for 3 minutes (864 calls)")
+		c.want(began, "24% of the calls failed for 3 minutes (864 failures)")
 	})
 }
 
@@ -68,7 +68,7 @@ func TestLowShareIsCountedFromItsFirstFailure(t *testing.T) {
 		c.work(time.Minute)
 		c.repeat(95*time.Second, reportOf(service, 100, 2))
 		c.work(time.Minute)
-		c.want("2% of the calls began to fail", "2% of the calls failed for 90 seconds (38 calls)")
+		c.want("2% of the calls began to fail", "2% of the calls failed for 90 seconds (38 failures)")
 	})
 }
 
@@ -78,7 +78,7 @@ func TestTotalOutageBetweenTwoReportsHasFailedAllCalls(t *testing.T) {
 		c.repeat(40*time.Second, reportOf(service, 100, 100))
 		c.repeat(interval, reportOf(service, 100, 20))
 		c.work(time.Minute)
-		c.want("100% of the calls began to fail", "100% of the calls failed for 45 seconds (850 calls)")
+		c.want("100% of the calls began to fail", "100% of the calls failed for 45 seconds (850 failures)")
 	})
 }
 
@@ -91,7 +91,7 @@ func TestSilenceIsNoRecovery(t *testing.T) {
 		c.want("100% of the calls began to fail")
 		time.Sleep(5 * time.Minute)
 		c.want("100% of the calls began to fail",
-			"100% of the calls failed for 18 minutes (10 calls); then no more calls were reported")
+			"100% of the calls failed for 18 minutes (10 failures); then no more calls were reported")
 	})
 }
 
@@ -159,7 +159,7 @@ func TestRestartedLeaderContinuesAndSaysAtLeast(t *testing.T) {
 		time.Sleep(time.Second)
 		c.fail(time.Minute)
 		c.work(time.Minute)
-		c.want(began, "24% of the calls failed for at least 3 minutes (at least 432 calls)")
+		c.want(began, "24% of the calls failed for at least 3 minutes (at least 432 failures)")
 	})
 }
 
@@ -172,7 +172,7 @@ func TestIncidentOfALeaderWithALaterClockEnds(t *testing.T) {
 		c.propose(fsm.RecordIncidents{Incidents: []history.Incident{open, open}})
 		c.fail(2 * interval)
 		c.work(time.Minute)
-		c.want(began, "24% of the calls failed for at least 30 seconds (at least 48 calls)")
+		c.want(began, "24% of the calls failed for at least 30 seconds (at least 48 failures)")
 	})
 }
 
@@ -183,7 +183,7 @@ func TestOutageWithoutALeaderIsRecordedLater(t *testing.T) {
 		c.work(10 * time.Minute)
 		c.elect()
 		c.work(time.Minute)
-		c.want(began, "24% of the calls failed for 2 minutes (576 calls)")
+		c.want(began, "24% of the calls failed for 2 minutes (576 failures)")
 	})
 }
 

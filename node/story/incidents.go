@@ -94,7 +94,7 @@ func (s *incidentSeries) sentence() string {
 	return text
 }
 
-// describeIncidents returns, for example, "24% of the calls failed for 3 minutes (583 calls), at first
+// describeIncidents returns, for example, "24% of the calls failed for 3 minutes (583 failures), at first
 // mostly with status 5xx at version 2.4". The incidents after the first are its relapses.
 func describeIncidents(incidents ...*history.Incident) string {
 	first := incidents[0]
@@ -125,7 +125,7 @@ func describeIncidents(incidents ...*history.Incident) string {
 		text += "failed for "
 	}
 	duration := durationWords(time.Duration(last.End - first.Begin))
-	text += fmt.Sprintf("%s%s (%s%s calls)", atLeast, duration, atLeast, humanize.Commaf(failed))
+	text += fmt.Sprintf("%s%s (%s%s failures)", atLeast, duration, atLeast, humanize.Commaf(failed))
 	text = joined(text, ", at first mostly ", cause) // The cause may have changed later.
 	if last.CallsStopped {
 		text += "; then no more calls were reported"

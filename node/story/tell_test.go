@@ -281,7 +281,7 @@ func TestPoliciesAndNodes(t *testing.T) {
 
 func TestSlowFlappingIsOneIncident(t *testing.T) {
 	wantStory(t, `
-		00:00 incident | p: 24% of the calls failed in 3 periods within 5 minutes (3,600 calls), at first mostly at p1
+		00:00 incident | p: 24% of the calls failed in 3 periods within 5 minutes (3,600 failures), at first mostly at p1
 		16:06 incident | p: 24% of the calls began to fail, mostly at p1; the incident is still open
 		2 incidents`,
 		func(s *script) {

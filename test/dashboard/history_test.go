@@ -104,7 +104,7 @@ func badNightAndBusyMorning() *api.HistoryEventList {
 		morning = append(morning, inventEvent(ago, api.KindRelease, "orders", text))
 	}
 	incident := inventEvent(11*time.Hour, api.KindIncident, "payments",
-		": 24% of the calls failed for 90 minutes (583 calls), mostly with status 5xx")
+		": 24% of the calls failed for 90 minutes (583 failures), mostly with status 5xx")
 	incident.End = incident.Time.Add(90 * time.Minute)
 	earlier := []api.HistoryEvent{
 		inventEvent(9*time.Hour, api.KindRollback, "payments", " 2.4 rolled back: 24 of 30 calls failed"),

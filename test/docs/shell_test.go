@@ -173,7 +173,7 @@ func (sh *shell) expect(command, want string) {
 // variable matches what differs between runs: indexes, times, the user with the host, which node is the leader, and
 // numbers of calls.
 var variable = regexp.MustCompile(
-	`index \d+|[\d-]{10} [\d:]{8}|\d{8}T\d{6}Z|\(\S+@\S+\)|\bn[123]\b|:73[012]0\b|` +
+	`index \d+|[\d-]{10} [\d:]{8}|\d{8}T\d{6}Z|\[by \S+@\S+\]|\bn[123]\b|:73[012]0\b|` +
 		`\d+ of its last \d+|rest's \d+|\d+ successful`)
 
 // matches reports whether a command has printed what the page shows. There, "..." stands for output that is left out.
