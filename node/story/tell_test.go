@@ -101,7 +101,7 @@ func (s *script) setPolicy(next registry.Policy) {
 
 // incident records an incident that begins now. It stays open if the duration is 0.
 func (s *script) incident(d time.Duration) {
-	i := history.Incident{Service: "p", Calls: 5000, FailedCalls: 1200, Instances: []string{"p1"}}
+	i := history.Incident{Service: "p", Calls: 500, FailedCalls: 120, Instances: []string{"p1"}}
 	i.Begin = s.now.UnixNano()
 	i.End = s.now.Add(d).UnixNano()
 	s.history = s.index.RecordIncident(s.history, s.origin(), i)
@@ -281,7 +281,7 @@ func TestPoliciesAndNodes(t *testing.T) {
 
 func TestSlowFlappingIsOneIncident(t *testing.T) {
 	wantStory(t, `
-		00:00 incident | p: 24% of the calls failed in 3 periods within 5 minutes (3,600 failures), at first mostly at p1
+		00:00 incident | p: 24% of the calls failed in 3 periods within 5 minutes (360 failures), at first mostly at p1
 		16:06 incident | p: 24% of the calls began to fail, mostly at p1; the incident is still open
 		2 incidents`,
 		func(s *script) {
