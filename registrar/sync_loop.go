@@ -1,8 +1,10 @@
 package registrar
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -23,24 +25,31 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Lease returns the lease that the entries of a [Loop] must have.
-// With it, the instances of a dead host leave the registry.
+// Lease returns the lease for entries that run on the same host as their [Loop]. With it, the
+// instances of a dead host leave the registry. No entry of a loop may have a shorter lease.
 func Lease() *registry.Lease {
 	return &registry.Lease{
 		TTL:             registry.Duration(leaseTTL),
-		DeregisterAfter: registry.Duration(10 * time.Minute),
+		DeregisterAfter: registry.Duration(deregisterAfter),
 	}
 }
 
+// ListInterval is the longest time that a [Source] should wait between two lists.
+const ListInterval = 10 * time.Second
+
 const (
-	leaseTTL = 30 * time.Second
+	leaseTTL        = 30 * time.Second
+	deregisterAfter = 10 * time.Minute
 
 	// heartbeatInterval leaves at least 20 s of the lease for a restart of the sync.
 	heartbeatInterval = leaseTTL / 3
 
-	// compareInterval is how often an unchanged list is compared with the registry, to find what
-	// others have changed.
-	compareInterval = 30 * time.Second
+	// maxHeartbeats is how many heartbeats fit into one request if all names are long.
+	maxHeartbeats = 2_500
+
+	// compareInterval is the time after which an unchanged list is compared with the registry
+	// again, to find what others have changed. With the wait for that list, it takes up to 30 s.
+	compareInterval = 30*time.Second - ListInterval
 
 	// stepTimeout limits a comparison, a write or the heartbeats.
 	// It is so short that the heartbeats still arrive within the lease after a slow comparison and
@@ -52,24 +61,30 @@ const (
 	maxRetryDelay = time.Second
 )
 
-// Source calls update with a complete list or with an error, whenever it has read its entries.
-// It returns when ctx ends.
-type Source func(ctx context.Context, update func([]Entry, error))
+// Source calls update with a complete list or with an error, whenever it has read its entries. It
+// reads them at least every [ListInterval], even if they have not changed. It returns nil when ctx
+// ends, or an error to end the sync.
+type Source func(ctx context.Context, update func([]Entry, error)) error
 
 // Loop keeps the instances of an owner equal to the newest list of a source, and sends their
 // heartbeats.
 type Loop struct {
-	log  *slog.Logger
-	wake chan struct{} // has a value if the list has changed
+	log    *slog.Logger
+	listed chan struct{} // has a value if a complete list has arrived
 
 	mu         sync.Mutex
 	list       list
+	compareAt  time.Time // the first list after this time is compared with the registry
 	listedAt   time.Time // when the last complete list arrived, or the loop was created
 	comparedAt time.Time // when the registry last matched the list, or the loop was created
 
 	instances, refused atomic.Int64
 
-	// Only Run uses these.
+	// searchAgain is set after a failure of the source. A second sync with the same owner may have
+	// registered instances meanwhile, in services that this one has never listed.
+	searchAgain atomic.Bool
+
+	// Only keepRegistered uses these.
 	confirmed   map[entryState]bool // the entries that the registry has
 	problems    map[string]bool     // the problems that were logged and still exist
 	registryErr error
@@ -93,14 +108,13 @@ func newList(entries []Entry) list {
 // writable returns the changes of a plan that are still right with l, the newest list.
 // The plan was made from the compared list, which may be older.
 func (l list) writable(plan Plan, compared list) Plan {
-	sourceFails := l.err != nil
+	if l.err != nil {
+		return nil
+	}
 	return slices.DeleteFunc(plan, func(c Change) bool {
 		name := nameOf(&c.Instance)
 		entryHasChanged := compared.states[name] != l.states[name]
-		if c.Err != nil || entryHasChanged {
-			return true
-		}
-		return c.Action == Deregister && sourceFails
+		return c.Err != nil || entryHasChanged
 	})
 }
 
@@ -126,53 +140,54 @@ func stateOf(e Entry) entryState {
 
 // NewLoop returns a loop that logs its changes, and each problem once.
 func NewLoop(log *slog.Logger) *Loop {
-	return &Loop{log: log, wake: make(chan struct{}, 1), listedAt: time.Now(), comparedAt: time.Now()}
+	return &Loop{log: log, listed: make(chan struct{}, 1), listedAt: time.Now(), comparedAt: time.Now()}
 }
 
-// Run runs the loop until ctx ends. Call it once.
-func (l *Loop) Run(ctx context.Context, owner *Owner, source Source) {
-	defer concurrent.Start(ctx, func(ctx context.Context) { source(ctx, l.update) })()
-	if !concurrent.Receive(ctx, l.wake) {
-		return
-	}
+// Run runs the loop until the source returns, and returns its error. Call it once.
+func (l *Loop) Run(ctx context.Context, owner *Owner, source Source) error {
+	stop := concurrent.Start(ctx, func(ctx context.Context) { l.keepRegistered(ctx, owner) })
+	defer stop()
+	return source(ctx, l.update)
+}
+
+// keepRegistered writes changes and sends heartbeats until ctx ends.
+//
+// A comparison begins when a list arrives, never after a timer. A source whose packets are dropped
+// needs some seconds to fail. Until then, its last list would undo what a second sync with the
+// same owner has written.
+func (l *Loop) keepRegistered(ctx context.Context, owner *Owner) {
 	retryDelays := backoff.New(minRetryDelay, maxRetryDelay)
-	compareAt := time.Now() // The zero time also means that a comparison is due.
+	var retry, heartbeat <-chan time.Time
 	for {
 		var err error
-		if !time.Now().Before(compareAt) {
+		select {
+		case <-l.listed:
+			if !l.comparisonIsDue() {
+				continue
+			}
 			err = l.reconcile(ctx, owner)
-			compareAt = time.Now().Add(compareInterval - rand.N(compareInterval/10))
+		case <-retry:
+			err = l.reconcile(ctx, owner)
+		case <-heartbeat:
+		case <-ctx.Done():
+			return
 		}
-		outdated, heartbeatErr := l.sendHeartbeats(ctx, owner)
+		heartbeatErr := l.sendHeartbeats(ctx, owner)
 		if ctx.Err() != nil {
 			return
 		}
+		l.logRegistryError(cmp.Or(err, heartbeatErr))
 
-		if outdated && err == nil {
-			l.log.Warn("somebody else has deregistered or replaced an instance; " +
-				"two syncs on one host need different values of --host-name")
-		}
-		if err == nil {
-			err = heartbeatErr
-		}
-		l.logTransition(l.registryErr, err,
-			"can't update the registry; trying again",
-			"the registry is up to date again")
-		l.registryErr = err
-
-		delay := min(time.Until(compareAt), heartbeatInterval)
-		if err != nil || outdated {
-			compareAt = time.Time{}
-			delay = retryDelays.Next()
-		} else {
+		retry = nil
+		heartbeat = nil
+		switch {
+		case err != nil:
+			retry = time.After(retryDelays.Next())
+		case heartbeatErr != nil:
+			heartbeat = time.After(retryDelays.Next())
+		default:
 			retryDelays.Reset()
-		}
-		select {
-		case <-l.wake:
-			compareAt = time.Time{}
-		case <-time.After(delay):
-		case <-ctx.Done():
-			return
+			heartbeat = time.After(heartbeatInterval)
 		}
 	}
 }
@@ -182,9 +197,7 @@ func (l *Loop) update(entries []Entry, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	old := l.list
-	l.logTransition(old.err, err,
-		"can't read the source, so its instances stay as they are",
-		"can read the source again")
+	l.logSourceError(old.err, err)
 	if err != nil {
 		l.list.err = err
 		return
@@ -192,10 +205,27 @@ func (l *Loop) update(entries []Entry, err error) {
 
 	l.list = newList(entries)
 	l.listedAt = time.Now()
-	isFirstOrRecovered := old.states == nil || old.err != nil
-	if isFirstOrRecovered || !maps.Equal(old.states, l.list.states) {
-		concurrent.Notify(l.wake)
+	hasRecovered := old.err != nil
+	if hasRecovered {
+		l.searchAgain.Store(true)
 	}
+	if hasRecovered || !maps.Equal(old.states, l.list.states) {
+		l.compareAt = time.Time{}
+	}
+	concurrent.Notify(l.listed)
+}
+
+func (l *Loop) comparisonIsDue() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !time.Now().Before(l.compareAt)
+}
+
+// compareAfter makes the loop compare the first list that arrives after a delay.
+func (l *Loop) compareAfter(delay time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.compareAt = time.Now().Add(delay)
 }
 
 func (l *Loop) newest() list {
@@ -206,6 +236,10 @@ func (l *Loop) newest() list {
 
 // reconcile writes the difference between the newest list and the registry.
 func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
+	l.compareAfter(compareInterval - rand.N(compareInterval/10))
+	if l.searchAgain.Swap(false) {
+		owner.searched = false
+	}
 	comparing, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	compared := l.newest()
@@ -264,9 +298,8 @@ func (l *Loop) confirm(changes Plan) {
 
 // sendHeartbeats renews the lease of each instance in the newest list, if the registry is known to
 // have the instance in that state. So after an outage of the registry, no heartbeat brings back an
-// instance that has stopped meanwhile. It reports whether somebody else has deregistered or taken
-// an instance.
-func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool, err error) {
+// instance that has stopped meanwhile.
+func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) error {
 	var heartbeats []api.Heartbeat
 	for name, state := range l.newest().states {
 		if l.confirmed[state] {
@@ -277,13 +310,22 @@ func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) (outdated bool,
 			})
 		}
 	}
-	if len(heartbeats) == 0 {
-		return false, nil
-	}
+
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	response, err := apiclient.Do(ctx, owner.Client, apiclient.SendHeartbeats(stepTimeout/2, heartbeats...))
-	return len(response.Body.Missing)+len(response.Body.Conflict) > 0, err
+	for some := range slices.Chunk(heartbeats, maxHeartbeats) {
+		response, err := apiclient.Do(ctx, owner.Client, apiclient.SendHeartbeats(stepTimeout/2, some...))
+		if err != nil {
+			return err
+		}
+		lost := len(response.Body.Missing) + len(response.Body.Conflict)
+		if lost > 0 && !l.comparisonIsDue() {
+			l.log.Warn("somebody else has deregistered or replaced instances; "+
+				"syncs with different sources need different owners", "owner", owner.Name, "instances", lost)
+			l.compareAfter(0)
+		}
+	}
+	return nil
 }
 
 func (l *Loop) logProblems(plan Plan) {
@@ -302,17 +344,41 @@ func (l *Loop) logProblems(plan Plan) {
 	l.refused.Store(int64(len(plan.Only(Refuse))))
 }
 
-// logTransition logs the start and the end of a failure, and a change of its kind.
-func (l *Loop) logTransition(before, now error, failed, recovered string) {
-	if now == nil {
+// logRegistryError logs the start and the end of a failure, and a change of its code.
+func (l *Loop) logRegistryError(err error) {
+	before := l.registryErr
+	l.registryErr = err
+	if err == nil {
 		if before != nil {
-			l.log.Info(recovered)
+			l.log.Info("the registry is up to date again")
 		}
 		return
 	}
-	if before == nil || api.ErrorCode(before) != api.ErrorCode(now) {
-		l.log.Error(failed, "error", now)
+	if before == nil || api.ErrorCode(before) != api.ErrorCode(err) {
+		l.log.Error("can't update the registry; trying again", "error", err)
 	}
+}
+
+// logSourceError logs the start and the end of a failure, and a change of its cause.
+func (l *Loop) logSourceError(before, err error) {
+	if err == nil {
+		if before != nil {
+			l.log.Info("can read the source again")
+		}
+		return
+	}
+	if before == nil || causeOf(before) != causeOf(err) {
+		l.log.Error("can't read the source, so its instances stay as they are", "error", err)
+	}
+}
+
+// causeOf returns the text of the innermost error. The outer ones may differ with each try, for
+// example in the local port.
+func causeOf(err error) string {
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	return err.Error()
 }
 
 // Metrics returns the metrics of the loop. They can be collected at any time.

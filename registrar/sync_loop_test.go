@@ -82,17 +82,29 @@ func (f *fixture) must(_ any, err error) {
 // host is a running loop, whose lists the test sets.
 type host struct {
 	*Loop
-	name string
-	stop func()
+	name   string
+	stop   func()
+	silent *atomic.Bool // The source hangs.
 }
 
 func (f *fixture) start(name string) host {
-	h := host{Loop: NewLoop(slog.New(slog.NewTextHandler(&f.log, nil))), name: name}
+	h := host{Loop: NewLoop(slog.New(slog.NewTextHandler(&f.log, nil))), name: name, silent: new(atomic.Bool)}
 	h.stop = concurrent.Start(f.Context(), func(ctx context.Context) {
-		h.Run(ctx, &Owner{Name: name, Client: f.syncs}, func(context.Context, func([]Entry, error)) {})
+		_ = h.Run(ctx, &Owner{Name: name, Client: f.syncs}, h.repeatList)
 	})
 	f.Cleanup(h.stop)
 	return h
+}
+
+// repeatList is a source that lists the same entries again each second.
+func (h host) repeatList(ctx context.Context, update func([]Entry, error)) error {
+	const interval = time.Second - time.Nanosecond // never at the same time as a step of the test
+	for concurrent.Sleep(ctx, interval) {
+		if last := h.newest(); last.states != nil && !h.silent.Load() {
+			update(last.entries, last.err)
+		}
+	}
+	return nil
 }
 
 func (h host) set(list string) { h.update(entriesOf(h.name, list), nil) }
@@ -196,6 +208,58 @@ func TestErrorIsNotAnEmptyList(t *testing.T) {
 	})
 }
 
+func TestSyncThatIsCutOffUndoesNothing(t *testing.T) {
+	cuts := map[string]func(host){
+		"refused": func(h host) { h.update(nil, io.EOF) },
+		"dropped": func(h host) { h.silent.Store(true) },
+	}
+	for name, cut := range cuts {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(f *fixture) {
+				first := f.start("h")
+				first.set("a:1 b:2 c:3")
+				f.want(moment, "a:1 b:2 c:3")
+				second := f.start("h")
+				second.set("a:1 b:2 c:3")
+				f.want(moment, "a:1 b:2 c:3")
+
+				cut(second)
+				first.set("a:1 b:2! d:4")
+				f.want(5*time.Minute, "a:1 b:2! d:4")
+				f.wantWrites(3)
+			})
+		})
+	}
+}
+
+func TestSyncThatRecoversFindsWhatTheOtherHasRegistered(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		second := f.start("h")
+		second.set("")
+		f.want(moment, "")
+		second.update(nil, io.EOF)
+
+		first := f.start("h")
+		first.set("a:1")
+		f.want(moment, "a:1")
+		first.stop()
+		second.set("")
+		f.want(moment, "")
+	})
+}
+
+func TestEachCauseOfAFailureIsLoggedOnce(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		h.update(nil, fmt.Errorf("port 1: %w", io.EOF))
+		h.update(nil, fmt.Errorf("port 2: %w", io.EOF))
+		h.update(nil, errors.New("forbidden"))
+		if lines := strings.Count(f.log.String(), "ERROR"); lines != 2 {
+			f.Errorf("got %d errors in the log, want 2\n%s", lines, &f.log)
+		}
+	})
+}
+
 func TestDeadHostLeavesWithItsLease(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		h := f.start("h")
@@ -244,7 +308,7 @@ func TestApplicationThatRegistersItselfWins(t *testing.T) {
 		f.want(moment, "a:1")
 		f.must(apiclient.Do(f.Context(), f.client,
 			apiclient.Register(registry.Instance{Service: "web", ID: "own", Address: "127.0.0.1", Port: 1})))
-		f.want(compareInterval, "own:1")
+		f.want(30*time.Second, "own:1")
 	})
 }
 

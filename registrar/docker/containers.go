@@ -95,7 +95,7 @@ func (e *Engine) ReadName(ctx context.Context) (err error) {
 func (e *Engine) Owner() string { return "docker:" + e.Name + "@" + e.Address }
 
 // Follow is a [registrar.Source].
-func (e *Engine) Follow(ctx context.Context, update func([]registrar.Entry, error)) {
+func (e *Engine) Follow(ctx context.Context, update func([]registrar.Entry, error)) error {
 	received := make(chan events.Message)
 	var stream sync.WaitGroup
 	defer stream.Wait()
@@ -103,7 +103,7 @@ func (e *Engine) Follow(ctx context.Context, update func([]registrar.Entry, erro
 	for {
 		entries, err := e.List(ctx)
 		if ctx.Err() != nil {
-			return
+			return nil
 		}
 		if err == nil {
 			openStream() // The version of the API is settled now, so two goroutines may use the library.

@@ -45,7 +45,7 @@ func withEngine(t *testing.T, test func(f *fakeEngine)) {
 		f.states.Store("a", "healthy")
 		engine := &Engine{api: newEngineAPI(c), Name: "h", Address: "127.0.0.7"}
 		defer engine.Close()
-		defer concurrent.Start(t.Context(), func(ctx context.Context) { engine.Follow(ctx, f.record) })()
+		defer concurrent.Start(t.Context(), func(ctx context.Context) { _ = engine.Follow(ctx, f.record) })()
 		f.want(time.Second, "a=healthy")
 		test(f)
 	})

@@ -1,11 +1,9 @@
 package registration
 
 import (
-	"cmp"
 	"context"
+	"log/slog"
 	"net/http"
-	"os"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -18,9 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/allowedhost"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registrar"
-	"github.com/musterhq/muster/registrar/docker"
 	"github.com/musterhq/muster/registrar/files"
-	"github.com/musterhq/muster/registry"
 )
 
 // Sync returns the command 'muster sync'.
@@ -28,102 +24,47 @@ func Sync(p *cli.Program) *cobra.Command {
 	return cli.CommandGroup("sync", "Keep the containers of a host registered", syncDocker(p))
 }
 
+// syncFlags are the flags that all sources have.
 type syncFlags struct {
-	address, hostName string
-	dryRun, remove    bool
-	metricsAddr       string
-	allowedHosts      []string
-	log               cli.LogFlags
+	dryRun, remove bool
+	metricsAddr    string
+	allowedHosts   []string
+	log            cli.LogFlags
 }
 
-func syncDocker(p *cli.Program) *cobra.Command {
-	var f syncFlags
-	cmd := &cobra.Command{
-		Use:   "docker",
-		Short: "Keep the labelled containers of Docker or podman registered",
-		Long: `Keep the containers with the label muster.service registered. Run one sync on each host. DOCKER_HOST
-names the engine, for example unix:///run/podman/podman.sock.
-
-  muster.service      name of the service
-  muster.port         port inside the container; needed unless the container has exactly one
-  muster.network      register the container's address in this network, instead of the published port
-  muster.tags         tags, separated by commas
-  muster.meta.KEY     metadata, such as muster.meta.version
-  muster.zone, muster.weight, muster.check-http   as the flags of 'muster register'
-
-A container is registered when it is first healthy. Its health is that of its HEALTHCHECK; without one, it is healthy
-while it runs. The instances have a lease of 30 seconds. Stopping the sync deregisters nothing, so you can restart it.`,
-		Example: `  muster sync docker
-  docker run -p 8080 -l muster.service=payments -l muster.meta.version=2.4 payments
-  muster sync docker --dry-run`,
-		Args: cli.ExactArgs(),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			// Validating an instance checks --address.
-			example := registry.Instance{Service: "example", Address: cmp.Or(f.address, "localhost"), Port: 1}
-			example = example.Normalize()
-			if err := example.Validate(); err != nil {
-				return cli.Usagef("--%w", err)
-			}
-			engine, err := docker.FromEnvironment()
-			if err != nil {
-				return cli.UsageError(err)
-			}
-			defer engine.Close()
-			engine.Name = f.hostName
-			engine.Address = f.address
-			if f.dryRun || f.remove {
-				return syncOnce(cmd.Context(), p, engine, &f)
-			}
-			return syncUntilSignal(cmd.Context(), p, engine, &f)
-		},
-	}
-	flags := cmd.Flags()
-	flags.SortFlags = false
-	cli.AddSettings(flags, f.addSettingsTo)
-	flags.BoolVar(&f.dryRun, "dry-run", false, "print the difference between the containers and the registry, and exit")
-	flags.BoolVar(&f.remove, "remove", false, "deregister all instances of this host, and exit")
-	return cmd
+func (f *syncFlags) addTo(flags *pflag.FlagSet) {
+	cli.AddSettings(flags, func(settings *pflag.FlagSet) {
+		settings.StringVar(&f.metricsAddr, "metrics-addr", "", "listen address for /metrics (default no metrics)")
+		settings.Var((*cli.DomainNames)(&f.allowedHosts), "allowed-host",
+			"domain `name` that requests for the metrics may have in the header Host; can be repeated")
+		f.log.AddTo(settings, "info")
+	})
+	flags.BoolVar(&f.dryRun, "dry-run", false, "print the difference between the source and the registry, and exit")
+	flags.BoolVar(&f.remove, "remove", false, "deregister all instances of this sync, and exit")
 }
 
-func (f *syncFlags) addSettingsTo(settings *pflag.FlagSet) {
-	settings.StringVar(&f.address, "address", "",
-		"address at which callers reach this host (default the one from which this machine reaches the nodes)")
-	settings.StringVar(&f.hostName, "host-name", "",
-		"name in the owner of the instances; two engines on one host need different ones (default the engine's)")
-	settings.StringVar(&f.metricsAddr, "metrics-addr", "", "listen address for /metrics (default no metrics)")
-	settings.Var((*cli.DomainNames)(&f.allowedHosts), "allowed-host",
-		"domain `name` that requests for the metrics may have in the header Host; can be repeated")
-	f.log.AddTo(settings, "info")
-}
+func (f *syncFlags) runsOnce() bool { return f.dryRun || f.remove }
 
-// identify sets the name and the address of an engine, unless flags have set them.
-// Together they name the owner of the instances.
-func identify(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
-	if err := engine.ReadName(ctx); err != nil {
-		return err
-	}
-	return setAddress(ctx, p, &engine.Address)
-}
+// listFunc reads all entries of a source.
+type listFunc func(context.Context) ([]registrar.Entry, error)
 
-// syncOnce does the work of --dry-run and --remove.
-func syncOnce(ctx context.Context, p *cli.Program, engine *docker.Engine, f *syncFlags) error {
+// syncOnce does the work of --dry-run and --remove. With --remove, it does not call list.
+func (f *syncFlags) syncOnce(ctx context.Context, p *cli.Program, ownerName string, list listFunc) error {
 	client, err := p.Connection.Client()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
-	defer cancel()
-	if err := identify(ctx, p, engine); err != nil {
-		return err
-	}
 	var entries []registrar.Entry
 	if !f.remove {
-		if entries, err = engine.List(ctx); err != nil {
+		if entries, err = list(ctx); err != nil {
 			return err
 		}
 	}
-	owner := registrar.Owner{Name: engine.Owner(), Client: client, DryRun: f.dryRun}
+
+	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
+	defer cancel()
+	owner := registrar.Owner{Name: ownerName, Client: client, DryRun: f.dryRun}
 	plan, err := owner.Compare(ctx, entries)
 	if err == nil && !f.dryRun {
 		err = registrar.Write(ctx, client, plan)
@@ -135,7 +76,25 @@ func syncOnce(ctx context.Context, p *cli.Program, engine *docker.Engine, f *syn
 	return printDifference(p, files.Result{Instances: plan}, files.Options{Prune: true, DryRun: f.dryRun})
 }
 
-func syncUntilSignal(ctx context.Context, p *cli.Program, engine *docker.Engine, f *syncFlags) error {
+// runningSync is what a sync has before it reads its source.
+type runningSync struct {
+	log    *slog.Logger
+	client *apiclient.Client
+	loop   *registrar.Loop
+}
+
+// follow keeps the instances of an owner equal to the lists of a source, until the source returns.
+func (s runningSync) follow(ctx context.Context, owner string, source registrar.Source) error {
+	s.log.Info("the sync has started", "owner", owner)
+	err := s.loop.Run(ctx, &registrar.Owner{Name: owner, Client: s.client}, source)
+	s.log.Info("the sync stops; its instances stay in discovery until their leases expire")
+	return err
+}
+
+// syncUntilSignal connects to the registry, serves the metrics, and calls run.
+func (f *syncFlags) syncUntilSignal(
+	ctx context.Context, p *cli.Program, run func(context.Context, runningSync) error,
+) error {
 	p.DetachOutput(f.log.ReportLost)
 	log := f.log.NewLogger(p.Stderr)
 	client, err := apiclient.NewWith(apiclient.Options{
@@ -162,29 +121,7 @@ func syncUntilSignal(ctx context.Context, p *cli.Program, engine *docker.Engine,
 		}
 		defer stop()
 	}
-
-	// After a boot, the engine and the network may start later than the sync.
-	var logged string
-	for err := identify(ctx, p, engine); err != nil; err = identify(ctx, p, engine) {
-		if ctx.Err() == nil && err.Error() != logged {
-			logged = err.Error()
-			log.Error("can't start yet; trying again", "error", err)
-		}
-		if !concurrent.Sleep(ctx, time.Second) {
-			return nil
-		}
-	}
-	usesDefaults := f.address == "" && f.hostName == ""
-	if name, _ := os.Hostname(); usesDefaults && name != engine.Name {
-		log.Warn("the engine has another host name than this process; "+
-			"in a container or on another machine, set --address to the engine's host",
-			"engine", engine.Name, "address", engine.Address)
-	}
-
-	log.Info("the sync has started", "owner", engine.Owner())
-	loop.Run(ctx, &registrar.Owner{Name: engine.Owner(), Client: client}, engine.Follow)
-	log.Info("the sync stops; its instances stay in discovery until their leases expire")
-	return nil
+	return run(ctx, runningSync{log: log, client: client, loop: loop})
 }
 
 func (f *syncFlags) serveMetrics(ctx context.Context, loop *registrar.Loop) (stop func(), err error) {

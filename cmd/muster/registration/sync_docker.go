@@ -1,0 +1,117 @@
+package registration
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registrar/docker"
+	"github.com/musterhq/muster/registry"
+)
+
+type dockerFlags struct {
+	syncFlags
+	address, hostName string
+}
+
+func syncDocker(p *cli.Program) *cobra.Command {
+	var f dockerFlags
+	cmd := &cobra.Command{
+		Use:   "docker",
+		Short: "Keep the labelled containers of Docker or podman registered",
+		Long: `Keep the containers with the label muster.service registered. Run one sync on each host. DOCKER_HOST
+names the engine, for example unix:///run/podman/podman.sock.
+
+  muster.service      name of the service
+  muster.port         port inside the container; needed unless the container has exactly one
+  muster.network      register the container's address in this network, instead of the published port
+  muster.tags         tags, separated by commas
+  muster.meta.KEY     metadata, such as muster.meta.version
+  muster.zone, muster.weight, muster.check-http   as the flags of 'muster register'
+
+A container is registered when it is first healthy. Its health is that of its HEALTHCHECK; without one, it is healthy
+while it runs. The instances have a lease of 30 seconds. Stopping the sync deregisters nothing, so you can restart it.`,
+		Example: `  muster sync docker
+  docker run -p 8080 -l muster.service=payments -l muster.meta.version=2.4 payments
+  muster sync docker --dry-run`,
+		Args: cli.ExactArgs(),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			// Validating an instance checks --address.
+			example := registry.Instance{Service: "example", Address: cmp.Or(f.address, "localhost"), Port: 1}
+			example = example.Normalize()
+			if err := example.Validate(); err != nil {
+				return cli.Usagef("--%w", err)
+			}
+			engine, err := docker.FromEnvironment()
+			if err != nil {
+				return cli.UsageError(err)
+			}
+			defer engine.Close()
+			engine.Name = f.hostName
+			engine.Address = f.address
+			if f.runsOnce() {
+				return f.syncDockerOnce(cmd.Context(), p, engine)
+			}
+			return f.syncUntilSignal(cmd.Context(), p, func(ctx context.Context, s runningSync) error {
+				return f.followDocker(ctx, p, engine, s)
+			})
+		},
+	}
+	cmd.Flags().SortFlags = false
+	cli.AddSettings(cmd.Flags(), f.addSettingsTo)
+	f.addTo(cmd.Flags())
+	return cmd
+}
+
+func (f *dockerFlags) addSettingsTo(settings *pflag.FlagSet) {
+	settings.StringVar(&f.address, "address", "",
+		"address at which callers reach this host (default the one from which this machine reaches the nodes)")
+	settings.StringVar(&f.hostName, "host-name", "",
+		"name in the owner of the instances; two engines on one host need different ones (default the engine's)")
+}
+
+// identify sets the name and the address of an engine, unless flags have set them.
+// Together they name the owner of the instances.
+func identify(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
+	if err := engine.ReadName(ctx); err != nil {
+		return err
+	}
+	return setAddress(ctx, p, &engine.Address)
+}
+
+func (f *dockerFlags) syncDockerOnce(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
+	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
+	defer cancel()
+	if err := identify(ctx, p, engine); err != nil {
+		return err
+	}
+	return f.syncOnce(ctx, p, engine.Owner(), engine.List)
+}
+
+func (f *dockerFlags) followDocker(ctx context.Context, p *cli.Program, engine *docker.Engine, s runningSync) error {
+	// After a boot, the engine and the network may start later than the sync.
+	var logged string
+	for err := identify(ctx, p, engine); err != nil; err = identify(ctx, p, engine) {
+		if ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			s.log.Error("can't start yet; trying again", "error", err)
+		}
+		if !concurrent.Sleep(ctx, time.Second) {
+			return nil
+		}
+	}
+	usesDefaults := f.address == "" && f.hostName == ""
+	if name, _ := os.Hostname(); usesDefaults && name != engine.Name {
+		s.log.Warn("the engine has another host name than this process; "+
+			"in a container or on another machine, set --address to the engine's host",
+			"engine", engine.Name, "address", engine.Address)
+	}
+
+	return s.follow(ctx, engine.Owner(), engine.Follow)
+}
