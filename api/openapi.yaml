@@ -1500,9 +1500,9 @@ components:
           description: The share of the traffic. 100 by default. To stop the traffic, start a maintenance.
         tags:
           type: array
-          maxItems: 64
-          items: {type: string, minLength: 1, maxLength: 128}
-          description: Another order, or a duplicate tag, is no change.
+          maxItems: 512
+          items: {type: string, minLength: 1, maxLength: 4096}
+          description: At most 64 KiB together. Another order, or a duplicate tag, is no change.
         metadata:
           type: object
           maxProperties: 64

@@ -15,8 +15,6 @@ const HostService = "_hosts"
 // native API.
 const (
 	maxConsulIDBytes   = 256
-	maxConsulTags      = 512
-	maxConsulTagBytes  = 4_096
 	maxConsulTextBytes = 16 << 10 // of notes and details
 
 	// maxConsulBytes limits the total size of the long strings of an instance, which must fit into

@@ -23,7 +23,7 @@ type Query struct {
 func (q Query) Validate() error {
 	switch q.Status {
 	case "", Healthy, Unhealthy, Unknown, StatusAny:
-		if err := validateCount("tag", len(q.Tags), maxTags); err != nil {
+		if err := validateCount("tag", len(q.Tags), usualTags); err != nil {
 			return err
 		}
 		return validateCount("meta", len(q.Metadata), maxMetadata)

@@ -31,8 +31,14 @@ const (
 	maxWeight    = 65_535
 	maxZoneBytes = 128
 
-	maxTags     = 64
-	maxTagBytes = 128
+	// A tag can be a whole routing rule for Traefik. The total keeps an instance small enough for
+	// one record of a snapshot.
+	maxTags          = 512
+	maxTagBytes      = 4_096
+	maxTotalTagBytes = 64 << 10
+
+	// usualTags is more than nearly all instances have. It limits the tags in a query.
+	usualTags = 64
 
 	maxMetadata           = 64 // pairs
 	maxMetadataKeyBytes   = 128
@@ -121,19 +127,22 @@ func (i *Instance) validateEndpoint() error {
 }
 
 func (i *Instance) validateTags() error {
-	maxCount := maxTags
-	minBytes, maxBytes := 1, maxTagBytes
+	minBytes := 1
 	if i.Consul != nil {
-		maxCount = maxConsulTags
-		minBytes, maxBytes = 0, maxConsulTagBytes
+		minBytes = 0
 	}
-	if err := validateCount("tags", len(i.Tags), maxCount); err != nil {
+	if err := validateCount("tags", len(i.Tags), maxTags); err != nil {
 		return err
 	}
+	total := 0
 	for n, tag := range i.Tags {
-		if err := validateText(fmt.Sprintf("tags[%d]", n), tag, minBytes, maxBytes); err != nil {
+		if err := validateText(fmt.Sprintf("tags[%d]", n), tag, minBytes, maxTagBytes); err != nil {
 			return err
 		}
+		total += len(tag)
+	}
+	if total > maxTotalTagBytes {
+		return invalid("tags", "have %d bytes together; at most %d are allowed", total, maxTotalTagBytes)
 	}
 	return nil
 }

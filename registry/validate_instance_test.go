@@ -79,8 +79,14 @@ func TestLimits(t *testing.T) {
 		{"port", func(i *I, _ *C, n int) { i.Port = n }, []int{1, 65_535}, []int{-1, 0, 65_536}},
 		{"zone", func(i *I, _ *C, n int) { i.Zone = long(n) }, []int{0, 128}, []int{129}},
 		{"weight", func(i *I, _ *C, n int) { i.Weight = n }, []int{1, 65_535}, []int{-1, 0, 65_536}},
-		{"tags", func(i *I, _ *C, n int) { i.Tags = list(n) }, []int{0, 64}, []int{65}},
-		{"tags[0]", func(i *I, _ *C, n int) { i.Tags = []string{long(n)} }, []int{1, 128}, []int{0, 129}},
+		{"tags", func(i *I, _ *C, n int) { i.Tags = list(n) }, []int{0, 512}, []int{513}},
+		{"tags", func(i *I, _ *C, n int) {
+			i.Tags = list(n)
+			for at, tag := range i.Tags {
+				i.Tags[at] = tag + long(4_096-len(tag))
+			}
+		}, []int{16}, []int{17}},
+		{"tags[0]", func(i *I, _ *C, n int) { i.Tags = []string{long(n)} }, []int{1, 4_096}, []int{0, 4_097}},
 		{"metadata", func(i *I, _ *C, n int) { i.Metadata = pairs(n) }, []int{0, 64}, []int{65}},
 		{"metadata", func(i *I, _ *C, n int) { i.Metadata = map[string]string{long(n): ""} }, []int{1, 128}, nil},
 		{`metadata["k"]`, func(i *I, _ *C, n int) { i.Metadata = map[string]string{"k": long(n)} },
@@ -124,6 +130,6 @@ func TestLimits(t *testing.T) {
 		sample.WantInvalid(t, i.Validate(), fmt.Sprintf("metadata[%q]", key))
 	}
 	// The limit is in bytes, not in characters.
-	i := sample.Instance(func(i *I) { i.Tags = []string{strings.Repeat("ü", 65)} })
+	i := sample.Instance(func(i *I) { i.Tags = []string{strings.Repeat("ü", 2_049)} })
 	sample.WantInvalid(t, i.Validate(), "tags[0]")
 }
