@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -152,13 +153,21 @@ texts.`,
 
 func showInstances(p *cli.Program, response apiclient.Response[api.DiscoverResponse]) string {
 	header := []string{"ID", "ADDRESS", "ZONE", "WEIGHT", "STATUS", "TAGS"}
+	hasCopies := slices.ContainsFunc(response.Body.Instances, registrar.IsCopy)
+	if hasCopies {
+		header = append(header, "FROM")
+	}
 	if slices.ContainsFunc(response.Body.Instances, func(i *registry.Instance) bool { return !i.Discoverable() }) {
 		header = append(header, "REASON")
 	}
 	var rows [][]string
 	for _, i := range response.Body.Instances {
 		tags := strings.Join(i.Tags, ",")
-		row := []string{i.ID, cli.AddressOf(i), i.Zone, strconv.Itoa(i.Weight), cli.StatusOf(i), tags, i.Problem()}
+		row := []string{i.ID, cli.AddressOf(i), i.Zone, strconv.Itoa(i.Weight), cli.StatusOf(i), tags}
+		if hasCopies {
+			row = append(row, sourceOf(i))
+		}
+		row = append(row, i.Problem())
 		rows = append(rows, row[:len(header)])
 	}
 	if len(rows) == 0 {
@@ -166,4 +175,12 @@ func showInstances(p *cli.Program, response apiclient.Response[api.DiscoverRespo
 			response.Body.Service)
 	}
 	return cli.NarrowTable(header, rows, "TAGS", "REASON") // The ID stays whole, because other commands need it.
+}
+
+// sourceOf returns where a copy comes from, such as "consul:dc1", and "" for other instances.
+func sourceOf(i *registry.Instance) string {
+	if !registrar.IsCopy(i) {
+		return ""
+	}
+	return i.Metadata[registrar.OwnerKey]
 }

@@ -228,7 +228,17 @@ function whereabouts(instance) {
   let address = hostPort(instance);
   if (hasAddress(instance.id, address)) address = '';
   else if (hasAddress(instance.id, instance.address)) address = `port ${instance.port}`;
-  return h('p', {class: 'where'}, address && h('code', {}, address), instance.zone && h('span', {}, instance.zone));
+  const source = sourceOf(instance);
+  return h('p', {class: 'where'},
+    address && h('code', {}, address),
+    instance.zone && h('span', {}, instance.zone),
+    source && h('span', {}, `copied from ${source}`));
+}
+
+// The registry from which a sync has copied an instance, such as consul:dc1. See registrar/copies.go.
+function sourceOf({metadata}) {
+  const owner = metadata?.['muster.owner'] ?? '';
+  return /^(consul|kubernetes|cluster):/.test(owner) ? owner : '';
 }
 
 function expiry({expired_at: expiredAt, deregister_after: delay}) {
