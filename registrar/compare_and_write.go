@@ -126,28 +126,36 @@ func (o *Owner) read(ctx context.Context, services []string) (map[string][]*regi
 // action that writes. A batch of up to 512 changes is applied as a whole or not at all. After an
 // error, earlier batches stay applied.
 func Write(ctx context.Context, client *apiclient.Client, changes Plan) error {
-	var batch []api.BatchOperation
-	size := 0
-	for n, c := range changes {
-		operation := c.operation()
-		encoded, err := json.Marshal(operation)
+	for len(changes) > 0 {
+		batch, err := firstBatch(changes)
 		if err != nil {
 			return err
 		}
-		batch = append(batch, operation)
-		size += len(encoded)
-
-		isLast := n == len(changes)-1
-		isFull := len(batch) == api.MaxOperations || size > maxBatchBytes
-		if isLast || isFull {
-			if _, err := apiclient.Do(ctx, client, apiclient.BatchOwn(batch)); err != nil {
-				return err
-			}
-			batch = nil
-			size = 0
+		if _, err := apiclient.Do(ctx, client, apiclient.BatchOwn(batch)); err != nil {
+			return err
 		}
+		changes = changes[len(batch):]
 	}
 	return nil
+}
+
+// firstBatch returns the operations for as many changes as fit into a request, and at least one.
+func firstBatch(changes Plan) (batch []api.BatchOperation, _ error) {
+	size := 0
+	for _, c := range changes {
+		operation := c.operation()
+		encoded, err := json.Marshal(operation)
+		if err != nil {
+			return nil, err
+		}
+		size += len(encoded)
+		isFull := len(batch) == api.MaxOperations || size > maxBatchBytes
+		if isFull && len(batch) > 0 {
+			break
+		}
+		batch = append(batch, operation)
+	}
+	return batch, nil
 }
 
 func (c Change) operation() api.BatchOperation {

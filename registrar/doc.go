@@ -1,7 +1,7 @@
 // Package registrar registers what does not register itself. It makes the registry match a list of
-// instances from a source, such as a file or a container engine, and is a client of the API. muster
-// apply calls [Owner.Compare] and [Write] once. For muster sync, a [Loop] calls them after each
-// change of the list.
+// instances from a source, such as a file, a container engine or another registry, and is a client
+// of the API. muster apply calls [Owner.Compare] and [Write] once. For muster sync, a [Loop] calls
+// them after each change of the list.
 //
 // The rules are the same for all sources. In plan.go, a pure function turns a list into changes
 // that follow them. Rules 3 and 4 are in ownership.go.
@@ -12,7 +12,7 @@
 //     written but heartbeats. So two syncs with the same owner and source can run side by side.
 //  3. An owner changes only the instances that have its name in the metadata [OwnerKey].
 //  4. An application that registers itself wins: an entry with its service, address and port is
-//     skipped.
+//     skipped. A copy from another registry also gives way to files and containers.
 //  5. Registrations come before deregistrations, and an unchanged list writes nothing.
 //  6. The end of the loop deregisters nothing.
 package registrar

@@ -34,31 +34,43 @@ func (e *ConflictError) Error() string {
 
 // conflict returns an error if somebody else has the ID of an instance, or its address and port.
 func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error {
-	// wins reports whether another instance with the same address and port keeps the wanted one
-	// out.
-	wins := func(other *registry.Instance) bool {
-		if other.Metadata[OwnerKey] == "" {
-			return true // An application always wins.
-		}
-		// Another owner does not win if its lease has expired, for example because its host has a
-		// new name. Nor does it win if both owners have registered at the same time, because then
-		// both would deregister.
-		return !other.Expired && !isRegistered
-	}
-
 	var err error
 	for _, other := range c.registered[wanted.Service] {
-		if c.owns(other) {
+		collides := other.ID == wanted.ID || sameEndpoint(other, wanted)
+		if !collides || c.owns(other) {
 			continue
 		}
 		if other.ID == wanted.ID {
 			return &ConflictError{Other: other}
 		}
-		if sameEndpoint(other, wanted) && wins(other) {
+		if keepsOut(other, wanted, isRegistered) {
 			err = &ConflictError{Other: other}
 		}
 	}
 	return err
+}
+
+// keepsOut reports whether somebody else's instance wins over the wanted one, which has the same
+// address and port.
+func keepsOut(other, wanted *registry.Instance, isRegistered bool) bool {
+	isApplication := other.Metadata[OwnerKey] == ""
+	replacesCopy := IsCopy(wanted) && !IsCopy(other)
+	awaitsFirstCheck := other.Status == registry.Unknown && !other.Maintenance.Enabled
+	switch {
+	case IsCopy(other) && !IsCopy(wanted):
+		return false
+	case replacesCopy && isRegistered && awaitsFirstCheck:
+		return false // Otherwise neither would be in discovery.
+	case isApplication:
+		return true
+	case other.Expired:
+		return false // Its owner is gone, for example because its host has a new name.
+	case replacesCopy:
+		return true
+	default:
+		// If both owners have registered at the same time, neither wins, or both would deregister.
+		return !isRegistered
+	}
 }
 
 // authorize checks the permissions in advance, because the nodes refuse a whole batch if one

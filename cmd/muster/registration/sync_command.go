@@ -4,12 +4,14 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/ports"
@@ -21,7 +23,8 @@ import (
 
 // Sync returns the command 'muster sync'.
 func Sync(p *cli.Program) *cobra.Command {
-	return cli.CommandGroup("sync", "Keep the containers of a host registered", syncDocker(p))
+	return cli.CommandGroup("sync", "Keep the instances of Docker, Consul or Kubernetes registered",
+		syncDocker(p), syncConsul(p), syncKubernetes(p))
 }
 
 // syncFlags are the flags that all sources have.
@@ -30,6 +33,8 @@ type syncFlags struct {
 	metricsAddr    string
 	allowedHosts   []string
 	log            cli.LogFlags
+
+	services auth.Patterns // empty unless the command has --service
 }
 
 func (f *syncFlags) addTo(flags *pflag.FlagSet) {
@@ -40,7 +45,7 @@ func (f *syncFlags) addTo(flags *pflag.FlagSet) {
 		f.log.AddTo(settings, "info")
 	})
 	flags.BoolVar(&f.dryRun, "dry-run", false, "print the difference between the source and the registry, and exit")
-	flags.BoolVar(&f.remove, "remove", false, "deregister all instances of this sync, and exit")
+	flags.BoolVar(&f.remove, "remove", false, "deregister the instances of this sync, and exit")
 }
 
 func (f *syncFlags) runsOnce() bool { return f.dryRun || f.remove }
@@ -66,11 +71,16 @@ func (f *syncFlags) syncOnce(ctx context.Context, p *cli.Program, ownerName stri
 	defer cancel()
 	owner := registrar.Owner{Name: ownerName, Client: client, DryRun: f.dryRun}
 	plan, err := owner.Compare(ctx, entries)
-	if err == nil && !f.dryRun {
-		err = registrar.Write(ctx, client, plan)
-	}
 	if err != nil {
 		return err
+	}
+	if f.remove && len(f.services) > 0 { // Whoever names services expects the others to stay.
+		plan = slices.DeleteFunc(plan, func(c registrar.Change) bool { return !f.services.Match(c.Instance.Service) })
+	}
+	if !f.dryRun {
+		if err := registrar.Write(ctx, client, plan); err != nil {
+			return err
+		}
 	}
 	p.Hintf("the owner is %s", owner.Name)
 	return printDifference(p, files.Result{Instances: plan}, files.Options{Prune: true, DryRun: f.dryRun})

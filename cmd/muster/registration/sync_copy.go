@@ -1,0 +1,165 @@
+package registration
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/consul"
+	"github.com/musterhq/muster/registrar/kubernetes"
+	"github.com/musterhq/muster/registrar/remote"
+	"github.com/musterhq/muster/registry"
+)
+
+const copyHelp = `
+The copies have a lease of 15 minutes. Stopping the sync deregisters nothing, and neither does a failure of the
+source. Two syncs with the same NAME and flags can run side by side. Another source needs another NAME.`
+
+func syncConsul(p *cli.Program) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "consul NAME",
+		Short: "Copy services from Consul, and keep them up to date",
+		Long: `Copy services from Consul, with their health. The sync only reads Consul. NAME is a name of your choice
+for the datacenter at --from. The copies belong to the owner consul:NAME.
+
+The token for Consul needs service:read and node:read. If an instance is also registered in Muster with the same
+address and port, that registration replaces the copy.
+` + copyHelp,
+		Example: `  muster sync consul dc1 --service '*' --dry-run
+  muster sync consul dc1 --service web --service 'pay*' --from https://consul.internal:8501 \
+      --from-token-file consul.token --from-ca-file consul-ca.crt
+  muster sync consul dc1 --remove`,
+	}
+	return copyCommand(p, cmd, copySource{
+		kind:         registrar.Consul,
+		servicesHelp: "required",
+		fromHelp:     "default " + localConsul,
+		// CONSUL_HTTP_ADDR is not the default, because it comes to name Muster during a move.
+		defaultFrom: func() remote.Config { return remote.Config{URL: localConsul} },
+		open: func(client *remote.Client, owner string, services auth.Patterns) remote.Registry {
+			return &consul.Datacenter{Client: client, Owner: owner, Services: services}
+		},
+	})
+}
+
+const localConsul = "http://127.0.0.1:8500"
+
+func syncKubernetes(p *cli.Program) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "kubernetes NAME",
+		Short: "Copy the Pods of labelled Services from Kubernetes, and keep them up to date",
+		Long: `Copy the Pods of each Service that has the label muster.service, in all namespaces. NAME is a name of
+your choice for the Kubernetes cluster. The copies belong to the owner kubernetes:NAME.
+
+  muster.service      name of the service in Muster
+  muster.port         name of a port of the Service, or its number in the Pods; needed if there are several
+  muster.meta.KEY     metadata, such as muster.meta.version
+
+A Pod is registered when it is first ready, is unhealthy while it is not ready, and is deregistered when it begins to
+terminate. The token for Kubernetes needs list and watch for endpointslices. In a Pod, the sync uses its service
+account. It reads no kubeconfig.
+` + copyHelp,
+		Example: `  muster sync kubernetes prod
+  kubectl label service payments muster.service=payments muster.meta.version=2.4
+  muster sync kubernetes prod --from https://k8s.internal:6443 --from-token-file k8s.token --from-ca-file k8s-ca.crt`,
+	}
+	return copyCommand(p, cmd, copySource{
+		kind:            registrar.Kubernetes,
+		servicesHelp:    "default all that have the label",
+		fromHelp:        "required outside of a Pod",
+		defaultServices: auth.Patterns{auth.AllServices},
+		defaultFrom:     func() remote.Config { return kubernetes.InPod(p.Getenv) },
+		open: func(client *remote.Client, owner string, services auth.Patterns) remote.Registry {
+			return &kubernetes.Cluster{Client: client, Owner: owner, Services: services}
+		},
+	})
+}
+
+// copySource is what differs between the commands that copy from another registry.
+type copySource struct {
+	kind                   registrar.RegistryKind
+	servicesHelp, fromHelp string               // describe the defaults of --service and --from
+	defaultServices        auth.Patterns        // nil if --service is required
+	defaultFrom            func() remote.Config // the zero value if --from is required
+	open                   func(client *remote.Client, owner string, services auth.Patterns) remote.Registry
+}
+
+type copyFlags struct {
+	syncFlags
+	from remote.Config
+}
+
+// copyCommand gives cmd its argument, its flags and its function.
+func copyCommand(p *cli.Program, cmd *cobra.Command, source copySource) *cobra.Command {
+	var f copyFlags
+	cmd.Args = cli.ExactArgs("NAME")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return f.run(cmd.Context(), p, source, args[0])
+	}
+	cmd.Flags().SortFlags = false
+	cli.AddSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
+		settings.StringSliceVar((*[]string)(&f.services), "service", nil,
+			"`name` of a service to copy, a prefix such as 'pay*', or '*'; can be repeated ("+source.servicesHelp+")")
+		settings.StringVar(&f.from.URL, "from", "", "`URL` of the source ("+source.fromHelp+")")
+		settings.StringVar(&f.from.TokenFile, "from-token-file", "", "`file` with the token for the source")
+		settings.StringVar(&f.from.CAFile, "from-ca-file", "", "`file` with the CA of the source")
+	})
+	f.addTo(cmd.Flags())
+	return cmd
+}
+
+func (f *copyFlags) run(ctx context.Context, p *cli.Program, source copySource, name string) error {
+	if !registry.ValidName(name) {
+		return cli.InvalidName("NAME", name)
+	}
+	owner := source.kind.Owner(name)
+	if err := f.services.Validate("--service"); err != nil {
+		return cli.UsageError(err)
+	}
+	if f.remove {
+		return f.syncOnce(ctx, p, owner, nil)
+	}
+
+	if len(f.services) == 0 {
+		f.services = source.defaultServices
+	}
+	if len(f.services) == 0 {
+		return cli.Usagef("--service is required: name the services to copy, or use --service '*' for all")
+	}
+	client, err := f.sourceClient(source)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	from := source.open(client, owner, f.services)
+
+	if f.dryRun {
+		return f.syncOnce(ctx, p, owner, from.List)
+	}
+	return f.syncUntilSignal(ctx, p, func(ctx context.Context, s runningSync) error {
+		return s.follow(ctx, owner, remote.Follow(from, s.log))
+	})
+}
+
+func (f *copyFlags) sourceClient(source copySource) (*remote.Client, error) {
+	from := f.from
+	if from.URL == "" { // The default token never goes to an address from --from.
+		defaults := source.defaultFrom()
+		from.URL = defaults.URL
+		from.TokenFile = cmp.Or(from.TokenFile, defaults.TokenFile)
+		from.CAFile = cmp.Or(from.CAFile, defaults.CAFile)
+	}
+	if from.URL == "" {
+		return nil, cli.Usagef("--from is %s; also set --from-token-file and --from-ca-file", source.fromHelp)
+	}
+	client, err := remote.NewClient(from)
+	if err != nil {
+		return nil, cli.UsageError(err)
+	}
+	return client, nil
+}

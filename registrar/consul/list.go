@@ -1,0 +1,171 @@
+// Package consul lists the instances in a datacenter of Consul, as a source for package registrar.
+// It only reads, through Consul's HTTP API.
+//
+// Consul does not refuse a read for which a token lacks the permission. It leaves out the results,
+// so that a lost permission looks like an empty catalog (consul 12328). A list therefore fails if
+// Consul hides its own servers, or says that it has left out instances.
+package consul
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/remote"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	// serversService is the service under which Consul lists its servers. It is never empty.
+	serversService = "consul"
+
+	// filteredHeader is set since Consul 1.11 if a token may not read some of the results.
+	filteredHeader = "X-Consul-Results-Filtered-By-ACLs"
+
+	// consistent is the query of each read in a list. Without it, a server that has just restarted
+	// may respond before it has applied its whole log.
+	consistent = "?consistent"
+
+	parallelReads = 8
+)
+
+var errPermission = errors.New("the token for Consul needs service:read for the service consul " +
+	"and for each copied service, and node:read for all nodes")
+
+// Datacenter is a [remote.Registry].
+type Datacenter struct {
+	Client   *remote.Client
+	Owner    string        // of the copies
+	Services auth.Patterns // the services that are copied
+
+	// copied has the services with entries in the last list. The next list reads them even if the
+	// catalog lacks them, to tell a service that is gone from one that is hidden.
+	copied []string
+}
+
+// List implements [remote.Registry]. One failed read fails the list.
+func (d *Datacenter) List(ctx context.Context) ([]registrar.Entry, error) {
+	// The permissions are checked before and after the list, because they may change during it.
+	if err := d.checkPermissions(ctx); err != nil {
+		return nil, err
+	}
+	services, err := d.chosenServices(ctx)
+	if err != nil {
+		return nil, err
+	}
+	entries, err := d.listServices(ctx, services)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.checkPermissions(ctx); err != nil {
+		return nil, err
+	}
+
+	d.copied = nil
+	for _, e := range entries {
+		if e.Err == nil {
+			d.copied = append(d.copied, e.Instance.Spelling())
+		}
+	}
+	return entries, nil
+}
+
+func (d *Datacenter) checkPermissions(ctx context.Context) error {
+	servers, err := d.readInstances(ctx, serversService)
+	if err != nil {
+		return err
+	}
+	if len(servers) == 0 {
+		return fmt.Errorf("the service consul has no instances: %w", errPermission)
+	}
+	return nil
+}
+
+// chosenServices returns the sorted names of the services to read. Consul's catalog has each
+// spelling of a name, but a read returns the instances of all spellings. So one is enough.
+func (d *Datacenter) chosenServices(ctx context.Context) ([]string, error) {
+	var catalog map[string]any
+	if _, err := d.Client.Get(ctx, "/v1/catalog/services"+consistent, &catalog); err != nil {
+		return nil, err
+	}
+	spellings := map[string]string{} // by folded name
+	for _, name := range slices.Concat(d.copied, slices.Sorted(maps.Keys(catalog))) {
+		if d.Services.Match(name) {
+			spellings[registry.FoldName(name)] = name
+		}
+	}
+	delete(spellings, serversService)
+	return slices.Sorted(maps.Values(spellings)), nil
+}
+
+func (d *Datacenter) listServices(ctx context.Context, services []string) ([]registrar.Entry, error) {
+	lists := make([][]registrar.Entry, len(services))
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(parallelReads)
+	for n, service := range services {
+		reads.Go(func() (err error) {
+			lists[n], err = d.listService(ctx, service)
+			return err
+		})
+	}
+	if err := reads.Wait(); err != nil {
+		return nil, err
+	}
+	return slices.Concat(lists...), nil
+}
+
+func (d *Datacenter) listService(ctx context.Context, service string) ([]registrar.Entry, error) {
+	// A service with an odd name is not read, because a failure would stop all other services.
+	if err := validateServiceName(service); err != nil {
+		refused := registrar.Entry{Origin: "service " + service, Err: err}
+		refused.Instance.Service = service
+		return []registrar.Entry{refused}, nil
+	}
+	instances, err := d.readInstances(ctx, service)
+	if err != nil {
+		return nil, err
+	}
+
+	var entries []registrar.Entry
+	for _, i := range instances {
+		// At the end of a move, Consul's address may lead to Muster. The list would then lack all
+		// copies, and they would be deregistered.
+		if i.owner() == d.Owner {
+			return nil, fmt.Errorf("the source has the copies of %s, so it is Muster and not Consul", d.Owner)
+		}
+		if i.isApplication() && !i.mayFormLoop() {
+			entries = append(entries, i.entry(d.Owner))
+		}
+	}
+	return entries, nil
+}
+
+func validateServiceName(service string) error {
+	if strings.Contains("/"+service, "//") {
+		return errors.New("its name begins with a slash or has two in a row, so Consul's API can't return it")
+	}
+	return registry.ValidateNames(service, "any-id")
+}
+
+func (d *Datacenter) readInstances(ctx context.Context, service string) ([]instance, error) {
+	var instances []instance
+	header, err := d.Client.Get(ctx, "/v1/health/service/"+url.PathEscape(service)+consistent, &instances)
+	if errors.Is(err, remote.ErrToken) {
+		return nil, fmt.Errorf("%w; %w", err, errPermission)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if header.Get(filteredHeader) == "true" {
+		return nil, fmt.Errorf("instances of the service %s are hidden: %w", service, errPermission)
+	}
+	return instances, nil
+}

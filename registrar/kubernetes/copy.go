@@ -1,0 +1,135 @@
+package kubernetes
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registry"
+)
+
+// endpointSlice has the fields of an EndpointSlice that a copy needs.
+type endpointSlice struct {
+	Metadata struct {
+		Name, Namespace string
+		Labels          map[string]string
+	}
+	AddressType string // IPv4, IPv6 or FQDN
+	Ports       []port
+	Endpoints   []endpoint
+}
+
+// port is a port of the Pods, with the name that it has in their Service.
+type port struct {
+	Name string
+	Port int
+}
+
+type endpoint struct {
+	Addresses  []string // Only the first has a meaning.
+	Zone       string
+	TargetRef  struct{ Kind, Name string }
+	Conditions struct {
+		Ready, Serving *bool // nil means true
+		Terminating    bool
+	}
+}
+
+// entries returns one entry for each service, Pod and port.
+//
+// A Pod can be in several slices: with an IPv4 and an IPv6 address, behind two Services with the
+// same label, and while it moves to another slice. The first healthy entry wins, and IPv4 is first.
+func (c *Cluster) entries(list []endpointSlice) []registrar.Entry {
+	slices.SortStableFunc(list, func(a, b endpointSlice) int { return cmp.Compare(a.AddressType, b.AddressType) })
+
+	var entries []registrar.Entry
+	positions := map[api.InstanceName]int{}
+	for _, slice := range list {
+		if !c.Services.Match(slice.Metadata.Labels[serviceLabel]) {
+			continue
+		}
+		for _, e := range slice.entries(c.Owner) {
+			name := api.InstanceName{Service: e.Instance.Service, ID: e.Instance.ID}
+			position, isDuplicate := positions[name]
+			switch {
+			case !isDuplicate:
+				positions[name] = len(entries)
+				entries = append(entries, e)
+			case isHealthy(e) && !isHealthy(entries[position]):
+				entries[position] = e
+			}
+		}
+	}
+	return entries
+}
+
+func isHealthy(e registrar.Entry) bool { return e.Err == nil && e.Health.Status == registry.Healthy }
+
+func (s *endpointSlice) entries(owner string) (entries []registrar.Entry) {
+	if len(s.Endpoints) == 0 {
+		return nil // The slice of a Service without Pods has no ports either.
+	}
+	number, err := s.chosenPort()
+	if err != nil {
+		return []registrar.Entry{s.refusal(err)}
+	}
+	// The Pods are copied in spite of an unknown label, because a typing error must not take a
+	// running service out of discovery.
+	if err := s.checkLabels(); err != nil {
+		entries = append(entries, s.refusal(err))
+	}
+
+	for _, pod := range s.Endpoints {
+		if pod.Conditions.Terminating || len(pod.Addresses) == 0 {
+			continue
+		}
+		name := pod.name() + "." + s.Metadata.Namespace
+		e := registrar.Entry{Origin: pod.name() + " of Service " + s.serviceName(), Health: pod.health()}
+		e.Instance, e.Err = registrar.Prepare(owner, registry.Instance{
+			Service:  s.Metadata.Labels[serviceLabel],
+			ID:       registrar.CopyID(owner, name, strconv.Itoa(number)),
+			Address:  pod.Addresses[0],
+			Port:     number,
+			Zone:     pod.Zone,
+			Metadata: s.metadata(),
+			Lease:    registrar.CopyLease(),
+		})
+		entries = append(entries, e)
+	}
+	return entries
+}
+
+// refusal returns an entry that reports a wrong label of the slice's Service.
+func (s *endpointSlice) refusal(err error) registrar.Entry {
+	service := registry.FoldName(s.Metadata.Labels[serviceLabel])
+	return registrar.Entry{
+		Origin:   "Service " + s.serviceName(),
+		Instance: registry.Instance{Service: service, ID: s.serviceName()},
+		Err:      err,
+	}
+}
+
+// serviceName returns the namespace and the name of the slice's Service, such as "shop/payments".
+func (s *endpointSlice) serviceName() string {
+	name := cmp.Or(s.Metadata.Labels["kubernetes.io/service-name"], s.Metadata.Name)
+	return s.Metadata.Namespace + "/" + name
+}
+
+// name returns the name of the Pod. An endpoint that somebody has written by hand may have none.
+func (e *endpoint) name() string {
+	if e.TargetRef.Kind == "Pod" {
+		return e.TargetRef.Name
+	}
+	return e.Addresses[0]
+}
+
+// health also looks at Serving, because publishNotReadyAddresses makes each endpoint ready.
+func (e *endpoint) health() registry.Report {
+	isFalse := func(condition *bool) bool { return condition != nil && !*condition }
+	if isFalse(e.Conditions.Ready) || isFalse(e.Conditions.Serving) {
+		return registry.Report{Status: registry.Unhealthy, Output: "the Pod is not ready"}
+	}
+	return registry.Report{Status: registry.Healthy}
+}

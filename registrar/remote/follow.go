@@ -1,0 +1,94 @@
+// Package remote has what the sources share that read another registry over HTTP: a client, and
+// the loop that decides when to list.
+//
+// Only complete lists say what a registry has. A watch merely makes the next list happen sooner.
+// So a watch that loses events, hangs or is refused delays a change, but can't cause a wrong one.
+package remote
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registrar"
+)
+
+const (
+	// The pause after a list is pauseFactor times its duration, and at least minPause. So a
+	// registry that changes all the time is read for a fifth of the time.
+	pauseFactor = 4
+	minPause    = 50 * time.Millisecond
+
+	// retryDelay follows a list that has failed, and a watch that has ended.
+	retryDelay = time.Second
+
+	// watchWarningInterval is how often a watch that keeps failing is logged.
+	watchWarningInterval = 10 * time.Minute
+)
+
+// Registry is a registry whose instances are copied. One call of List and one of Watch may run at
+// the same time.
+type Registry interface {
+	// List returns all entries, or an error if it can't be sure that it has all of them.
+	List(ctx context.Context) ([]registrar.Entry, error)
+
+	// Watch calls changed once it is watching, and then whenever the list may have changed. It
+	// returns when the watch or ctx ends. Changed does not block, and is safe for concurrent use.
+	Watch(ctx context.Context, changed func()) error
+}
+
+// Follow returns a source that lists a registry after each change, and every
+// [registrar.ListInterval]. The source never gives up.
+func Follow(from Registry, log *slog.Logger) registrar.Source {
+	return func(ctx context.Context, update func([]registrar.Entry, error)) error {
+		changes := make(chan struct{}, 1)
+		stop := concurrent.Start(ctx, func(ctx context.Context) { keepWatching(ctx, from, changes, log) })
+		defer stop()
+		keepListing(ctx, from, changes, update)
+		return nil
+	}
+}
+
+func keepListing(ctx context.Context, from Registry, changes <-chan struct{}, update func([]registrar.Entry, error)) {
+	var previousTook time.Duration
+	for ctx.Err() == nil {
+		began := time.Now()
+		entries, err := from.List(ctx)
+		took := time.Since(began)
+		if ctx.Err() != nil {
+			return
+		}
+		update(entries, err)
+		if err != nil {
+			concurrent.Sleep(ctx, retryDelay)
+			continue
+		}
+
+		// A single slow list does not count: it may have waited for an election.
+		pause := pauseFactor * min(took, previousTook)
+		pause = min(max(pause, minPause), registrar.ListInterval)
+		previousTook = took
+		concurrent.Sleep(ctx, pause)
+
+		select {
+		case <-changes:
+		case <-time.After(time.Until(began.Add(registrar.ListInterval))):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func keepWatching(ctx context.Context, from Registry, changes chan<- struct{}, log *slog.Logger) {
+	warning := rate.Sometimes{Interval: watchWarningInterval}
+	for ctx.Err() == nil {
+		err := from.Watch(ctx, func() { concurrent.Notify(changes) })
+		if err != nil && ctx.Err() == nil {
+			warning.Do(func() { log.Warn("can't watch the source, so it is listed every second", "error", err) })
+			concurrent.Notify(changes)
+		}
+		concurrent.Sleep(ctx, retryDelay)
+	}
+}
