@@ -5,7 +5,7 @@ info:
   summary: The HTTP API of Muster, a service registry.
   description: |
     Every node of a cluster handles every call. [API concepts](api-concepts.md) explains the guarantees, with examples. This document leaves
-    out [Consul's API](../guides/consul.md), and the [dashboard](dashboard.md) at `/ui/`, to which `/` and `/ui` redirect. Links are
+    out [Consul's API](consul.md), and the [dashboard](dashboard.md) at `/ui/`, to which `/` and `/ui` redirect. Links are
     relative to `docs/reference` in Muster's source.
 
     - Bodies are JSON in UTF-8 with names in `snake_case`. `Content-Type` is `application/json`, another `application/...+json`, or absent;
@@ -1515,7 +1515,7 @@ components:
     Instance:
       type: object
       description: >-
-        One running copy of a service. Instances from [Consul's API](../guides/consul.md#both-apis) may exceed the limits of `Registration`,
+        One running copy of a service. Instances from [Consul's API](consul.md#both-apis) may exceed the limits of `Registration`,
         and may have the port 0. All times are by the clock of the leader, exact to a millisecond, and equal on all nodes. A restore keeps
         them.
       required: [service, id, address, port, status, maintenance, create_index, modify_index, incarnation]
@@ -2172,7 +2172,7 @@ components:
             `check_failed`: the instance responded that it is unhealthy, or refused the connection. `check_silent`: it did not respond.
             `check_not_run`: the check could not run, for example because its address is forbidden.
             `exited`: its process has ended without being told to stop. `rollout`: a rollout has started, proceeded or ended.
-            `restored`: from a snapshot. `host`: a check of its [host](../guides/consul.md#both-apis). `lease_expired` and `lease_reaped`
+            `restored`: from a snapshot. `host`: a check of its [host](consul.md#both-apis). `lease_expired` and `lease_reaped`
             also stand for the `ttl` and the `deregister_after` of a check. `policy`: the policy of the service has changed, and no instance.
             `incident` and `incident_ended`: the calls to the service have begun and ceased to fail.
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,

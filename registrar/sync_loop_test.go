@@ -115,6 +115,9 @@ func entriesOf(owner, list string) (entries []Entry) {
 	for word := range strings.FieldsSeq(list) {
 		id, port, _ := strings.Cut(strings.TrimRight(word, "!?"), ":")
 		i := registry.Instance{Service: "web", ID: id, Address: "127.0.0.1", Lease: Lease()}
+		if CopiedFrom(owner) != "" {
+			i.Lease = CopyLease()
+		}
 		i.Port, _ = strconv.Atoi(port)
 		e := Entry{Origin: id, Health: registry.Report{Status: registry.Healthy}}
 		e.Instance, e.Err = Prepare(owner, i)

@@ -11,7 +11,7 @@ dir=$1
 
 declare -A conda=(
 	[caddy]=caddy=2.11 [traefik]=traefik=3.7 [prometheus]=prometheus=2.34 [nomad]=nomad=1.11 [podman]=podman=5.8 [runc]=runc=1.4
-	[docker-compose]=docker-compose=5.5 [helm]=kubernetes-helm=4.2 [kubectl]=kubernetes-client=1.34 [etcd]=etcd=3.4
+	[docker-compose]=docker-compose=5.5 [helm]=kubernetes-helm=4.2 [kubectl]=kubernetes-client=1.34 [etcd]=etcd=3.4 [consul]=consul=1.7
 	[kube-apiserver]=kubernetes-server=1.34 [kube-controller-manager]=kubernetes-server=1.34 [kube-scheduler]=kubernetes-server=1.34
 )
 declare -A debian=(

@@ -140,7 +140,7 @@ func (rt Route) matches(path string) bool {
 
 func unknownEndpoint(*call) (Response, error) {
 	return Response{}, refuse(http.StatusNotFound,
-		"Invalid URL path: Muster has no such endpoint of Consul's API; see docs/guides/consul.md")
+		"Invalid URL path: Muster has no such endpoint of Consul's API; see docs/reference/consul.md")
 }
 
 // Token returns the token in the header X-Consul-Token or in the parameter token, or "".

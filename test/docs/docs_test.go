@@ -97,6 +97,7 @@ func TestTrafficFromOutside(t *testing.T) {
 }
 
 func TestComingFromConsul(t *testing.T) {
+	testutil.RequireTools(t, "consul", "dig", "jq", "python3")
 	startShellWithMuster(t, t.TempDir()).runPage(readPage(t, "docs/guides/consul.md"))
 }
 

@@ -170,6 +170,14 @@ func requireFollowsRollback(t *testing.T, used func() string) {
 // after its deregistration, so a tool can learn of both only from Muster.
 func startInstance(t *testing.T, address string) (failing *atomic.Bool) {
 	t.Helper()
+	failing = serveInstance(t, address)
+	registerInstance(t, address)
+	return failing
+}
+
+// serveInstance serves the port 8080 at an address. It responds with that address.
+func serveInstance(t *testing.T, address string) (failing *atomic.Bool) {
+	t.Helper()
 	failing = new(atomic.Bool)
 	mux := http.NewServeMux()
 	mux.HandleFunc("/{$}", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, address) })
@@ -184,7 +192,6 @@ func startInstance(t *testing.T, address string) (failing *atomic.Bool) {
 	server := &http.Server{Handler: mux}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
-	registerInstance(t, address)
 	return failing
 }
 

@@ -66,6 +66,7 @@ type process struct {
 	t       testing.TB
 	command *exec.Cmd
 	exited  chan struct{}
+	output  *testutil.LogBuffer
 }
 
 // startProcess is like [start], with more environment variables.
@@ -78,7 +79,7 @@ func startProcess(t testing.TB, env []string, tool string, args ...string) *proc
 	c.Dir, c.Env, c.Stdout, c.Stderr = t.TempDir(), append(os.Environ(), env...), &output, &output
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWPID}
 	must(t, c.Start())
-	p := &process{t: t, command: c, exited: make(chan struct{})}
+	p := &process{t: t, command: c, exited: make(chan struct{}), output: &output}
 	go func() {
 		_ = c.Wait()
 		close(p.exited)
@@ -95,6 +96,12 @@ func startProcess(t testing.TB, env []string, tool string, args ...string) *proc
 func (p *process) terminate() {
 	p.t.Helper()
 	must(p.t, p.command.Process.Signal(syscall.SIGTERM))
+}
+
+func (p *process) kill() {
+	p.t.Helper()
+	must(p.t, p.command.Process.Kill())
+	<-p.exited
 }
 
 // awaitExit fails the test unless the process exits with status 0.
