@@ -17,7 +17,7 @@ import (
 
 const (
 	// parallelReads is the number of services that are read at the same time.
-	parallelReads = 4
+	parallelReads = 8
 
 	// maxBatchBytes is half of what a node accepts.
 	maxBatchBytes = 512 << 10
@@ -30,7 +30,8 @@ type Owner struct {
 	DryRun bool // see [Caller]
 
 	// services lists the services in which the owner may have instances. The search for them reads
-	// all instances of the registry, so it is done once.
+	// all instances of the registry, so the many owners of containers do it only once. An owner of
+	// copies does it for each comparison, because a second sync may register under its name.
 	services []string
 	searched bool
 }
@@ -85,7 +86,7 @@ func Caller(ctx context.Context, client *apiclient.Client, dryRun bool) (api.Me,
 }
 
 func (o *Owner) searchServices(ctx context.Context) error {
-	if o.searched {
+	if o.searched && CopiedFrom(o.Name) == "" {
 		return nil
 	}
 	query := apiclient.Query{Metadata: map[string]string{OwnerKey: o.Name}, Linearizable: true}

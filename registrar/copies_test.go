@@ -59,7 +59,7 @@ func TestCopyGivesWayToAContainerButNotToAnotherCopy(t *testing.T) {
 	})
 }
 
-func TestCopyStaysUntilItsReplacementIsChecked(t *testing.T) {
+func TestCopyStaysUntilItsReplacementIsHealthy(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.start("consul:dc1").set("copy:1")
 		f.want(moment, "copy:1")
@@ -68,11 +68,30 @@ func TestCopyStaysUntilItsReplacementIsChecked(t *testing.T) {
 		f.must(apiclient.Do(f.Context(), f.client, apiclient.Register(own)))
 		f.want(time.Minute, "copy:1 own:1!")
 
-		report := api.HealthReport{Check: "up", Status: registry.Healthy}
-		f.must(apiclient.Do(f.Context(), f.client, apiclient.ReportHealth("web", "own", report)))
+		report := func(status registry.Status) {
+			call := apiclient.ReportHealth("web", "own", api.HealthReport{Check: "up", Status: status})
+			f.must(apiclient.Do(f.Context(), f.client, call))
+		}
+		report(registry.Unhealthy)
+		f.want(time.Minute, "copy:1 own:1!")
+		report(registry.Healthy)
 		f.want(30*time.Second, "own:1")
+		report(registry.Unhealthy)
+		f.want(time.Minute, "own:1!")
 		f.must(apiclient.Do(f.Context(), f.client, apiclient.Deregister("web", "own", 0)))
 		f.want(30*time.Second, "copy:1")
+	})
+}
+
+func TestManyServicesAreCopiedOverASlowLink(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.latency = 100 * time.Millisecond
+		entries := entriesOf("consul:dc1", strings.Repeat("a:1 ", 600))
+		for n := range entries[1:] {
+			entries[n].Instance.Service = fmt.Sprint("s", n)
+		}
+		f.start("consul:dc1").update(entries, nil)
+		f.want(10*time.Second, "a:1")
 	})
 }
 

@@ -51,26 +51,23 @@ func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error
 }
 
 // keepsOut reports whether somebody else's instance wins over the wanted one, which has the same
-// address and port.
+// address and port. isRegistered means that the registry already has both.
 func keepsOut(other, wanted *registry.Instance, isRegistered bool) bool {
-	isApplication := other.Metadata[OwnerKey] == ""
-	replacesCopy := IsCopy(wanted) && !IsCopy(other)
-	awaitsFirstCheck := other.Status == registry.Unknown && !other.Maintenance.Enabled
-	switch {
-	case IsCopy(other) && !IsCopy(wanted):
+	if IsCopy(other) && !IsCopy(wanted) {
 		return false
-	case replacesCopy && isRegistered && awaitsFirstCheck:
-		return false // Otherwise neither would be in discovery.
-	case isApplication:
-		return true
-	case other.Expired:
-		return false // Its owner is gone, for example because its host has a new name.
-	case replacesCopy:
-		return true
-	default:
-		// If both owners have registered at the same time, neither wins, or both would deregister.
-		return !isRegistered
 	}
+	if IsCopy(wanted) && !IsCopy(other) && isRegistered {
+		// The copy stays until its replacement works. Otherwise a check that has not run yet, or
+		// that a firewall blocks, would take a service out of discovery while it moves.
+		return other.Status == registry.Healthy || other.Maintenance.Enabled
+	}
+	if other.Metadata[OwnerKey] == "" {
+		return true // An application wins.
+	}
+	// Another owner does not win if its lease has expired, for example because its host has a new
+	// name. Nor does it win if both owners have registered at the same time, because then both
+	// would deregister.
+	return !other.Expired && !isRegistered
 }
 
 // authorize checks the permissions in advance, because the nodes refuse a whole batch if one

@@ -19,7 +19,6 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/metric"
 	"github.com/musterhq/muster/registry"
@@ -56,9 +55,8 @@ const (
 	// two slow writes.
 	stepTimeout = 6 * time.Second
 
-	// The delays after a failed request.
-	minRetryDelay = 200 * time.Millisecond
-	maxRetryDelay = time.Second
+	// heartbeatRetryDelay follows a failed heartbeat. A failed comparison waits for the next list.
+	heartbeatRetryDelay = 2 * time.Second
 )
 
 // Source calls update with a complete list or with an error, whenever it has read its entries. It
@@ -79,10 +77,6 @@ type Loop struct {
 	comparedAt time.Time // when the registry last matched the list, or the loop was created
 
 	instances, refused atomic.Int64
-
-	// searchAgain is set after a failure of the source. A second sync with the same owner may have
-	// registered instances meanwhile, in services that this one has never listed.
-	searchAgain atomic.Bool
 
 	// Only keepRegistered uses these.
 	confirmed   map[entryState]bool // the entries that the registry has
@@ -156,18 +150,15 @@ func (l *Loop) Run(ctx context.Context, owner *Owner, source Source) error {
 // needs some seconds to fail. Until then, its last list would undo what a second sync with the
 // same owner has written.
 func (l *Loop) keepRegistered(ctx context.Context, owner *Owner) {
-	retryDelays := backoff.New(minRetryDelay, maxRetryDelay)
-	var retry, heartbeat <-chan time.Time
+	var heartbeat <-chan time.Time // nil before the first list
+	var reconcileErr error
 	for {
-		var err error
 		select {
 		case <-l.listed:
-			if !l.comparisonIsDue() {
+			if reconcileErr == nil && !l.comparisonIsDue() {
 				continue
 			}
-			err = l.reconcile(ctx, owner)
-		case <-retry:
-			err = l.reconcile(ctx, owner)
+			reconcileErr = l.reconcile(ctx, owner)
 		case <-heartbeat:
 		case <-ctx.Done():
 			return
@@ -176,17 +167,11 @@ func (l *Loop) keepRegistered(ctx context.Context, owner *Owner) {
 		if ctx.Err() != nil {
 			return
 		}
-		l.logRegistryError(cmp.Or(err, heartbeatErr))
+		l.logRegistryError(cmp.Or(reconcileErr, heartbeatErr))
 
-		retry = nil
-		heartbeat = nil
-		switch {
-		case err != nil:
-			retry = time.After(retryDelays.Next())
-		case heartbeatErr != nil:
-			heartbeat = time.After(retryDelays.Next())
-		default:
-			retryDelays.Reset()
+		if heartbeatErr != nil {
+			heartbeat = time.After(heartbeatRetryDelay)
+		} else {
 			heartbeat = time.After(heartbeatInterval)
 		}
 	}
@@ -206,9 +191,6 @@ func (l *Loop) update(entries []Entry, err error) {
 	l.list = newList(entries)
 	l.listedAt = time.Now()
 	hasRecovered := old.err != nil
-	if hasRecovered {
-		l.searchAgain.Store(true)
-	}
 	if hasRecovered || !maps.Equal(old.states, l.list.states) {
 		l.compareAt = time.Time{}
 	}
@@ -237,12 +219,9 @@ func (l *Loop) newest() list {
 // reconcile writes the difference between the newest list and the registry.
 func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 	l.compareAfter(compareInterval - rand.N(compareInterval/10))
-	if l.searchAgain.Swap(false) {
-		owner.searched = false
-	}
-	comparing, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
 	compared := l.newest()
+	comparing, cancel := context.WithTimeout(ctx, timeoutFor(max(len(compared.entries), len(owner.services))))
+	defer cancel()
 	plan, err := owner.Compare(comparing, compared.entries)
 	if err != nil {
 		return err
@@ -272,8 +251,15 @@ func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 	return nil
 }
 
+// timeoutFor returns the timeout of a comparison or a write. It grows for the thousands of
+// instances of another registry, whose leases are long.
+func timeoutFor(instances int) time.Duration {
+	const instancesPerStep = 500
+	return stepTimeout * time.Duration(1+instances/instancesPerStep)
+}
+
 func (l *Loop) write(ctx context.Context, owner *Owner, changes Plan) error {
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeoutFor(len(changes)))
 	defer cancel()
 	if err := Write(ctx, owner.Client, changes); err != nil {
 		return err

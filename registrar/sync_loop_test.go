@@ -34,6 +34,7 @@ type fixture struct {
 	syncs  *apiclient.Client // of the loops; their requests are counted, and can fail
 	log    testutil.LogBuffer
 
+	latency          time.Duration // of the requests of the loops
 	requests, writes atomic.Int64
 	fails            atomic.Value // the prefix of the paths that fail
 	beforeRead       atomic.Pointer[func()]
@@ -58,6 +59,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 		f.client = clientOf(node.Handler().ServeHTTP)
 		f.syncs = clientOf(func(w http.ResponseWriter, r *http.Request) {
 			f.requests.Add(1)
+			time.Sleep(f.latency)
 			if prefix, _ := f.fails.Load().(string); prefix != "" && strings.HasPrefix(r.URL.Path, prefix) {
 				panic(http.ErrAbortHandler)
 			}
@@ -237,12 +239,12 @@ func TestSyncThatIsCutOffUndoesNothing(t *testing.T) {
 
 func TestSyncThatRecoversFindsWhatTheOtherHasRegistered(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		second := f.start("h")
+		second := f.start("consul:dc1")
 		second.set("")
 		f.want(moment, "")
 		second.update(nil, io.EOF)
 
-		first := f.start("h")
+		first := f.start("consul:dc1")
 		first.set("a:1")
 		f.want(moment, "a:1")
 		first.stop()

@@ -29,8 +29,8 @@ const (
 	watchWarningInterval = 10 * time.Minute
 )
 
-// Registry is a registry whose instances are copied. One call of List and one of Watch may run at
-// the same time.
+// Registry is the remote registry, whose instances are copied. One call of List and one of Watch
+// may run at the same time.
 type Registry interface {
 	// List returns all entries, or an error if it can't be sure that it has all of them.
 	List(ctx context.Context) ([]registrar.Entry, error)
@@ -53,7 +53,7 @@ func Follow(from Registry, log *slog.Logger) registrar.Source {
 }
 
 func keepListing(ctx context.Context, from Registry, changes <-chan struct{}, update func([]registrar.Entry, error)) {
-	var previousTook time.Duration
+	var previousTook time.Duration // by the last list that has succeeded
 	for ctx.Err() == nil {
 		began := time.Now()
 		entries, err := from.List(ctx)
@@ -62,14 +62,14 @@ func keepListing(ctx context.Context, from Registry, changes <-chan struct{}, up
 			return
 		}
 		update(entries, err)
-		if err != nil {
-			concurrent.Sleep(ctx, retryDelay)
-			continue
-		}
 
 		// A single slow list does not count: it may have waited for an election.
 		pause := pauseFactor * min(took, previousTook)
 		pause = min(max(pause, minPause), registrar.ListInterval)
+		if err != nil {
+			concurrent.Sleep(ctx, max(pause, retryDelay))
+			continue
+		}
 		previousTook = took
 		concurrent.Sleep(ctx, pause)
 
