@@ -76,17 +76,18 @@ func TestCopyOfAnInstance(t *testing.T) {
 	} {
 		_, datacenter := startFake(t, element(test.fields, test.checks))
 		entries, err := datacenter.List(t.Context())
-		got := ""
+		var got strings.Builder
 		for _, e := range entries {
 			if e.Err != nil {
-				got += e.Err.Error()
+				got.WriteString(e.Err.Error())
 				continue
 			}
 			i := e.Instance
-			got += fmt.Sprintf("%s:%d %v %d %s %s", i.Address, i.Port, i.Tags, i.Weight, e.Health.Status, e.Health.Output)
+			fmt.Fprintf(&got, "%s:%d %v %d ", i.Address, i.Port, i.Tags, i.Weight)
+			fmt.Fprintln(&got, e.Health.Status, e.Health.Output)
 		}
-		if err != nil || strings.TrimSpace(got) != test.want {
-			t.Errorf("%s %s: got %q, %v, want %q", test.fields, test.checks, got, err, test.want)
+		if err != nil || strings.TrimSpace(got.String()) != test.want {
+			t.Errorf("%s %s: got %q, %v, want %q", test.fields, test.checks, &got, err, test.want)
 		}
 	}
 }
