@@ -125,9 +125,7 @@ func (d *Datacenter) listServices(ctx context.Context, services []string) ([]reg
 func (d *Datacenter) listService(ctx context.Context, service string) ([]registrar.Entry, error) {
 	// A service with an odd name is not read, because a failure would stop all other services.
 	if err := validateServiceName(service); err != nil {
-		refused := registrar.Entry{Origin: "service " + service, Err: err}
-		refused.Instance.Service = service
-		return []registrar.Entry{refused}, nil
+		return []registrar.Entry{refusal(service, err)}, nil
 	}
 	instances, err := d.readInstances(ctx, service)
 	if err != nil {
@@ -146,6 +144,11 @@ func (d *Datacenter) listService(ctx context.Context, service string) ([]registr
 		}
 	}
 	return entries, nil
+}
+
+// refusal returns an entry that says why a whole service is not copied.
+func refusal(service string, err error) registrar.Entry {
+	return registrar.Entry{Origin: "service " + service, Instance: registry.Instance{Service: service}, Err: err}
 }
 
 func validateServiceName(service string) error {
