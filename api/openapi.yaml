@@ -154,7 +154,7 @@ paths:
       summary: Register an instance with an id
       description: >-
         Creates or replaces the instance, and renews its lease. The same document again changes nothing, not even `modify_index`. Replacing
-        keeps `maintenance` and `create_index`. It also keeps `reported` and the results of the checks whose definition stays, unless the
+        keeps `maintenance` and `create_index`. It also keeps `reported` and the results of the checks whose target stays, unless the
         address or the port changes, or the lease has expired: then they describe another process. Permission: `write` on the service, and
         `checks` for checks other than those of type `ttl`.
       parameters:

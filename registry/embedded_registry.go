@@ -79,7 +79,7 @@ func New() *Registry {
 //
 // Registering an instance again with the same fields changes nothing that watchers see. If fields
 // differ, the instance keeps its maintenance, its last report, and the results of checks whose
-// definition is the same. But it loses the report and the results if its address or port has
+// target is the same. But it loses the report and the results if its address or port has
 // changed, because they describe another process.
 //
 // A new [Instance.RegistrationID] counts as a change.

@@ -48,22 +48,23 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 
 	i.Checks = slices.Clone(i.Checks) // The caller shares the list, and the loop changes its elements.
 	for n := range i.Checks {
+		c := &i.Checks[n]
 		var before *Check
-		if old != nil {
-			before = old.Check(i.Checks[n].Name)
+		if old != nil && c.mayInheritResult(sameEndpoint) {
+			before = i.previousCheck(old, c)
 		}
-		r.registerCheck(&i.Checks[n], before, sameEndpoint)
+		r.registerCheck(c, before)
 	}
 	r.MarkModified(old, &i)
 	return &i, nil
 }
 
 // registerCheck sets the result and the timer of a check in a registration. Before is the stored
-// check with the same name, or nil.
-func (r Revision) registerCheck(c, before *Check, sameEndpoint bool) {
+// check whose result it takes, or nil.
+func (r Revision) registerCheck(c, before *Check) {
 	keepsTimer := c.keepsTimer() // It depends on the LeaseIndex of the registration, which setResult replaces.
 	switch {
-	case c.inheritsResult(before, sameEndpoint):
+	case before != nil:
 		c.setResult(before.result())
 	case c.Consul == nil:
 		c.setResult(checkResult{status: Unknown})
@@ -78,17 +79,13 @@ func (r Revision) registerCheck(c, before *Check, sameEndpoint bool) {
 	}
 }
 
-// inheritsResult reports whether a check in a registration takes the result of the stored check,
-// which may be nil.
-func (c *Check) inheritsResult(before *Check, sameEndpoint bool) bool {
-	switch {
-	case before == nil:
-		return false
-	case c.Consul != nil:
-		return before.Type == c.Type && !c.isStatic()
-	default:
-		return sameEndpoint && before.SameDefinition(*c)
+// mayInheritResult reports whether a check in a registration takes the result of a stored check
+// with the same target.
+func (c *Check) mayInheritResult(sameEndpoint bool) bool {
+	if c.Consul != nil {
+		return !c.isStatic()
 	}
+	return sameEndpoint
 }
 
 // restartTTLs restarts the running TTLs of the checks that a repeated registration has.
