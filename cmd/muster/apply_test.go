@@ -88,7 +88,7 @@ func TestApplyPrunesOnlyItsOwnInstances(t *testing.T) {
 	const other = "owner: other\ninstances: [{service: redis, id: b, address: 127.0.0.1, port: 2}]\n"
 	wantNoWrite(t, addr, "", func() {
 		applyText(t, addr, empty, "").wantOutput("--prune would deregister it", "0 changes")
-		applyText(t, addr, other, "--prune").wantOutput("by file:databases", "0 changes")
+		applyText(t, addr, other, "--prune").wantError(exitConflict, "by file:databases", "both owners with --prune")
 	})
 	applyText(t, addr, empty+"---\n"+other, "--prune").wantOutput("moves from file:databases", "2 changes")
 	applyText(t, addr, strings.Replace(other, "port: 2", "port: 3", 1), "").wantOutput("port: 2 -> 3")
@@ -98,6 +98,30 @@ func TestApplyPrunesOnlyItsOwnInstances(t *testing.T) {
 	applyText(t, addr, other, "--remove").wantOutput("1 change")
 	waitForInstance(t, addr, "redis", "b", false)
 	waitForInstance(t, addr, "redis", "own", true)
+}
+
+func TestApplyFailsUntilItOwnsAllEntries(t *testing.T) {
+	const register = "register redis --address 127.0.0.1 "
+	for _, test := range []struct{ other, advice, takeOver string }{
+		{"--id b --port 9", "muster deregister redis b", "deregister redis b"},
+		{"--id c --port 2", "muster deregister redis c", "deregister redis c"},
+		{"--id b --port 2 --ttl 1h", "stop what sends its heartbeats", "deregister redis b"},
+		{
+			"--id b --port 2", "--meta muster.owner=file:databases",
+			register + "--id b --port 2 --meta muster.owner=file:databases",
+		},
+	} {
+		addr := serveCluster(t)
+		run(t, addr, register+test.other).wantSuccess()
+		wantNoWrite(t, addr, "", func() {
+			for _, flags := range []string{"", "--prune", "--dry-run", "-o json"} {
+				applyText(t, addr, databases, flags).wantError(exitConflict, "line 5", test.advice)
+			}
+		})
+		run(t, addr, test.takeOver).wantSuccess()
+		applyText(t, addr, databases, "").wantSuccess()
+		applyText(t, addr, databases, "--prune").want(exitOK, "0 changes, 2 instances unchanged\n")
+	}
 }
 
 func TestApplyKeepsSplitAndAccess(t *testing.T) {

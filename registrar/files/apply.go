@@ -39,8 +39,8 @@ func (s *Set) Clear() {
 	s.policies = nil
 }
 
-// Apply makes the registry match the set. It checks all permissions before the first write. If a
-// write fails, earlier ones stay, and the next call does the rest.
+// Apply makes the registry match the set. It checks all permissions and owners before the first
+// write. If a write fails, earlier ones stay, and the next call does the rest.
 func (s *Set) Apply(ctx context.Context, client *apiclient.Client, o Options) (Result, error) {
 	instances, err := s.compareInstances(ctx, client, o)
 	if err != nil {
@@ -85,7 +85,7 @@ func (s *Set) compareInstances(ctx context.Context, client *apiclient.Client, o 
 	if o.Prune {
 		all = all.WithMoves()
 	}
-	return all, nil
+	return all, checkConflicts(all)
 }
 
 func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client, o Options) ([]PolicyChange, error) {

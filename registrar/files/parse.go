@@ -24,6 +24,9 @@ var instanceFields = []string{
 	"service", "id", "address", "port", "zone", "weight", "tags", "metadata", "checks", "identity",
 }
 
+// ownerPrefix tells the owners of files from those of other sources.
+const ownerPrefix = "file:"
+
 // Set is the content of several files. The zero Set is empty.
 type Set struct {
 	owners   map[string][]registrar.Entry
@@ -82,7 +85,7 @@ func (p *parser) document(n *yaml.Node) {
 		p.check(n, invalid("owner", "must be a name for the instances of this file, such as databases"))
 		return
 	}
-	owner := "file:" + name.Value
+	owner := ownerPrefix + name.Value
 	instances := fields["instances"]
 	policies := fields["policies"]
 

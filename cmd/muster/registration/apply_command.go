@@ -35,6 +35,8 @@ after all files and all permissions have been checked. The instances have no lea
 
 An instance can also have id, zone, weight, tags, metadata and identity. The command changes only the instances of the
 files' owners. With --prune, give it all files of an owner: it deregisters the instances that they do not have.
+Subdirectories are not read. If somebody else has registered an entry, the command writes nothing, says how to take the
+entry over, and exits with status 6. So does a dry run.
 
 A policy has the fields that 'muster policy --help' lists. Without split or access, it leaves these as they are. No
 policy is deleted.`,
