@@ -19,7 +19,8 @@ const cachedNodesWait = 3 * time.Second
 
 // LocalAddress returns the IP address under which an application on this machine should register:
 // the one from which the machine reaches the nodes of the registry. Behind NAT, for example in a
-// container with published ports, configure the address instead.
+// container with published ports, configure the address instead. If the address can change, see
+// [Client.AwaitAddressChange].
 //
 // If [Config.Addrs] has only loopback addresses, LocalAddress asks a node for the addresses that
 // the nodes advertise. So it returns a loopback address only if the whole cluster uses loopback
@@ -104,7 +105,11 @@ func routeTo(ctx context.Context, node string) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "udp", net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80")))
+	return routeToHost(ctx, u.Hostname(), u.Port())
+}
+
+func routeToHost(ctx context.Context, host, port string) (netip.Addr, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "udp", net.JoinHostPort(host, cmp.Or(port, "80")))
 	if err != nil {
 		return netip.Addr{}, err
 	}

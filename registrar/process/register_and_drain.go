@@ -8,6 +8,7 @@ package process
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os/exec"
 	"sync"
 	"time"
@@ -15,10 +16,11 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )
 
-// Config says how an application is registered. All functions but CheckForwarder are required.
+// Config says how an application is registered. Only WatchAddress and CheckForwarder may be nil.
 // They are called from several goroutines, but not after [Run] or [KeepRegistered] has returned.
 // One that gets a context must return when the context ends, because a stop waits for it.
 type Config struct {
@@ -37,11 +39,14 @@ type Config struct {
 	// It is retried until it succeeds.
 	SetAddress func(context.Context, *registry.Instance) error
 
+	// WatchAddress tells when the instance must be registered at another address.
+	WatchAddress registrar.AddressWatch
+
 	// CheckForwarder returns why the forwarder can't serve callers at that address, which may be empty.
 	// It is retried until it succeeds. It is nil if callers connect to the application itself.
 	CheckForwarder func(ctx context.Context, address string) error
 
-	// Observe follows the registration, and must block until the context ends.
+	// Observe follows each registration, and must block until the context ends.
 	Observe func(context.Context, *client.Registration)
 
 	// OnReady is called once: when the instance is registered and healthy, or when the application
@@ -124,12 +129,42 @@ func (k *keeper) start(ctx context.Context) {
 	k.stop = concurrent.Start(ctx, k.run)
 }
 
-// run registers the instance as soon as it can respond, and watches it until ctx ends.
+// run keeps the instance registered at the current address until ctx ends.
 func (k *keeper) run(ctx context.Context) {
 	if err := k.CheckAccess(); err != nil {
 		k.OnError(err)
 	}
-	if !k.awaitAddress(ctx) || !k.awaitPort(ctx) {
+	if !k.awaitAddress(ctx) {
+		return
+	}
+	for {
+		next := k.WatchAddress.RunUntilChange(ctx, k.Instance.Address, k.register)
+		if next == "" {
+			return
+		}
+		k.OnError(fmt.Errorf("the address of this machine has changed from %s to %s", k.Instance.Address, next))
+		k.leaveAddress(ctx)
+		k.Instance.Address = next
+	}
+}
+
+// leaveAddress deregisters the instance without waiting for the port at the new address, because
+// the application may listen only at the old one.
+func (k *keeper) leaveAddress(ctx context.Context) {
+	k.predecessor = nil // Its document has the old address, too.
+	if k.registration == nil {
+		return
+	}
+	if err := k.registration.Close(ctx); err != nil {
+		k.OnError(err) // The heartbeats have stopped, and the client keeps trying.
+		return
+	}
+	k.registration = nil
+}
+
+// register registers the instance as soon as it can respond, and watches it until ctx ends.
+func (k *keeper) register(ctx context.Context) {
+	if !k.awaitPort(ctx) {
 		return
 	}
 	option, ok := k.awaitTakeover(ctx)

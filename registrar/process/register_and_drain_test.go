@@ -113,6 +113,41 @@ func TestShutdownDelayHoldsTheSignalBackWhileTheChildRuns(t *testing.T) {
 	must(t, finish("sleep 0.3; exit 0"))
 }
 
+func TestInstanceFollowsTheAddressOfTheMachine(t *testing.T) {
+	const unreachable = "127.0.0.3"
+	for _, id := range []string{"", "w1"} {
+		f := newFixture(t)
+		f.Instance.ID = id
+		f.OnError = func(err error) { t.Log(err) }
+		f.CheckForwarder = func(_ context.Context, address string) error {
+			if address == unreachable {
+				return syscall.ECONNREFUSED
+			}
+			return nil
+		}
+		changes := make(chan string, 1)
+		f.WatchAddress = func(ctx context.Context, _ string) (string, error) {
+			select {
+			case next := <-changes:
+				return next, nil
+			case <-ctx.Done():
+				return "", ctx.Err()
+			}
+		}
+		finish := f.runShell()
+
+		changes <- unreachable
+		f.awaitInstances(0)
+		changes <- "127.0.0.2"
+		f.awaitInstances(1)
+		if got := f.server.Instances("web")[0].Address; got != "127.0.0.2" {
+			t.Errorf("id %q: got the address %s, want 127.0.0.2", id, got)
+		}
+		must(t, finish("exit 0"))
+		f.awaitInstances(0)
+	}
+}
+
 // runWithClosedPort runs a shell script that never listens. It fails the test if the script is registered.
 func runWithClosedPort(t *testing.T, script string) error {
 	f := newFixture(t)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/ipaddr"
 	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/registry"
 )
@@ -76,7 +77,7 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 
 // socketsOfOthers returns the sockets with which other applications on this machine serve an instance.
 func (k *keeper) socketsOfOthers(ctx context.Context, i *registry.Instance) []sockets.Socket {
-	isLocal := IsLocal(ctx, i.Address)
+	isLocal := ipaddr.IsLocal(ctx, i.Address)
 	if !isLocal && i.Address != k.Instance.Address {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/ipaddr"
 	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/registry"
 )
@@ -87,7 +88,7 @@ func tryPort(ctx context.Context, instance *registry.Instance) error {
 		}
 		return conn.Close()
 	}
-	if IsLocal(ctx, instance.Address) {
+	if ipaddr.IsLocal(ctx, instance.Address) {
 		return connect(instance.Address)
 	}
 	err := connect("localhost")
@@ -95,10 +96,4 @@ func tryPort(ctx context.Context, instance *registry.Instance) error {
 		return nil
 	}
 	return err
-}
-
-// IsLocal reports whether a process on this machine can listen at a host.
-func IsLocal(ctx context.Context, host string) bool {
-	socket, err := new(net.ListenConfig).ListenPacket(ctx, "udp", net.JoinHostPort(host, "0"))
-	return err == nil && socket.Close() == nil
 }

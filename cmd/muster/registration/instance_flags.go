@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -120,4 +121,12 @@ func setAddress(ctx context.Context, p *cli.Program, address *string) error {
 		return fmt.Errorf("--address is missing, and its default can't be determined: %w", err)
 	}
 	return nil
+}
+
+// watchAddress returns the watch for the default of --address, or nil if the flag is set.
+func watchAddress(sdk *client.Client, flag string) registrar.AddressWatch {
+	if flag != "" {
+		return nil
+	}
+	return sdk.AwaitAddressChange
 }

@@ -14,14 +14,15 @@ import (
 
 // keepUntilSignal keeps an instance registered until ctx ends.
 func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Instance) error {
-	if err := setAddress(ctx, p, &instance.Address); err != nil {
-		return err
-	}
 	sdk, err := p.Connection.SDKClient(client.Config{})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = sdk.Close() }()
+	watch := watchAddress(sdk, instance.Address)
+	if err := setAddress(ctx, p, &instance.Address); err != nil {
+		return err
+	}
 	p.DetachOutput(cli.ReportLostLines)
 	registration, err := sdk.Register(ctx, instance, client.InBackground())
 	if err != nil {
@@ -40,18 +41,18 @@ func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Inst
 		return errors.Join(err, r.deregister(ctx))
 	}
 
-	r.reportProblems(ctx, false)
-	if err := r.deregister(ctx); err != nil {
-		return err
-	}
-	if status := r.Status(); status.State == client.Superseded {
-		if ctx.Err() != nil {
-			return nil // The user has stopped the command, and there is nothing to deregister.
+	for {
+		next := watch.RunUntilChange(ctx, instance.Address, func(ctx context.Context) { r.reportProblems(ctx, false) })
+		if next == "" {
+			return r.finish(ctx)
 		}
-		return fmt.Errorf("%s %s: %w", response.Body.Spelling(), response.Body.ID, status.Err)
+		fmt.Fprintf(p.Stderr, "muster: the address of this machine has changed from %s to %s\n", instance.Address, next)
+		_ = r.Close(ctx) // After an error, the heartbeats have stopped, and the client keeps trying.
+		instance.Address = next
+		if r.Registration, err = sdk.Register(ctx, instance, client.InBackground()); err != nil {
+			return err
+		}
 	}
-	fmt.Fprintf(p.Stderr, "muster: deregistered %s %s\n", response.Body.Spelling(), response.Body.ID)
-	return nil
 }
 
 // keptRegistration is a registration whose problems are reported to the user.
@@ -117,4 +118,20 @@ func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 // deregister deregisters the instance, even if ctx has ended. If it fails, the lease expires.
 func (r keptRegistration) deregister(ctx context.Context) error {
 	return r.Close(context.WithoutCancel(ctx))
+}
+
+// finish deregisters the instance, and tells the user how the registration has ended.
+func (r keptRegistration) finish(ctx context.Context) error {
+	i := r.Instance()
+	if err := r.deregister(ctx); err != nil {
+		return err
+	}
+	if status := r.Status(); status.State == client.Superseded {
+		if ctx.Err() != nil {
+			return nil // The user has stopped the command, and there is nothing to deregister.
+		}
+		return fmt.Errorf("%s %s: %w", i.Spelling(), i.ID, status.Err)
+	}
+	fmt.Fprintf(r.stderr, "muster: deregistered %s %s\n", i.Spelling(), i.ID)
+	return nil
 }

@@ -180,6 +180,7 @@ func (r *runFlags) runRegistered(
 		ShutdownDelay: r.shutdownDelay,
 		CheckAccess:   func() error { return p.Connection.CheckAccess(ctx, r.service) },
 		SetAddress:    func(ctx context.Context, i *registry.Instance) error { return setAddress(ctx, p, &i.Address) },
+		WatchAddress:  watchAddress(sdk, r.instance.Address),
 		Observe: func(ctx context.Context, registration *client.Registration) {
 			kept := keptRegistration{Registration: registration, stderr: p.Stderr}
 			if !kept.awaitSuccess(ctx, notYet) {

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/ports"
+	"github.com/musterhq/muster/internal/ipaddr"
 	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/proxy"
-	"github.com/musterhq/muster/registrar/process"
 )
 
 // forwarderStop is how long callers may take to receive what a child has sent before it exited.
@@ -84,7 +84,7 @@ func (r *runFlags) startForwarder(ctx context.Context, sdk *client.Client) (err 
 	}
 	i := &r.instance
 	host := "" // all addresses of this machine
-	if net.ParseIP(i.Address) != nil && process.IsLocal(ctx, i.Address) {
+	if net.ParseIP(i.Address) != nil && ipaddr.IsLocal(ctx, i.Address) {
 		host = i.Address
 	}
 	sharesHost := host == "" || net.ParseIP(host).Equal(r.application.Addr().AsSlice())
