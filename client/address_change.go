@@ -56,24 +56,30 @@ func (w addressWatch) awaitChange(ctx context.Context, address string) (string, 
 		if outdated < addressChecks {
 			continue
 		}
-		if next, err := w.find(ctx); err == nil && next != address {
+		next, err := w.find(ctx)
+		if err != nil {
+			continue
+		}
+		if next != address {
 			return next, nil
 		}
+		outdated = 0
 	}
 	return "", ctx.Err()
 }
 
 // isCurrent sends nothing to the nodes. As in [sourceAddress], the first node that is not on
 // loopback decides. So the answer does not depend on which node the client uses at the moment.
+// A loopback address is never current: only a node can tell if the cluster is still on loopback.
 func (w addressWatch) isCurrent(ctx context.Context, address string) bool {
 	ip, _ := netip.ParseAddr(address)
 	for _, node := range w.nodes() {
 		sources, complete := w.routesTo(ctx, node)
 		switch {
-		case slices.Contains(sources, ip):
-			return true
 		case slices.ContainsFunc(sources, netip.Addr.IsLoopback):
 			continue
+		case slices.Contains(sources, ip):
+			return true
 		case !complete && w.isLocal(ctx, address):
 			return true // The missing route may be the one from this address.
 		case len(sources) > 0:
