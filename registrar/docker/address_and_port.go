@@ -94,5 +94,10 @@ func (e *Engine) published(inner network.Port, bindings []binding) (address stri
 	best := slices.MinFunc(candidates, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.address, b.address), cmp.Compare(a.port, b.port))
 	})
+	if best.rank == rankLoopback && !e.NodesOnLoopback {
+		return "", 0, fmt.Errorf("its port %s is published only at the loopback address %s, "+
+			"which other machines can't reach: publish it at %s, or set the label %s",
+			inner, best.address, e.Address, networkLabel)
+	}
 	return best.address, best.port, nil
 }

@@ -14,13 +14,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )
@@ -48,7 +48,15 @@ type Engine struct {
 	Name    string // of the engine's host; see [Engine.ReadName]
 	Address string // at which callers reach the host
 
-	api        engineAPI
+	// NodesOnLoopback allows ports that are published only on loopback, because all callers are on
+	// this machine then.
+	NodesOnLoopback bool
+
+	newClient    func() (*client.Client, error)
+	api          engineAPI
+	failingSince time.Time // zero if the last try has succeeded
+	hasWorked    bool      // a list and its inspections have succeeded once
+
 	containers map[string]*container // by ID
 	listAt     time.Time             // when the next list is due
 	listTook   time.Duration         // the duration of the last list
@@ -66,14 +74,18 @@ type container struct {
 // FromEnvironment returns the engine that DOCKER_HOST names. It does not connect yet.
 // The caller must close it.
 func FromEnvironment() (*Engine, error) {
-	library, err := client.New(client.FromEnv)
+	return newEngine(func() (*client.Client, error) { return client.New(client.FromEnv) })
+}
+
+func newEngine(newClient func() (*client.Client, error)) (*Engine, error) {
+	library, err := newClient()
 	if err == nil && strings.HasPrefix(library.DaemonHost(), "ssh:") {
 		err = errors.New("ssh is not supported: run the sync on the host of the engine")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("DOCKER_HOST or DOCKER_CERT_PATH: %w", err)
 	}
-	return &Engine{api: newEngineAPI(library)}, nil
+	return &Engine{newClient: newClient, api: newEngineAPI(library)}, nil
 }
 
 // Close closes the connections to the engine.
@@ -82,10 +94,19 @@ func (e *Engine) Close() {
 	_ = e.api.library.Close() // The error is always nil.
 }
 
-// ReadName asks the engine for the name of its host, unless Name is set.
+// ReadName asks the engine for the name of its host, unless Name is set. It can be retried until
+// the error is [ErrGaveUp].
 func (e *Engine) ReadName(ctx context.Context) (err error) {
-	if e.Name == "" {
-		e.Name, err = e.api.hostName(ctx)
+	if e.Name != "" {
+		return nil
+	}
+	e.Name, err = e.api.hostName(ctx)
+	if err == nil {
+		e.failingSince = time.Time{}
+		return nil
+	}
+	if gaveUp := e.recordFailure(err); gaveUp != nil {
+		return gaveUp
 	}
 	return err
 }
@@ -94,23 +115,60 @@ func (e *Engine) ReadName(ctx context.Context) (err error) {
 // have the same name.
 func (e *Engine) Owner() string { return "docker:" + e.Name + "@" + e.Address }
 
-// Follow is a [registrar.Source].
+// Follow is a [registrar.Source]. The error is [ErrGaveUp].
 func (e *Engine) Follow(ctx context.Context, update func([]registrar.Entry, error)) error {
-	received := make(chan events.Message)
-	var stream sync.WaitGroup
-	defer stream.Wait()
-	openStream := sync.OnceFunc(func() { stream.Go(func() { e.api.followEvents(ctx, received) }) })
 	for {
-		entries, err := e.List(ctx)
+		failure := e.followUntilFailure(ctx, update)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if err == nil {
-			openStream() // The version of the API is settled now, so two goroutines may use the library.
+		if err := e.recordFailure(failure); err != nil {
+			return err
 		}
-		update(entries, err)
-		e.collectEvents(ctx, received)
+		concurrent.Sleep(ctx, minInterval)
 	}
+}
+
+// followUntilFailure follows the engine with one client and its stream of events.
+func (e *Engine) followUntilFailure(ctx context.Context, update func([]registrar.Entry, error)) error {
+	if err := e.sendList(ctx, update); err != nil {
+		return err
+	}
+	e.failingSince = time.Time{}
+	e.hasWorked = true
+
+	// The version of the API is settled now, so two goroutines may use the library.
+	received := make(chan events.Message)
+	closeStream := concurrent.Start(ctx, func(ctx context.Context) { e.api.followEvents(ctx, received) })
+	defer closeStream()
+	for {
+		e.collectEvents(ctx, received)
+		if err := e.sendList(ctx, update); err != nil {
+			return err
+		}
+	}
+}
+
+// sendList calls update once, unless ctx ends. It returns an error if the engine fails.
+func (e *Engine) sendList(ctx context.Context, update func([]registrar.Entry, error)) error {
+	entries, err := e.List(ctx)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil {
+		update(nil, err)
+		return err
+	}
+
+	// A list without inspections still tells which containers have stopped. But as the first list,
+	// it would resume the heartbeats that the exit of the previous sync has ended.
+	failure := e.inspectionFailure()
+	if failure != nil && !e.hasWorked {
+		update(nil, failure)
+	} else {
+		update(entries, nil)
+	}
+	return failure
 }
 
 // collectEvents returns after minInterval, or shortly after the first event.
@@ -141,10 +199,7 @@ func (e *Engine) note(event events.Message) {
 	c := e.containers[id]
 	switch {
 	case event.Action == streamOpened:
-		e.listAt = time.Time{}
-		for _, c := range e.containers {
-			c.inspectAt = time.Time{}
-		}
+		e.makeAllDue()
 	case strings.HasPrefix(string(event.Action), "exec"):
 		// These events are ignored, because each run of a health check causes three of them.
 	case event.Action == events.ActionRename: // The names come from the list.
@@ -154,6 +209,13 @@ func (e *Engine) note(event events.Message) {
 		c.noteStop(event)
 	case event.Actor.Attributes[serviceLabel] != "":
 		e.listAt = time.Time{}
+	}
+}
+
+func (e *Engine) makeAllDue() {
+	e.listAt = time.Time{}
+	for _, c := range e.containers {
+		c.inspectAt = time.Time{}
 	}
 }
 

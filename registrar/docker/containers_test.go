@@ -27,6 +27,10 @@ type fakeEngine struct {
 	*testing.T
 	events      chan events.Message // an empty one ends the stream
 	states      sync.Map            // by name: a status of the health check, or "hangs"
+	network     memnet.Network
+	url         string
+	version     atomic.Value // the only version of the API that it accepts
+	hangs       atomic.Bool
 	down        atomic.Bool
 	inspections atomic.Int64
 	slowLists   atomic.Int64 // how many of the next lists take a second
@@ -35,31 +39,50 @@ type fakeEngine struct {
 
 func withEngine(t *testing.T, test func(f *fakeEngine)) {
 	synctest.Test(t, func(t *testing.T) {
-		f, network := &fakeEngine{T: t, events: make(chan events.Message)}, new(memnet.Network)
-		server := network.NewServer(f)
+		f := &fakeEngine{T: t, events: make(chan events.Message)}
+		server := f.network.NewServer(f)
 		defer server.Close()
-		c, err := client.New(client.WithHost(server.URL), client.WithDialContext(network.DialContext))
-		if err != nil {
-			t.Fatal(err)
-		}
+		f.url = server.URL
+		f.version.Store("1.44")
 		f.states.Store("a", "healthy")
-		engine := &Engine{api: newEngineAPI(c), Name: "h", Address: "127.0.0.7"}
-		defer engine.Close()
-		defer concurrent.Start(t.Context(), func(ctx context.Context) { _ = engine.Follow(ctx, f.record) })()
+		defer concurrent.Start(t.Context(), f.follow)()
 		f.want(time.Second, "a=healthy")
 		test(f)
 	})
+}
+
+func (f *fakeEngine) connect() *Engine {
+	engine, err := newEngine(func() (*client.Client, error) {
+		return client.New(client.WithHost(f.url), client.WithDialContext(f.network.DialContext))
+	})
+	if err != nil {
+		panic(err)
+	}
+	return engine
+}
+
+// follow is one run of the sync.
+func (f *fakeEngine) follow(ctx context.Context) {
+	engine := f.connect()
+	defer engine.Close()
+	engine.Name = "h"
+	engine.Address = "127.0.0.7"
+	if err := engine.Follow(ctx, f.record); err != nil {
+		f.last.Store("exit")
+	}
 }
 
 func (f *fakeEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	labels := map[string]string{serviceLabel: "web", portLabel: "80"}
 	state, exists := f.states.Load(path.Base(path.Dir(r.URL.Path)))
 	switch encoder := json.NewEncoder(w); {
+	case f.hangs.Load():
+		<-r.Context().Done()
 	case f.down.Load():
 		w.WriteHeader(http.StatusInternalServerError)
 	case r.URL.Path == "/_ping":
-		w.Header().Set("Api-Version", "1.44")
-	case !strings.HasPrefix(r.URL.Path, "/v1.44/"):
+		w.Header().Set("Api-Version", f.version.Load().(string))
+	case !strings.HasPrefix(r.URL.Path, fmt.Sprintf("/v%s/", f.version.Load())):
 		w.WriteHeader(http.StatusBadRequest)
 	case strings.HasSuffix(r.URL.Path, "/events"):
 		f.stream(w, r)

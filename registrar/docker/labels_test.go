@@ -50,13 +50,28 @@ func TestInstanceOf(t *testing.T) {
 			key, value, _ := strings.Cut(label, "=")
 			c.Config.Labels["muster."+key] = value
 		}
-		i, err := (&Engine{Name: "h", Address: "127.0.0.7"}).instanceOf("c", c)
+		i, err := (&Engine{Name: "h", Address: "127.0.0.7", NodesOnLoopback: true}).instanceOf("c", c)
 		got, _ := json.Marshal(i)
 		if err != nil {
 			got = []byte(err.Error())
 		}
 		if !bytes.Contains(got, []byte(test.want)) {
 			t.Errorf("%+v: got %s", test, got)
+		}
+	}
+}
+
+func TestPortOnLoopbackNeedsNodesOnLoopback(t *testing.T) {
+	for _, ip := range []string{"127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1"} {
+		var c details
+		c.NetworkSettings.Ports = map[string][]binding{"80/tcp": {{HostIP: ip, HostPort: "2"}}}
+		e := Engine{Address: "192.0.2.7"}
+		if _, _, err := e.endpointOf(c); err == nil || !strings.Contains(err.Error(), "loopback") {
+			t.Errorf("%s: got %v, want a refusal", ip, err)
+		}
+		e.NodesOnLoopback = true
+		if address, _, err := e.endpointOf(c); address != ip {
+			t.Errorf("%s with nodes on loopback: got %q and %v", ip, address, err)
 		}
 	}
 }

@@ -19,6 +19,9 @@ import (
 // while journald restarts. It is for commands whose purpose is not their output. All other commands
 // exit quietly when their reader is gone, as is usual on Unix.
 func (p *Program) DetachOutput(reportLost nonblocking.LossReport) {
+	if _, isDetached := p.Stderr.(*nonblocking.Writer); isDetached {
+		return
+	}
 	// By default, a write to a closed pipe terminates the process.
 	// The signal is caught instead of ignored: if it were ignored, child processes would ignore it,
 	// too.

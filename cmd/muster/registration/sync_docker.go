@@ -3,14 +3,18 @@ package registration
 import (
 	"cmp"
 	"context"
+	"errors"
+	"net"
 	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/docker"
 	"github.com/musterhq/muster/registry"
 )
@@ -18,7 +22,13 @@ import (
 type dockerFlags struct {
 	syncFlags
 	address, hostName string
+
+	// localAddress is the one from which this machine reaches the nodes, or "" while it is unknown.
+	localAddress string
 }
+
+// errAddressChanged ends the sync for one owner, whose name contains the address.
+var errAddressChanged = errors.New("the address of this machine has changed")
 
 func syncDocker(p *cli.Program) *cobra.Command {
 	var f dockerFlags
@@ -36,7 +46,8 @@ names the engine, for example unix:///run/podman/podman.sock.
   muster.zone, muster.weight, muster.check-http   as the flags of 'muster register'
 
 A container is registered when it is first healthy. Its health is that of its HEALTHCHECK; without one, it is healthy
-while it runs. The instances have a lease of 30 seconds. Stopping the sync deregisters nothing, so you can restart it.`,
+while it runs. The instances have a lease of 30 seconds. Stopping the sync deregisters nothing, so you can restart it.
+If the engine fails for two minutes, the sync exits with an error. Run it under a supervisor that starts it again.`,
 		Example: `  muster sync docker
   docker run -p 8080 -l muster.service=payments -l muster.meta.version=2.4 payments
   muster sync docker --dry-run`,
@@ -54,13 +65,10 @@ while it runs. The instances have a lease of 30 seconds. Stopping the sync dereg
 			}
 			defer engine.Close()
 			engine.Name = f.hostName
-			engine.Address = f.address
 			if f.runsOnce() {
 				return f.syncDockerOnce(cmd.Context(), p, engine)
 			}
-			return f.syncUntilSignal(cmd.Context(), p, func(ctx context.Context, s runningSync) error {
-				return f.followDocker(ctx, p, engine, s)
-			})
+			return f.syncAtEachAddress(cmd.Context(), p, engine)
 		},
 	}
 	cmd.Flags().SortFlags = false
@@ -78,26 +86,47 @@ func (f *dockerFlags) addSettingsTo(settings *pflag.FlagSet) {
 
 // identify sets the name and the address of an engine, unless flags have set them.
 // Together they name the owner of the instances.
-func identify(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
+func (f *dockerFlags) identify(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
 	if err := engine.ReadName(ctx); err != nil {
 		return err
 	}
-	return setAddress(ctx, p, &engine.Address)
+	// With --address, the local address is only needed to allow ports on loopback.
+	if err := setAddress(ctx, p, &f.localAddress); err != nil && f.address == "" {
+		return err
+	}
+	engine.Address = cmp.Or(f.address, f.localAddress)
+	engine.NodesOnLoopback = net.ParseIP(f.localAddress).IsLoopback()
+	return nil
 }
 
 func (f *dockerFlags) syncDockerOnce(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
 	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
 	defer cancel()
-	if err := identify(ctx, p, engine); err != nil {
+	if err := f.identify(ctx, p, engine); err != nil {
 		return err
 	}
 	return f.syncOnce(ctx, p, engine.Owner(), engine.List)
 }
 
+// syncAtEachAddress starts the sync anew whenever the default of --address has changed.
+func (f *dockerFlags) syncAtEachAddress(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
+	for {
+		err := f.syncUntilSignal(ctx, p, func(ctx context.Context, s runningSync) error {
+			return f.followDocker(ctx, p, engine, s)
+		})
+		if !errors.Is(err, errAddressChanged) {
+			return err
+		}
+	}
+}
+
 func (f *dockerFlags) followDocker(ctx context.Context, p *cli.Program, engine *docker.Engine, s runningSync) error {
 	// After a boot, the engine and the network may start later than the sync.
 	var logged string
-	for err := identify(ctx, p, engine); err != nil; err = identify(ctx, p, engine) {
+	for err := f.identify(ctx, p, engine); err != nil; err = f.identify(ctx, p, engine) {
+		if errors.Is(err, docker.ErrGaveUp) {
+			return err
+		}
 		if ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
 			s.log.Error("can't start yet; trying again", "error", err)
@@ -113,5 +142,53 @@ func (f *dockerFlags) followDocker(ctx context.Context, p *cli.Program, engine *
 			"engine", engine.Name, "address", engine.Address)
 	}
 
-	return s.follow(ctx, engine.Owner(), engine.Follow)
+	sdk, err := p.Connection.SDKClient(client.Config{})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = sdk.Close() }()
+	err = s.follow(ctx, engine.Owner(), f.source(engine, sdk.AwaitAddressChange))
+	if errors.Is(err, errAddressChanged) {
+		s.log.Warn("the address of this machine has changed", "from", engine.Address, "to", f.localAddress)
+		if err := deregisterAll(ctx, p, engine.Owner()); err != nil {
+			s.log.Warn("the instances at the old address stay until their leases expire", "error", err)
+		}
+	}
+	return err
+}
+
+// source follows the engine and the local address. Without --address, a change of that address ends
+// it with errAddressChanged.
+func (f *dockerFlags) source(engine *docker.Engine, watch registrar.AddressWatch) registrar.Source {
+	return func(ctx context.Context, update func([]registrar.Entry, error)) (err error) {
+		follow := func(ctx context.Context) { err = engine.Follow(ctx, update) }
+		for {
+			next := watch.RunUntilChange(ctx, f.localAddress, follow)
+			if err != nil || next == "" {
+				return err
+			}
+			f.localAddress = next
+			if f.address == "" {
+				return errAddressChanged
+			}
+			engine.NodesOnLoopback = net.ParseIP(next).IsLoopback()
+		}
+	}
+}
+
+// deregisterAll uses a new client, because connections from the old address get no responses.
+func deregisterAll(ctx context.Context, p *cli.Program, ownerName string) error {
+	api, err := p.Connection.Client()
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
+	defer cancel()
+	owner := registrar.Owner{Name: ownerName, Client: api}
+	plan, err := owner.Compare(ctx, nil)
+	if err != nil {
+		return err
+	}
+	return registrar.Write(ctx, api, plan)
 }
