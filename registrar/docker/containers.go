@@ -120,7 +120,7 @@ func (e *Engine) Follow(ctx context.Context, update func([]registrar.Entry, erro
 	for {
 		failure := e.followUntilFailure(ctx, update)
 		if ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // A source ends without an error when it is told to stop.
 		}
 		if err := e.recordFailure(failure); err != nil {
 			return err

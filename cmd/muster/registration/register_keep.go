@@ -128,7 +128,7 @@ func (r keptRegistration) finish(ctx context.Context) error {
 	}
 	if status := r.Status(); status.State == client.Superseded {
 		if ctx.Err() != nil {
-			return nil // The user has stopped the command, and there is nothing to deregister.
+			return nil //nolint:nilerr // The user has stopped the command, and there is nothing to deregister.
 		}
 		return fmt.Errorf("%s %s: %w", i.Spelling(), i.ID, status.Err)
 	}
