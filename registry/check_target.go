@@ -54,11 +54,14 @@ func (i *Instance) hasCheck(name string, target checkTarget) bool {
 }
 
 // previousCheck returns the check of old that a check of i continues, or nil. That check has the
-// same target, and either has the same name or was renamed.
+// same target, and either has the same name or was renamed. As in Consul, a check of Consul's API
+// also continues one with the same name and another target.
 func (i *Instance) previousCheck(old *Instance, c *Check) *Check {
 	target := i.targetOf(c)
-	if old.hasCheck(c.Name, target) {
-		return old.Check(c.Name)
+	namesake := old.Check(c.Name)
+	keepsConsulID := c.Consul != nil && namesake != nil && namesake.Type == c.Type
+	if keepsConsulID || old.hasCheck(c.Name, target) {
+		return namesake
 	}
 
 	var previous *Check

@@ -58,11 +58,21 @@ func TestCheckOfAnotherTargetStartsOver(t *testing.T) {
 		"host":          func(_ *Instance, c *Check) { c.Headers = map[string]string{"host": "shop"} },
 		"second check":  func(i *Instance, _ *Check) { i.Checks = append(i.Checks, Check{Type: CheckHTTP}) },
 	} {
-		for _, consul := range []*ConsulCheck{nil, {}} {
-			c := Check{Name: "c", Type: CheckHTTP, Consul: consul}
-			if got := statusAfterEdit(t, c, Healthy, edit); got != Unknown {
-				t.Errorf("%s, Consul %t: got %s, want unknown", name, consul != nil, got)
-			}
+		if got := statusAfterEdit(t, Check{Name: "c", Type: CheckHTTP}, Healthy, edit); got != Unknown {
+			t.Errorf("%s: got %s, want unknown", name, got)
+		}
+	}
+}
+
+func TestConsulCheckOfAnotherTargetKeepsItsStatusWithItsName(t *testing.T) {
+	c := Check{Name: "c", Type: CheckHTTP, Consul: &ConsulCheck{}}
+	for name, want := range map[string]Status{"c": Healthy, "other": Unknown} {
+		got := statusAfterEdit(t, c, Healthy, func(_ *Instance, c *Check) {
+			c.Name = name
+			c.Path = "/ready"
+		})
+		if got != want {
+			t.Errorf("with the name %s: got %s, want %s", name, got, want)
 		}
 	}
 }

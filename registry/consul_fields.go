@@ -32,7 +32,7 @@ const (
 //
 // Such an instance follows Consul's rules where they differ: its port may be 0, its tags are a
 // list, a registration can set the first result of a check, a check keeps its result as long as it
-// keeps its target even if the instance moves, and a deregistration ends the maintenance.
+// keeps its name, and a deregistration ends the maintenance.
 type Consul struct {
 	Host          string // an IP address, or a name in lower case; Consul calls a host a node
 	ID            string // unique on the host
