@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -43,6 +44,26 @@ func CopyLease() *registry.Lease {
 		TTL:             registry.Duration(15 * time.Minute),
 		DeregisterAfter: registry.Duration(deregisterAfter),
 	}
+}
+
+// describeReplacedCopy says which copy a new instance replaces, or returns "". It names the tags
+// that are lost, because Traefik drops a whole route if one instance lacks a tag of it.
+func (c comparison) describeReplacedCopy(wanted *registry.Instance) string {
+	if IsCopy(wanted) {
+		return ""
+	}
+	for _, other := range c.registered[wanted.Service] {
+		if !sameEndpoint(other, wanted) || !IsCopy(other) {
+			continue
+		}
+		text := "replaces the copy from " + other.Metadata[OwnerKey]
+		isKept := func(tag string) bool { return slices.Contains(wanted.Tags, tag) }
+		if lost := slices.DeleteFunc(slices.Clone(other.Tags), isKept); len(lost) > 0 {
+			text += fmt.Sprintf(", but lacks its tags %q", lost)
+		}
+		return text
+	}
+	return ""
 }
 
 // notInID matches what [CopyID] replaces. That includes the slash, which is not valid everywhere.

@@ -83,6 +83,22 @@ func TestCopyStaysUntilItsReplacementIsHealthy(t *testing.T) {
 	})
 }
 
+func TestTwoSyncsThatRaceLogNoError(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.latency = time.Millisecond // Both read before either writes.
+		first, second := f.start("consul:dc1"), f.start("consul:dc1")
+		for _, list := range []string{"a:1 b:2", "a:1"} {
+			first.set(list)
+			second.set(list)
+			f.want(moment, list)
+		}
+		f.wantWrites(4)
+		if strings.Contains(f.log.String(), "ERROR") {
+			f.Errorf("got an error in the log:\n%s", &f.log)
+		}
+	})
+}
+
 func TestManyServicesAreCopiedOverASlowLink(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.latency = 100 * time.Millisecond

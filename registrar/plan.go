@@ -170,7 +170,7 @@ func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 	case !healthy && !isRegistered:
 		return Plan{{Action: Wait, Entry: e, Detail: e.Health.Output}}, false
 	case old == nil:
-		return Plan{{Action: Register, Entry: e}}, true
+		return Plan{{Action: Register, Entry: e, Detail: c.describeReplacedCopy(&e.Instance)}}, true
 	case healthy && !old.SameDocument(&e.Instance):
 		detail := Difference(old.Normalize(), e.Instance)
 		changes = append(changes, Change{Action: Update, Entry: e, Detail: detail})

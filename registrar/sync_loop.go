@@ -190,6 +190,9 @@ func (l *Loop) update(entries []Entry, err error) {
 
 	l.list = newList(entries)
 	l.listedAt = time.Now()
+	if isFirst := old.states == nil; isFirst && len(entries) == 0 {
+		l.log.Warn("the source has nothing to register yet; if it should, check the flags and labels")
+	}
 	hasRecovered := old.err != nil
 	if hasRecovered || !maps.Equal(old.states, l.list.states) {
 		l.compareAt = time.Time{}
@@ -322,7 +325,11 @@ func (l *Loop) logProblems(plan Plan) {
 		}
 		problem := c.Origin + c.Err.Error()
 		problems[problem] = true
-		if !l.problems[problem] {
+		switch {
+		case l.problems[problem]: // It was logged before.
+		case c.Action == Skip && IsCopy(&c.Instance):
+			l.log.Info("an entry needs no copy", "entry", c.Origin, "reason", c.Err)
+		default:
 			l.log.Warn("an entry is not synced", "action", c.Action, "entry", c.Origin, "reason", c.Err)
 		}
 	}
@@ -332,6 +339,9 @@ func (l *Loop) logProblems(plan Plan) {
 
 // logRegistryError logs the start and the end of a failure, and a change of its code.
 func (l *Loop) logRegistryError(err error) {
+	if errors.Is(err, registry.ErrInstanceNotFound) {
+		return // A second sync has deregistered the instance first.
+	}
 	before := l.registryErr
 	l.registryErr = err
 	if err == nil {

@@ -34,3 +34,11 @@ ID           ADDRESS      ZONE  WEIGHT  STATUS   TAGS  FROM
 127.0.0.1:4  127.0.0.1:4  -     100     healthy  -     -
 `)
 }
+
+func TestApplyNamesTheTagsThatAReplacedCopyHad(t *testing.T) {
+	addr := serveCluster(t)
+	run(t, addr, "register web --id copy --address 127.0.0.1 --port 1 --tag a --tag b --meta muster.owner=consul:dc1").
+		wantSuccess()
+	const file = "{owner: web, instances: [{service: web, address: 127.0.0.1, port: 1, tags: [a]}]}"
+	applyText(t, addr, file, "--dry-run").wantOutput(`replaces the copy from consul:dc1, but lacks its tags ["b"]`)
+}

@@ -37,7 +37,7 @@ const (
 	parallelReads = 8
 )
 
-var errPermission = errors.New("the token for Consul needs service:read for the service consul " +
+var errPermission = errors.New("--from-token-file must have a token with service:read for the service consul " +
 	"and for each copied service, and node:read for all nodes")
 
 // Datacenter is a [remote.Registry].

@@ -316,7 +316,9 @@ func TestSyncConsulMovesAServiceBehindTraefik(t *testing.T) {
   address: `+first+`, port: 8080, tags: [traefik.enable=true], weight: 1, checks: [{type: http}]}]}`)
 	c.muster("apply", "-f", "payments.yaml")
 	awaitOwners("consul:dc1/healthy file:shop/healthy")
-	c.muster("apply", "-f", "payments.yaml", "--remove")
+	c.tellAgent("service/deregister/" + first)
+	registerInConsul(first)
+	c.muster("deregister", "payments", first+":8080")
 	awaitOwners("consul:dc1/healthy consul:dc1/healthy")
 
 	c.muster("apply", "-f", "payments.yaml")
