@@ -39,10 +39,10 @@ type endpoint struct {
 
 // entries returns one entry for each service, Pod and port.
 //
-// A Pod can be in several slices: with an IPv4 and an IPv6 address, behind two Services with the
-// same label, and while it moves to another slice. The first healthy entry wins, and IPv4 is first.
+// A Pod can be in several slices: behind two Services with the same label, and while it moves to
+// another slice. The first healthy entry wins.
 func (c *Cluster) entries(list []endpointSlice) []registrar.Entry {
-	slices.SortStableFunc(list, func(a, b endpointSlice) int { return cmp.Compare(a.AddressType, b.AddressType) })
+	preferIPv4(list)
 
 	var entries []registrar.Entry
 	positions := map[api.InstanceName]int{}
@@ -63,6 +63,42 @@ func (c *Cluster) entries(list []endpointSlice) []registrar.Entry {
 		}
 	}
 	return entries
+}
+
+// preferIPv4 removes a Pod from the slices for IPv6 if it is in one for IPv4, in whatever state.
+// Kubernetes updates the two one after the other, and the copy must keep its address meanwhile.
+func preferIPv4(list []endpointSlice) {
+	hasIPv4 := map[podPort]bool{}
+	for _, s := range list {
+		if s.AddressType == "IPv4" {
+			for _, pod := range s.Endpoints {
+				hasIPv4[s.podPort(pod)] = true
+			}
+		}
+	}
+	for n, s := range list {
+		if s.AddressType == "IPv6" {
+			list[n].Endpoints = slices.DeleteFunc(s.Endpoints, func(pod endpoint) bool {
+				return pod.TargetRef.Kind == "Pod" && hasIPv4[s.podPort(pod)]
+			})
+		}
+	}
+}
+
+// podPort is what has one copy.
+type podPort struct {
+	service, namespace, pod string
+	port                    int
+}
+
+func (s *endpointSlice) podPort(pod endpoint) podPort {
+	number, _ := s.chosenPort() // A slice without a port is refused later.
+	return podPort{
+		service:   s.Metadata.Labels[serviceLabel],
+		namespace: s.Metadata.Namespace,
+		pod:       pod.TargetRef.Name,
+		port:      number,
+	}
 }
 
 func isHealthy(e registrar.Entry) bool { return e.Err == nil && e.Health.Status == registry.Healthy }
