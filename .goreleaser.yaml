@@ -61,6 +61,7 @@ nfpms:
     contents:
       - { src: deploy/package/muster.service, dst: /usr/lib/systemd/system/muster.service }
       - { src: deploy/package/muster-sync-docker.service, dst: /usr/lib/systemd/system/muster-sync-docker.service }
+      - { src: deploy/package/muster-sync@.service, dst: /usr/lib/systemd/system/muster-sync@.service }
       - { src: deploy/package/muster-proxy.service, dst: /usr/lib/systemd/system/muster-proxy.service }
       - { src: deploy/package/muster-ingress.service, dst: /usr/lib/systemd/system/muster-ingress.service }
       # Minimal systems install nothing into /usr/share/doc.

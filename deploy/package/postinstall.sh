@@ -20,4 +20,7 @@ if [ -d /run/systemd/system ]; then
 			echo "$unit still runs the previous version: systemctl restart $unit"
 		fi
 	done
+	if systemctl is-active --quiet 'muster-sync@*.service'; then
+		echo "The syncs still run the previous version: systemctl restart 'muster-sync@*'"
+	fi
 fi

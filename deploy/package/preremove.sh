@@ -6,10 +6,10 @@ units="muster.service muster-sync-docker.service muster-proxy.service muster-ing
 case $1 in
 remove | 0)
 	if [ -d /run/systemd/system ]; then
-		systemctl stop $units
+		systemctl stop $units 'muster-sync@*.service'
 	fi
 	if command -v systemctl >/dev/null; then
-		systemctl --no-reload disable $units || true
+		systemctl --no-reload disable $units muster-sync@.service || true
 	fi
 	;;
 esac

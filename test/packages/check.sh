@@ -94,13 +94,14 @@ check_deb() {
 	want '^disabled$' inside systemctl show --value --property UnitFileState muster-ingress
 	want '^600' inside stat -c %a /etc/muster/client.env
 	want '^600' inside stat -c %a /etc/muster/ingress.env
-	want '^$' inside systemd-analyze verify muster{,-sync-docker,-proxy,-ingress}.service /usr/share/muster/muster-run-example.service
+	want '^$' inside systemd-analyze verify muster{,-sync-docker,-sync@prod,-proxy,-ingress}.service /usr/share/muster/muster-run-example.service
 	inside systemd-analyze security --offline=true --threshold=20 muster.service | tail -1
 	want __start_muster inside bash -c '. /usr/share/bash-completion/completions/muster && complete -p muster'
 	check_licences "/proc/$init/root/usr/bin/muster" "/proc/$init/root/usr/share/doc/muster/THIRD_PARTY_LICENSES"
 
 	check_node
 	check_ingress
+	check_sync
 	check_upgrade_and_removal 'dpkg --install /packages/muster.deb' 'dpkg --remove muster'
 	want '# edited' inside cat /etc/muster/muster.yaml
 
@@ -144,17 +145,43 @@ check_ingress() {
 	await muster_proxy inside curl -fsS http://127.0.0.1:7380/metrics
 }
 
+check_sync() {
+	echo "--- A sync without a source says so, and is not restarted."
+	inside systemctl start muster-sync@prod
+	await 'SOURCE is not set in /etc/muster/sync-prod.env' inside journalctl --unit muster-sync@prod
+	await '^failed' inside systemctl show muster-sync@prod --value --property ActiveState
+
+	echo "--- It reads a token that only root can read, also after a rotation."
+	inside systemd-run --quiet --unit source python3 -c "$(<test/packages/source.py)"
+	inside sh -c 'umask 077; echo first >/etc/muster/k8s.token; cat >/etc/muster/sync-prod.env' <<-EOF
+		SOURCE=kubernetes
+		MUSTER_SERVICE=web,cop*
+		MUSTER_FROM=http://localhost:6443
+		MUSTER_FROM_TOKEN_FILE=/etc/muster/k8s.token
+		MUSTER_METRICS_ADDR=127.0.0.1:7390
+	EOF
+	inside systemctl enable --now muster-sync@prod
+	await 'kubernetes:prod.*"first"' inside muster discover copied -o json
+	inside sh -c 'umask 077; cd /etc/muster; echo second >new.token; mv new.token k8s.token'
+	await '"second"' inside muster discover copied -o json
+	await 'muster_sync_instances 1' inside curl -fsS http://127.0.0.1:7390/metrics
+	want '^0$' inside systemctl show muster-sync@prod --value --property NRestarts
+	inside systemctl stop source
+	inside rm /etc/muster/{k8s.token,sync-prod.env}
+}
+
 # check_upgrade_and_removal UPGRADE REMOVE
 check_upgrade_and_removal() {
 	echo "--- An upgrade keeps the process and the settings. A removal stops the node, and keeps its data."
 	local process
 	process=$(unit MainPID)
 	inside sh -c "echo '# edited' >>/etc/muster/muster.yaml"
-	want 'Restart one node at a time' inside sh -c "$1"
+	want 'Restart one node at a time.*The syncs still run' inside sh -c "$1"
 	want "^$process\$" unit MainPID
 	want '^enabled' unit UnitFileState
 	want '# edited' inside cat /etc/muster/muster.yaml
 	inside sh -c "$2"
+	want '^inactive' inside systemctl show muster-sync@prod --value --property ActiveState
 	want '^not-found' unit LoadState
 	want '^inactive' unit ActiveState
 	want '^$' inside find /usr/bin /usr/share/doc /etc/systemd -name '*muster*'
@@ -203,6 +230,7 @@ check_rpm() {
 	inside rpm --install --nodeps /packages/muster.rpm
 	inside rpm --verify --nodeps muster
 	check_node
+	check_sync
 	check_upgrade_and_removal 'rpm --upgrade --force --nodeps /packages/muster.rpm' 'rpm --erase muster'
 	want '# edited' inside cat /etc/muster/muster.yaml.rpmsave
 	inside rm -r /etc/muster /var/lib/muster
@@ -304,7 +332,7 @@ for part; do
 	[[ $part =~ ^(release|deb|rpm|guide|image)$ ]] || fail "usage: test/packages/check.sh [release] [deb] [rpm] [guide] [image]"
 done
 ((EUID == 0)) || fail "run this as root"
-for tool in buildah curl git go goreleaser ip jq lintian pgrep rpm systemd-analyze; do
+for tool in buildah curl git go goreleaser ip jq lintian pgrep python3 rpm systemd-analyze; do
 	type -P "$tool" >/dev/null || fail "$tool is missing: conda-forge has goreleaser, and Debian has the others"
 done
 
