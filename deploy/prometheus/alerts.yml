@@ -141,3 +141,27 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The proxy {{ $labels.instance }} can't reach the registry. It still calls the instances that it knows."}
+
+  # Copies from Consul and Kubernetes leave discovery 15 minutes after their last heartbeat. These fire after about 3 minutes.
+  # Each source needs a job whose name begins with muster-sync.
+  - name: muster-sync
+    rules:
+      - alert: MusterSyncSourceFails
+        expr: muster_sync_list_age_seconds > 60
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "The sync {{ $labels.instance }} can't read its source, so its instances may be stale. Its log says why."}
+      - alert: MusterSyncRegistryFails
+        # While its source fails, a sync does not update the registry either.
+        expr: muster_sync_registry_age_seconds > 60 unless muster_sync_list_age_seconds > 60
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "The sync {{ $labels.instance }} can't update the registry, so its instances may expire. Its log says why."}
+      - alert: MusterSyncDown
+        # The second part is for a job that has lost all targets, as when Kubernetes can't replace a pod. It ends after an hour.
+        expr: |
+          up{job=~"muster-sync.*"} == 0
+          or (max by (job) (max_over_time(up{job=~"muster-sync.*"}[1h])) unless on (job) up)
+        for: 3m
+        labels: {severity: critical}
+        annotations: {summary: "A sync of the job {{ $labels.job }} is down. Without a sync, copies leave discovery after 15 minutes."}

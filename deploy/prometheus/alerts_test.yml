@@ -213,3 +213,44 @@ tests:
           - exp_labels: {severity: warning, job: j, service: web, version: "2", state: rolled_back}
             exp_annotations: {summary: "The rollout of web 2 has failed. Run 'muster why web'."}
       - {alertname: MusterRolloutFailed, eval_time: 33m, exp_alerts: []}
+
+  - name: one sync loses its source, one loses the registry, and one has a short outage
+    interval: 1m
+    input_series:
+      - {series: 'muster_sync_list_age_seconds{instance="a"}', values: 5+60x5}
+      - {series: 'muster_sync_registry_age_seconds{instance="a"}', values: 25+60x5}
+      - {series: 'muster_sync_list_age_seconds{instance="b"}', values: 5x5}
+      - {series: 'muster_sync_registry_age_seconds{instance="b"}', values: 25+60x5}
+      - {series: 'muster_sync_list_age_seconds{instance="c"}', values: 5 5 5 65 5}
+      - {series: 'muster_sync_registry_age_seconds{instance="c"}', values: 25 25 25 85 25}
+    alert_rule_test:
+      - alertname: MusterSyncSourceFails
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations: {summary: "The sync a can't read its source, so its instances may be stale. Its log says why."}
+      - alertname: MusterSyncRegistryFails
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: b}
+            exp_annotations: {summary: "The sync b can't update the registry, so its instances may expire. Its log says why."}
+
+  - name: one sync dies, the pod of one vanishes, and the pod of one is replaced
+    interval: 1m
+    input_series:
+      - {series: 'up{job="muster-sync", instance="a"}', values: 1 0x70}
+      - {series: 'up{job="muster-sync-gone", instance="b"}', values: 1 stale}
+      - {series: 'up{job="muster-sync-replaced", instance="c"}', values: 1 stale}
+      - {series: 'up{job="muster-sync-replaced", instance="d"}', values: _ _ 1x70}
+      - {series: 'up{job="other", instance="e"}', values: 1 0x70}
+    alert_rule_test:
+      - {alertname: MusterSyncDown, eval_time: 3m, exp_alerts: []}
+      - alertname: MusterSyncDown
+        eval_time: 4m
+        exp_alerts:
+          - &dead
+            exp_labels: {severity: critical, job: muster-sync, instance: a}
+            exp_annotations: {summary: "A sync of the job muster-sync is down. Without a sync, copies leave discovery after 15 minutes."}
+          - exp_labels: {severity: critical, job: muster-sync-gone}
+            exp_annotations: {summary: "A sync of the job muster-sync-gone is down. Without a sync, copies leave discovery after 15 minutes."}
+      - {alertname: MusterSyncDown, eval_time: 65m, exp_alerts: [*dead]}

@@ -29,10 +29,11 @@ const (
 	alertsFile    = "../../deploy/prometheus/alerts.yml"
 	dashboardFile = "../../deploy/grafana/muster.json"
 
-	dnsAddr        = "127.0.0.1:8600"
-	proxyAddr      = "127.0.0.1:7380"
-	proxyTCPAddr   = "127.0.0.1:7381"
-	prometheusAddr = "127.0.0.1:9090"
+	dnsAddr         = "127.0.0.1:8600"
+	proxyAddr       = "127.0.0.1:7380"
+	proxyTCPAddr    = "127.0.0.1:7381"
+	failingSyncAddr = "127.0.0.1:7390"
+	prometheusAddr  = "127.0.0.1:9090"
 )
 
 func TestPromtoolAcceptsTheAlerts(t *testing.T) {
@@ -131,7 +132,7 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 	})
 	testcluster.Batch(t, cluster.Leader().HTTP, []string{`{"deregister": {"service": "removed", "id": "a"}}`})
 	checkAlerts := func() error {
-		samples, err := query(t, `ALERTS{alertname=~"Muster(Service|Rollout).*", alertstate="firing"}`)
+		samples, err := query(t, `ALERTS{alertname=~"Muster(Service|Rollout|Sync).*", alertstate="firing"}`)
 		var got []string
 		for _, s := range samples {
 			got = append(got, s.Metric["alertname"]+" "+s.Metric["service"])
@@ -142,6 +143,7 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 			"MusterServiceCallsFail broken",
 			"MusterServiceDown expired",
 			"MusterServiceDown removed",
+			"MusterSyncSourceFails ",
 		}
 		if !slices.Equal(got, want) {
 			time.Sleep(time.Second) // leaves the CPUs to the other processes
@@ -233,7 +235,8 @@ func submatches(pattern, text string) (found []string) {
 	return found
 }
 
-// startPrometheus starts a Prometheus that has the alerts, and scrapes a secure cluster and the proxy.
+// startPrometheus starts a Prometheus that has the alerts, and scrapes a secure cluster and the proxy. It also starts
+// and scrapes a sync whose source is down.
 func startPrometheus(t *testing.T, cluster *testcluster.Processes) {
 	t.Helper()
 	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus",
@@ -258,8 +261,12 @@ scrape_configs:
     static_configs: [{targets: [%[4]s]}]
   - job_name: proxy
     static_configs: [{targets: [%s]}]
+  - job_name: muster-sync
+    static_configs: [{targets: [%s]}]
 `, alerts, filepath.Join(cluster.Nodes[0].OperatorDir(), auth.CAFile), token.Secret,
-		strings.ReplaceAll(strings.Join(cluster.URLs(), ", "), "https://", ""), proxyAddr))
+		strings.ReplaceAll(strings.Join(cluster.URLs(), ", "), "https://", ""), proxyAddr, failingSyncAddr))
+	start(t, testcluster.Binary(t), "sync", "kubernetes", "prod", "--from", "http://127.0.0.1:1",
+		"--metrics-addr", failingSyncAddr, "--addr", cluster.Leader().HTTP, "--tls-dir", cluster.Leader().OperatorDir())
 	start(t, "prometheus", "--config.file", config, "--web.listen-address", prometheusAddr)
 }
 
