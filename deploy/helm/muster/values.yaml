@@ -44,6 +44,19 @@ services:
   api: {type: ClusterIP, clusterIP: "", annotations: {}}
   dns: {type: ClusterIP, clusterIP: "", annotations: {}}
 
+# Copies the pods of Services with the label muster.service into this cluster. It may list and watch all EndpointSlices.
+sync:
+  enabled: false
+  name: local # The copies belong to the owner kubernetes:NAME.
+  # A Secret whose key "token" has a token for Muster that may write the services. A secure cluster needs it.
+  tokenSecretName: ""
+  # More flags of `muster sync kubernetes`, such as --service=pay*.
+  extraArgs: []
+  podAnnotations: {} # Its metrics are at port 7390.
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 256Mi}
+
 # If false, voters share a machine when there are too few machines. The loss of that machine can then stop all writes.
 oneVoterPerMachine: true
 nodeSelector: {}
