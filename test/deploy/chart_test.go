@@ -26,9 +26,11 @@ func TestChartValues(t *testing.T) {
 	testutil.RequireTools(t, "helm")
 	s := newShell(t)
 	s.run(t, "helm lint --strict deploy/helm/muster/ --set tls.secretName=tls,readReplicas=1")
+	s.run(t, "helm lint --strict deploy/helm/muster/ --set insecure=true,sync.enabled=true")
 	for values, want := range map[string]string{
 		"voters=3":                                   "muster tls init",
 		"insecure=true,tls.secretName=tls":           "exclude each other",
+		"tls.secretName=tls,sync.enabled=true":       "sync.tokenSecretName",
 		"insecure=true,voters=2":                     "/voters",
 		"insecure=true,replicas=5":                   "'replicas' not allowed",
 		"insecure=true,resources.limits.memory=null": "memory",
@@ -47,6 +49,7 @@ func TestChart(t *testing.T) {
 	others.Go(func() {
 		t.Run("Pod Security refuses a variant", k.testPodSecurity)
 		t.Run("spread", k.testSpread)
+		t.Run("upgrade from a chart without the sync", k.testUpgradeToSync)
 		t.Run("insecure cluster and rollback", k.testInsecureCluster)
 	})
 
@@ -56,6 +59,7 @@ func TestChart(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{"secure", r.testSecure},
+		{"sync", r.testSync},
 		{"rolling update", r.testRollingUpdate},
 		{"renewed certificate", r.testRenewal},
 		{"no leader", r.testNoLeader},

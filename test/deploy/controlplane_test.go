@@ -22,7 +22,14 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-const apiServer = "https://127.0.0.1:6443"
+const (
+	etcd             = "http://127.0.0.1:2379"
+	apiServerAddress = "127.0.0.1:6443"
+	apiServer        = "https://" + apiServerAddress
+
+	// apiServerForPods is the address of the kubelet's bridge. The certificate of the API server has it too.
+	apiServerForPods = "10.79.0.254"
+)
 
 // zones has the zone of each machine.
 var zones = map[string]string{"m1": "a", "m2": "a", "m3": "a", "m4": "b"}
@@ -30,13 +37,15 @@ var zones = map[string]string{"m1": "a", "m2": "a", "m3": "a", "m4": "b"}
 // kubernetes is a real control plane: etcd, the API server, the controllers and the scheduler.
 type kubernetes struct {
 	*shell
-	api caller
+	api    caller
+	server *daemon // the API server
 }
 
 func startKubernetes(t *testing.T) *kubernetes {
 	t.Helper()
 	require(t, noContainers)
 	testutil.RequireTools(t, "helm", "kubectl", "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
+	testutil.RequireTools(t, "jq")
 	transport := &http.Transport{TLSClientConfig: unverified.tls, MaxIdleConnsPerHost: 16}
 	k := &kubernetes{shell: newShell(t), api: caller{transport: transport, token: rand.Text()}}
 	k.env = append(k.env, "KUBECONFIG="+filepath.Join(k.dir, "kubeconfig"),
@@ -58,19 +67,25 @@ func startKubernetes(t *testing.T) *kubernetes {
 	}
 
 	k.start(t, "etcd --data-dir etcd --unsafe-no-fsync")
-	await(t, func() error { return caller{}.get(t.Context(), "http://127.0.0.1:2379/health", nil) })
-	k.start(t,
-		"kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir certificates --token-auth-file tokens.csv "+
-			"--service-account-issuer test --service-account-key-file accounts.key --service-account-signing-key-file "+
-			"accounts.key "+
-			"--bind-address 127.0.0.1 --advertise-address 127.0.0.1 --endpoint-reconciler-type none "+
-			"--service-cluster-ip-range 10.96.0.0/24 --disable-admission-plugins TaintNodesByCondition")
-	await(t, func() error { return k.api.get(t.Context(), apiServer+"/readyz", nil) })
+	await(t, func() error { return caller{}.get(t.Context(), etcd+"/health", nil) })
+	k.startAPIServer(t)
 	k.addMachines(t)
 	k.start(t, "kube-scheduler --kubeconfig kubeconfig --leader-elect=false --secure-port 0")
 	k.start(t, "kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 --controllers "+
-		"statefulset,endpointslice,disruption,serviceaccount,persistentvolume-binder,pvc-protection,garbagecollector")
+		"statefulset,endpointslice,disruption,serviceaccount,persistentvolume-binder,pvc-protection,garbagecollector,"+
+		"deployment,replicaset,serviceaccount-token,root-ca-cert-publisher "+
+		"--service-account-private-key-file accounts.key --root-ca-file certificates/apiserver.crt")
 	return k
+}
+
+func (k *kubernetes) startAPIServer(t *testing.T) {
+	t.Helper()
+	k.server = k.start(t, "kube-apiserver --etcd-servers "+etcd+" --cert-dir certificates "+
+		"--token-auth-file tokens.csv --authorization-mode RBAC --service-account-issuer test "+
+		"--service-account-key-file accounts.key --service-account-signing-key-file accounts.key "+
+		"--bind-address 127.0.0.1 --advertise-address "+apiServerForPods+" --endpoint-reconciler-type none "+
+		"--service-cluster-ip-range 10.96.0.0/24,fd00:96::/112 --disable-admission-plugins TaintNodesByCondition")
+	await(t, func() error { return k.api.get(t.Context(), apiServer+"/readyz", nil) })
 }
 
 func (k *kubernetes) addMachines(t *testing.T) {

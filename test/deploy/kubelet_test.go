@@ -27,6 +27,7 @@ type podObject struct {
 	Metadata struct{ Name, Namespace, UID, DeletionTimestamp string }
 	Spec     struct {
 		NodeName, Hostname            string
+		ServiceAccountName            string
 		TerminationGracePeriodSeconds int
 		SecurityContext               struct{ RunAsUser, RunAsGroup, FSGroup uint32 }
 		Containers                    [1]containerSpec
@@ -76,6 +77,9 @@ type volumeSpec struct {
 	}
 }
 
+// isServiceAccount reports whether the API server has added the volume for the pod's service account.
+func (v volumeSpec) isServiceAccount() bool { return strings.HasPrefix(v.Name, "kube-api-access-") }
+
 func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
 
 // kubelet runs the pods of all machines, each with a new address. It has only one image, and restarts no container.
@@ -107,6 +111,7 @@ func startKubelet(t *testing.T, cluster *kubernetes) *kubelet {
 		dir: t.TempDir(), pods: map[string]*pod{},
 	}
 	cluster.serveNames(t, k.bridge.Address)
+	portForward(t, apiServerForPods+":443", func() string { return apiServerAddress })
 	stop := concurrent.Start(t.Context(), k.watchPods)
 	t.Cleanup(func() {
 		stop()
@@ -204,6 +209,7 @@ func (k *kubelet) startContainer(ctx context.Context, p *pod, link testcluster.L
 		p.mounts = append(p.mounts, mount{source, m.MountPath, m.ReadOnly})
 	}
 
+	p.env = []string{"KUBERNETES_SERVICE_HOST=" + apiServerForPods, "KUBERNETES_SERVICE_PORT=443"}
 	fields := map[string]string{"metadata.name": p.Metadata.Name, "status.podIP": link.Address}
 	var references []string
 	expand := func(text string) string { return strings.NewReplacer(references...).Replace(text) }
@@ -224,6 +230,14 @@ func (k *kubelet) startContainer(ctx context.Context, p *pod, link testcluster.L
 // prepareVolume returns the directory of a volume.
 // That of a claim is like a new file system to which fsGroup was applied.
 func (k *kubelet) prepareVolume(ctx context.Context, p *pod, v volumeSpec) (string, error) {
+	if v.isServiceAccount() {
+		dir := filepath.Join(p.dir, v.Name)
+		_, err := k.try(ctx, fmt.Sprintf(`mkdir -p %[1]s
+			kubectl -n %[2]s create token %[3]s >%[1]s/token
+			kubectl -n %[2]s get configmap kube-root-ca.crt -o 'jsonpath={.data.ca\.crt}' >%[1]s/ca.crt`,
+			dir, p.Metadata.Namespace, p.Spec.ServiceAccountName))
+		return dir, err
+	}
 	name := v.PersistentVolumeClaim.ClaimName
 	if name == "" {
 		return filepath.Join(p.dir, v.Name), k.projectSecrets(ctx, p, v)
@@ -294,7 +308,8 @@ func (k *kubelet) watchContainer(ctx context.Context, p *pod) {
 			k.report(ctx, k.api.do(ctx, http.MethodPatch, p.url()+"/status", status, nil))
 		}
 		for _, v := range p.Spec.Volumes {
-			if len(v.Projected.Sources) > 0 && time.Since(projected) > 2*time.Second {
+			hasSecrets := len(v.Projected.Sources) > 0 && !v.isServiceAccount()
+			if hasSecrets && time.Since(projected) > 2*time.Second {
 				projected = time.Now()
 				k.report(ctx, k.projectSecrets(ctx, p, v))
 			}
@@ -311,6 +326,10 @@ type prober struct {
 
 // runIfDue returns an error if the probe has reached its threshold of failures.
 func (r *prober) runIfDue(ctx context.Context, p *pod) error {
+	if r.probeSpec == (probeSpec{}) { // The container has no such probe.
+		r.passing = true
+		return nil
+	}
 	if time.Since(r.last) < seconds(r.PeriodSeconds) {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -137,15 +138,24 @@ func (s *shell) awaitOutput(t *testing.T, script, want string) {
 	})
 }
 
-// start runs a process until the end of the test.
-func (s *shell) start(t *testing.T, line string) {
+// daemon is a process that must not exit by itself.
+type daemon struct {
+	output testutil.LogBuffer
+	kill   func()
+}
+
+// start runs a process until it is killed or the test ends.
+func (s *shell) start(t *testing.T, line string) *daemon {
 	t.Helper()
-	t.Cleanup(concurrent.Start(context.WithoutCancel(t.Context()), func(ctx context.Context) {
-		var output strings.Builder
-		if err := s.execute(ctx, "exec "+line, &output, &output); ctx.Err() == nil {
-			t.Errorf("%s has exited: %v\n%s", line, err, output.String()[max(0, output.Len()-2000):])
+	d := &daemon{}
+	d.kill = sync.OnceFunc(concurrent.Start(context.WithoutCancel(t.Context()), func(ctx context.Context) {
+		if err := s.execute(ctx, "exec "+line, &d.output, &d.output); ctx.Err() == nil {
+			output := d.output.String()
+			t.Errorf("%s has exited: %v\n%s", line, err, output[max(0, len(output)-2000):])
 		}
 	}))
+	t.Cleanup(d.kill)
+	return d
 }
 
 // guide returns the first block of shell commands after a heading in the guide for Kubernetes.

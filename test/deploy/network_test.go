@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -68,6 +69,11 @@ func portForward(t *testing.T, address string, choose func() string) net.Listene
 	t.Helper()
 	listener, err := net.Listen("tcp", address)
 	must(t, err)
+	forward(t, listener, choose)
+	return listener
+}
+
+func forward(t *testing.T, listener net.Listener, choose func() string) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var connections sync.WaitGroup
 	connections.Go(func() {
@@ -96,7 +102,41 @@ func portForward(t *testing.T, address string, choose func() string) net.Listene
 		_ = listener.Close()
 		connections.Wait()
 	})
-	return listener
+}
+
+// freezer is a listener whose open connections can lose all data, as behind a firewall that has forgotten them.
+type freezer struct {
+	net.Listener
+	freezes atomic.Int64
+}
+
+// freeze does not affect later connections.
+func (f *freezer) freeze() { f.freezes.Add(1) }
+
+func (f *freezer) Accept() (net.Conn, error) {
+	conn, err := f.Listener.Accept()
+	before := f.freezes.Load()
+	return freezingConn{Conn: conn, isFrozen: func() bool { return f.freezes.Load() > before }}, err
+}
+
+type freezingConn struct {
+	net.Conn
+	isFrozen func() bool
+}
+
+func (c freezingConn) Read(p []byte) (int, error) {
+	for {
+		if n, err := c.Conn.Read(p); err != nil || !c.isFrozen() {
+			return n, err
+		}
+	}
+}
+
+func (c freezingConn) Write(p []byte) (int, error) {
+	if c.isFrozen() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
 }
 
 // caller sends HTTP requests. By default it opens a connection for each, and retries none, like curl.
