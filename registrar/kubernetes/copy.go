@@ -43,6 +43,10 @@ type endpoint struct {
 // another slice. The first healthy entry wins.
 func (c *Cluster) entries(list []endpointSlice) []registrar.Entry {
 	preferIPv4(list)
+	// A Service for one version comes before one for all Pods, so that the copies have a version.
+	slices.SortStableFunc(list, func(a, b endpointSlice) int {
+		return cmp.Compare(len(b.metadata()), len(a.metadata()))
+	})
 
 	var entries []registrar.Entry
 	positions := map[api.InstanceName]int{}

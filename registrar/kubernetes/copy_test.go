@@ -96,3 +96,11 @@ func TestCopyHasZoneMetadataAndLease(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestPodBehindTwoServicesHasItsVersion(t *testing.T) {
+	list := []endpointSlice{slice(t, ""), slice(t, `"metadata": {"labels": {"muster.meta.version": "2"}}`)}
+	cluster := Cluster{Owner: "kubernetes:prod", Services: auth.Patterns{"*"}}
+	if got := cluster.entries(list); len(got) != 1 || got[0].Instance.Metadata["version"] != "2" {
+		t.Errorf("got %+v, want one entry with the version 2", got)
+	}
+}
