@@ -1,7 +1,6 @@
 package registrar
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -73,6 +72,7 @@ type Loop struct {
 	mu         sync.Mutex
 	list       list
 	compareAt  time.Time // the first list after this time is compared with the registry
+	causes     []string  // of the source's current failure, as far as they were logged
 	listedAt   time.Time // when the last complete list arrived, or the loop was created
 	comparedAt time.Time // when the registry last matched the list, or the loop was created
 
@@ -167,7 +167,11 @@ func (l *Loop) keepRegistered(ctx context.Context, owner *Owner) {
 		if ctx.Err() != nil {
 			return
 		}
-		l.logRegistryError(cmp.Or(reconcileErr, heartbeatErr))
+		if reconcileErr != nil {
+			l.logRegistryError(reconcileErr)
+		} else {
+			l.logRegistryError(heartbeatErr)
+		}
 
 		if heartbeatErr != nil {
 			heartbeat = time.After(heartbeatRetryDelay)
@@ -182,8 +186,8 @@ func (l *Loop) update(entries []Entry, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	old := l.list
-	l.logSourceError(old.err, err)
 	if err != nil {
+		l.logSourceError(err)
 		l.list.err = err
 		return
 	}
@@ -194,6 +198,10 @@ func (l *Loop) update(entries []Entry, err error) {
 		l.log.Warn("the source has nothing to register yet; if it should, check the flags and labels")
 	}
 	hasRecovered := old.err != nil
+	if hasRecovered {
+		l.log.Info("can read the source again")
+		l.causes = nil
+	}
 	if hasRecovered || !maps.Equal(old.states, l.list.states) {
 		l.compareAt = time.Time{}
 	}
@@ -355,17 +363,15 @@ func (l *Loop) logRegistryError(err error) {
 	}
 }
 
-// logSourceError logs the start and the end of a failure, and a change of its cause.
-func (l *Loop) logSourceError(before, err error) {
-	if err == nil {
-		if before != nil {
-			l.log.Info("can read the source again")
-		}
+// logSourceError logs each cause of a failure once.
+func (l *Loop) logSourceError(err error) {
+	const maxCauses = 10 // A source may word each error differently.
+	cause := causeOf(err)
+	if slices.Contains(l.causes, cause) || len(l.causes) == maxCauses {
 		return
 	}
-	if before == nil || causeOf(before) != causeOf(err) {
-		l.log.Error("can't read the source, so its instances stay as they are", "error", err)
-	}
+	l.causes = append(l.causes, cause)
+	l.log.Error("can't read the source, so its instances stay as they are", "error", err)
 }
 
 // causeOf returns the text of the innermost error. The outer ones may differ with each try, for

@@ -257,8 +257,8 @@ func TestEachCauseOfAFailureIsLoggedOnce(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		h := f.start("h")
 		h.update(nil, fmt.Errorf("port 1: %w", io.EOF))
-		h.update(nil, fmt.Errorf("port 2: %w", io.EOF))
 		h.update(nil, errors.New("forbidden"))
+		h.update(nil, fmt.Errorf("port 2: %w", io.EOF))
 		if lines := strings.Count(f.log.String(), "ERROR"); lines != 2 {
 			f.Errorf("got %d errors in the log, want 2\n%s", lines, &f.log)
 		}
