@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/server"
 )
 
@@ -50,6 +51,16 @@ func TestMetricsOfANode(t *testing.T) {
 		}
 	})
 	t.Run("include all that deploy uses", func(t *testing.T) {
+		sync := prometheus.NewRegistry()
+		sync.MustRegister(registrar.NewLoop(nil).Metrics()...)
+		ofSync, err := sync.Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, family := range ofSync {
+			exists[family.GetName()] = true
+		}
+
 		names, suffix := regexp.MustCompile(`\b(muster|process|go)_\w+`), regexp.MustCompile(`_(bucket|count|sum)$`)
 		for _, file := range []string{"deploy/prometheus/alerts.yml", "deploy/grafana/muster.json"} {
 			for _, name := range names.FindAllString(readRepositoryFile(t, file), -1) {
