@@ -58,10 +58,12 @@ func startConsul(t *testing.T) *realConsul {
 	return c
 }
 
+// startServer tells the server about the agent. After kill -9, it may not remember the agent, and
+// would then remove that node with its services from the catalog.
 func (c *realConsul) startServer() {
 	c.t.Helper()
 	c.server = c.startNode("server1", "127.0.0.1", fmt.Sprintf(`server = true, bootstrap = true
-		performance { raft_multiplier = 1 }, ports { https = 8501 }
+		retry_join = ["127.0.0.9"], performance { raft_multiplier = 1 }, ports { https = 8501 }
 		cert_file = "%s/dc1-server-consul-0.pem", key_file = "%[1]s/dc1-server-consul-0-key.pem"`, c.dir))
 	c.awaitText(consulServer+"/v1/acl/policies", "global-management")
 }

@@ -165,6 +165,7 @@ func TestSyncConsulKeepsAnsweringThroughFailures(t *testing.T) {
 	logs("can't read the source", c.server.kill)
 	time.Sleep(40 * time.Second)
 	logs(recovered, c.startServer)
+	time.Sleep(3 * time.Second) // for the writes that the first lists may cause
 
 	sync.kill()
 	time.Sleep(time.Minute)
