@@ -91,8 +91,9 @@ type host struct {
 
 func (f *fixture) start(name string) host {
 	h := host{Loop: NewLoop(slog.New(slog.NewTextHandler(&f.log, nil))), name: name, silent: new(atomic.Bool)}
+	source := h.repeatList // This copies h, so it must not run beside the next assignment.
 	h.stop = concurrent.Start(f.Context(), func(ctx context.Context) {
-		_ = h.Run(ctx, &Owner{Name: name, Client: f.syncs}, h.repeatList)
+		_ = h.Run(ctx, &Owner{Name: name, Client: f.syncs}, source)
 	})
 	f.Cleanup(h.stop)
 	return h
