@@ -21,10 +21,6 @@ const (
 	// heartbeatsPerTTL allows two lost heartbeats.
 	heartbeatsPerTTL = 3
 
-	// maxHeartbeats is the number of heartbeats in one call. It is lower than [api.MaxHeartbeats],
-	// because names can be long and the size of the body is limited.
-	maxHeartbeats = 2_500
-
 	// maxFirstRetry limits the delay after the first failure, for long leases.
 	maxFirstRetry = 2 * time.Second
 
@@ -148,7 +144,7 @@ func (h *heartbeats) renew(leases []*lease, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(h.ctx, timeout)
 	defer cancel()
 	for len(leases) > 0 {
-		batch := make([]api.Heartbeat, min(len(leases), maxHeartbeats))
+		batch := make([]api.Heartbeat, min(len(leases), apiclient.HeartbeatsPerCall))
 		for n := range batch {
 			batch[n] = leases[n].heartbeat
 		}

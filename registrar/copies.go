@@ -66,7 +66,7 @@ func (c comparison) describeReplacedCopy(wanted *registry.Instance) string {
 	return ""
 }
 
-// notInID matches what [CopyID] replaces. That includes the slash, which is not valid everywhere.
+// notInID matches what [CopyID] replaces. That includes slashes, because "a/../b" is no valid ID.
 var notInID = regexp.MustCompile(`^\.|[^A-Za-z0-9._:-]`)
 
 // CopyID returns a valid ID for a copy, from the parts that identify its original. For example,

@@ -8,8 +8,8 @@
 //
 //  1. A source gives complete lists. The comparison is always with the registry, so a restart needs
 //     no state.
-//  2. An error is not an empty list. Before the first list and while the source fails, nothing is
-//     written but heartbeats. So two syncs with the same owner and source can run side by side.
+//  2. An error is not an empty list. Nothing is written before the first list, and only heartbeats
+//     while the source fails. So two syncs with the same owner and source can run side by side.
 //  3. An owner changes only the instances that have its name in the metadata [OwnerKey].
 //  4. An application that registers itself wins: an entry with its service, address and port is
 //     skipped. A copy from another registry also gives way to files and containers.

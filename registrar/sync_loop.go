@@ -42,14 +42,11 @@ const (
 	// heartbeatInterval leaves at least 20 s of the lease for a restart of the sync.
 	heartbeatInterval = leaseTTL / 3
 
-	// maxHeartbeats is how many heartbeats fit into one request if all names are long.
-	maxHeartbeats = 2_500
-
 	// compareInterval is the time after which an unchanged list is compared with the registry
 	// again, to find what others have changed. With the wait for that list, it takes up to 30 s.
 	compareInterval = 30*time.Second - ListInterval
 
-	// stepTimeout limits a comparison, a write or the heartbeats.
+	// stepTimeout limits a comparison, a write or the heartbeats; see also [timeoutFor].
 	// It is so short that the heartbeats still arrive within the lease after a slow comparison and
 	// two slow writes.
 	stepTimeout = 6 * time.Second
@@ -231,7 +228,8 @@ func (l *Loop) newest() list {
 func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 	l.compareAfter(compareInterval - rand.N(compareInterval/10))
 	compared := l.newest()
-	comparing, cancel := context.WithTimeout(ctx, timeoutFor(max(len(compared.entries), len(owner.services))))
+	size := max(len(compared.entries), len(owner.services))
+	comparing, cancel := context.WithTimeout(ctx, timeoutFor(size))
 	defer cancel()
 	plan, err := owner.Compare(comparing, compared.entries)
 	if err != nil {
@@ -310,7 +308,7 @@ func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) error {
 
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	for some := range slices.Chunk(heartbeats, maxHeartbeats) {
+	for some := range slices.Chunk(heartbeats, apiclient.HeartbeatsPerCall) {
 		response, err := apiclient.Do(ctx, owner.Client, apiclient.SendHeartbeats(stepTimeout/2, some...))
 		if err != nil {
 			return err

@@ -259,6 +259,10 @@ func registrationOf(i registry.Instance) registration {
 	return r
 }
 
+// HeartbeatsPerCall is how many heartbeats always fit into one call. It is lower than
+// [api.MaxHeartbeats], because names can be long and the size of the body is limited.
+const HeartbeatsPerCall = 2_500
+
 // SendHeartbeats renews the leases of up to [api.MaxHeartbeats] instances. The timeout should be
 // shorter than the shortest lease.
 func SendHeartbeats(timeout time.Duration, instances ...api.Heartbeat) Call[api.HeartbeatResponse] {

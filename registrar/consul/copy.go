@@ -45,11 +45,7 @@ func (i *instance) mayFormLoop() bool {
 // entry returns the copy of an instance. It has no checks, because Consul's agents run them.
 func (i *instance) entry(owner string) registrar.Entry {
 	service := i.Service
-	e := registrar.Entry{
-		Origin: fmt.Sprintf("%s on node %s", service.ID, i.Node.Node),
-		Health: i.health(),
-	}
-	e.Instance, e.Err = registrar.Prepare(owner, registry.Instance{
+	copied, err := registrar.Prepare(owner, registry.Instance{
 		Service:  service.Service,
 		ID:       registrar.CopyID(owner, service.ID, i.Node.Node),
 		Address:  cmp.Or(service.Address, i.Node.Address),
@@ -60,9 +56,10 @@ func (i *instance) entry(owner string) registrar.Entry {
 		Lease:    registrar.CopyLease(),
 	})
 	if service.Port == 0 {
-		e.Err = errors.New("it has no port: give it one in Consul")
+		err = errors.New("it has no port: give it one in Consul")
 	}
-	return e
+	origin := fmt.Sprintf("%s on node %s", service.ID, i.Node.Node)
+	return registrar.Entry{Origin: origin, Instance: copied, Health: i.health(), Err: err}
 }
 
 // health returns the status that Consul's DNS gives an instance: a warning does not count.

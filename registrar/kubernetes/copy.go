@@ -89,7 +89,7 @@ func preferIPv4(list []endpointSlice) {
 	}
 }
 
-// podPort is what has one copy.
+// podPort identifies a copy: one port of one Pod in one service.
 type podPort struct {
 	service, namespace, pod string
 	port                    int
@@ -126,8 +126,7 @@ func (s *endpointSlice) entries(owner string) (entries []registrar.Entry) {
 			continue
 		}
 		name := pod.name() + "." + s.Metadata.Namespace
-		e := registrar.Entry{Origin: pod.name() + " of Service " + s.serviceName(), Health: pod.health()}
-		e.Instance, e.Err = registrar.Prepare(owner, registry.Instance{
+		copied, err := registrar.Prepare(owner, registry.Instance{
 			Service:  s.Metadata.Labels[serviceLabel],
 			ID:       registrar.CopyID(owner, name, strconv.Itoa(number)),
 			Address:  pod.Addresses[0],
@@ -136,7 +135,8 @@ func (s *endpointSlice) entries(owner string) (entries []registrar.Entry) {
 			Metadata: s.metadata(),
 			Lease:    registrar.CopyLease(),
 		})
-		entries = append(entries, e)
+		origin := pod.name() + " of Service " + s.serviceName()
+		entries = append(entries, registrar.Entry{Origin: origin, Instance: copied, Health: pod.health(), Err: err})
 	}
 	return entries
 }

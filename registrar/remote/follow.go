@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// The pause after a list is pauseFactor times its duration, and at least minPause. So a
-	// registry that changes all the time is read for a fifth of the time.
+	// The pause after a list is pauseFactor times its duration, from minPause up to
+	// [registrar.ListInterval]. So a registry that keeps changing is read about a fifth of the time.
 	pauseFactor = 4
 	minPause    = 50 * time.Millisecond
 
