@@ -66,12 +66,12 @@ type Loop struct {
 	log    *slog.Logger
 	listed chan struct{} // has a value if a complete list has arrived
 
-	mu         sync.Mutex
-	list       list
-	compareAt  time.Time // the first list after this time is compared with the registry
-	causes     []string  // of the source's current failure, as far as they were logged
-	listedAt   time.Time // when the last complete list arrived, or the loop was created
-	comparedAt time.Time // when the registry last matched the list, or the loop was created
+	mu             sync.Mutex
+	list           list
+	nextComparison time.Time // the first list after this time is compared with the registry
+	causes         []string  // of the source's current failure, as far as they were logged
+	listedAt       time.Time // when the last complete list arrived, or the loop was created
+	comparedAt     time.Time // when the registry last matched the list, or the loop was created
 
 	instances, refused atomic.Int64
 
@@ -200,7 +200,7 @@ func (l *Loop) update(entries []Entry, err error) {
 		l.causes = nil
 	}
 	if hasRecovered || !maps.Equal(old.states, l.list.states) {
-		l.compareAt = time.Time{}
+		l.nextComparison = time.Time{}
 	}
 	concurrent.Notify(l.listed)
 }
@@ -208,14 +208,14 @@ func (l *Loop) update(entries []Entry, err error) {
 func (l *Loop) comparisonIsDue() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return !time.Now().Before(l.compareAt)
+	return !time.Now().Before(l.nextComparison)
 }
 
 // compareAfter makes the loop compare the first list that arrives after a delay.
 func (l *Loop) compareAfter(delay time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.compareAt = time.Now().Add(delay)
+	l.nextComparison = time.Now().Add(delay)
 }
 
 func (l *Loop) newest() list {
