@@ -26,9 +26,11 @@ type HistoryEvent struct {
 	// can contain text from clients.
 	Text string `json:"text"`
 
-	Time    time.Time `json:"time"`              // when it began
-	End     time.Time `json:"end"`               // when it ended, or when it was last recorded
-	Ongoing bool      `json:"ongoing,omitempty"` // an incident that has not ended
+	Time time.Time `json:"time"` // when it began
+	End  time.Time `json:"end"`  // when it ended, or when it was last recorded
+
+	// Ongoing means that an incident is open, or that the service is still served from another site.
+	Ongoing bool `json:"ongoing,omitempty"`
 
 	// By is a short name of the client that requested it, such as "token ci". It is empty if the
 	// registry has decided it, or if the clients differ.
@@ -44,6 +46,7 @@ type HistoryKind string
 // The kinds.
 const (
 	KindIncident  HistoryKind = "incident"  // the calls to a service were failing
+	KindFailover  HistoryKind = "failover"  // a service has lost its instances, and was served from another site
 	KindCrash     HistoryKind = "crash"     // a process has ended without being told to stop
 	KindUnhealthy HistoryKind = "unhealthy" // instances have turned unhealthy for another reason
 	KindRollback  HistoryKind = "rollback"  // a rollout has ended without a promotion

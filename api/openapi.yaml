@@ -1966,6 +1966,17 @@ components:
         modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change or deregistration of any instance.}
         changed_at: {$ref: '#/components/schemas/Time', description: The time of `modify_index`.}
         rollout: {$ref: '#/components/schemas/RolloutSummary', description: The latest rollout.}
+        served_from:
+          type: array
+          description: The other sites from which the service has healthy copies. `healthy` includes them.
+          items: {$ref: '#/components/schemas/SiteSummary'}
+    SiteSummary:
+      type: object
+      required: [site, healthy, since]
+      properties:
+        site: {type: string, description: The name that `muster sync cluster` has given it.}
+        healthy: {type: integer}
+        since: {$ref: '#/components/schemas/Time', description: Since when the service has been served from that site.}
     MaintenanceList:
       type: object
       required: [index, instances]
@@ -2109,12 +2120,12 @@ components:
       description: Transitions that belong together.
       required: [kind, text, time, end, transitions]
       properties:
-        kind: {type: string, enum: [incident, crash, unhealthy, rollback, release, nodes, change], description: 'See [the kinds](history.md#events).'}
+        kind: {type: string, enum: [incident, failover, crash, unhealthy, rollback, release, nodes, change], description: 'See [the kinds](history.md#events).'}
         service: {$ref: '#/components/schemas/Name', description: Absent for a failed machine and for nodes.}
         text: {type: string, description: 'A sentence that begins with the service. Its wording may change, and it can contain text from clients.'}
         time: {$ref: '#/components/schemas/Time', description: When it began.}
         end: {$ref: '#/components/schemas/Time', description: 'When it ended, or when it was last recorded.'}
-        ongoing: {type: boolean, description: An incident that is still open.}
+        ongoing: {type: boolean, description: 'An incident is still open, or the service is still served from another site.'}
         by: {type: string, description: 'A short name of the client. Absent if the registry has decided, or if the clients differ.'}
         transitions: {type: array, items: {$ref: '#/components/schemas/Transition'}, description: 'The first ten, the oldest first.'}
         more_transitions: {type: integer, description: How many are left out.}

@@ -37,6 +37,16 @@ type ServiceSummary struct {
 	ChangedAt registry.Time          `json:"changed_at,omitempty"` // the time of ModifyIndex
 
 	Rollout *RolloutSummary `json:"rollout,omitempty"` // nil if the service has had none
+
+	ServedFrom []SiteSummary `json:"served_from,omitempty"` // sorted by site
+}
+
+// SiteSummary counts the healthy copies that 'muster sync cluster' has made from another site.
+// [ServiceSummary.Healthy] includes them.
+type SiteSummary struct {
+	Site    string        `json:"site"`
+	Healthy int           `json:"healthy"`
+	Since   registry.Time `json:"since"` // since when the service has been served from that site
 }
 
 // ZoneSummary counts the instances of a [ServiceSummary] in one zone.

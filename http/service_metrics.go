@@ -80,6 +80,8 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 		"Share of retries and hedged tries in the recent tries at the service.")
 	p99 := newGauge("muster_service_call_p99_seconds",
 		"99th percentile of the duration of recent calls to the service.")
+	servedFrom := newGauge("muster_service_served_from_timestamp_seconds",
+		"Since when the service has been served from another site.")
 	missing := newGauge("muster_service_calls_missing_nodes",
 		"Nodes that did not respond. The calls reported to them are missing.")
 
@@ -91,7 +93,10 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 		instances.add(float64(s.Unhealthy), service, label("status", "unhealthy"))
 		instances.add(float64(s.Unknown), service, label("status", "unknown"))
 		instances.add(float64(s.Maintenance), service, label("status", "maintenance"))
-		samples := 4
+		for _, from := range s.ServedFrom {
+			servedFrom.add(float64(from.Since.Time().Unix()), service, label("site", from.Site))
+		}
+		samples := 4 + len(s.ServedFrom)
 
 		stats := callsTo[name]
 		if stats.Rate > 0 {
@@ -112,7 +117,7 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 	if err != nil {
 		return nil, err
 	}
-	return encodeGauges(instances, rate, failed, retries, p99, missing, share, since)
+	return encodeGauges(instances, rate, failed, retries, p99, servedFrom, missing, share, since)
 }
 
 // rolloutGauges reads the policies, because a rollout can fail without any instance.

@@ -5,10 +5,12 @@ import (
 	"context"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/node/story"
+	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -71,6 +73,9 @@ func (v View) HistoryEvents(ctx context.Context, q history.Query) (api.HistoryEv
 		Until:       q.Until,
 		Transitions: found.Transitions,
 		Incidents:   v.node.machine.Incidents(q),
+
+		WholeHistory:  v.wholeHistory(q),
+		HealthyCopies: func(service string) int { return v.countHealthyCopies(service, q.ID) },
 	}
 	isAboutAll := q.Service == "" && q.ID == ""
 	if isAboutAll && v.node.allows(v.caller, auth.Metrics, "") {
@@ -89,4 +94,29 @@ func (v View) HistoryEvents(ctx context.Context, q history.Query) (api.HistoryEv
 		list.CompleteSince = new(found.CompleteSince.UTC())
 	}
 	return list, nil
+}
+
+// wholeHistory returns the transitions of a query without its period, the oldest first.
+func (v View) wholeHistory(q history.Query) []*history.Transition {
+	q.Since = time.Time{}
+	q.Until = time.Time{}
+	transitions := v.node.machine.Transitions(q).Transitions
+	slices.Reverse(transitions)
+	return transitions
+}
+
+// countHealthyCopies counts the healthy copies from other sites, of a service and with an ID. An empty
+// ID matches all.
+func (v View) countHealthyCopies(service, id string) (count int) {
+	s := v.state.Service(service)
+	if s == nil {
+		return 0
+	}
+	for i := range s.Instances() {
+		isSelected := id == "" || i.ID == id
+		if isSelected && i.Discoverable() && sitecopy.Site(i.ID) != "" {
+			count++
+		}
+	}
+	return count
 }

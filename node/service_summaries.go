@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -49,6 +50,7 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 		ModifyIndex: s.Index(),
 		ChangedAt:   s.ChangedAt(),
 		Rollout:     summarizeRollout(s.Policy().LatestRollout()),
+		ServedFrom:  summarizeSites(instances),
 	}
 	var consulDefault, ownDefault bool
 	for _, i := range instances {
@@ -76,6 +78,26 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 	}
 	summary.MixedWeights = consulDefault && ownDefault
 	return summary
+}
+
+// summarizeSites counts the healthy copies from each other site. It returns nil if there are none.
+func summarizeSites(instances []*registry.Instance) (sites []api.SiteSummary) {
+	for _, i := range instances {
+		site := sitecopy.Site(i.ID)
+		if site == "" || !i.Discoverable() {
+			continue
+		}
+		since := registry.TimeOf(sitecopy.Since(i))
+		n := slices.IndexFunc(sites, func(s api.SiteSummary) bool { return s.Site == site })
+		if n < 0 {
+			n = len(sites)
+			sites = append(sites, api.SiteSummary{Site: strings.Clone(site), Since: since})
+		}
+		sites[n].Healthy++
+		sites[n].Since = min(sites[n].Since, since)
+	}
+	slices.SortFunc(sites, func(a, b api.SiteSummary) int { return strings.Compare(a.Site, b.Site) })
+	return sites
 }
 
 // tagsOf returns copies of the tags of instances, sorted and without duplicates.

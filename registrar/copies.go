@@ -37,6 +37,10 @@ func CopiedFrom(owner string) RegistryKind {
 // IsCopy reports whether a sync has copied an instance from another registry.
 func IsCopy(i *registry.Instance) bool { return CopiedFrom(i.Metadata[OwnerKey]) != "" }
 
+// MayBeEmpty reports whether an empty list is normal for an owner, and no sign of wrong settings. The
+// list from another site is empty while all its services are served here.
+func MayBeEmpty(owner string) bool { return CopiedFrom(owner) == Cluster }
+
 // CopyLease returns the lease of a copy. It is long, because a dead sync says nothing about the
 // instances, and an operator needs time to react.
 func CopyLease() *registry.Lease {

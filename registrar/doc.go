@@ -10,6 +10,7 @@
 //     no state.
 //  2. An error is not an empty list. Nothing is written before the first list, and only heartbeats
 //     while the source fails. So two syncs with the same owner and source can run side by side.
+//     Only the sync from another site goes on with its last list; see [StaleError].
 //  3. An owner changes only the instances that have its name in the metadata [OwnerKey].
 //  4. An application that registers itself wins: an entry with its service, address and port is
 //     skipped. A copy from another registry also gives way to files and containers.

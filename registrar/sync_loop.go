@@ -60,6 +60,15 @@ const (
 // ends, or an error to end the sync.
 type Source func(ctx context.Context, update func([]Entry, error)) error
 
+// StaleError comes with a list that a [Source] has made from older data, because it can't read the
+// current ones. Unlike after other errors, the loop writes that list.
+type StaleError struct{ Err error }
+
+func (e *StaleError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the reason why the source can't read.
+func (e *StaleError) Unwrap() error { return e.Err }
+
 // Loop keeps the instances of an owner equal to the newest list of a source, and sends their
 // heartbeats.
 type Loop struct {
@@ -70,7 +79,7 @@ type Loop struct {
 	list           list
 	nextComparison time.Time // the first list after this time is compared with the registry
 	causes         []string  // of the source's current failure, as far as they were logged
-	listedAt       time.Time // when the last complete list arrived, or the loop was created
+	listedAt       time.Time // when the last list without an error arrived, or the loop was created
 	comparedAt     time.Time // when the registry last matched the list, or the loop was created
 
 	instances, refused atomic.Int64
@@ -155,6 +164,10 @@ func (l *Loop) keepRegistered(ctx context.Context, owner *Owner) {
 			if reconcileErr == nil && !l.comparisonIsDue() {
 				continue
 			}
+			isFirst := heartbeat == nil
+			if isFirst && len(l.newest().entries) == 0 && !MayBeEmpty(owner.Name) {
+				l.log.Warn("the source has nothing to register yet; if it should, check the flags and labels")
+			}
 			reconcileErr = l.reconcile(ctx, owner)
 		case <-heartbeat:
 		case <-ctx.Done():
@@ -182,23 +195,25 @@ func (l *Loop) keepRegistered(ctx context.Context, owner *Owner) {
 func (l *Loop) update(entries []Entry, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	old := l.list
-	if err != nil {
-		l.logSourceError(err)
+	_, isStale := errors.AsType[*StaleError](err)
+	switch {
+	case isStale:
+		l.logSourceError("can't read the source, so its last list applies", err)
+	case err != nil:
+		l.logSourceError("can't read the source, so its instances stay as they are", err)
 		l.list.err = err
 		return
+	default:
+		l.listedAt = time.Now()
+		if l.causes != nil {
+			l.log.Info("can read the source again")
+			l.causes = nil
+		}
 	}
 
+	old := l.list
 	l.list = newList(entries)
-	l.listedAt = time.Now()
-	if isFirst := old.states == nil; isFirst && len(entries) == 0 {
-		l.log.Warn("the source has nothing to register yet; if it should, check the flags and labels")
-	}
 	hasRecovered := old.err != nil
-	if hasRecovered {
-		l.log.Info("can read the source again")
-		l.causes = nil
-	}
 	if hasRecovered || !maps.Equal(old.states, l.list.states) {
 		l.nextComparison = time.Time{}
 	}
@@ -362,14 +377,14 @@ func (l *Loop) logRegistryError(err error) {
 }
 
 // logSourceError logs each cause of a failure once.
-func (l *Loop) logSourceError(err error) {
+func (l *Loop) logSourceError(message string, err error) {
 	const maxCauses = 10 // A source may word each error differently.
 	cause := causeOf(err)
 	if slices.Contains(l.causes, cause) || len(l.causes) == maxCauses {
 		return
 	}
 	l.causes = append(l.causes, cause)
-	l.log.Error("can't read the source, so its instances stay as they are", "error", err)
+	l.log.Error(message, "error", err)
 }
 
 // causeOf returns the text of the innermost error. The outer ones may differ with each try, for

@@ -255,7 +255,8 @@ var settingsOfCommands = map[string]string{
 		deregister-after drain forward id identity identity-dir identity-socket interval meta mtls port pprof-addr proxy
 		proxy-cache-file proxy-listen proxy-metrics-addr proxy-strategy proxy-tcp proxy-try-timeout
 		shutdown-delay tag ttl watch-port weight zone`,
-	"muster sync consul": "allowed-host from from-ca-file from-token-file log-format log-level metrics-addr service",
+	"muster sync cluster": "allowed-host from from-ca-file from-token-file log-format log-level metrics-addr service",
+	"muster sync consul":  "allowed-host from from-ca-file from-token-file log-format log-level metrics-addr service",
 	"muster sync kubernetes": `allowed-host from from-ca-file from-token-file log-format log-level metrics-addr
 		service`,
 	"muster sync docker": "address allowed-host host-name log-format log-level metrics-addr",

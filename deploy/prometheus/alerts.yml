@@ -116,6 +116,25 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations: {summary: "At least 1% of the calls to {{ $labels.service }} fail. Run 'muster calls {{ $labels.service }}'."}
+      - alert: MusterServiceFailedOver
+        # It begins only for a service that was served here within the last hour, so one that runs only at the other site never fires.
+        # It then keeps firing until the service is back.
+        expr: |
+          max by (job, service, site) (muster_service_served_from_timestamp_seconds)
+          and on (job, service) (
+            max_over_time((
+              muster_service_instances{status="healthy"} > 0
+              unless on (job, instance, service) muster_service_served_from_timestamp_seconds
+            )[1h:1m])
+            or ALERTS{alertname="MusterServiceFailedOver"}
+          )
+          or (
+            max by (job, service, site) (ALERTS{alertname="MusterServiceFailedOver", alertstate="firing"})
+            and on (job) max by (job) (up) == 0
+          )
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.service }} has failed over to {{ $labels.site }}. Run 'muster why {{ $labels.service }}'."}
       - alert: MusterRolloutFailed
         # It fires for 30 minutes, also if the next rollout replaces the series.
         expr: |
@@ -142,7 +161,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "The proxy {{ $labels.instance }} can't reach the registry. It still calls the instances that it knows."}
 
-  # Copies from Consul and Kubernetes leave discovery 15 minutes after their last heartbeat. These fire after about 3 minutes.
+  # Copies from Consul, Kubernetes and other sites leave discovery 15 minutes after their last heartbeat. These fire after about 3 minutes.
   # Each source needs a job whose name begins with muster-sync.
   - name: muster-sync
     rules:

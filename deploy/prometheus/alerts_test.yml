@@ -214,6 +214,28 @@ tests:
             exp_annotations: {summary: "The rollout of web 2 has failed. Run 'muster why web'."}
       - {alertname: MusterRolloutFailed, eval_time: 33m, exp_alerts: []}
 
+  - name: a failover of three hours with an election, and a service that runs only at the other site
+    interval: 1m
+    input_series:
+      - {series: 'up{job="j", instance="a"}', values: 1x119 0 1x80}
+      - {series: 'muster_service_instances{job="j", instance="a", service="web", status="healthy"}', values: 2x119 stale 2x80}
+      - series: 'muster_service_served_from_timestamp_seconds{job="j", instance="a", service="web", site="west"}'
+        values: _x10 600x109 stale 600x69 stale
+      - {series: 'muster_service_instances{job="j", instance="a", service="search", status="healthy"}', values: 1x20 0 1x97 stale 1x80}
+      - series: 'muster_service_served_from_timestamp_seconds{job="j", instance="a", service="search", site="west"}'
+        values: 0x20 stale 1320x97 stale 1320x80
+    alert_rule_test:
+      - {alertname: MusterServiceFailedOver, eval_time: 10m, exp_alerts: []}
+      - alertname: MusterServiceFailedOver
+        eval_time: 11m
+        exp_alerts: &failedOver
+          - exp_labels: {severity: warning, job: j, service: web, site: west}
+            exp_annotations: {summary: "web has failed over to west. Run 'muster why web'."}
+      - {alertname: MusterServiceFailedOver, eval_time: 30m, exp_alerts: *failedOver}
+      - {alertname: MusterServiceFailedOver, eval_time: 120m, exp_alerts: *failedOver}
+      - {alertname: MusterServiceFailedOver, eval_time: 190m, exp_alerts: *failedOver}
+      - {alertname: MusterServiceFailedOver, eval_time: 192m, exp_alerts: []}
+
   - name: one sync loses its source, one loses the registry, and one has a short outage
     interval: 1m
     input_series:

@@ -6,7 +6,7 @@
 //   - actions.go: what a transition means
 //   - grouping.go: which transitions belong together
 //   - instance_sentences.go, service_sentences.go: the sentence for a group
-//   - incidents.go, machines.go, nodes.go: the events that are no such groups
+//   - incidents.go, failovers.go, machines.go, nodes.go: the events that are no such groups
 //   - transitions.go: single transitions as the API shows them
 //
 // This package is part of the Muster server. It is not a stable API.

@@ -20,6 +20,11 @@ type Source struct {
 	Transitions []*history.Transition // within the period
 	Incidents   []*history.Transition // also outside of it
 	Cluster     []api.ClusterEvent    // within the period
+
+	// WholeHistory is like Transitions without the limits of the period, and HealthyCopies returns how
+	// many healthy copies from other sites a service has at its end. They show the failovers.
+	WholeHistory  []*history.Transition
+	HealthyCopies func(service string) int
 }
 
 // event is an [api.HistoryEvent] without its sentence, which only few events of a long history need.
@@ -37,12 +42,12 @@ type event struct {
 // applies to each kind, so that routine changes can't hide an incident. The caller sets Index and
 // CompleteSince.
 func Tell(source Source, limit int) api.HistoryEventList {
-	machines, groups := splitOffMachines(groupTransitions(source.Transitions))
+	machines, groups := splitOffMachines(groupTransitions(withoutSiteSyncs(source.Transitions)))
 	var events []event
 	for _, g := range groups {
 		events = append(events, g.event())
 	}
-	events = slices.Concat(events, machines, incidentEvents(source), nodeEvents(source.Cluster))
+	events = slices.Concat(events, machines, incidentEvents(source), failoverEvents(source), nodeEvents(source.Cluster))
 
 	// Events with the same time keep the order of the log.
 	slices.SortStableFunc(events, func(a, b event) int { return a.begin.Compare(b.begin) })
@@ -111,6 +116,7 @@ func summarize(events []event) string {
 		}
 	}
 	add(api.KindIncident, "incident")
+	add(api.KindFailover, "failover")
 	add(api.KindCrash, "crash")
 	add(api.KindUnhealthy, "health failure")
 	add(api.KindRelease, "release")

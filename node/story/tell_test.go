@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -117,6 +118,17 @@ func (s *script) tell(since, until time.Time, limit int) api.HistoryEventList {
 	source := Source{Since: since, Until: until, Incidents: s.index.Incidents(s.history, q), Cluster: s.cluster}
 	source.Transitions = s.index.Select(s.history, q).Transitions
 	slices.Reverse(source.Transitions)
+
+	source.WholeHistory = s.index.Select(s.history, history.Query{UpTo: q.UpTo, Limit: q.Limit}).Transitions
+	slices.Reverse(source.WholeHistory)
+	source.HealthyCopies = func(service string) (count int) {
+		for id, i := range s.instances {
+			if sitecopy.Site(id) != "" && i != nil && i.Service == service && i.Discoverable() {
+				count++
+			}
+		}
+		return count
+	}
 	return Tell(source, limit)
 }
 

@@ -64,20 +64,29 @@ type faultyLink struct {
 	random *rand.Rand
 }
 
-func newPacketForwarder(t testing.TB) (*packetForwarder, error) {
+// openInterface creates a tun or tap interface, which exists until the file is closed.
+func openInterface(name string, kind uint16) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
 	}
-	request, err := unix.NewIfreq("forwarder")
+	request, err := unix.NewIfreq(name)
 	if err != nil {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
-	request.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI)
+	request.SetUint16(kind | unix.IFF_NO_PI)
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
-		return nil, errors.Join(fmt.Errorf("create a tap interface: %w", err), unix.Close(fd))
+		return nil, errors.Join(fmt.Errorf("create the interface %s: %w", name, err), unix.Close(fd))
 	}
-	f := &packetForwarder{t: t, tap: os.NewFile(uintptr(fd), "forwarder"), links: map[[2]byte]*faultyLink{}}
+	return os.NewFile(uintptr(fd), name), nil
+}
+
+func newPacketForwarder(t testing.TB) (*packetForwarder, error) {
+	tap, err := openInterface("forwarder", unix.IFF_TAP)
+	if err != nil {
+		return nil, err
+	}
+	f := &packetForwarder{t: t, tap: tap, links: map[[2]byte]*faultyLink{}}
 	if err := ip("", "link set forwarder master switch up"); err != nil {
 		return nil, errors.Join(err, f.tap.Close())
 	}

@@ -18,8 +18,8 @@ func Why(p *cli.Program) *cobra.Command {
 		Use:   "why [SERVICE [ID]]",
 		Short: "Tell what has happened: incidents, crashes, releases and other changes",
 		Long: `Tell what has happened to an instance, to a service or to all services, the latest first: failing calls,
-crashes, releases, starts and stops, and changes of policies. The times are local, and say when Muster noticed it.
-Calls that fail for less than 30 seconds are not recorded.
+failovers, crashes, releases, starts and stops, and changes of policies. The times are local, and say when Muster
+noticed it. Calls that fail for less than 30 seconds are not recorded.
 
 With -o json or -o yaml, it lists the single transitions behind these events, with all ids and addresses.
 
@@ -96,7 +96,8 @@ func showEvents(events []api.HistoryEvent) string {
 		if e.By != "" && e.Kind != api.KindRollback { // The reason of an abort names its client.
 			text += " [by " + e.By + "]"
 		}
-		if e.Kind == api.KindIncident && !e.Ongoing {
+		hasDuration := e.Kind == api.KindIncident || e.Kind == api.KindFailover
+		if hasDuration && !e.Ongoing {
 			text += " [until " + e.End.Local().Format(time.TimeOnly) + "]"
 		}
 		rows = append(rows, []string{e.Time.Local().Format(time.DateTime), kind, cli.SingleLine(text)})

@@ -62,7 +62,7 @@ counted.
 
 If calls were reported in the last minute, the table also has their rate and the share that failed. Filters do not
 apply to these. 'muster calls' has the causes, and prints the figures as JSON. Rollouts are shown until a day after
-their end.`,
+their end. If a service has copies from another site, the table says since when it has been served from there.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			call := apiclient.ListServices(q.query())
@@ -87,6 +87,10 @@ func showServices(services []api.ServiceSummary, calls []api.ServiceCalls) strin
 	if hasRollouts {
 		header = append(header, "ROLLOUT")
 	}
+	hasSites := slices.ContainsFunc(services, func(s api.ServiceSummary) bool { return len(s.ServedFrom) > 0 })
+	if hasSites {
+		header = append(header, "SERVED FROM")
+	}
 	byService := map[string]api.ServiceCalls{}
 	for _, c := range calls {
 		byService[c.Service] = c
@@ -102,9 +106,21 @@ func showServices(services []api.ServiceSummary, calls []api.ServiceCalls) strin
 		if hasRollouts {
 			row = append(row, showRollout(s.Rollout))
 		}
+		if hasSites {
+			row = append(row, showSites(s.ServedFrom))
+		}
 		rows = append(rows, append(row, strings.Join(s.Tags, ",")))
 	}
 	return cli.NarrowTable(append(header, "TAGS"), rows, "TAGS", "ROLLOUT")
+}
+
+// showSites returns, for example, "west since 02:51:07".
+func showSites(sites []api.SiteSummary) string {
+	var parts []string
+	for _, s := range sites {
+		parts = append(parts, s.Site+" since "+cli.LocalTime(s.Since.Time()))
+	}
+	return strings.Join(parts, ", ")
 }
 
 // showRollout returns "" unless a rollout is active or recent. The dashboard has the same rule.

@@ -11,9 +11,10 @@ import (
 // maxNamedEvents limits how many events of each kind a report names.
 const maxNamedEvents = 10
 
-var namedKinds = []api.HistoryKind{api.KindIncident, api.KindCrash, api.KindRollback}
+var namedKinds = []api.HistoryKind{api.KindIncident, api.KindFailover, api.KindCrash, api.KindRollback}
 
-// checkLastDay names the incidents, crashes and rollbacks of the last 24 hours, the latest first.
+// checkLastDay names the incidents, failovers, crashes and rollbacks of the last 24 hours, the latest
+// first.
 func (s *survey) checkLastDay() (f findings) {
 	if s.lastDayErr != nil || !s.cluster.Writes.Available {
 		return skip("the history could not be read")

@@ -23,8 +23,8 @@ import (
 
 // Sync returns the command 'muster sync'.
 func Sync(p *cli.Program) *cobra.Command {
-	return cli.CommandGroup("sync", "Keep the instances of Docker, Consul or Kubernetes registered",
-		syncDocker(p), syncConsul(p), syncKubernetes(p))
+	return cli.CommandGroup("sync", "Keep the instances of Docker, Consul, Kubernetes or another site registered",
+		syncDocker(p), syncConsul(p), syncKubernetes(p), syncCluster(p))
 }
 
 // syncFlags are the flags that all sources have.
@@ -83,7 +83,7 @@ func (f *syncFlags) syncOnce(ctx context.Context, p *cli.Program, ownerName stri
 		}
 	}
 	p.Hintf("the owner is %s", owner.Name)
-	if len(plan) == 0 {
+	if len(plan) == 0 && (f.remove || !registrar.MayBeEmpty(owner.Name)) {
 		p.Hintf("no instance was found; if you expected some, check the owner and the flags")
 	}
 	return printDifference(p, files.Result{Instances: plan}, files.Options{Prune: true, DryRun: f.dryRun})

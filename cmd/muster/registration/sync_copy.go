@@ -103,14 +103,22 @@ func copyCommand(p *cli.Program, cmd *cobra.Command, source copySource) *cobra.C
 	}
 	cmd.Flags().SortFlags = false
 	cli.AddSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
-		settings.StringSliceVar((*[]string)(&f.services), "service", nil,
-			"`name` of a service to copy, a prefix such as 'pay*', or '*'; can be repeated ("+source.servicesHelp+")")
+		f.addServiceFlag(settings, source.servicesHelp)
 		settings.StringVar(&f.from.URL, "from", "", "`URL` of the source ("+source.fromHelp+")")
-		settings.StringVar(&f.from.TokenFile, "from-token-file", "", "`file` with the token for the source")
-		settings.StringVar(&f.from.CAFile, "from-ca-file", "", "`file` with the CA of the source")
+		addSourceFileFlags(settings, &f.from.TokenFile, &f.from.CAFile)
 	})
 	f.addTo(cmd.Flags())
 	return cmd
+}
+
+func (f *syncFlags) addServiceFlag(settings *pflag.FlagSet, defaultHelp string) {
+	settings.StringSliceVar((*[]string)(&f.services), "service", nil,
+		"`name` of a service to copy, a prefix such as 'pay*', or '*'; can be repeated ("+defaultHelp+")")
+}
+
+func addSourceFileFlags(settings *pflag.FlagSet, tokenFile, caFile *string) {
+	settings.StringVar(tokenFile, "from-token-file", "", "`file` with the token for the source")
+	settings.StringVar(caFile, "from-ca-file", "", "`file` with the CA of the source")
 }
 
 func (f *copyFlags) run(ctx context.Context, p *cli.Program, source copySource, name string) error {

@@ -1,7 +1,7 @@
 // Works out what is wrong with instances, services and machines.
 
 import {memoize} from './dom.js';
-import {compareNames, distinct, list, percent, subject} from './format.js';
+import {clock, compareNames, distinct, list, percent, subject} from './format.js';
 import {callsTo, state} from './state.js';
 
 /** The conditions of an instance, the worst first. A failing instance passes its checks, but the tries of its callers fail. */
@@ -38,7 +38,32 @@ export function conditionSince(instance) {
 
 export const earliest = instances => instances.reduce((time, i) => Math.min(time, conditionSince(i)), Infinity);
 
-/** Sorts the instances of a service by condition and zone. Its group is down, failing (its calls fail), partly, maintenance or healthy. */
+/** Returns the registry from which a sync has copied an instance, such as consul:dc1, or ''. See registrar/copies.go. */
+export function sourceOf({metadata}) {
+  const owner = metadata?.['muster.owner'] ?? '';
+  return /^(consul|kubernetes|cluster):/.test(owner) ? owner : '';
+}
+
+const siteOf = instance => sourceOf(instance).match(/^cluster:(.*)/)?.[1];
+
+// The copy may be younger than the failover. See registry/sitecopy.
+const copiedSince = instance => Date.parse(instance.metadata['muster.since']) || instance.since;
+
+// Returns {sites, since} if copies from other sites are available, and otherwise null.
+function servedFromOf(available) {
+  const copies = available.filter(siteOf);
+  if (!copies.length) return null;
+  const since = copies.reduce((time, copy) => Math.min(time, copiedSince(copy)), Infinity);
+  return {sites: distinct(copies.map(siteOf)).sort(compareNames), since};
+}
+
+/** Returns "served from west since 02:51". */
+export const describeServedFrom = ({sites, since}) => `served from ${list(sites).join('')} since ${clock(since)}`;
+
+/**
+ * Sorts the instances of a service by condition and zone. Its group is down, failing (its calls fail), remote (it is served from
+ * another site), partly, maintenance or healthy.
+ */
 const summarize = memoize(service => {
   const all = [...service.instances.values()];
   const {unhealthy = [], failing = [], unknown = [], warning = [], maintenance = []} = Object.groupBy(all, conditionOf);
@@ -46,15 +71,17 @@ const summarize = memoize(service => {
   const available = all.filter(isAvailable);
   const zones = [...Map.groupBy(all, instance => instance.zone ?? '')].sort(([a], [b]) => compareNames(a, b));
   const changed = all.reduce((time, instance) => Math.max(time, conditionSince(instance)), 0);
+  const servedFrom = servedFromOf(available);
 
   let group = 'healthy';
   if (!available.length) group = 'down';
   else if (service.failingCalls) group = 'failing';
+  else if (servedFrom) group = 'remote';
   else if (failing.length || service.failingVersion) group = 'partly';
   else if (unhealthy.length || !unknown.every(isStarting) || preserved.length) group = 'partly';
   else if (maintenance.length) group = 'maintenance';
   const label = all[0]?.display_name ?? service.name;
-  return {...service, label, all, available, unhealthy, failing, unknown, warning, maintenance, preserved, zones, changed, group};
+  return {...service, label, all, available, unhealthy, failing, unknown, warning, maintenance, preserved, zones, changed, servedFrom, group};
 });
 
 const MAX_NAMED_INSTANCES = 5; // as callreport.MaxInstances
@@ -158,8 +185,9 @@ export function placeOf(instances) {
 }
 
 /** Says in a few words what is wrong with a service. */
-export const problemsOf = memoize(({all, failingCalls, failingVersion, failing, unhealthy, unknown, preserved, maintenance}) => {
+export const problemsOf = memoize(({all, failingCalls, failingVersion, failing, unhealthy, unknown, preserved, maintenance, servedFrom}) => {
   const parts = [];
+  if (servedFrom) parts.push(describeServedFrom(servedFrom));
   if (failingCalls) {
     const cause = all.length > 0 && !failing.length && !failingVersion && causesOf(failingCalls)[0];
     parts.push(failedShare(failingCalls) + (cause ? ` (${cause})` : ''));

@@ -8,6 +8,7 @@ import {compareNames, count, dayOf, distinct, exactTimeOfDay, timeOfDay} from '.
 // Paths around the origin. The shapes differ, so colour is never the only signal.
 const SYMBOLS = {
   incident: 'M-5,-3 h10 v6 h-10 z',
+  failover: 'M-5,-1.5 h5 v-3.5 l5,5 l-5,5 v-3.5 h-5 z',
   crash: 'M0,-5 v10 M-4.3,-2.5 l8.6,5 m0,-5 l-8.6,5',
   unhealthy: 'M-3,-4 l6,8 m0,-8 l-6,8',
   release: 'M0,-5 l5,9 h-10 z',

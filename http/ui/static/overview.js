@@ -22,7 +22,9 @@ const MAX_ROWS = 100; // of the table, until the user asks for more
 const MAX_HEALTHY = 200; // likewise, of the list of healthy services
 const MAX_TALL_ROWS = 8; // With more services, the plots are one line high.
 
-const GROUPS = {down: 'Down', failing: 'Calls fail', partly: 'Partly down', maintenance: 'In maintenance', healthy: 'Healthy'};
+const GROUPS = {
+  down: 'Down', failing: 'Calls fail', partly: 'Partly down', remote: 'At another site', maintenance: 'In maintenance', healthy: 'Healthy',
+};
 
 const byName = (a, b) => compareNames(a.name, b.name);
 const share = ({available, all}) => available.length / (all.length || 1);
@@ -117,7 +119,7 @@ const removedByCheck = ({evidence}) => /the check has been unhealthy/.test(evide
 const missingServices = () => distinct([...expiredServices(), ...calledServices().filter(isFailing)].map(s => s.service))
   .filter(name => !state.services.has(name));
 
-function headline(all, {down, failing, partly}) {
+function headline(all, {down, failing, partly, remote}) {
   const named = services => services.length > 2 ? count(services.length, 'service') : list(services.map(s => serviceLink(s.name)));
   const {versions = [], others = []} = Object.groupBy(partly, s => s.failingVersion ? 'versions' : 'others');
   const {retried = [], lost = []} = Object.groupBy(others, s => s.failing.length ? 'retried' : 'lost');
@@ -129,6 +131,7 @@ function headline(all, {down, failing, partly}) {
     const one = retried.flatMap(s => s.failing).length === 1;
     parts.push(one ? 'An instance of ' : 'Instances of ', named(retried), one ? ' is failing. ' : ' are failing. ');
   }
+  if (remote.length) parts.push(named(remote), remote.length === 1 ? ' is' : ' are', ' served from another site. ');
   if (lost.length) {
     const words = parts.length ? ['other service has', 'other services have'] : ['service has', 'services have'];
     parts.push(`${count(lost.length, ...words)} lost instances.`);
@@ -178,9 +181,10 @@ function whereToLook(view, all, {down, failing, partly}, failedMachines) {
 function tabs(view, all, groups) {
   const tab = (group, label, services) => button([label, ' ', h('span', {}, number(services.length))],
     () => view.group = group, {'aria-pressed': String(view.group === group)});
+  const isOffered = group => group !== 'remote' || groups.remote.length > 0 || view.group === group; // Most teams have one site.
   return h('div', {class: 'tabs', role: 'group', 'aria-label': 'Show'},
     tab(undefined, 'All', all),
-    Object.entries(GROUPS).map(([group, label]) => tab(group, label, groups[group])));
+    Object.entries(GROUPS).filter(([group]) => isOffered(group)).map(([group, label]) => tab(group, label, groups[group])));
 }
 
 function table(view, rows, grouped, plots) {

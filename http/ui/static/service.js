@@ -6,8 +6,8 @@ import {
   searchField, searchText, searchWords, serviceLink, tagList,
 } from './components.js';
 import {
-  CONDITIONS, causesOf, conditionOf, conditionSince, describeFailing, earliest, failedShare, failures, hasAddress, ids,
-  isAvailable, isUnresponsive, outages, placeOf, summarizeAll, summaryOf,
+  CONDITIONS, causesOf, conditionOf, conditionSince, describeFailing, describeServedFrom, earliest, failedShare, failures,
+  hasAddress, ids, isAvailable, isUnresponsive, outages, placeOf, sourceOf, summarizeAll, summaryOf,
 } from './diagnosis.js';
 import {h, isInUse, memoize, redraw, redrawAndFocus} from './dom.js';
 import {feed} from './feed.js';
@@ -75,6 +75,7 @@ function explanation(summary) {
   const sentences = describeFailing(summary).map(text => text.replace(/^version /, 'Version ') + '.');
   const causes = failingCalls ? causesOf(failingCalls) : [];
   if (causes.length && !sentences.length) sentences.push(`Causes of the failures: ${causes.join(', ')}.`);
+  if (summary.servedFrom) sentences.unshift(`It has been ${describeServedFrom(summary.servedFrom)}.`);
   const headlineHasNoShare = failingVersion || (failing.length && !failingCalls);
   if (headlineHasNoShare) sentences.push(`After retries, ${percent(callsTo(name).failed)} of all calls fail.`);
   const unresponsiveZones = new Set(preserved.map(instance => instance.zone));
@@ -235,12 +236,6 @@ function whereabouts(instance) {
     source && h('span', {}, `copied from ${source}`));
 }
 
-// The registry from which a sync has copied an instance, such as consul:dc1. See registrar/copies.go.
-function sourceOf({metadata}) {
-  const owner = metadata?.['muster.owner'] ?? '';
-  return /^(consul|kubernetes|cluster):/.test(owner) ? owner : '';
-}
-
 function expiry({expired_at: expiredAt, deregister_after: delay}) {
   return delay ? `removal ${clock(Date.parse(expiredAt) + parseDuration(delay))}` : 'expired';
 }
@@ -369,7 +364,7 @@ function maintenanceForm(view, summary, instance) {
 function effectOfMaintenance({name, available}, instance) {
   const others = available.filter(other => other !== instance);
   if (!isAvailable(instance)) return 'It gets no calls now, and will get none when it is healthy again.';
-  if (!others.length) return `It is the last one available: callers of ${name} would fail.`;
+  if (!others.length) return `It is the last one available: callers of ${name} would fail, unless it can fail over to another site.`;
   if (instance.zone && !others.some(other => other.zone === instance.zone)) {
     return `No other instance in ${instance.zone} is available. Calls go to other zones.`;
   }

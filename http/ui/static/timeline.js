@@ -8,6 +8,7 @@ import {DAY, HOUR, MINUTE, dayAndClock, timeOfDay} from './format.js';
 // A release, its incident and a crash are often minutes apart. In one row, they would cover each other.
 const ROWS = [
   {kind: 'incident', label: 'Incidents'},
+  {kind: 'failover', label: 'Failovers', optional: true},
   {kind: 'release', label: 'Releases'},
   {kind: 'rollback', label: 'Rollbacks', optional: true},
   {kind: 'crash', label: 'Crashes'},
@@ -49,13 +50,13 @@ export function timeline({events, completeSince}, period, show) {
 }
 
 function eventMark(event, x, show) {
-  const isSpan = event.kind === 'incident';
+  const isSpan = event.kind === 'incident' || event.kind === 'failover';
   const end = event.ongoing ? now() : event.end;
   const width = isSpan ? Math.max(x(end) - x(event.time), MIN_SPAN_WIDTH) : 0;
   return h('svg', {key: event.key, class: 'event-mark', x: x(event.time), onclick: () => show(event)},
     h('title', {}, `${dayAndClock(event.time)}: ${event.text}`),
     h('rect', {class: 'target', x: -TARGET_MARGIN, y: -ROW_HEIGHT / 2, width: width + 2 * TARGET_MARGIN, height: ROW_HEIGHT}),
-    isSpan ? h('rect', {class: 'symbol k-incident', y: -5, width, height: 10}) : symbolOf(event.kind));
+    isSpan ? h('rect', {class: 'symbol k-' + event.kind, y: -5, width, height: 10}) : symbolOf(event.kind));
 }
 
 // Ticks are at round local times. One at midnight has the name of the day that begins.

@@ -1,0 +1,150 @@
+package registration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/cluster"
+	"github.com/musterhq/muster/registry/sitecopy"
+)
+
+func syncCluster(p *cli.Program) *cobra.Command {
+	var f clusterFlags
+	cmd := &cobra.Command{
+		Use:   "cluster NAME",
+		Short: "Call services at another site, and fail over to them",
+		Long: `Copy services from the Muster cluster of another site, but only while they have no healthy instance
+here. So a service that runs at both sites fails over and back, and one that runs only there can always be called.
+NAME is a name of your choice for the other site. The copies belong to the owner cluster:NAME.
+
+Run one sync at each site that needs the other. Its own token needs write for the services, and the token for the
+other site needs read. Callers connect directly to the instances there.
+
+While the other cluster can't be read, the sync uses its last list. Stopping the sync deregisters nothing, and the
+copies have a lease of 15 minutes. --dry-run also tells which services could fail over.`,
+		Example: `  muster sync cluster west --service payments --service 'search*' \
+      --from west1:7300,west2:7300,west3:7300 --from-token-file west.token --from-ca-file west-ca.crt
+  muster sync cluster west --remove`,
+		Args: cli.ExactArgs("NAME"),
+		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), p, args[0]) },
+	}
+	cmd.Flags().SortFlags = false
+	cli.AddSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
+		f.addServiceFlag(settings, "required")
+		settings.StringSliceVar(&f.from, "from", nil,
+			"`addresses` of the other site's nodes; HTTPS with --from-ca-file (required)")
+		addSourceFileFlags(settings, &f.credentials.TokenFile, &f.credentials.CAFile)
+	})
+	f.addTo(cmd.Flags())
+	return cmd
+}
+
+type clusterFlags struct {
+	syncFlags
+	from        []string
+	credentials apiclient.Credentials // for the other site
+}
+
+func (f *clusterFlags) run(ctx context.Context, p *cli.Program, site string) error {
+	if !sitecopy.ValidSite(site) {
+		return cli.Usagef("NAME: %q is not a valid name for a site: use 1 to 63 characters of A-Z a-z 0-9 . _ -, "+
+			"starting with a letter or a digit", site)
+	}
+	if err := f.services.Validate("--service"); err != nil {
+		return cli.UsageError(err)
+	}
+	owner := registrar.Cluster.Owner(site)
+	if f.remove {
+		return f.syncOnce(ctx, p, owner, nil)
+	}
+
+	if len(f.services) == 0 {
+		return cli.Usagef("--service is required: name the services that may be served from %s", site)
+	}
+	if len(f.from) == 0 {
+		return cli.Usagef("--from is required: give the addresses of the nodes in %s", site)
+	}
+	if f.dryRun {
+		return f.syncOnce(ctx, p, owner, func(ctx context.Context) ([]registrar.Entry, error) {
+			return f.listOnce(ctx, p, site)
+		})
+	}
+	return f.syncUntilSignal(ctx, p, func(ctx context.Context, s runningSync) error {
+		source, err := f.newSource(site, s.client, s.log)
+		if err != nil {
+			return err
+		}
+		defer source.Remote.Close()
+		defer concurrent.Start(ctx, func(ctx context.Context) { apiclient.KeepEndpointsFresh(ctx, source.Remote) })()
+		return s.follow(ctx, owner, source.Follow(s.log))
+	})
+}
+
+// newSource does not connect yet. The caller must close the client for the other site. log may be nil.
+func (f *clusterFlags) newSource(site string, local *apiclient.Client, log *slog.Logger) (*cluster.Source, error) {
+	source := &cluster.Source{Local: local, Owner: registrar.Cluster.Owner(site), Services: f.services}
+	for _, address := range f.from {
+		parsed, err := apiclient.ParseAddress(address)
+		if err != nil {
+			return nil, cli.Usagef("--from: %w", err)
+		}
+		source.RemoteHosts = append(source.RemoteHosts, parsed.Hostname())
+	}
+
+	var err error
+	options := apiclient.Options{Addresses: f.from, Credentials: f.credentials, Scatter: true, Hedge: true, Logger: log}
+	if source.Remote, err = apiclient.NewWith(options); err != nil {
+		return nil, cli.Usagef("--from, --from-token-file or --from-ca-file: %w", err)
+	}
+	return source, nil
+}
+
+// listOnce returns the entries for a dry run, and adds a hint for each service.
+func (f *clusterFlags) listOnce(ctx context.Context, p *cli.Program, site string) ([]registrar.Entry, error) {
+	local, err := p.Connection.Client()
+	if err != nil {
+		return nil, err
+	}
+	defer local.Close()
+	source, err := f.newSource(site, local, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer source.Remote.Close()
+
+	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
+	defer cancel()
+	entries, statuses, err := source.List(ctx)
+	if err != nil {
+		// The usual message for the cause would leave out which of the clusters has failed.
+		return nil, cli.WithStatus(cli.ExitStatus(err), errors.New(strings.TrimSpace(err.Error())))
+	}
+	for _, s := range statuses {
+		p.Hintf("%s %s", s.Service, describeStatus(s, site))
+	}
+	return entries, nil
+}
+
+func describeStatus(s cluster.Status, site string) string {
+	remote := fmt.Sprintf("%s in %s", cli.CountOf(s.Remote, "instance"), site)
+	switch {
+	case s.IsCopied():
+		return "has no healthy instance here, and is served by " + remote
+	case s.Local == 0:
+		return fmt.Sprintf("has no healthy instance here, and none to copy in %s; check the name", site)
+	case s.Remote == 0:
+		return fmt.Sprintf("is served here, but can't fail over: %s has no instance to copy", site)
+	default:
+		return "is served here, and can fail over to " + remote
+	}
+}

@@ -1,0 +1,164 @@
+package cluster
+
+import (
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/sitecopy"
+	"github.com/musterhq/muster/registry/standing"
+)
+
+// Status says how many instances of a chosen service can take its calls.
+type Status struct {
+	Service string // or a prefix that matches no service
+	Local   int    // healthy instances here, without the copies from other sites
+	Remote  int    // instances at the other site that a failover would copy
+}
+
+// IsCopied reports whether the service is served from the other site.
+func (s Status) IsCopied() bool { return s.Local == 0 && s.Remote > 0 }
+
+// list returns the entries for the registrar, and the status of each chosen service. remote is nil if
+// the other cluster was never read.
+//
+// An entry that can't be registered is listed even while its service is served here. So the operator
+// learns of the problem before a failover depends on it.
+func (s *Source) list(local, remote *view) (entries []registrar.Entry, statuses []Status) {
+	since := map[string]time.Time{}
+	for _, name := range s.serviceNames(local, remote) {
+		copies, refused := s.copiesOf(name, local, remote)
+		status := Status{Service: name, Local: len(originals(local, name)), Remote: len(copies)}
+		statuses = append(statuses, status)
+		entries = append(entries, refused...)
+		if !status.IsCopied() {
+			continue
+		}
+		since[name] = s.copiedSince(name, local)
+		for _, e := range copies {
+			e.Instance.Metadata[sitecopy.SinceKey] = since[name].UTC().Format(time.RFC3339)
+			entries = append(entries, e)
+		}
+	}
+	s.since = since
+	return entries, statuses
+}
+
+// serviceNames returns the sorted names of the chosen services that either cluster has, and the
+// patterns that match none of them.
+func (s *Source) serviceNames(local, remote *view) []string {
+	names := slices.Collect(maps.Keys(local.services))
+	if remote != nil {
+		names = slices.AppendSeq(names, maps.Keys(remote.services))
+	}
+	for _, pattern := range s.Services {
+		if !slices.ContainsFunc(names, auth.Patterns{pattern}.Match) {
+			names = append(names, registry.FoldName(pattern))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// copiesOf returns what a failover of a service would register, and what it would have to refuse.
+func (s *Source) copiesOf(name string, local, remote *view) (copies, refused []registrar.Entry) {
+	isUnknown := remote == nil || !remote.me.Permissions.Allows(auth.Read, name)
+	if isUnknown {
+		for _, i := range s.existingCopies(name, local) {
+			instance, err := registrar.Prepare(s.Owner, *i)
+			copies = append(copies, registrar.Entry{Origin: "copy " + i.ID, Instance: instance, Err: err})
+		}
+		return copies, nil
+	}
+
+	for _, original := range inBestStanding(remote, name) {
+		e := s.copyOf(original)
+		if e.Err == nil {
+			e.Err = local.me.Require(auth.Write, name)
+		}
+		if e.Err == nil {
+			copies = append(copies, e)
+		} else {
+			refused = append(refused, e)
+		}
+	}
+	return copies, refused
+}
+
+// originals returns the healthy instances of a service that are not copies from another site.
+func originals(v *view, name string) []*registry.Instance {
+	return slices.DeleteFunc(v.instancesOf(name), func(i *registry.Instance) bool {
+		return registrar.CopiedFrom(i.Metadata[registrar.OwnerKey]) == registrar.Cluster
+	})
+}
+
+// inBestStanding returns the originals that the DNS of their cluster would return.
+func inBestStanding(v *view, name string) []*registry.Instance {
+	instances := originals(v, name)
+	if len(instances) == 0 {
+		return nil
+	}
+	policy := v.services[name].policy
+	best := standing.BestHealthy(policy, slices.Values(instances))
+	return slices.DeleteFunc(instances, func(i *registry.Instance) bool {
+		return standing.Of(policy, i.Version()) > best
+	})
+}
+
+// existingCopies returns the healthy copies of a service that belong to this sync.
+func (s *Source) existingCopies(name string, local *view) []*registry.Instance {
+	return slices.DeleteFunc(local.instancesOf(name), func(i *registry.Instance) bool {
+		return i.Metadata[registrar.OwnerKey] != s.Owner
+	})
+}
+
+// copiedSince returns since when a service has been copied. The existing copies keep that time across
+// a restart of the sync.
+func (s *Source) copiedSince(name string, local *view) time.Time {
+	since, isKnown := s.since[name]
+	if !isKnown {
+		since = time.Now()
+	}
+	for _, i := range s.existingCopies(name, local) {
+		if earlier := sitecopy.Since(i); earlier.Before(since) {
+			since = earlier
+		}
+	}
+	return since
+}
+
+var errLoopback = errors.New("its address is on loopback, so calls from here would reach another process")
+
+// copyOf returns the copy of an instance. It has no checks, because the other site runs them.
+func (s *Source) copyOf(original *registry.Instance) registrar.Entry {
+	// The time is set later, but the key must count against the limit for metadata now.
+	metadata := map[string]string{sitecopy.SinceKey: ""}
+	maps.Copy(metadata, original.Metadata)
+
+	instance, err := registrar.Prepare(s.Owner, registry.Instance{
+		Service:  original.Spelling(),
+		ID:       registrar.CopyID(s.Owner, s.Owner, original.ID), // See [sitecopy.Site].
+		Address:  original.Address,
+		Port:     original.Port,
+		Zone:     original.Zone,
+		Weight:   original.Weight,
+		Tags:     slices.DeleteFunc(slices.Clone(original.Tags), func(tag string) bool { return tag == "" }),
+		Metadata: metadata,
+		Identity: original.Identity,
+		Lease:    registrar.CopyLease(),
+	})
+	if isLoopback(original.Address) && !slices.ContainsFunc(s.RemoteHosts, isLoopback) {
+		err = errLoopback
+	}
+	return registrar.Entry{Origin: original.Service + " " + original.ID, Instance: instance, Err: err}
+}
+
+func isLoopback(host string) bool {
+	ip, _ := netip.ParseAddr(host) // A name gives the zero value, which is not on loopback.
+	return ip.IsLoopback() || host == "localhost"
+}

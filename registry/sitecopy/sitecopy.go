@@ -1,0 +1,56 @@
+// Package sitecopy has what 'muster sync cluster' and the nodes agree on about a copy from another
+// site. The nodes treat such a copy like any instance. They only show that it is one.
+//
+// The ID of a copy names its site, because the history keeps no metadata.
+//
+// This package is not a stable API.
+package sitecopy
+
+import (
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// SinceKey is the key of the metadata that says since when the service of a copy has been served from
+// its site, in the format of RFC 3339. The copy itself may be younger, because instances are replaced.
+const SinceKey = "muster.since"
+
+const (
+	idPrefix    = "cluster:"
+	sitePattern = `[A-Za-z0-9][A-Za-z0-9._-]{0,62}`
+)
+
+var (
+	siteName = regexp.MustCompile(`^` + sitePattern + `$`)
+
+	// copyID matches the owner, the original's ID and a hash: "cluster:west:10.2.0.7:8000-5f0c1a2b".
+	copyID = regexp.MustCompile(`^` + idPrefix + `(` + sitePattern + `):.+-[0-9a-f]{8}$`)
+)
+
+// ValidSite reports whether a site can have a name: 1 to 63 characters of "A-Z a-z 0-9 . _ -", with a
+// letter or a digit at the beginning.
+func ValidSite(name string) bool { return siteName.MatchString(name) }
+
+// Site returns the site from which the instance with an ID was copied, or "" if it is no such copy.
+func Site(id string) string {
+	if !strings.HasPrefix(id, idPrefix) { // The nodes ask this for every instance and transition.
+		return ""
+	}
+	if match := copyID.FindStringSubmatch(id); match != nil {
+		return match[1]
+	}
+	return ""
+}
+
+// Since returns the time in [SinceKey]. If that is invalid, it returns since when the copy has had its
+// status.
+func Since(i *registry.Instance) time.Time {
+	since, err := time.Parse(time.RFC3339, i.Metadata[SinceKey])
+	if err != nil {
+		return i.StatusSince.Time()
+	}
+	return since
+}
