@@ -66,10 +66,22 @@ func TestServiceMetrics(t *testing.T) {
 	})
 }
 
+func TestServiceMetricsSaySinceWhenAServiceIsServedFromAnotherSite(t *testing.T) {
+	f := newFixture(t)
+	const copySince = `{"address": "127.0.0.1", "port": 80, "metadata": {"muster.since": "1970-01-01T00:00:%dZ"}}`
+	f.put("search", "cluster:west:a-0123abcd", fmt.Sprintf(copySince, 20))
+	f.put("search", "cluster:west:b-0123abcd", fmt.Sprintf(copySince, 10))
+	f.put("redis", "cluster:1:6379", minimalInstance)
+	f.wantServiceMetrics("served_from", []string{
+		`muster_service_served_from_timestamp_seconds{service="search",site="west"} 10`,
+	})
+}
+
 func TestServiceMetricsFollowTheConventionsAndIncludeAllThatAreUsed(t *testing.T) {
 	f := newReadFixture(t)
 	f.reportCallsTo("payments")
 	f.startRollout("payments")
+	f.put("search", "cluster:west:a-0123abcd", minimalInstance)
 	body := f.get(api.PathServiceMetrics).wantStatus(200).Body.String()
 	if problems, err := promlint.New(strings.NewReader(body)).Lint(); err != nil || len(problems) > 0 {
 		t.Errorf("got %v, %v, want no problems", problems, err)

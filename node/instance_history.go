@@ -75,7 +75,7 @@ func (v View) HistoryEvents(ctx context.Context, q history.Query) (api.HistoryEv
 		Incidents:   v.node.machine.Incidents(q),
 
 		WholeHistory:  v.wholeHistory(q),
-		HealthyCopies: func(service string) int { return v.countHealthyCopies(service, q.ID) },
+		HealthyCopies: func(service string) map[string]bool { return v.healthyCopies(service, q.ID) },
 	}
 	isAboutAll := q.Service == "" && q.ID == ""
 	if isAboutAll && v.node.allows(v.caller, auth.Metrics, "") {
@@ -105,18 +105,19 @@ func (v View) wholeHistory(q history.Query) []*history.Transition {
 	return transitions
 }
 
-// countHealthyCopies counts the healthy copies from other sites, of a service and with an ID. An empty
-// ID matches all.
-func (v View) countHealthyCopies(service, id string) (count int) {
+// healthyCopies returns the IDs of a service's healthy copies from other sites. If onlyID is not empty,
+// it leaves out all others.
+func (v View) healthyCopies(service, onlyID string) map[string]bool {
+	ids := map[string]bool{}
 	s := v.state.Service(service)
 	if s == nil {
-		return 0
+		return ids
 	}
 	for i := range s.Instances() {
-		isSelected := id == "" || i.ID == id
+		isSelected := onlyID == "" || i.ID == onlyID
 		if isSelected && i.Discoverable() && sitecopy.Site(i.ID) != "" {
-			count++
+			ids[i.ID] = true
 		}
 	}
-	return count
+	return ids
 }

@@ -60,13 +60,13 @@ const (
 // ends, or an error to end the sync.
 type Source func(ctx context.Context, update func([]Entry, error)) error
 
-// StaleError comes with a list that a [Source] has made from older data, because it can't read the
-// current ones. Unlike after other errors, the loop writes that list.
+// StaleError comes with a list that a [Source] has made from older or incomplete data. The source counts
+// as failed, but unlike after other errors, the loop writes that list.
 type StaleError struct{ Err error }
 
 func (e *StaleError) Error() string { return e.Err.Error() }
 
-// Unwrap returns the reason why the source can't read.
+// Unwrap returns the reason why the source has no better data.
 func (e *StaleError) Unwrap() error { return e.Err }
 
 // Loop keeps the instances of an owner equal to the newest list of a source, and sends their
@@ -198,7 +198,7 @@ func (l *Loop) update(entries []Entry, err error) {
 	_, isStale := errors.AsType[*StaleError](err)
 	switch {
 	case isStale:
-		l.logSourceError("can't read the source, so its last list applies", err)
+		l.logSourceError("the source fails, so the sync goes on with what it knows", err)
 	case err != nil:
 		l.logSourceError("can't read the source, so its instances stay as they are", err)
 		l.list.err = err

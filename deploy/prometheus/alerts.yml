@@ -118,7 +118,7 @@ groups:
         annotations: {summary: "At least 1% of the calls to {{ $labels.service }} fail. Run 'muster calls {{ $labels.service }}'."}
       - alert: MusterServiceFailedOver
         # It begins only for a service that was served here within the last hour, so one that runs only at the other site never fires.
-        # It then keeps firing until the service is back.
+        # It then keeps firing until the service is back, also while no node responds.
         expr: |
           max by (job, service, site) (muster_service_served_from_timestamp_seconds)
           and on (job, service) (
@@ -171,7 +171,7 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "The sync {{ $labels.instance }} can't read its source, so its instances may be stale. Its log says why."}
       - alert: MusterSyncRegistryFails
-        # While its source fails, a sync does not update the registry either.
+        # While its source fails, only the sync from another site updates the registry, and the alert above fires anyway.
         expr: muster_sync_registry_age_seconds > 60 unless muster_sync_list_age_seconds > 60
         for: 2m
         labels: {severity: critical}

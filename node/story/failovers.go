@@ -9,19 +9,18 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// servedRemotely is a time in which a service has had healthy copies from other sites.
-type servedRemotely struct {
+// remoteSpan lasts while a service has healthy copies from other sites.
+type remoteSpan struct {
 	transitions []*history.Transition // of the copies
 
-	isFailover   bool // The service has had instances here before. Otherwise it runs only elsewhere.
-	beganEarlier bool // than the history reaches
-	hasEnded     bool
+	isFailover         bool // The service has had instances here before. Otherwise it runs only elsewhere.
+	beganBeforeHistory bool
+	hasEnded           bool
 }
 
-// failoverEvents returns the times that overlap the period, in which services were served from other
-// sites.
+// failoverEvents returns the spans that overlap the period.
 func failoverEvents(source Source) (events []event) {
-	for _, s := range remoteTimes(source) {
+	for _, s := range remoteSpans(source) {
 		first := s.transitions[0]
 		e := event{
 			kind:        api.KindChange,
@@ -45,67 +44,62 @@ func failoverEvents(source Source) (events []event) {
 	return events
 }
 
-// remoteTimes follows the number of healthy copies of each service through the whole history.
-func remoteTimes(source Source) (times []*servedRemotely) {
-	copies := copiesAtBeginning(source)
+// remoteSpans follows the healthy copies of each service through the whole history.
+func remoteSpans(source Source) (spans []*remoteSpan) {
 	hadOwnInstance := map[string]bool{}
-	open := map[string]*servedRemotely{}
+	healthy := copiesOlderThanHistory(source)
+	open := map[string]*remoteSpan{}
 	for _, t := range source.WholeHistory {
-		if siteOf(t) == "" {
-			if t.From == history.ConditionHealthy || t.To == history.ConditionHealthy {
-				hadOwnInstance[t.Service] = true
-			}
+		wasHealthy := t.From == history.ConditionHealthy
+		isHealthy := t.To == history.ConditionHealthy
+		if wasHealthy == isHealthy {
 			continue
 		}
-		change := changeOfHealthy(t)
-		if change == 0 {
+		if siteOf(t) == "" {
+			hadOwnInstance[t.Service] = true
 			continue
 		}
 
+		copies := healthy[t.Service]
 		s := open[t.Service]
 		if s == nil {
-			s = &servedRemotely{isFailover: hadOwnInstance[t.Service], beganEarlier: copies[t.Service] > 0}
+			s = &remoteSpan{isFailover: hadOwnInstance[t.Service], beganBeforeHistory: len(copies) > 0}
 			open[t.Service] = s
-			times = append(times, s)
+			spans = append(spans, s)
 		}
 		s.transitions = append(s.transitions, t)
-		copies[t.Service] += change
-		if copies[t.Service] <= 0 {
+		switch {
+		case isHealthy:
+			copies[t.ID] = true
+		case copies[t.ID]:
+			delete(copies, t.ID)
+		default: // The history has lost the registration of this copy.
+			s.beganBeforeHistory = true
+		}
+		if len(copies) == 0 {
 			s.hasEnded = true
 			delete(open, t.Service)
 		}
 	}
-	return times
+	return spans
 }
 
-// copiesAtBeginning counts back from the present, because the history may have lost its oldest
-// transitions. It returns the number of healthy copies by service.
-func copiesAtBeginning(source Source) map[string]int {
-	copies := map[string]int{}
+// copiesOlderThanHistory returns the IDs of the healthy copies that have no transition left. It has a
+// set for each service with copies in the history.
+func copiesOlderThanHistory(source Source) map[string]map[string]bool {
+	byService := map[string]map[string]bool{}
 	for _, t := range source.WholeHistory {
 		if siteOf(t) == "" {
 			continue
 		}
-		if _, isKnown := copies[t.Service]; !isKnown {
-			copies[t.Service] = source.HealthyCopies(t.Service)
+		if byService[t.Service] == nil {
+			byService[t.Service] = source.HealthyCopies(t.Service)
 		}
-		copies[t.Service] -= changeOfHealthy(t)
+		if t.From != t.To {
+			delete(byService[t.Service], t.ID)
+		}
 	}
-	return copies
-}
-
-// changeOfHealthy returns what a transition adds to the number of healthy instances: 1, 0 or -1.
-func changeOfHealthy(t *history.Transition) int {
-	switch {
-	case t.From == t.To:
-		return 0
-	case t.To == history.ConditionHealthy:
-		return 1
-	case t.From == history.ConditionHealthy:
-		return -1
-	default:
-		return 0
-	}
+	return byService
 }
 
 // isWriteOfSiteSync reports whether a sync has registered or deregistered a copy from another site.
@@ -118,27 +112,31 @@ func isWriteOfSiteSync(t *history.Transition) bool {
 func siteOf(t *history.Transition) string { return sitecopy.Site(t.ID) }
 
 // duration is never negative, although the clocks of leaders differ.
-func (s *servedRemotely) duration() time.Duration {
+func (s *remoteSpan) duration() time.Duration {
 	last := s.transitions[len(s.transitions)-1]
 	return max(timeOf(last).Sub(timeOf(s.transitions[0])), 0)
 }
 
 // sentence returns, for example, "payments failed over, and was served from west for 3 minutes".
-func (s *servedRemotely) sentence() string {
+func (s *remoteSpan) sentence() string {
 	text := s.transitions[0].Service
-	if s.isFailover && !s.beganEarlier {
+	if s.isFailover && !s.beganBeforeHistory {
 		text += " failed over, and"
 	}
 	sites := wordList(distinct(s.transitions, siteOf))
 	if s.hasEnded {
-		text += " was served from " + sites + " for " + durationWords(s.duration())
+		text += " was served from " + sites
 	} else {
 		text += " is still served from " + sites
 	}
-	if s.beganEarlier {
-		text += "; that began earlier than the history shows"
+	switch {
+	case s.beganBeforeHistory:
+		return text + "; that began earlier than the history shows"
+	case s.hasEnded:
+		return text + " for " + durationWords(s.duration())
+	default:
+		return text
 	}
-	return text
 }
 
 // withoutSiteSyncs returns the transitions that are told as groups.

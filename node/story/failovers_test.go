@@ -75,3 +75,17 @@ func TestFailoverWhoseBeginningHasLeftTheHistory(t *testing.T) {
 			s.stop(copyID("west", "s2"))
 		})
 }
+
+// The limits for one instance remove its oldest transitions, and leave older ones of other instances.
+func TestCopyWithALostRegistrationDoesNotExtendAnEarlierFailover(t *testing.T) {
+	wantStory(t, `
+		00:00 change | s was served from west for 1 second
+		50:02 change | s was served from west; that began earlier than the history shows`,
+		func(s *script) {
+			s.copyFrom("west", "s1")
+			s.stop(copyID("west", "s1"))
+			s.wait(50 * time.Minute)
+			s.instances[copyID("west", "s2")] = copyOf("west", "s2")
+			s.stop(copyID("west", "s2"))
+		})
+}

@@ -21,10 +21,13 @@ type Source struct {
 	Incidents   []*history.Transition // also outside of it
 	Cluster     []api.ClusterEvent    // within the period
 
-	// WholeHistory is like Transitions without the limits of the period, and HealthyCopies returns how
-	// many healthy copies from other sites a service has at its end. They show the failovers.
-	WholeHistory  []*history.Transition
-	HealthyCopies func(service string) int
+	// WholeHistory is like Transitions without the limits of the period, because a failover may begin
+	// before it.
+	WholeHistory []*history.Transition
+
+	// HealthyCopies returns a new set with the IDs of the healthy copies from other sites that a service
+	// has now.
+	HealthyCopies func(service string) map[string]bool
 }
 
 // event is an [api.HistoryEvent] without its sentence, which only few events of a long history need.

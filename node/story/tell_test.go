@@ -121,13 +121,14 @@ func (s *script) tell(since, until time.Time, limit int) api.HistoryEventList {
 
 	source.WholeHistory = s.index.Select(s.history, history.Query{UpTo: q.UpTo, Limit: q.Limit}).Transitions
 	slices.Reverse(source.WholeHistory)
-	source.HealthyCopies = func(service string) (count int) {
+	source.HealthyCopies = func(service string) map[string]bool {
+		ids := map[string]bool{}
 		for id, i := range s.instances {
 			if sitecopy.Site(id) != "" && i != nil && i.Service == service && i.Discoverable() {
-				count++
+				ids[id] = true
 			}
 		}
-		return count
+		return ids
 	}
 	return Tell(source, limit)
 }

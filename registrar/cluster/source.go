@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
@@ -40,32 +42,27 @@ func (s *Source) List(ctx context.Context) ([]registrar.Entry, []Status, error) 
 	if local.err != nil {
 		return nil, nil, localError(local.err)
 	}
-	return s.listWithLastView(local.view, read(ctx, s.Remote, s.Services))
+	return s.listDespiteProblems(local.view, read(ctx, s.Remote, s.Services))
 }
 
 // Follow returns a source that lists after each change in either cluster. It logs where each service
 // is served, and never gives up.
 func (s *Source) Follow(log *slog.Logger) registrar.Source {
 	return func(ctx context.Context, update func([]registrar.Entry, error)) error {
-		fromLocal := make(chan result)
-		fromRemote := make(chan result)
+		fromLocal := make(chan result, 1)
+		fromRemote := make(chan result, 1)
 		stop := concurrent.Start(ctx,
-			func(ctx context.Context) { follow(ctx, s.Local, s.Services, fromLocal) },
-			func(ctx context.Context) { follow(ctx, s.Remote, s.Services, fromRemote) },
+			func(ctx context.Context) { watchRepeatedly(ctx, s.Local, s.Services, fromLocal) },
+			func(ctx context.Context) { watchRepeatedly(ctx, s.Remote, s.Services, fromRemote) },
 		)
 		defer stop()
 
 		changes := statusLog{log: log}
-		var local result
-		var remote result // After an error, it still has the last view.
+		var local, remote result
 		for {
 			select {
 			case local = <-fromLocal:
-			case newest := <-fromRemote:
-				remote.err = newest.err
-				if newest.view != nil {
-					remote.view = newest.view
-				}
+			case remote = <-fromRemote:
 			case <-ctx.Done():
 			}
 
@@ -74,77 +71,53 @@ func (s *Source) Follow(log *slog.Logger) registrar.Source {
 				return nil
 			case local.err != nil:
 				update(nil, localError(local.err))
-			case local.view == nil || remote == result{}: // A cluster has not responded yet.
-			default:
-				entries, statuses, err := s.listWithLastView(local.view, remote)
+			case local.hasArrived() && remote.hasArrived():
+				entries, statuses, err := s.listDespiteProblems(local.view, remote)
 				update(entries, err)
-				if remote.view != nil {
-					changes.report(statuses)
-				}
+				changes.report(statuses)
 			}
 		}
 	}
 }
 
-// listWithLastView returns a list even if the other cluster fails. The error is then a
-// [registrar.StaleError].
-func (s *Source) listWithLastView(local *view, remote result) ([]registrar.Entry, []Status, error) {
+// listDespiteProblems returns a list even if the other cluster fails or a permission is missing. The error
+// is then a [registrar.StaleError].
+func (s *Source) listDespiteProblems(local *view, remote result) ([]registrar.Entry, []Status, error) {
 	if remote.view != nil && remote.view.clusterID == local.clusterID {
 		remote = result{err: errSameCluster}
 	}
-	if remote.err == nil { // A missing permission would otherwise look like a service without instances.
-		remote.err = remote.view.requireRead(s.Services)
-	}
 	entries, statuses := s.list(local, remote.view)
-	if remote.err != nil {
-		return entries, statuses, &registrar.StaleError{Err: remoteError(remote.err)}
+	if err := s.findProblem(local, remote); err != nil {
+		return entries, statuses, &registrar.StaleError{Err: err}
 	}
 	return entries, statuses, nil
 }
 
-func localError(err error) error  { return fmt.Errorf("this site's cluster (--addr): %w", err) }
-func remoteError(err error) error { return fmt.Errorf("the other site's cluster (--from): %w", err) }
-
-// statusLog logs a service when it gains its first instance at a site, or loses its last one.
-type statusLog struct {
-	log    *slog.Logger
-	before map[string]Status
+// findProblem also checks both tokens, so that a missing permission shows before a failover.
+func (s *Source) findProblem(local *view, remote result) error {
+	if remote.err != nil {
+		return remoteError(remote.err)
+	}
+	if err := remote.view.require(auth.Read, s.Services); err != nil {
+		return remoteError(err)
+	}
+	if err := local.require(auth.Write, s.Services); err != nil {
+		return localError(err)
+	}
+	return nil
 }
 
-func (l *statusLog) report(statuses []Status) {
-	now := map[string]Status{}
-	for _, s := range statuses {
-		now[s.Service] = s
-		before, isKnown := l.before[s.Service]
-		isSame := (before.Local > 0) == (s.Local > 0) && (before.Remote > 0) == (s.Remote > 0)
-		if !isKnown || !isSame {
-			l.logChange(before, s)
-		}
-	}
-	for name, before := range l.before {
-		_, remains := now[name]
-		hadInstances := before.Local+before.Remote > 0
-		if !remains && hadInstances {
-			l.logChange(before, Status{Service: name})
-		}
-	}
-	l.before = now
-}
+func localError(err error) error { return fmt.Errorf("this site's cluster (--addr): %w", err) }
 
-func (l *statusLog) logChange(before, s Status) {
-	log := l.log.With("service", s.Service, "local", s.Local, "remote", s.Remote)
+// remoteError replaces the advice of an error if that names the flags for this site's cluster.
+func remoteError(err error) error {
+	tlsErr, isTLS := errors.AsType[*apiclient.TLSError](err)
 	switch {
-	case s.IsCopied() && before.Local > 0:
-		log.Warn("a failover begins: the service is served from the other site")
-	case s.IsCopied():
-		log.Info("a service is served from the other site")
-	case s.Local == 0:
-		log.Warn("a service has no healthy instance at either site")
-	case before.IsCopied():
-		log.Info("a failover ends: the service is served here again")
-	case s.Remote == 0:
-		log.Warn("a service can't fail over, because the other site has no instance to copy")
-	default:
-		log.Info("a service is served here, and can fail over")
+	case isTLS && strings.Contains(tlsErr.Advice, "--ca-file"):
+		err = fmt.Errorf("%w; --from-ca-file must be the ca.crt of that cluster", tlsErr.Err)
+	case errors.Is(err, api.ErrUnauthorized):
+		err = fmt.Errorf("%w: --from-token-file must have a token of that cluster that is still valid",
+			api.ErrUnauthorized)
 	}
+	return fmt.Errorf("the other site's cluster (--from): %w", err)
 }

@@ -164,7 +164,7 @@ func TestLastListAppliesWhileTheLinkIsDown(t *testing.T) {
 			if age := p.metric("muster_sync_list_age_seconds"); age < 20*60 {
 				t.Errorf("the list is %v s old, want at least 20 minutes", age)
 			}
-			w.wantLog("its last list applies", 1)
+			w.wantLog("the source fails", 1)
 
 			east.deregister("a")
 			p.toRemote.set(up)

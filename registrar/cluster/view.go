@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -49,39 +50,46 @@ func (v *view) instancesOf(name string) []*registry.Instance {
 	return slices.SortedFunc(maps.Values(s.instances), byID)
 }
 
-// requireRead returns an error if the token may not read all services that the patterns can match.
-func (v *view) requireRead(patterns auth.Patterns) error {
+// require returns an error unless the token has a permission for all services that the patterns can
+// match.
+func (v *view) require(permission auth.Permission, patterns auth.Patterns) error {
 	for _, pattern := range patterns {
-		if err := v.me.Require(auth.Read, pattern); err != nil {
+		if err := v.me.Require(permission, pattern); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// result is a view, or the reason why there is none.
+// result is what is known about a cluster.
 type result struct {
-	view *view
-	err  error
+	view *view // the last one; nil if the cluster was never read
+	err  error // why there is no newer one
 }
 
-// follow sends the views and the errors of a cluster until ctx ends.
+func (r result) hasArrived() bool { return r.view != nil || r.err != nil }
+
+// watchRepeatedly keeps the newest result of a cluster in a channel with a buffer of one, until ctx
+// ends. So a slow receiver skips views instead of falling behind.
 //
 // It never resumes a watch, but begins a new one every [registrar.ListInterval]. That repeats the
 // complete list, as the other sources do. It also finds a connection that hangs, a node that has lost
 // its leader, a token with other permissions, and a cluster that has returned to older data.
-func follow(ctx context.Context, client *apiclient.Client, chosen auth.Patterns, results chan<- result) {
-	send := func(r result) {
+func watchRepeatedly(ctx context.Context, client *apiclient.Client, chosen auth.Patterns, newest chan result) {
+	var last *view
+	publish := func(v *view, err error) {
+		last = v
 		select {
-		case results <- r:
-		case <-ctx.Done():
+		case <-newest:
+		default:
 		}
+		newest <- result{view: v, err: err}
 	}
 	for ctx.Err() == nil {
 		began := time.Now()
-		err := watch(ctx, client, chosen, registrar.ListInterval, func(v *view) { send(result{view: v}) })
+		err := watchOnce(ctx, client, chosen, registrar.ListInterval, func(v *view) { publish(v, nil) })
 		if err != nil {
-			send(result{err: err})
+			publish(last, err)
 		}
 		concurrent.Sleep(ctx, time.Until(began.Add(minWatchInterval)))
 	}
@@ -89,14 +97,14 @@ func follow(ctx context.Context, client *apiclient.Client, chosen auth.Patterns,
 
 // read returns the current view of a cluster.
 func read(ctx context.Context, client *apiclient.Client, chosen auth.Patterns) (r result) {
-	r.err = watch(ctx, client, chosen, 0, func(v *view) { r.view = v })
+	r.err = watchOnce(ctx, client, chosen, 0, func(v *view) { r.view = v })
 	return r
 }
 
-// watch calls changed with a view that has all acknowledged writes, and then after each change. It
+// watchOnce calls changed with a view that has all acknowledged writes, and then after each change. It
 // returns when the duration has passed since the first view, or when its node fails. It returns an
 // error only if it has got no view.
-func watch(
+func watchOnce(
 	ctx context.Context, client *apiclient.Client, chosen auth.Patterns, duration time.Duration, changed func(*view),
 ) error {
 	next, index, err := emptyView(ctx, client)
@@ -106,7 +114,11 @@ func watch(
 	ctx, end := context.WithCancel(ctx)
 	defer end()
 
-	var timer *time.Timer // nil before the first view, which may be slow if it is large
+	// The duration begins with the first view, which may be slow if it is large.
+	timer := time.AfterFunc(math.MaxInt64, end)
+	defer timer.Stop()
+	hasView := false
+	hasChanged := true // since the last view
 	watcher := apiclient.Watcher{
 		Client:  client,
 		Request: watchRequest(next, chosen, index),
@@ -114,20 +126,21 @@ func watch(
 		Prepare: func() error { return nil },
 	}
 	watcher.Handle = func(event api.Event) error {
-		if err := next.apply(event, chosen); err != nil {
+		applies, err := next.apply(event, chosen)
+		hasChanged = hasChanged || applies
+		isComplete := event.ID != nil // Otherwise more events of the same index follow.
+		if err != nil || !isComplete || !hasChanged {
 			return err
 		}
-		if event.ID == nil { // More events of the same index follow.
-			return nil
+		if !hasView {
+			timer.Reset(duration)
 		}
-		if timer == nil {
-			timer = time.AfterFunc(duration, end)
-		}
+		hasView = true
+		hasChanged = false
 		changed(next.clone())
 		return nil
 	}
 	watcher.Interrupted = func(i apiclient.Interruption) error {
-		hasView := timer != nil
 		if hasView || i.AllFailed || i.Permanent {
 			return i.Err
 		}
@@ -135,15 +148,13 @@ func watch(
 		return nil
 	}
 
-	err = watcher.Run(ctx)
-	if timer == nil {
+	if err := watcher.Run(ctx); !hasView {
 		return err
 	}
-	timer.Stop()
 	return nil
 }
 
-// emptyView returns a view without services, and the index that its first events must have.
+// emptyView returns a view without services, and the minimum index of its first events.
 func emptyView(ctx context.Context, client *apiclient.Client) (_ *view, index uint64, _ error) {
 	me, err := apiclient.Do(ctx, client, apiclient.GetMe())
 	if err != nil {
@@ -171,7 +182,7 @@ func watchRequest(v *view, chosen auth.Patterns, minIndex uint64) apiclient.Watc
 		MinIndex: minIndex,
 	}
 	hasPrefix := slices.ContainsFunc(chosen, func(pattern string) bool { return strings.HasSuffix(pattern, "*") })
-	mayNameAll := len(chosen) <= maxNamedServices && v.requireRead(chosen) == nil
+	mayNameAll := len(chosen) <= maxNamedServices && v.require(auth.Read, chosen) == nil
 	if hasPrefix || !mayNameAll {
 		request.All = true
 	} else {
@@ -187,22 +198,23 @@ type change struct {
 	Policy    *registry.Policy     `json:"policy"`
 }
 
-// apply adds an event to a view that is not complete yet. It replaces a service instead of changing
-// it, because earlier views share it.
-func (v *view) apply(event api.Event, chosen auth.Patterns) error {
+// apply adds an event to a view that is not complete yet, and reports whether the event concerns it.
+// It replaces a service instead of changing it, because earlier views share it.
+func (v *view) apply(event api.Event, chosen auth.Patterns) (bool, error) {
 	if event.Event == api.EventReset {
 		clear(v.services)
+		return true, nil
 	}
 	if event.Event != api.EventSnapshot && event.Event != api.EventDelta {
-		return nil
+		return false, nil
 	}
 
 	var c change
 	if err := json.Unmarshal(event.Data, &c); err != nil {
-		return fmt.Errorf("a node has sent an invalid event: %w", err)
+		return false, fmt.Errorf("a node has sent an invalid event: %w", err)
 	}
 	if !chosen.Match(c.Service) || c.Service == registry.HostService {
-		return nil
+		return false, nil
 	}
 	next := &service{instances: map[string]*registry.Instance{}, policy: c.Policy}
 	if old := v.services[c.Service]; old != nil && event.Event == api.EventDelta {
@@ -214,7 +226,7 @@ func (v *view) apply(event api.Event, chosen auth.Patterns) error {
 	}
 	for _, i := range slices.Concat(c.Instances, c.Upserted) {
 		if i == nil {
-			return errors.New("a node has sent an instance that is null")
+			return false, errors.New("a node has sent an instance that is null")
 		}
 		next.instances[i.ID] = i
 	}
@@ -223,5 +235,5 @@ func (v *view) apply(event api.Event, chosen auth.Patterns) error {
 	if len(next.instances) == 0 && next.policy == nil {
 		delete(v.services, c.Service)
 	}
-	return nil
+	return true, nil
 }

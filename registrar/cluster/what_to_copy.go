@@ -14,16 +14,6 @@ import (
 	"github.com/musterhq/muster/registry/standing"
 )
 
-// Status says how many instances of a chosen service can take its calls.
-type Status struct {
-	Service string // or a prefix that matches no service
-	Local   int    // healthy instances here, without the copies from other sites
-	Remote  int    // instances at the other site that a failover would copy
-}
-
-// IsCopied reports whether the service is served from the other site.
-func (s Status) IsCopied() bool { return s.Local == 0 && s.Remote > 0 }
-
 // list returns the entries for the registrar, and the status of each chosen service. remote is nil if
 // the other cluster was never read.
 //
@@ -32,13 +22,21 @@ func (s Status) IsCopied() bool { return s.Local == 0 && s.Remote > 0 }
 func (s *Source) list(local, remote *view) (entries []registrar.Entry, statuses []Status) {
 	since := map[string]time.Time{}
 	for _, name := range s.serviceNames(local, remote) {
-		copies, refused := s.copiesOf(name, local, remote)
-		status := Status{Service: name, Local: len(originals(local, name)), Remote: len(copies)}
+		status := Status{Service: name, Local: len(originals(local, name))}
+		var copies, refused []registrar.Entry
+		if remote != nil && remote.me.Permissions.Allows(auth.Read, name) {
+			copies, refused = s.copiesOf(name, local, remote)
+			status.State = stateOf(status.Local, len(copies), len(refused))
+			status.Remote = len(copies)
+		} else {
+			copies = s.keptCopies(name, local)
+		}
 		statuses = append(statuses, status)
 		entries = append(entries, refused...)
-		if !status.IsCopied() {
+		if status.Local > 0 || len(copies) == 0 {
 			continue
 		}
+
 		since[name] = s.copiedSince(name, local)
 		for _, e := range copies {
 			e.Instance.Metadata[sitecopy.SinceKey] = since[name].UTC().Format(time.RFC3339)
@@ -67,15 +65,6 @@ func (s *Source) serviceNames(local, remote *view) []string {
 
 // copiesOf returns what a failover of a service would register, and what it would have to refuse.
 func (s *Source) copiesOf(name string, local, remote *view) (copies, refused []registrar.Entry) {
-	isUnknown := remote == nil || !remote.me.Permissions.Allows(auth.Read, name)
-	if isUnknown {
-		for _, i := range s.existingCopies(name, local) {
-			instance, err := registrar.Prepare(s.Owner, *i)
-			copies = append(copies, registrar.Entry{Origin: "copy " + i.ID, Instance: instance, Err: err})
-		}
-		return copies, nil
-	}
-
 	for _, original := range inBestStanding(remote, name) {
 		e := s.copyOf(original)
 		if e.Err == nil {
@@ -117,6 +106,15 @@ func (s *Source) existingCopies(name string, local *view) []*registry.Instance {
 	})
 }
 
+// keptCopies returns the existing copies of a service as entries, so that they stay.
+func (s *Source) keptCopies(name string, local *view) (entries []registrar.Entry) {
+	for _, i := range s.existingCopies(name, local) {
+		instance, err := registrar.Prepare(s.Owner, *i)
+		entries = append(entries, registrar.Entry{Origin: "copy " + i.ID, Instance: instance, Err: err})
+	}
+	return entries
+}
+
 // copiedSince returns since when a service has been copied. The existing copies keep that time across
 // a restart of the sync.
 func (s *Source) copiedSince(name string, local *view) time.Time {
@@ -140,9 +138,11 @@ func (s *Source) copyOf(original *registry.Instance) registrar.Entry {
 	metadata := map[string]string{sitecopy.SinceKey: ""}
 	maps.Copy(metadata, original.Metadata)
 
+	// The owner is also the first part of the ID, where [sitecopy.Site] finds the site.
+	id := registrar.CopyID(s.Owner, s.Owner, original.ID)
 	instance, err := registrar.Prepare(s.Owner, registry.Instance{
 		Service:  original.Spelling(),
-		ID:       registrar.CopyID(s.Owner, s.Owner, original.ID), // See [sitecopy.Site].
+		ID:       id,
 		Address:  original.Address,
 		Port:     original.Port,
 		Zone:     original.Zone,

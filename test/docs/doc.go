@@ -9,4 +9,5 @@
 //   - After the line <!-- test: terminal -->, a block runs in the background, as in another terminal.
 //     It must run until the end of the page.
 //   - After the line <!-- test: skip, because ... -->, a block does not run.
+//   - In the guide for two sites, the line <!-- test: east --> or <!-- test: west --> chooses one of two shells.
 package docs

@@ -110,27 +110,33 @@ func (sh *shell) runPage(page string) {
 	sh.t.Helper()
 	commands := 0
 	for _, block := range codeBlock.FindAllStringSubmatch(page, -1) {
-		instruction, language, text := block[1], block[2], block[3]
-		switch {
-		case instruction == "skip":
-		case instruction == "terminal":
-			sh.must("(" + text + ") & terminals+=($!)")
-		case language == "sh":
-			sh.must("set -o pipefail\n" + text + "set +o pipefail")
-		case language == "console":
-			for _, entry := range strings.Split("\n"+text, "\n$ ")[1:] {
-				command, want, _ := strings.Cut(entry, "\n")
-				sh.expect(command, want)
-				commands++
-			}
-		case language != "" && language != "go":
-			sh.t.Fatalf("the page has a block of %s, which would not run: use sh or console", language)
-		}
+		commands += sh.runBlock(block[1], block[2], block[3])
 	}
 	sh.must(`for pid in "${terminals[@]}"; do kill -0 $pid; done`)
 	if commands == 0 {
 		sh.t.Fatal("the page has no console block")
 	}
+}
+
+// runBlock returns the number of commands whose output it has compared.
+func (sh *shell) runBlock(instruction, language, text string) (commands int) {
+	sh.t.Helper()
+	switch {
+	case instruction == "skip":
+	case instruction == "terminal":
+		sh.must("(" + text + ") & terminals+=($!)")
+	case language == "sh":
+		sh.must("set -o pipefail\n" + text + "set +o pipefail")
+	case language == "console":
+		for _, entry := range strings.Split("\n"+text, "\n$ ")[1:] {
+			command, want, _ := strings.Cut(entry, "\n")
+			sh.expect(command, want)
+			commands++
+		}
+	case language != "" && language != "go":
+		sh.t.Fatalf("the page has a block of %s, which would not run: use sh or console", language)
+	}
+	return commands
 }
 
 // run returns the standard output of a script, and whether all its commands succeeded.
@@ -174,7 +180,7 @@ func (sh *shell) expect(command, want string) {
 // numbers of calls.
 var variable = regexp.MustCompile(
 	`index \d+|[\d-]{10} [\d:]{8}|\d{8}T\d{6}Z|\[by \S+@\S+\]|\bn[123]\b|:73[012]0\b|` +
-		`\d+ of its last \d+|rest's \d+|\d+ successful`)
+		`\d+ of its last \d+|rest's \d+|\d+ successful|for \d+ seconds?|(since|until) [\d:]{8}`)
 
 // matches reports whether a command has printed what the page shows. There, "..." stands for output that is left out.
 func matches(got, want string) bool {

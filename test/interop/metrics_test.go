@@ -33,6 +33,7 @@ const (
 	proxyAddr       = "127.0.0.1:7380"
 	proxyTCPAddr    = "127.0.0.1:7381"
 	failingSyncAddr = "127.0.0.1:7390"
+	siteSyncAddr    = "127.0.0.1:7391"
 	prometheusAddr  = "127.0.0.1:9090"
 )
 
@@ -80,7 +81,9 @@ func promtool(t *testing.T, input []byte, args ...string) string {
 // A misspelled metric or label is no error in Prometheus.
 // So each query must also have a result, with the labels of its legend.
 func TestPrometheusEvaluatesTheDashboardAndTheAlerts(t *testing.T) {
-	startPrometheus(t, startWithTraffic(t, testcluster.Secure))
+	cluster := startWithTraffic(t, testcluster.Secure)
+	startOtherSite(t, cluster)
+	startPrometheus(t, cluster)
 	dashboard := readDashboard(t)
 	// The queries have the variables as they are after the import: the only cluster, and "All" for the others.
 	values := []string{"$__rate_interval", "5s", "$job", "muster"}
@@ -122,7 +125,10 @@ func TestPrometheusEvaluatesTheDashboardAndTheAlerts(t *testing.T) {
 // The rules are unchanged, so this test takes about four minutes.
 func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 	cluster := startWithTraffic(t, testcluster.Secure)
+	west := startOtherSite(t, cluster)
 	startPrometheus(t, cluster)
+	awaitResult(t, `muster_service_served_from_timestamp_seconds{service="search"}`)
+	west.Kill()
 	testcluster.Batch(t, cluster.Leader().HTTP, []string{
 		`{"register": {"service": "expired", "id": "a", "address": "127.0.0.4", "port": 8080, ` +
 			`"lease": {"ttl": "10s"}}}`,
@@ -131,6 +137,18 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 		`{"register": {"service": "orders", "id": "b", "address": "127.0.0.4", "port": 8080}}`,
 	})
 	testcluster.Batch(t, cluster.Leader().HTTP, []string{`{"deregister": {"service": "removed", "id": "a"}}`})
+
+	// The alert for a failover looks back in steps of a minute.
+	testutil.Eventually(t, 2*time.Minute, func() error {
+		time.Sleep(time.Second)
+		samples, err := query(t, `muster_service_instances{service="web"}[1h:1m]`)
+		if len(samples) == 0 {
+			return errors.Join(err, errors.New("no step has the service web"))
+		}
+		return nil
+	})
+	testcluster.Batch(t, cluster.Leader().HTTP, []string{`{"deregister": {"service": "web", "id": "a"}}`})
+
 	checkAlerts := func() error {
 		samples, err := query(t, `ALERTS{alertname=~"Muster(Service|Rollout|Sync).*", alertstate="firing"}`)
 		var got []string
@@ -143,7 +161,9 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 			"MusterServiceCallsFail broken",
 			"MusterServiceDown expired",
 			"MusterServiceDown removed",
-			"MusterSyncSourceFails ",
+			"MusterServiceFailedOver web",
+			"MusterSyncSourceFails ", // from Kubernetes
+			"MusterSyncSourceFails ", // from west
 		}
 		if !slices.Equal(got, want) {
 			time.Sleep(time.Second) // leaves the CPUs to the other processes
@@ -236,7 +256,7 @@ func submatches(pattern, text string) (found []string) {
 }
 
 // startPrometheus starts a Prometheus that has the alerts, and scrapes a secure cluster and the proxy. It also starts
-// and scrapes a sync whose source is down.
+// and scrapes a sync whose source is down, and scrapes that of [startOtherSite].
 func startPrometheus(t *testing.T, cluster *testcluster.Processes) {
 	t.Helper()
 	token := testcluster.CreateToken(t, cluster.Leader().HTTP, "prometheus",
@@ -262,12 +282,29 @@ scrape_configs:
   - job_name: proxy
     static_configs: [{targets: [%s]}]
   - job_name: muster-sync
-    static_configs: [{targets: [%s]}]
+    static_configs: [{targets: [%s, %s]}]
 `, alerts, filepath.Join(cluster.Nodes[0].OperatorDir(), auth.CAFile), token.Secret,
-		strings.ReplaceAll(strings.Join(cluster.URLs(), ", "), "https://", ""), proxyAddr, failingSyncAddr))
+		strings.ReplaceAll(strings.Join(cluster.URLs(), ", "), "https://", ""), proxyAddr, failingSyncAddr, siteSyncAddr))
 	start(t, testcluster.Binary(t), "sync", "kubernetes", "prod", "--from", "http://127.0.0.1:1",
 		"--metrics-addr", failingSyncAddr, "--addr", cluster.Leader().HTTP, "--tls-dir", cluster.Leader().OperatorDir())
 	start(t, "prometheus", "--config.file", config, "--web.listen-address", prometheusAddr)
+}
+
+// startOtherSite starts a node with the services search and web, and a sync that copies them to a cluster.
+// Only web also runs in that cluster.
+func startOtherSite(t *testing.T, cluster *testcluster.Processes) *testcluster.Process {
+	t.Helper()
+	testcluster.Batch(t, cluster.Leader().HTTP, []string{
+		`{"register": {"service": "web", "id": "a", "address": "127.0.0.4", "port": 8080}}`,
+	})
+	west := testcluster.StartProcesses(t, 1).Leader()
+	testcluster.Batch(t, west.HTTP, []string{
+		`{"register": {"service": "search", "id": "a", "address": "127.0.0.5", "port": 8080}}`,
+		`{"register": {"service": "web", "id": "a", "address": "127.0.0.5", "port": 8080}}`,
+	})
+	start(t, testcluster.Binary(t), "sync", "cluster", "west", "--service", "search,web", "--from", west.HTTP,
+		"--metrics-addr", siteSyncAddr, "--addr", cluster.Leader().HTTP, "--tls-dir", cluster.Leader().OperatorDir())
+	return west
 }
 
 type sample struct {

@@ -162,16 +162,16 @@ func (s *Site) startNodes(flags []string) {
 		p.SetPrefix(m.Prefix()...)
 		s.hosts[p] = m
 		s.Nodes = append(s.Nodes, p)
-		s.IssueCertificate(p.PKI, p)
+		s.IssueCertificate(p)
 		p.Start()
 	}
 }
 
-// IssueCertificate lets the CA in a directory issue a certificate with the address of a node, which
+// IssueCertificate lets the CA in [Process.PKI] issue a certificate with the address of a node, which
 // clients need. The other nodes of this package have only the name localhost.
-func (s *Site) IssueCertificate(pki string, node *Process) {
+func (s *Site) IssueCertificate(node *Process) {
 	s.t.Helper()
-	ca, err := auth.OpenCA(pki, "")
+	ca, err := auth.OpenCA(node.PKI, "")
 	if err == nil {
 		hosts := []string{s.hosts[node].Address, "localhost"}
 		_, err = ca.Issue(auth.Subject{Role: auth.RoleNode, Name: node.Name, Hosts: hosts})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 // Enforce returns the command 'muster enforce'.
@@ -94,6 +96,10 @@ func instanceProblems(a *api.ServiceAccess) []string {
 		const problem = "these instances have lost the registry, and keep their old rules if they still run: "
 		problems = append(problems, problem+firstFew(a.Expired))
 	}
+	if n := slices.IndexFunc(a.NotReported, isFromOtherSite); n >= 0 {
+		const problem = "the copies from %s follow the rules of that site; run 'muster access %s' there"
+		problems = append(problems, fmt.Sprintf(problem, sitecopy.Site(a.NotReported[n]), a.Service))
+	}
 	return problems
 }
 
@@ -103,13 +109,15 @@ func unknownCallers(a *api.ServiceAccess) (problems []string) {
 		const problem = "these instances have no identity, and accept everybody: "
 		problems = append(problems, problem+firstFew(a.WithoutIdentity))
 	}
-	if len(a.NotReported) > 0 {
+	if notReported := slices.DeleteFunc(slices.Clone(a.NotReported), isFromOtherSite); len(notReported) > 0 {
 		const problem = "these instances have not reported their callers " +
 			"(they are new, or do TLS themselves and follow no rules): "
-		problems = append(problems, problem+firstFew(a.NotReported))
+		problems = append(problems, problem+firstFew(notReported))
 	}
 	return problems
 }
+
+func isFromOtherSite(id string) bool { return sitecopy.Site(id) != "" }
 
 func firstFew(names []string) string {
 	const few = 5

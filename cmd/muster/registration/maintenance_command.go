@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 // Maintenance returns the command 'muster maintenance'.
@@ -70,6 +71,10 @@ waits until their callers know, like 'muster deregister --drain'. A token needs 
 				}
 				call := apiclient.SetHostMaintenance(strings.Trim(host, "[]"), m, drain)
 				return cli.Send(cmd.Context(), p, call, show)
+			}
+			if site := sitecopy.Site(args[1]); site != "" && enabled {
+				p.Hintf("warning: this is a copy from %s; until you end its maintenance, "+
+					"it gets no calls in later failovers either", site)
 			}
 			return cli.Send(cmd.Context(), p, apiclient.SetMaintenance(args[0], args[1], m), showStatus)
 		},

@@ -104,7 +104,8 @@ func (f *clusterFlags) newSource(site string, local *apiclient.Client, log *slog
 	var err error
 	options := apiclient.Options{Addresses: f.from, Credentials: f.credentials, Scatter: true, Hedge: true, Logger: log}
 	if source.Remote, err = apiclient.NewWith(options); err != nil {
-		return nil, cli.Usagef("--from, --from-token-file or --from-ca-file: %w", err)
+		return nil, cli.Usagef("the other site: %w; "+
+			"a secure cluster needs both --from-token-file and --from-ca-file", err)
 	}
 	return source, nil
 }
@@ -137,14 +138,18 @@ func (f *clusterFlags) listOnce(ctx context.Context, p *cli.Program, site string
 
 func describeStatus(s cluster.Status, site string) string {
 	remote := fmt.Sprintf("%s in %s", cli.CountOf(s.Remote, "instance"), site)
-	switch {
-	case s.IsCopied():
-		return "has no healthy instance here, and is served by " + remote
-	case s.Local == 0:
-		return fmt.Sprintf("has no healthy instance here, and none to copy in %s; check the name", site)
-	case s.Remote == 0:
-		return fmt.Sprintf("is served here, but can't fail over: %s has no instance to copy", site)
-	default:
+	switch s.State {
+	case cluster.CanFailOver:
 		return "is served here, and can fail over to " + remote
+	case cluster.NoFallback:
+		return fmt.Sprintf("is served here, but can't fail over: %s has no instance to copy", site)
+	case cluster.Refused:
+		return fmt.Sprintf("can't fail over, because its instances in %s are refused", site)
+	case cluster.Copied:
+		return "has no healthy instance here, and is served by " + remote
+	case cluster.Down:
+		return fmt.Sprintf("has no healthy instance here, and none to copy in %s; check the name", site)
+	default:
+		return "can't be read in " + site
 	}
 }

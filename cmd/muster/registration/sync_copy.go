@@ -111,9 +111,9 @@ func copyCommand(p *cli.Program, cmd *cobra.Command, source copySource) *cobra.C
 	return cmd
 }
 
-func (f *syncFlags) addServiceFlag(settings *pflag.FlagSet, defaultHelp string) {
+func (f *syncFlags) addServiceFlag(settings *pflag.FlagSet, note string) {
 	settings.StringSliceVar((*[]string)(&f.services), "service", nil,
-		"`name` of a service to copy, a prefix such as 'pay*', or '*'; can be repeated ("+defaultHelp+")")
+		"`name` of a service to copy, a prefix such as 'pay*', or '*'; can be repeated ("+note+")")
 }
 
 func addSourceFileFlags(settings *pflag.FlagSet, tokenFile, caFile *string) {

@@ -76,8 +76,8 @@ const summarize = memoize(service => {
   let group = 'healthy';
   if (!available.length) group = 'down';
   else if (service.failingCalls) group = 'failing';
-  else if (servedFrom) group = 'remote';
   else if (failing.length || service.failingVersion) group = 'partly';
+  else if (servedFrom) group = 'remote';
   else if (unhealthy.length || !unknown.every(isStarting) || preserved.length) group = 'partly';
   else if (maintenance.length) group = 'maintenance';
   const label = all[0]?.display_name ?? service.name;

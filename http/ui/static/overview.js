@@ -9,6 +9,7 @@ import {earliest, hasInstance, isFailing, outages, problemsOf, summarizeAll, sum
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {feed, sinceYesterday} from './feed.js';
 import {HOUR, MINUTE, clock, compareNames, count, distinct, duration, list, number} from './format.js';
+import {PERIODS, pollEvents} from './history.js';
 import {callsWarning, readLimit} from './notices.js';
 import {MEASURES, axisFor, currentPoint, plotCells, seriesProblem} from './plots.js';
 import {rolloutBadge} from './rollout.js';
@@ -119,6 +120,10 @@ const removedByCheck = ({evidence}) => /the check has been unhealthy/.test(evide
 const missingServices = () => distinct([...expiredServices(), ...calledServices().filter(isFailing)].map(s => s.service))
   .filter(name => !state.services.has(name));
 
+// A service that runs only at another site is no news. The history knows the difference.
+const hasFailedOver = ({name}) => pollEvents(PERIODS.day).data?.events
+  .some(event => event.kind === 'failover' && event.ongoing && event.service === name);
+
 function headline(all, {down, failing, partly, remote}) {
   const named = services => services.length > 2 ? count(services.length, 'service') : list(services.map(s => serviceLink(s.name)));
   const {versions = [], others = []} = Object.groupBy(partly, s => s.failingVersion ? 'versions' : 'others');
@@ -131,7 +136,8 @@ function headline(all, {down, failing, partly, remote}) {
     const one = retried.flatMap(s => s.failing).length === 1;
     parts.push(one ? 'An instance of ' : 'Instances of ', named(retried), one ? ' is failing. ' : ' are failing. ');
   }
-  if (remote.length) parts.push(named(remote), remote.length === 1 ? ' is' : ' are', ' served from another site. ');
+  const failedOver = remote.filter(hasFailedOver);
+  if (failedOver.length) parts.push(named(failedOver), failedOver.length === 1 ? ' is' : ' are', ' served from another site. ');
   if (lost.length) {
     const words = parts.length ? ['other service has', 'other services have'] : ['service has', 'services have'];
     parts.push(`${count(lost.length, ...words)} lost instances.`);

@@ -1,0 +1,83 @@
+package cluster
+
+import "log/slog"
+
+// Status says where a chosen service is served.
+type Status struct {
+	Service string // or a prefix that matches no service
+	State   State
+	Local   int // healthy instances here, without the copies from other sites
+	Remote  int // instances that a failover copies, or would copy
+}
+
+// State is the situation of a service at both sites.
+type State int
+
+// The states.
+const (
+	Unknown     State = iota // The other site's instances can't be read.
+	CanFailOver              // It is served here, and the other site has instances too.
+	NoFallback               // It is served here, and the other site has no instance.
+	Refused                  // The other site has instances, but none can be copied.
+	Copied                   // It is served from the other site.
+	Down                     // Neither site has a healthy instance.
+)
+
+// stateOf takes the numbers of local instances, of possible copies, and of refused ones.
+func stateOf(local, copies, refused int) State {
+	switch {
+	case copies > 0 && local > 0:
+		return CanFailOver
+	case copies > 0:
+		return Copied
+	case refused > 0:
+		return Refused
+	case local > 0:
+		return NoFallback
+	default:
+		return Down
+	}
+}
+
+// statusLog logs each change of a service's state.
+type statusLog struct {
+	log    *slog.Logger
+	before map[string]State
+}
+
+func (l *statusLog) report(statuses []Status) {
+	now := map[string]State{}
+	for _, s := range statuses {
+		now[s.Service] = s.State
+		l.logChange(l.before[s.Service], s)
+	}
+	for name, before := range l.before {
+		if _, remains := now[name]; !remains && before != Unknown {
+			l.logChange(before, Status{Service: name, State: Down})
+		}
+	}
+	l.before = now
+}
+
+func (l *statusLog) logChange(before State, s Status) {
+	if s.State == before || s.State == Unknown { // The loop logs why the source fails.
+		return
+	}
+	log := l.log.With("service", s.Service, "local", s.Local, "remote", s.Remote)
+	switch {
+	case s.State == Copied && before == CanFailOver:
+		log.Warn("a failover begins: the service is served from the other site")
+	case s.State == Copied:
+		log.Info("a service is served from the other site")
+	case s.State == CanFailOver && before == Copied:
+		log.Info("a failover ends: the service is served here again")
+	case s.State == CanFailOver:
+		log.Info("a service is served here, and can fail over")
+	case s.State == NoFallback:
+		log.Warn("a service can't fail over, because the other site has no instance to copy")
+	case s.State == Refused:
+		log.Warn("a service can't fail over, because the sync must refuse its instances at the other site")
+	case s.State == Down:
+		log.Warn("a service has no healthy instance at either site")
+	}
+}
