@@ -45,12 +45,14 @@ func Site(id string) string {
 	return ""
 }
 
-// Since returns the time in [SinceKey]. If that is invalid, it returns since when the copy has had its
-// status.
+// Since returns the time in [SinceKey]. Clients can set that to anything. If it is invalid, before 1970,
+// or later than the time since which the copy has had its status, Since returns the latter.
 func Since(i *registry.Instance) time.Time {
+	latest := i.StatusSince.Time()
 	since, err := time.Parse(time.RFC3339, i.Metadata[SinceKey])
-	if err != nil {
-		return i.StatusSince.Time()
+	isPlausible := since.Unix() > 0 && !since.After(latest)
+	if err != nil || !isPlausible {
+		return latest
 	}
 	return since
 }

@@ -147,7 +147,7 @@ func (s *site) createToken(name string, permissions ...string) string {
 	var token api.CreatedToken
 	output := s.muster(append([]string{"token", "create", name, "-o", "json"}, permissions...)...)
 	must(s.t, json.Unmarshal([]byte(output), &token))
-	return string(token.Secret)
+	return token.Secret
 }
 
 // process is a command in the background.
