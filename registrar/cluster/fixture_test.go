@@ -67,7 +67,7 @@ type site struct {
 	client    *apiclient.Client // of the test; its link never fails
 	clusters  int
 	raftLog   *memlog.Log
-	followers []string // URLs, which syncs try first
+	followers []string // URLs
 }
 
 func (w *world) newSite(name string) *site {
@@ -111,7 +111,7 @@ func (s *site) connect(l *link) *apiclient.Client {
 		return l.carry(conn)
 	}
 	c, err := apiclient.NewWith(apiclient.Options{
-		Addresses: append(slices.Clone(s.followers), s.url), Transport: &http.Transport{DialContext: dial},
+		Addresses: append([]string{s.url}, s.followers...), Transport: &http.Transport{DialContext: dial},
 	})
 	s.must(nil, err)
 	s.Cleanup(c.Close)

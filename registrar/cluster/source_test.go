@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -221,8 +222,16 @@ func TestWatchLeavesANodeThatIsBehind(t *testing.T) {
 	withSites(t, func(_ *world, east, west *site) {
 		follower := west.addFollower()
 		west.register("a")
+
+		// The watch begins at the follower, and stays there when the leader responds again.
+		leader := west.handler.Swap(new(http.Handler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			panic(http.ErrAbortHandler)
+		}))))
 		east.syncFrom(west, "web")
-		east.wantCopies(moment, "a.west")
+		east.wantCopies(time.Second, "a.west")
+		west.handler.Store(leader)
+		east.wantCopies(2*time.Minute, "a.west")
+
 		follower.Pause()
 		west.register("b")
 		east.wantCopies(30*time.Second, "a.west b.west")

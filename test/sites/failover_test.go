@@ -38,37 +38,37 @@ func TestLastInstanceIsLostAndReturns(t *testing.T) {
 		name      string
 		maxOutage time.Duration
 
-		// isBackTooSoon means that the callers' circuit breakers may still be open when the copies go.
-		isBackTooSoon bool
+		// maxReturnOutage is not 0 if the same process returns, whose circuit breakers have opened.
+		maxReturnOutage time.Duration
 
 		// begin starts the instance, and returns how it is lost and how it returns.
 		begin func(t *testing.T, east *site) (lose, bringBack func())
 	}{
-		{"drained", soon, false, func(t *testing.T, east *site) (lose, bringBack func()) {
+		{"drained", soon, 0, func(t *testing.T, east *site) (lose, bringBack func()) {
 			i := east.startInstance()
 			return func() { must(t, i.Terminate()) }, func() { east.startInstance() }
 		}},
-		{"in maintenance", soon, false, func(_ *testing.T, east *site) (lose, bringBack func()) {
+		{"in maintenance", soon, 0, func(_ *testing.T, east *site) (lose, bringBack func()) {
 			i := east.startInstance()
 			return func() { east.muster("maintenance", service, i.ID, "on") },
 				func() { east.muster("maintenance", service, i.ID, "off") }
 		}},
-		{"killed under muster run", soon, false, func(t *testing.T, east *site) (lose, bringBack func()) {
-			pid := east.startUnderRun()
+		{"killed under muster run", soon, 0, func(t *testing.T, east *site) (lose, bringBack func()) {
+			pid := childOf(t, east.startUnderRun().PID())
 			return func() { must(t, syscall.Kill(pid, syscall.SIGKILL)) }, func() { east.startInstance() }
 		}},
-		{"killed with the SDK", leaseTTL + soon, false, func(_ *testing.T, east *site) (lose, bringBack func()) {
+		{"killed with the SDK", leaseTTL + soon, 0, func(_ *testing.T, east *site) (lose, bringBack func()) {
 			i := east.startInstance()
 			return i.Kill, func() { east.startInstance() }
 		}},
-		{"machine lost", leaseTTL + 2*soon, false, func(_ *testing.T, east *site) (lose, bringBack func()) {
+		{"machine lost", leaseTTL + 2*soon, soon, func(_ *testing.T, east *site) (lose, bringBack func()) {
 			i := east.startInstance()
 			return i.machine.Disconnect, func() {
 				time.Sleep(20 * time.Second)
 				i.machine.Reconnect()
 			}
 		}},
-		{"machine lost briefly", leaseTTL + 2*soon, true, func(_ *testing.T, east *site) (lose, bringBack func()) {
+		{"machine lost briefly", leaseTTL + 2*soon, eventually, func(_ *testing.T, east *site) (_, _ func()) {
 			i := east.startInstance()
 			return i.machine.Disconnect, i.machine.Reconnect
 		}},
@@ -89,8 +89,8 @@ func TestLastInstanceIsLostAndReturns(t *testing.T) {
 			bringBack()
 			t.Logf("the copies were gone after %s", east.awaitCopies(test.maxOutage, service))
 			l.await("east")
-			if test.isBackTooSoon {
-				l.wantOutageBelow(test.maxOutage, "the return", "east", "west")
+			if test.maxReturnOutage > 0 {
+				l.wantOutageBelow(test.maxReturnOutage, "the return", "east", "west")
 			} else {
 				l.wantNoFailure("the return", "east", "west")
 			}
@@ -193,12 +193,15 @@ func TestInstanceAtTheOtherSiteStopsDuringAFailover(t *testing.T) {
 	_, east, west := start(t)
 	first := west.startInstance()
 	second := west.startInstance()
-	east.awaitCopies(soon, service, first.machine.Address, second.machine.Address)
+	delayed := west.startUnderRun("--shutdown-delay", "1s")
+	east.awaitCopies(soon, service, first.machine.Address, second.machine.Address, delayed.machine.Address)
 	l := startLoad(t, east, "west")
 
 	must(t, first.Terminate())
+	l.wantOutageBelow(soon, "a stop", "west")
+	must(t, delayed.Terminate())
+	l.wantNoFailure("a stop with --shutdown-delay", "west")
 	east.awaitCopies(soon, service, second.machine.Address)
-	l.wantOutageBelow(soon, "the stop", "west")
 }
 
 func TestDryRunNamesTheWrongSetting(t *testing.T) {
@@ -207,9 +210,8 @@ func TestDryRunNamesTheWrongSetting(t *testing.T) {
 	east.writeFile("other-narrow.token", west.createToken("narrow", "--read", service))
 	for flags, want := range map[string]string{
 		"--from-ca-file " + east.caFile():      "--from-ca-file must be the ca.crt of that cluster",
-		"--from-ca-file=":                      "needs both --from-token-file and --from-ca-file",
 		"--from-token-file sync.token":         "--from-token-file must have a token of that cluster",
-		"--from-token-file=":                   "--from-token-file must have a token of that cluster",
+		"--from http://10.2.0.1:7300":          "needs both --from-token-file and --from-ca-file",
 		"--from-token-file other-narrow.token": "read on service search*",
 		"--token-file narrow.token":            "write on service payments",
 	} {

@@ -245,25 +245,30 @@ func (s *site) startVersion(version string) instance {
 }
 
 // startUnderRun starts an application without the SDK, behind 'muster run --forward'.
-// It returns the ID of the application's process.
-func (s *site) startUnderRun() (pid int) {
+func (s *site) startUnderRun(flags ...string) instance {
 	m := s.AddMachine()
 	s.writeFile("payments.token", s.createToken(service, "--service", service))
-	run := fakeservice.Start(s.t, fakeservice.Config{
-		Listen: "127.0.0.1:8001",
-		Prefix: append(m.Prefix(), testcluster.Binary(s.t), "run", service, "--port", "8000",
-			"--forward", "127.0.0.1:8001", "--addr", s.Addresses(), "--ca-file", s.caFile(),
-			"--token-file", filepath.Join(s.dir, "payments.token"), "--"),
+	run := []string{
+		testcluster.Binary(s.t), "run", service, "--port", "8000", "--forward", "127.0.0.1:8001",
+		"--addr", s.Addresses(), "--ca-file", s.caFile(), "--token-file", filepath.Join(s.dir, "payments.token"),
+	}
+	return instance{machine: m, Instance: fakeservice.Start(s.t, fakeservice.Config{
+		Listen:   "127.0.0.1:8001",
+		Prefix:   slices.Concat(m.Prefix(), run, flags, []string{"--"}),
 		Behavior: fakeservice.Behavior{Version: s.Name, Latency: 10 * time.Millisecond},
-	})
-	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", run.PID()))
+	})}
+}
+
+// childOf returns the ID of a process's only child.
+func childOf(t *testing.T, parent int) int {
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", parent))
 	for _, file := range files {
 		children, _ := os.ReadFile(file)
 		if pid, err := strconv.Atoi(strings.TrimSpace(string(children))); err == nil {
 			return pid
 		}
 	}
-	s.t.Fatal("muster run has no child")
+	t.Fatal("the process has no child")
 	return 0
 }
 

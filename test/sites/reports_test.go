@@ -3,6 +3,7 @@ package sites
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -269,4 +270,29 @@ func TestManyFailoversAndWatchesLeakNoConnections(t *testing.T) {
 		t.Logf("the sync has %d open files", len(files))
 		return nil
 	})
+}
+
+// consul 13745, as above. A node that is cut off from the others still serves watches, from its old state.
+func TestSyncLeavesANodeThatHasLostItsCluster(t *testing.T) {
+	_, east, west := start(t)
+	for _, node := range west.Nodes {
+		east.startSync("--from", node.HTTP)
+		east.sync.awaitOutput("no healthy instance at either site")
+		time.Sleep(2 * time.Second) // The sync learns the other nodes, and shows nothing.
+		setRoutes := func(command string) {
+			for _, other := range west.Others(node) {
+				line := append(west.MachineOf(node).Prefix(),
+					"ip", "route", command, "blackhole", west.MachineOf(other).Address)
+				must(t, exec.CommandContext(t.Context(), line[0], line[1:]...).Run())
+			}
+		}
+
+		setRoutes("add")
+		west.register(service, "a", westA)
+		t.Logf("while %s was cut off, a change took %s", node.Name, east.awaitCopies(eventually, service, westA))
+		setRoutes("del")
+		west.AwaitReady()
+		west.muster("deregister", service, "a")
+		east.awaitCopies(eventually, service)
+	}
 }
