@@ -72,8 +72,9 @@ func TestFailuresReduceSuccessRate(t *testing.T) {
 				e.SuccessRate != 1 {
 				t.Fatalf("%s: before, %+v, want a latency of 10 ms and no failures", name, e)
 			}
-			if n := callWithBadInstance(t, s, 1000, "i0003", failure); n < 2 || n > 20 {
-				t.Errorf("%s: %d of 1,000 calls went to the failing instance, want 2 to 20", name, n)
+			// The second try follows after 8 s, or later if the instance was idle before its failure by chance.
+			if n := callWithBadInstance(t, s, 2000, "i0003", failure); n < 2 || n > 20 {
+				t.Errorf("%s: %d of 2,000 calls went to the failing instance, want 2 to 20", name, n)
 			}
 			if e := endpoints(s)["i0003"]; e.SuccessRate > 0.9 {
 				t.Errorf("%s: its success rate is %v, want at most 0.9", name, e.SuccessRate)
