@@ -35,13 +35,15 @@ type Source struct {
 // service.
 func (s *Source) List(ctx context.Context) ([]registrar.Entry, []Status, error) {
 	local := read(ctx, s.Local, s.Services)
-	if local.err == nil {
-		const dryRun = true
-		local.view.me, local.err = registrar.Caller(ctx, s.Local, dryRun)
-	}
 	if local.err != nil {
 		return nil, nil, localError(local.err)
 	}
+	const dryRun = true
+	me, err := registrar.Caller(ctx, s.Local, dryRun)
+	if err != nil {
+		return nil, nil, localError(err)
+	}
+	local.view.me = me
 	return s.listDespiteProblems(local.view, read(ctx, s.Remote, s.Services))
 }
 
