@@ -210,7 +210,9 @@ func (s *Site) openTunnelTo(other *Site) *os.File {
 	if s.router != "" {
 		s.ip("", fmt.Sprintf("link set %s netns %s", name, s.router))
 	}
-	s.ip(s.router, "link set "+name+" up", fmt.Sprintf("route add %s0/24 dev %s", other.network, name))
+	// Without src, the kernel could choose an address of another test, to which the other site has no route.
+	route := fmt.Sprintf("route add %s0/24 dev %s src %s%d", other.network, name, s.network, testAddress)
+	s.ip(s.router, "link set "+name+" up", route)
 	return tunnel
 }
 
