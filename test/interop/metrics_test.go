@@ -284,7 +284,8 @@ scrape_configs:
   - job_name: muster-sync
     static_configs: [{targets: [%s, %s]}]
 `, alerts, filepath.Join(cluster.Nodes[0].OperatorDir(), auth.CAFile), token.Secret,
-		strings.ReplaceAll(strings.Join(cluster.URLs(), ", "), "https://", ""), proxyAddr, failingSyncAddr, siteSyncAddr))
+		strings.ReplaceAll(strings.Join(cluster.URLs(), ", "), "https://", ""),
+		proxyAddr, failingSyncAddr, siteSyncAddr))
 	start(t, testcluster.Binary(t), "sync", "kubernetes", "prod", "--from", "http://127.0.0.1:1",
 		"--metrics-addr", failingSyncAddr, "--addr", cluster.Leader().HTTP, "--tls-dir", cluster.Leader().OperatorDir())
 	start(t, "prometheus", "--config.file", config, "--web.listen-address", prometheusAddr)

@@ -188,8 +188,8 @@ func (l *load) report(phase string, versions ...string) (o outcome) {
 	slices.SortFunc(failures, func(a, b call) int { return a.began.Compare(b.began) })
 	o.failed = len(failures)
 	o.outage = failures[o.failed-1].began.Sub(failures[0].began).Round(time.Millisecond)
-	l.t.Logf("%s: %d of %d calls failed within %s; the first: %v",
-		phase, o.failed, len(calls), o.outage, failures[0].err)
+	l.t.Logf("%s: %d of %d calls failed within %s; the first: %v\nthe last: %v",
+		phase, o.failed, len(calls), o.outage, failures[0].err, failures[o.failed-1].err)
 	return o
 }
 
