@@ -57,7 +57,7 @@ const (
 
 // Source calls update with a complete list or with an error, whenever it has read its entries. It
 // reads them at least every [ListInterval], even if they have not changed. It returns nil when ctx
-// ends, or an error to end the sync.
+// ends, or an error to end the sync. Only with a [StaleError] does it pass both a list and an error.
 type Source func(ctx context.Context, update func([]Entry, error)) error
 
 // StaleError comes with a list that a [Source] has made from older or incomplete data. The source counts

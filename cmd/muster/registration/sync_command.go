@@ -83,7 +83,8 @@ func (f *syncFlags) syncOnce(ctx context.Context, p *cli.Program, ownerName stri
 		}
 	}
 	p.Hintf("the owner is %s", owner.Name)
-	if len(plan) == 0 && (f.remove || !registrar.MayBeEmpty(owner.Name)) {
+	expectsInstances := f.remove || !registrar.MayBeEmpty(owner.Name)
+	if len(plan) == 0 && expectsInstances {
 		p.Hintf("no instance was found; if you expected some, check the owner and the flags")
 	}
 	return printDifference(p, files.Result{Instances: plan}, files.Options{Prune: true, DryRun: f.dryRun})
