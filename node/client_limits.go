@@ -8,6 +8,7 @@ import (
 	"math"
 	"net"
 	"runtime"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -196,12 +197,18 @@ func (n *Node) compute(ctx context.Context, c Caller, maxWait time.Duration, wor
 }
 
 // CompileFilter is [registry.CompileFilter] subject to the caller's CPU and memory limits.
-func (n *Node) CompileFilter(ctx context.Context, c Caller, expression string) (filter *registry.Filter, err error) {
-	err = n.Compute(ctx, c, func(context.Context) error {
-		if filter, err = registry.CompileFilter(expression); err != nil {
+// Callers with the same expression usually share the result.
+func (n *Node) CompileFilter(ctx context.Context, c Caller, expression string) (*registry.Filter, error) {
+	filter, found := n.filters.Get(expression)
+	if !found {
+		err := n.Compute(ctx, c, func(context.Context) (err error) {
+			filter, err = registry.CompileFilter(strings.Clone(expression))
 			return err
+		})
+		if err != nil {
+			return nil, err
 		}
-		return c.Reserve(nil, filter.Size())
-	})
-	return filter, err
+		n.filters.Add(filter.String(), filter)
+	}
+	return filter, c.Reserve(nil, filter.Size())
 }

@@ -42,14 +42,16 @@ func TestSlowFiltersDelayOnlyTheirClient(t *testing.T) {
 		for _, c := range []struct {
 			name   string
 			caller node.Caller
+			filter string
 			wait   time.Duration
 		}{
-			{"another client", node.Caller{Address: "127.0.0.1"}, 0},
-			{"heartbeats of the same client", heartbeats, 0},
-			{"the same client", greedy, 4 * time.Second},
+			{"another client", node.Caller{Address: "127.0.0.1"}, "port == 1", 0},
+			{"heartbeats of the same client", heartbeats, "port == 2", 0},
+			{"a filter that was compiled before", greedy, "port == 1", 0},
+			{"the same client", greedy, "port == 3", 4 * time.Second},
 		} {
 			start := time.Now()
-			if _, err := n.CompileFilter(t.Context(), c.caller, "port == 80"); err != nil ||
+			if _, err := n.CompileFilter(t.Context(), c.caller, c.filter); err != nil ||
 				time.Since(start) != c.wait {
 				t.Errorf("%s: %v after %s, want success after %s", c.name, err, time.Since(start), c.wait)
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/node/drain"
+	"github.com/musterhq/muster/node/filtercache"
 	"github.com/musterhq/muster/node/incident"
 	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/registry"
@@ -80,6 +81,7 @@ type Node struct {
 	callMonitor *calls.Monitor
 	rollouts    *rollout.Controller
 	limits      *limits
+	filters     filtercache.Cache[string, *registry.Filter] // by expression
 
 	memberCache atomic.Pointer[memberList]
 

@@ -16,11 +16,14 @@ import (
 //
 // Fields have their JSON names. Durations are strings in the form of [Duration.String]. A missing
 // metadata key, or a field of a missing lease, is not equal to any value. A Filter is safe for
-// concurrent use, but evaluates one instance at a time.
+// concurrent use.
 type Filter struct {
-	mu        sync.Mutex // go-bexpr caches regular expressions without a lock.
 	evaluator *bexpr.Evaluator
 	size      int
+
+	// copies is nil unless the expression has a regular expression. go-bexpr caches those without a
+	// lock, so each concurrent match needs an evaluator of its own.
+	copies *sync.Pool
 }
 
 // CompileFilter compiles an expression. It returns an [InvalidError] for bad syntax, unknown
@@ -43,8 +46,7 @@ func CompileFilter(expression string) (*Filter, error) {
 	if err != nil {
 		return nil, invalid("filter", "%v", err)
 	}
-	evaluator, err := bexpr.CreateEvaluator(expression,
-		bexpr.WithMaxExpressions(maxFilterSteps), bexpr.WithHookFn(filterValue))
+	evaluator, err := newEvaluator(expression)
 	if err != nil {
 		return nil, invalid("filter", "%v", err)
 	}
@@ -54,7 +56,19 @@ func CompileFilter(expression string) (*Filter, error) {
 		instructionBytes = 128 // for each instruction of a regular expression
 	)
 	size := syntaxTreeBytes*len(expression) + instructionBytes*cost.instructions
-	return &Filter{evaluator: evaluator, size: size}, nil
+	f := &Filter{evaluator: evaluator, size: size}
+	if cost.instructions > 0 {
+		f.copies = &sync.Pool{New: func() any {
+			another, _ := newEvaluator(expression) // It has succeeded before.
+			return another
+		}}
+		f.copies.Put(evaluator)
+	}
+	return f, nil
+}
+
+func newEvaluator(expression string) (*bexpr.Evaluator, error) {
+	return bexpr.CreateEvaluator(expression, bexpr.WithMaxExpressions(maxFilterSteps), bexpr.WithHookFn(filterValue))
 }
 
 // Size returns the estimated memory of the filter in bytes.
@@ -66,9 +80,12 @@ func (f *Filter) String() string { return f.evaluator.Expression() }
 // Match reports whether the expression is true for an instance. It is false if the expression can't
 // be evaluated, for example because it refers to the second check of an instance with one check.
 func (f *Filter) Match(i *Instance) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	matches, err := f.evaluator.Evaluate(i)
+	evaluator := f.evaluator
+	if f.copies != nil {
+		evaluator = f.copies.Get().(*bexpr.Evaluator)
+		defer f.copies.Put(evaluator)
+	}
+	matches, err := evaluator.Evaluate(i)
 	return err == nil && matches
 }
 

@@ -29,7 +29,23 @@ const (
 // expression, and this file evaluates it.
 type filter struct {
 	holds        func(reflect.Value) bool
-	instructions int
+	length       int // of the expression
+	instructions int // of its regular expressions
+}
+
+// filterKey determines a [filter].
+type filterKey struct {
+	expression string
+	element    reflect.Type
+}
+
+// Size returns the estimated memory of the filter in bytes.
+func (f *filter) Size() int {
+	const (
+		syntaxTreeBytes  = 16  // for each byte of the expression
+		instructionBytes = 128 // for each instruction of a regular expression
+	)
+	return syntaxTreeBytes*f.length + instructionBytes*f.instructions
 }
 
 // matches reports whether an element matches. A nil filter matches every element.
@@ -43,18 +59,22 @@ func takeFilter[T any](c *call) error {
 	if expression == "" {
 		return nil
 	}
-	return c.compute(func(context.Context) (err error) {
-		if c.filter, err = compileFilter(expression, reflect.TypeFor[T]()); err != nil {
-			return refuse(http.StatusInternalServerError, "Failed to create boolean expression evaluator: %v", err)
+	key := filterKey{expression: strings.Clone(expression), element: reflect.TypeFor[T]()}
+	compiled, found := c.filters.Get(key)
+	if !found {
+		err := c.compute(func(context.Context) (err error) {
+			if compiled, err = compileFilter(key.expression, key.element); err != nil {
+				return refuse(http.StatusInternalServerError, "Failed to create boolean expression evaluator: %v", err)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
 		}
-
-		// These are estimates of the memory that the compiled filter takes.
-		const (
-			syntaxTreeBytes  = 16  // for each byte of the expression
-			instructionBytes = 128 // for each instruction of a regular expression
-		)
-		return c.caller.Reserve(nil, syntaxTreeBytes*len(expression)+instructionBytes*c.filter.instructions)
-	})
+		c.filters.Add(key, compiled)
+	}
+	c.filter = compiled
+	return c.caller.Reserve(nil, compiled.Size())
 }
 
 func compileFilter(expression string, element reflect.Type) (*filter, error) {
@@ -65,7 +85,7 @@ func compileFilter(expression string, element reflect.Type) (*filter, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w; a filter may have about three levels of parentheses", err)
 	}
-	f := &filter{}
+	f := &filter{length: len(expression)}
 	f.holds, err = f.compile(parsed, element)
 	return f, err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/filtercache"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -18,6 +19,7 @@ type API struct {
 	dnsAddr string
 	keyLog  *slog.Logger
 	routes  map[string][]Route // by the first part of the path
+	filters filtercache.Cache[filterKey, *filter]
 }
 
 // New returns the API of a node. dnsAddr is the address of the node's DNS server, or "" if it has
