@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/cluster/rpc"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -31,9 +32,11 @@ const (
 	// multiplier.
 	pollTimeout = 100 * time.Millisecond
 
-	// probeInterval is the pause between two probes of a leader. The kernel closes the sockets of a
-	// process one by one, so the port may be open for a moment after the connections have ended.
-	probeInterval = 5 * time.Millisecond
+	// The pause between two probes of a leader doubles from firstProbePause to probeInterval. The
+	// kernel closes the sockets of a process one by one, so the first probe often meets a connection
+	// that is about to end. That lasts less than a millisecond.
+	firstProbePause = 500 * time.Microsecond
+	probeInterval   = 5 * time.Millisecond
 )
 
 // leaderTerm names a leader by its Raft id and its term.
@@ -167,8 +170,9 @@ func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse
 	if err := n.Diverged(); err != nil {
 		return pollResponse{}, err
 	}
+	pauses := backoff.New(firstProbePause, probeInterval).WithJitter(0)
 	for n.raft.CurrentTerm() <= l.Term && !n.isGone(ctx, l.Leader) {
-		if !concurrent.Sleep(ctx, probeInterval) {
+		if !pauses.Wait(ctx) {
 			return pollResponse{}, ctx.Err()
 		}
 	}
