@@ -132,6 +132,7 @@ func (c Config) raftConfig(raftID string, skipSnapshot bool, log *slog.Logger) *
 	config.HeartbeatTimeout = workaround.HeartbeatTimeout * time.Duration(c.Multiplier)
 	config.ElectionTimeout = workaround.ElectionTimeout * time.Duration(c.Multiplier)
 	config.LeaderLeaseTimeout = workaround.LeaderLeaseTimeout * time.Duration(c.Multiplier)
+	config.CommitTimeout = commitTimeout
 	config.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultSnapshotThreshold)
 	config.TrailingLogs = cmp.Or(c.TrailingLogs, defaultTrailingLogs)
 	if c.SnapshotThreshold > 0 {

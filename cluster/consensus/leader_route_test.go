@@ -148,7 +148,7 @@ func TestRequestPassesOneOtherNodeAtMost(t *testing.T) {
 		cutOff, between := c.others(leader)[0], c.others(leader)[1]
 		w.Disconnect(cutOff.config.Name, leader.config.Name)
 		cutOff.waitForError(cutOff.FollowError, "through "+between.config.Name)
-		request := relayed{name: string(callReadIndex)}
+		request := relayed{name: string(callLeaderIndex)}
 		if _, err := callRelay.Call(testContext(t), between.peers, cutOff.RaftID(), request); !errors.Is(err,
 			fault.ErrNotLeader) {
 			t.Errorf("a node without a connection to the leader returned %v, want ErrNotLeader", err)

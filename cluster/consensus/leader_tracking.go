@@ -166,6 +166,7 @@ func (n *Node) becomeReady(ctx context.Context) {
 			term := n.Term()
 			if err := n.await(ctx, n.raft.Barrier(enqueueTryTimeout)); err == nil {
 				n.readyTerm.Store(term)
+				n.notifier.wake() // The barrier may have committed entries of earlier terms.
 				concurrent.Notify(n.elected)
 			} else if !concurrent.Sleep(ctx, leaderRetryInterval) {
 				return

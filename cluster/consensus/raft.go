@@ -110,7 +110,11 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	// can be.
 	n.forwards = newBatcher(n.forward, api.MaxOperations, queueBytes, "for the leader")
 
-	n.notifier = &commitNotifier{node: n, pending: make(chan raft.Log, 1)}
+	n.notifier = &commitNotifier{
+		node:          n,
+		due:           make(chan struct{}, 1),
+		appendEntries: n.transport.SendCommitNotice,
+	}
 	n.stepDown = &stepDownMonitor{
 		cluster:      n,
 		checkCanLead: c.CheckCanLead,

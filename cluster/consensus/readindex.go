@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	callTerm        rpc.Method[rpc.None, uint64]       = "term"
-	callReadIndex   rpc.Method[rpc.None, confirmation] = "read-index"
-	callLeaderIndex rpc.Method[rpc.None, uint64]       = "leader-index" // returns the applied index of the leader
+	callTerm        rpc.Method[rpc.None, uint64]     = "term"
+	callReadIndex   rpc.Method[uint64, confirmation] = "read-index"   // The argument is the caller's commit index.
+	callLeaderIndex rpc.Method[rpc.None, uint64]     = "leader-index" // returns the applied index of the leader
 )
 
 const (
@@ -104,7 +104,7 @@ func (n *Node) confirm(ctx context.Context) (confirmation, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.Scaled(readIndexWait))
 	defer cancel()
 	applied := n.config.Machine.Applied()
-	c, err := callReadIndex.Send(ctx, n.CallLeaderIdempotent, rpc.None{})
+	c, err := callReadIndex.Send(ctx, n.CallLeaderIdempotent, n.raft.CommitIndex())
 	if err != nil {
 		return confirmation{}, noLeaderError(n.WriteError(), "has confirmed a read")
 	}
@@ -143,7 +143,14 @@ func (n *Node) handleLeaderIndex(context.Context, rpc.None) (uint64, error) {
 	return n.config.Machine.Applied(), nil
 }
 
-func (n *Node) handleReadIndex(ctx context.Context, _ rpc.None) (confirmation, error) {
+func (n *Node) handleReadIndex(ctx context.Context, callerCommitted uint64) (confirmation, error) {
+	if callerCommitted < n.raft.CommitIndex() {
+		n.notifier.wake() // The caller waits for this index next. After a restart, it has had no notice.
+	}
+	return n.awaitConfirmation(ctx)
+}
+
+func (n *Node) awaitConfirmation(ctx context.Context) (confirmation, error) {
 	c, err := n.reads.confirmations.ask(ctx)
 	if err != nil {
 		return c, fault.ErrNotLeader // There may be another leader, or this one may be confirmed soon.
@@ -154,7 +161,7 @@ func (n *Node) handleReadIndex(ctx context.Context, _ rpc.None) (confirmation, e
 // ConfirmLeadership returns [fault.ErrNotLeader] unless a majority confirms after the call that
 // this node is the leader.
 func (n *Node) ConfirmLeadership(ctx context.Context) error {
-	_, err := n.handleReadIndex(ctx, rpc.None{})
+	_, err := n.awaitConfirmation(ctx)
 	return err
 }
 

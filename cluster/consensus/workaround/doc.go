@@ -22,6 +22,7 @@
 //	slow_candidate.go               a candidate whose votes arrive late keeps the others from starting an election
 //	slow_link_deadlines.go          a large message never passes a slow link
 //	election_timeouts.go    634     a short pause of the leader causes an election
+//	commit_notices.go               a notice of a commit takes the connection that a heartbeat needs
 //	resign.go                       a leader whose heartbeats pass can't step down without a successor
 //
 // Most pieces belong to [Transport], which sees every message between this node's Raft and the

@@ -73,6 +73,11 @@ func (t *Transport) hasWholeLog(header raft.RPCHeader, term uint64, to raft.Serv
 	// A request without entries succeeds if the receiver has the previous entry.
 	request := &raft.AppendEntriesRequest{RPCHeader: header, Term: term, PrevLogEntry: last, PrevLogTerm: term}
 	var response raft.AppendEntriesResponse
-	err := t.NetworkTransport.AppendEntries(to.ID, to.Address, request, &response)
+	var err error
+	for range maxPool + 1 { // If the voter has just restarted, the connections in the pool are closed.
+		if err = t.NetworkTransport.AppendEntries(to.ID, to.Address, request, &response); err == nil {
+			break
+		}
+	}
 	return response.Success, err
 }

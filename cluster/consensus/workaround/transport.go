@@ -2,6 +2,7 @@ package workaround
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"strconv"
@@ -30,10 +31,14 @@ type Config struct {
 	MayCampaign func() bool
 }
 
+// maxPool is how many idle connections to each node the transport keeps.
+const maxPool = 3
+
 // Transport is a [raft.NetworkTransport] that corrects what Raft sends and receives. It does not
 // change the protocol of hashicorp/raft on the network. Its methods can be called concurrently.
 type Transport struct {
 	*raft.NetworkTransport
+	notices *raft.NetworkTransport // see [Transport.SendCommitNotice]
 
 	config  Config
 	raft    *raft.Raft    // set by Start
@@ -55,6 +60,7 @@ type Transport struct {
 func NewTransport(c Config) *Transport {
 	t := &Transport{
 		config:     c,
+		notices:    newSendingTransport(c),
 		started:    make(chan struct{}),
 		heartbeats: make(chan raft.RPC, 1),
 		snapshots:  make(chan raft.RPC),
@@ -63,7 +69,7 @@ func NewTransport(c Config) *Transport {
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:  deadlineLayer{c.Stream},
-		MaxPool: 3,
+		MaxPool: maxPool,
 		Logger:  c.Logger,
 
 		// This turns pipelining off. In raft v1.8.0, a pipeline can get stuck if a follower rejects
@@ -85,7 +91,7 @@ func (t *Transport) Start(r *raft.Raft) {
 // Close implements [raft.WithClose]. It can be called more than once.
 func (t *Transport) Close() error {
 	t.cancel()
-	return t.NetworkTransport.Close()
+	return errors.Join(t.NetworkTransport.Close(), t.notices.Close())
 }
 
 // Wait waits for the goroutines of a closed transport.
