@@ -27,7 +27,7 @@ func (m *Machine) RecentlyRestored() bool { return m.current.Load().Restore().La
 func (m *Machine) SettleRestores(ctx context.Context, proposeAsLeader Propose) {
 	var index uint64
 	var since time.Time // when the restore at index was seen first
-	for concurrent.Sleep(ctx, settleCheckInterval) {
+	for concurrent.SleepAligned(ctx, settleCheckInterval) {
 		last := m.current.Load().Restore().LastResult()
 		if last.Index != index {
 			index = last.Index

@@ -28,10 +28,11 @@ func (s *Server) createChecker() {
 	})
 
 	s.checker = check.NewChecker(check.Config{
-		Name:    s.config.ID,
-		Cluster: s.member,
-		Prober:  memberProber{server: s},
-		Peers:   s.member.ActiveNodes,
+		Name:         s.config.ID,
+		Cluster:      s.member,
+		Prober:       memberProber{server: s},
+		Peers:        s.member.ActiveNodes,
+		PeersChanged: s.member.Table.Changed,
 	})
 	check.CallConfirm.Handle(s.member, s.checker.HandleConfirm)
 	check.CallResponses.Handle(s.member, s.checker.HandleResponses)

@@ -78,7 +78,7 @@ func (s *Server) URL() string {
 
 // reloadTLS reloads the TLS directory of a secure node at intervals, until ctx ends.
 func (s *Server) reloadTLS(ctx context.Context) {
-	for s.tls != nil && concurrent.Sleep(ctx, auth.ReloadInterval) {
+	for s.tls != nil && concurrent.SleepAligned(ctx, auth.ReloadInterval) {
 		if s.tls.Reload(s.config.Logger) {
 			s.fail("use the new gossip keys", s.member.Gossip.UpdateKeys())
 		}

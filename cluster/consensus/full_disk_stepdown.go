@@ -55,7 +55,7 @@ type stepDownMonitor struct {
 func (m *stepDownMonitor) run(ctx context.Context) {
 	for {
 		select {
-		case <-time.After(canLeadInterval):
+		case <-time.After(concurrent.AlignedDelay(canLeadInterval)):
 		case <-m.refused:
 		case <-ctx.Done():
 			return

@@ -50,7 +50,7 @@ func (n *Node) logLimit() (bytes int64, snapshot uint64) {
 // while the log grows by the other half. If the entries after the newest snapshot alone reach the
 // limit, the leader refuses large writes. A node also takes a snapshot to replace a corrupted one.
 func (n *Node) limitLog(ctx context.Context) {
-	for concurrent.Sleep(ctx, logCheckInterval) {
+	for ctx.Err() == nil {
 		limit, snapshot := n.logLimit()
 		if n.storage.TrimLog(limit) != nil {
 			return // The storage has reported the error, and the process exits.
@@ -64,7 +64,8 @@ func (n *Node) limitLog(ctx context.Context) {
 
 		select {
 		case <-n.logGrown:
-		case <-time.After(idleLogCheckInterval):
+			concurrent.Sleep(ctx, logCheckInterval)
+		case <-time.After(concurrent.AlignedDelay(idleLogCheckInterval)):
 		case <-ctx.Done():
 		}
 	}

@@ -52,7 +52,7 @@ type resignationMonitor struct {
 
 func (m *resignationMonitor) run(ctx context.Context) {
 	m.pauses = backoff.New(minResignationPause, maxResignationPause).WithJitter(0)
-	for concurrent.Sleep(ctx, canLeadInterval) {
+	for concurrent.SleepAligned(ctx, canLeadInterval) {
 		m.node.sampleCommits()
 		if m.node.suspectsOwnLeadership() {
 			m.considerResigning(ctx)

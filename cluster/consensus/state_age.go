@@ -41,7 +41,7 @@ func (n *Node) TargetIndex() uint64 {
 }
 
 // keepFresh requests read indexes until ctx ends: often until the node has caught up, then at
-// intervals.
+// intervals. Nodes whose clocks agree ask together, so the leader needs fewer confirmations.
 func (n *Node) keepFresh(ctx context.Context) {
 	for n.excluded() == nil {
 		n.refresh(ctx)
@@ -49,7 +49,7 @@ func (n *Node) keepFresh(ctx context.Context) {
 		if _, caughtUp := n.Age(); !caughtUp {
 			interval = leaderRetryInterval
 		}
-		if !concurrent.Sleep(ctx, interval) {
+		if !concurrent.SleepAligned(ctx, interval) {
 			return
 		}
 	}

@@ -114,7 +114,7 @@ func (m *Manager) Removed() error {
 // and again if it exited. Leaders do not tell the members that they remove, so a node without a
 // leader asks the other nodes.
 func (m *Manager) watchRemoval(ctx context.Context) {
-	for m.Removed() == nil && concurrent.Sleep(ctx, peer.StatusInterval) {
+	for m.Removed() == nil && concurrent.SleepAligned(ctx, peer.StatusInterval) {
 		leader, _ := m.raft.Leader()
 		lacksLeader := leader == "" && m.JoinedCluster() != ""
 		shouldAsk := lacksLeader && time.Since(m.raft.LeaderSince()) > peer.StatusInterval

@@ -80,7 +80,7 @@ func (m *Manager) watchVote(ctx context.Context) {
 			cancel()
 			m.voteConfirmed.Store(err == nil && role == roleVoter)
 		}
-		if !concurrent.Sleep(ctx, interval) {
+		if !concurrent.SleepAligned(ctx, interval) {
 			return
 		}
 	}

@@ -127,7 +127,7 @@ func (t *Table) Run(ctx context.Context) {
 		}
 		select {
 		case <-t.wake:
-		case <-time.After(StatusInterval):
+		case <-time.After(concurrent.AlignedDelay(StatusInterval)):
 		case <-ctx.Done():
 		}
 	}

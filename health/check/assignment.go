@@ -5,14 +5,10 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/rendezvous"
 )
-
-// peersInterval is how often a node reads [Config.Peers].
-const peersInterval = 500 * time.Millisecond
 
 // assignment assigns each instance to a node by rendezvous hashing. Nodes may see different peers
 // for a short time. Then an instance is checked twice, or its checks pause for a few seconds.
@@ -61,8 +57,12 @@ func (a *assignment) others(service, id string) []string {
 
 // watchPeers reassigns the instances when nodes start or stop responding, until ctx ends.
 func (c *Checker) watchPeers(ctx context.Context) {
-	for concurrent.Sleep(ctx, peersInterval) {
+	for {
+		changed := c.config.PeersChanged()
 		c.updatePeers()
+		if !concurrent.Receive(ctx, changed) {
+			return
+		}
 	}
 }
 

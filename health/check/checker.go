@@ -30,8 +30,12 @@ type Cluster interface {
 type Config struct {
 	Name    string // the name of this node, as users see it
 	Cluster Cluster
-	Peers   func() []string // returns the Raft IDs of the other nodes that can run checks now
 	Prober  Prober
+
+	// Peers returns the Raft IDs of the other nodes that can run checks now. PeersChanged returns a
+	// channel that is closed when they may have changed.
+	Peers        func() []string
+	PeersChanged func() <-chan struct{}
 }
 
 // Checker runs the checks that are assigned to this node and reports status changes to the leader.

@@ -68,7 +68,7 @@ func runCluster(t *testing.T, nodes int, test func(c *testCluster)) {
 		}
 		var running sync.WaitGroup
 		for id, n := range c.nodes {
-			n.checker = NewChecker(Config{Name: id, Cluster: n, Peers: n.peers, Prober: n})
+			n.checker = NewChecker(Config{Name: id, Cluster: n, Peers: n.peers, PeersChanged: nextStatus, Prober: n})
 			n.evaluator = NewEvaluator(EvaluatorConfig{
 				Term: n.leading, State: c.current, History: c.transitionsOf, Propose: n.propose,
 			})
@@ -247,6 +247,13 @@ func (n *testNode) leading() (uint64, error) {
 		return 0, errors.New("not the leader")
 	}
 	return n.term, nil
+}
+
+// nextStatus returns a channel that is closed when the table of peers has asked the nodes again.
+func nextStatus() <-chan struct{} {
+	asked := make(chan struct{})
+	time.AfterFunc(500*time.Millisecond, func() { close(asked) })
+	return asked
 }
 
 func (n *testNode) peers() (peers []string) {

@@ -155,9 +155,10 @@ func TestStartingNodeRunsNoCheckBeforeItKnowsItsPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		peers := make(chan []string)
 		c := NewChecker(Config{
-			Cluster: &testNode{id: "n1", testCluster: &testCluster{}},
-			Peers:   func() []string { return <-peers },
-			Prober:  proberFunc(func(probe.Target) probe.Result { return passed }),
+			Cluster:      &testNode{id: "n1", testCluster: &testCluster{}},
+			Peers:        func() []string { return <-peers },
+			PeersChanged: nextStatus,
+			Prober:       proberFunc(func(probe.Target) probe.Result { return passed }),
 		})
 		i := registry.Instance{Service: "web", ID: "w1", Checks: []registry.Check{tcpCheck()}}
 		c.SetInstances(slices.Values([]*registry.Instance{new(i.Normalize())}))

@@ -3,7 +3,8 @@ package lease
 import "time"
 
 const (
-	// Tick is the resolution of lease timers, and how often the leader must call [Lessor.due].
+	// Tick is the resolution of lease timers, and how often the leader must call [Lessor.due] if
+	// there are leases.
 	Tick = 50 * time.Millisecond
 
 	// maxStep is the longest time that the clock counts between two readings.

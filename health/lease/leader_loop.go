@@ -37,6 +37,10 @@ const (
 	// [Manager.Run].
 	maxWaitingRevivals = 64
 
+	// idleTick replaces [Tick] while there is no lease. The leader then only has to notice the end
+	// of its term.
+	idleTick = time.Second
+
 	// proposalTimeout limits how long a proposal waits for its commit.
 	// Then its leases become due again.
 	proposalTimeout = 5 * time.Second
@@ -149,8 +153,14 @@ func (m *Manager) lead(ctx context.Context, term uint64) {
 		for _, node := range m.newForwarders() {
 			running.Go(func() { m.watchForwarder(ctx, node) })
 		}
+
+		tick := ticker.C
+		if m.lessor.isEmpty() {
+			tick = time.After(concurrent.AlignedDelay(idleTick))
+		}
 		select {
-		case <-ticker.C:
+		case <-tick:
+		case <-m.lessor.gotFirstLease:
 		case r := <-m.revivals:
 			running.Go(func() { m.commit(ctx, r.term, r.ops) })
 		case <-ctx.Done():

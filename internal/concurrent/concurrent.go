@@ -80,6 +80,21 @@ func Receive[T any](ctx context.Context, from <-chan T) bool {
 	}
 }
 
+// AlignedDelay returns the time until the wall clock shows the next multiple of interval. That is
+// more than 0, and at most interval.
+//
+// Loops that wait for it wake their process together. In an idle process, waking up costs more CPU
+// time than what the loops do.
+func AlignedDelay(interval time.Duration) time.Duration {
+	now := time.Now()
+	return now.Truncate(interval).Add(interval).Sub(now)
+}
+
+// SleepAligned is like [Sleep] for the result of [AlignedDelay].
+func SleepAligned(ctx context.Context, interval time.Duration) bool {
+	return Sleep(ctx, AlignedDelay(interval))
+}
+
 // Sleep waits for d and returns true. If ctx ends first, Sleep returns false immediately.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	if d <= 0 { // In Go 1.26, timers that are already due can crash the race detector in tests with virtual time.

@@ -71,3 +71,16 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 		}
 	})
 }
+
+func TestLoopsThatStartApartTickTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for start, want := range map[time.Duration]time.Duration{0: 1000, 1: 999, 999: 1} {
+			time.Sleep(start * time.Millisecond)
+			began := time.Now()
+			SleepAligned(t.Context(), time.Second)
+			if took := time.Since(began); took != want*time.Millisecond {
+				t.Errorf("%d ms after a tick, the sleep took %s, want %d ms", start, took, want)
+			}
+		}
+	})
+}

@@ -58,7 +58,7 @@ func NewController(config Config) *Controller {
 func (c *Controller) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for concurrent.Sleep(ctx, pollInterval) {
+	for concurrent.SleepAligned(ctx, pollInterval) {
 		term := c.config.LeaderTerm()
 		if term == 0 {
 			continue

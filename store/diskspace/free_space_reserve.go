@@ -71,7 +71,7 @@ func newMonitor(
 // If a measurement fails, the previous one stays valid.
 func (m *Monitor) Run(ctx context.Context) {
 	failing := false
-	for concurrent.Sleep(ctx, interval) {
+	for concurrent.SleepAligned(ctx, interval) {
 		err := m.update()
 		if err != nil && !failing {
 			m.logger.Error("can't measure the free disk space", "error", err)
