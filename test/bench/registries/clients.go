@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -60,8 +61,11 @@ type phase struct {
 	connections, elections, expired int
 }
 
-// measureFleet starts clients on an empty cluster, and takes them through all phases.
-func measureFleet(ctx context.Context, c *cluster, clients int, minute time.Duration) (r fleetResult, err error) {
+// measureFleet starts clients on an empty cluster, and takes them through the selected phases. It
+// ends early if clients are missing after a phase.
+func measureFleet(
+	ctx context.Context, c *cluster, clients int, minute time.Duration, phases *regexp.Regexp,
+) (r fleetResult, err error) {
 	f := &fleet{cluster: c, clients: clients, minute: minute}
 	defer func() {
 		for _, w := range f.workers {
@@ -71,17 +75,25 @@ func measureFleet(ctx context.Context, c *cluster, clients int, minute time.Dura
 	if r.coldStart, err = f.measurePhase(ctx, "cold start", f.startClients); err != nil || r.coldStart.missing > 0 {
 		return r, err
 	}
-	if r.restElections, err = f.electionsDuring(func() error { return f.measureRest(ctx, &r) }); err != nil {
-		return r, err
+	if phases.MatchString("at rest") {
+		if r.restElections, err = f.electionsDuring(func() error { return f.measureRest(ctx, &r) }); err != nil {
+			return r, err
+		}
 	}
-	if r.drainElections, err = f.electionsDuring(func() error { return f.measureDrain(ctx, &r) }); err != nil {
-		return r, err
+	if phases.MatchString("drain") {
+		if r.drainElections, err = f.electionsDuring(func() error { return f.measureDrain(ctx, &r) }); err != nil {
+			return r, err
+		}
 	}
-	if r.outage, err = f.measurePhase(ctx, "outage", f.restartNodes); err != nil || r.outage.missing > 0 {
-		return r, err
+	if phases.MatchString("outage") {
+		if r.outage, err = f.measurePhase(ctx, "outage", f.restartNodes); err != nil || r.outage.missing > 0 {
+			return r, err
+		}
 	}
-	r.flood, err = f.measurePhase(ctx, "flood", f.floodLeader)
-	r.floodRate = float64(f.floodResponses.Load()) / (minute / 2).Seconds()
+	if phases.MatchString("flood") {
+		r.flood, err = f.measurePhase(ctx, "flood", f.floodLeader)
+		r.floodRate = float64(f.floodResponses.Load()) / (minute / 2).Seconds()
+	}
 	return r, err
 }
 

@@ -42,7 +42,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the binaries muster, etcd and floor")
 	flag.StringVar(&o.baseline, "baseline", "", "another muster binary, for one more column")
-	flag.StringVar(&o.rows, "rows", "", "regular expression that selects rows")
+	flag.StringVar(&o.rows, "rows", "", "regular expression that selects rows, or the phases after the cold start of -clients")
 	flag.StringVar(&o.systems, "systems", "",
 		"regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor; and secure, "+
 			"which is not a default")
@@ -114,6 +114,10 @@ func (o options) columns(sizes string) (columns []column, versions []*system) {
 }
 
 func runClients(ctx context.Context, o options) (err error) {
+	phases, err := regexp.Compile("(?i)" + o.rows)
+	if err != nil {
+		return err
+	}
 	began := time.Now()
 	columns, versions := o.columns(o.fleets)
 	var results []fleetResult
@@ -129,7 +133,7 @@ func runClients(ctx context.Context, o options) (err error) {
 		}
 		s.cpus = nodeCPU
 		err = errors.Join(err, withCluster(ctx, s, func(c *cluster) error {
-			r, err := measureFleet(ctx, c, clients, 240*o.duration)
+			r, err := measureFleet(ctx, c, clients, 240*o.duration, phases)
 			r.name = name + col.suffix
 			results = append(results, r)
 			return err
