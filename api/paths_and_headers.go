@@ -183,11 +183,3 @@ func Encode(v any) ([]byte, error) {
 	err := e.Encode(v)
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
 }
-
-// MaxHeaderBytes limits the URL and the headers of a request together.
-// With HTTP/1, the URL of a watch may be longer.
-const MaxHeaderBytes = 16 << 10
-
-// PreferHTTP2 is a name that a client can add to its protocols in a TLS handshake (ALPN). Without
-// it, a node chooses HTTP/1.1 if the client offers both versions.
-const PreferHTTP2 = "muster/prefer-h2"

@@ -100,9 +100,9 @@ type Config struct {
 	// can't be combined with Transport.
 	TLSConfig *tls.Config
 
-	// Transport sends the requests. If nil, the client uses a transport of its own. With TLS,
-	// that one needs a single HTTP/2 connection, and makes one handshake at a time, which helps if
-	// many clients start together. Nodes choose HTTP/1.1 for other transports that offer it.
+	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1.
+	// Only that one limits the dials to each node, which helps if many clients start together. A
+	// transport with HTTP/2 needs pings to notice dead connections: see [http.HTTP2Config].
 	Transport http.RoundTripper
 }
 

@@ -13,7 +13,7 @@ import (
 // Both are nil if a test calls the handler directly.
 type connection struct {
 	counted  *quota.Conn
-	batching *batchingConn // nil without TLS, and with HTTP/2
+	batching *batchingConn // nil without TLS
 }
 
 func layersOf(conn net.Conn) (c connection) {
@@ -34,13 +34,6 @@ type connectionKey struct{}
 func withConnection(_ context.Context, conn net.Conn) context.Context {
 	layers := layersOf(conn)
 	return context.WithValue(layers.counted.Context(), connectionKey{}, layers)
-}
-
-// withHTTP2Connection is like [withConnection]. A response must not collect the records of a
-// connection that it shares with others.
-func withHTTP2Connection(_ context.Context, conn net.Conn) context.Context {
-	counted := layersOf(conn).counted
-	return context.WithValue(counted.Context(), connectionKey{}, connection{counted: counted})
 }
 
 // queueHandshakes makes each TLS handshake wait in the queue for the CPUs. The wait begins when the

@@ -13,13 +13,13 @@ import (
 const (
 	maxBody      = 64 << 10 // bytes of a body
 	maxBatchBody = 1 << 20  // bytes of a body with many operations
-	maxHeader    = api.MaxHeaderBytes
+	maxHeader    = 16 << 10 // bytes of the URL and all headers
 
 	// maxWatchQuery is what the URL of a watch may add to maxHeader.
 	// It is enough for 1,000 names of 128 escaped bytes.
 	maxWatchQuery = 384 << 10
 
-	headerTimeout  = 10 * time.Second // to receive the headers
+	headerTimeout  = 5 * time.Second  // to receive the headers
 	requestTimeout = 15 * time.Second // to receive headers and body
 	idleTimeout    = 60 * time.Second // between two requests of a connection
 

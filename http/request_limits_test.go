@@ -306,7 +306,7 @@ func TestRequestEndsWhenTheNodeClosesItsConnection(t *testing.T) {
 		_, _ = conn.Write([]byte("G")) // After a byte of the next request, net/http stops reading.
 		synctest.Wait()
 		n.wantMetrics(map[string]string{"muster_http_requests_in_flight": "2"}) // with the request for the metrics
-		_ = n.server.http1.Close()
+		_ = n.server.http.Close()
 		synctest.Wait()
 		n.wantMetrics(map[string]string{"muster_http_requests_in_flight": "1"})
 	})

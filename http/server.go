@@ -14,7 +14,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster/http/consul"
@@ -57,10 +56,7 @@ type Config struct {
 // Server serves the API of one node.
 type Server struct {
 	handler *handler
-	http1   *nethttp.Server // also does the TLS handshakes
-
-	http2      *nethttp.Server
-	http2Conns *concurrent.ConnQueue
+	http    *nethttp.Server
 }
 
 // New returns a server that does not listen yet.
@@ -89,25 +85,26 @@ func New(c Config) (*Server, error) {
 
 	// Package net/http logs each failed TLS handshake, so the rate of its log is limited.
 	errorLog := slog.NewLogLogger(ratelog.New(c.Logger).Handler(), slog.LevelWarn)
-	http1 := &nethttp.Server{
-		Handler:           handler,
-		ConnContext:       withConnection,
-		ConnState:         trackIdle,
-		ReadHeaderTimeout: headerTimeout,
-		ReadTimeout:       requestTimeout,
-		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    maxHeader + maxWatchQuery,
-		ErrorLog:          errorLog,
+	return &Server{
+		handler: handler,
+		http: &nethttp.Server{
+			Handler:           handler,
+			ConnContext:       withConnection,
+			ConnState:         trackIdle,
+			ReadHeaderTimeout: headerTimeout,
+			ReadTimeout:       requestTimeout,
+			IdleTimeout:       idleTimeout,
+			MaxHeaderBytes:    maxHeader + maxWatchQuery,
+			ErrorLog:          errorLog,
 
-		// This limits what net/http writes itself, such as 100 Continue.
-		// Our responses renew the deadline.
-		WriteTimeout: responseTimeout,
+			// This limits what net/http writes itself, such as 100 Continue.
+			// Our responses renew the deadline.
+			WriteTimeout: responseTimeout,
 
-		// net/http would respond to OPTIONS * without our headers.
-		DisableGeneralOptionsHandler: true,
-	}
-	http2, http2Conns := newHTTP2Server(http1)
-	return &Server{handler: handler, http1: http1, http2: http2, http2Conns: http2Conns}, nil
+			// net/http would respond to OPTIONS * without our headers.
+			DisableGeneralOptionsHandler: true,
+		},
+	}, nil
 }
 
 // Handler returns the API as a handler.
@@ -123,12 +120,11 @@ func (s *Server) ServeTLS(l net.Listener, config *tls.Config) error {
 		Listener: s.handler.node.LimitConnections(l),
 		batches:  semaphore.NewWeighted(maxBatches),
 	}
-	go func() { _ = s.http2.Serve(s.http2Conns) }() // Only the shutdown ends it.
-	return s.serve(tls.NewListener(l, offerHTTP2(queueHandshakes(config))))
+	return s.serve(tls.NewListener(l, queueHandshakes(config)))
 }
 
 func (s *Server) serve(l net.Listener) error {
-	if err := s.http1.Serve(l); !errors.Is(err, nethttp.ErrServerClosed) {
+	if err := s.http.Serve(l); !errors.Is(err, nethttp.ErrServerClosed) {
 		return fmt.Errorf("http: serve on %s: %w", l.Addr(), err)
 	}
 	return nil
@@ -139,11 +135,8 @@ func (s *Server) serve(l net.Listener) error {
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.handler.node.BeginShutdown()
 	concurrent.Sleep(ctx, shutdownDelay)
-	var stopping errgroup.Group
-	stopping.Go(func() error { return s.http1.Shutdown(ctx) })
-	stopping.Go(func() error { return s.http2.Shutdown(ctx) })
-	if err := stopping.Wait(); err != nil {
-		return errors.Join(fmt.Errorf("http: requests were interrupted: %w", err), s.http1.Close(), s.http2.Close())
+	if err := s.http.Shutdown(ctx); err != nil {
+		return errors.Join(fmt.Errorf("http: requests were interrupted: %w", err), s.http.Close())
 	}
 	return nil
 }

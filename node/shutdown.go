@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // ErrShuttingDown is the error of calls that [Node.BeginShutdown] has ended.
@@ -19,8 +18,8 @@ func (n *Node) BeginShutdown() { n.beginShutdown() }
 func (n *Node) ShuttingDown() bool { return n.shutdown.Err() != nil }
 
 // OnShutdown calls f in a new goroutine when the shutdown begins, unless the returned function is
-// called before. That function waits for f if it runs.
-func (n *Node) OnShutdown(f func()) (unregister func()) { return concurrent.AfterFunc(n.shutdown, f) }
+// called before.
+func (n *Node) OnShutdown(f func()) (unregister func() bool) { return context.AfterFunc(n.shutdown, f) }
 
 // untilShutdown returns a context that also ends when the shutdown begins, with the cause
 // [ErrShuttingDown].

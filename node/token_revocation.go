@@ -10,7 +10,6 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/codec"
@@ -43,15 +42,14 @@ func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.T
 }
 
 // OnRevoked calls f in a new goroutine when the token of a caller is revoked or expires, unless the
-// returned function is called before. That function waits for f if it runs. A front end uses it to
-// close the connection of a client that does not read. The parameter of f is an
-// [api.ErrUnauthorized].
-func (n *Node) OnRevoked(c Caller, f func(reason error)) (unregister func()) {
+// returned function is called before. A front end uses it to close the connection of a client that
+// does not read. The parameter of f is an [api.ErrUnauthorized].
+func (n *Node) OnRevoked(c Caller, f func(reason error)) (unregister func() bool) {
 	if c.token == nil {
-		return func() {}
+		return func() bool { return true }
 	}
 	valid := n.revocations.validity(c.token)
-	return concurrent.AfterFunc(valid, func() { f(context.Cause(valid)) })
+	return context.AfterFunc(valid, func() { f(context.Cause(valid)) })
 }
 
 // untilRevoked returns a context that also ends when the token of a caller is revoked or expires,

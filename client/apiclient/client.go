@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -16,7 +17,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -44,8 +44,9 @@ type Client struct {
 	hedge       bool
 	http        *http.Client
 	base        *http.Transport // has the settings for proxies and dials; nil if [Options.Transport] has another type
-	connections *connections    // nil with [Options.Transport]
-	closed      atomic.Bool
+	dialer      *dialer         // nil unless the client hedges and has its own transport
+	open        context.Context // ends with Close
+	markClosed  func()
 	latencies   latencies
 }
 
@@ -56,8 +57,8 @@ type Options struct {
 	Pinned    bool     // use no other addresses; see [Client.Pin]
 	Session   bool     // reads never show older data than the client has already seen, on any node
 
-	// Hedge is for clients that keep running, such as the SDK: calls also ask the next node while
-	// one is unresponsive, and share an HTTP/2 connection. See hedge.go and connections.go.
+	// Hedge is for the SDK: calls also ask the next node while one is unresponsive.
+	// See hedge.go and dial_backoff.go.
 	Hedge bool
 
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
@@ -107,11 +108,13 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		userAgent:   userAgent(),
 		timeout:     cmp.Or(o.Timeout, defaultTimeout),
 		http: &http.Client{
+			Transport: o.Transport,
 			// Nodes never redirect. A redirect comes from a proxy, and following it would turn a
 			// write into a read.
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
+	c.open, c.markClosed = context.WithCancel(context.Background())
 	nodes := &c.endpoints.configured
 	for _, address := range o.Addresses {
 		node, err := parseAddress(address, credentials.scheme())
@@ -136,13 +139,28 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 	}
 	if o.Transport != nil {
 		c.base, _ = o.Transport.(*http.Transport)
-		c.http.Transport = customTransport{o.Transport}
 		return c, nil
 	}
-	trust := &trust{base: o.TLS, credentials: credentials, configured: configured}
-	c.connections = newConnections(o, trust, c.endpoints.mayBeBalancer())
-	c.base = c.connections.settings
-	c.http.Transport = c.connections
+	if o.Hedge {
+		c.dialer = &dialer{
+			connect:  (&net.Dialer{Timeout: sharedDialTimeout}).DialContext,
+			balancer: c.endpoints.mayBeBalancer(),
+			open:     c.open,
+			nodes:    map[string]*nodeDials{},
+			changed:  make(chan struct{}),
+		}
+	}
+	c.base = newTransport(o.TLS)
+	if c.UsesTLS() {
+		c.http.Transport = &tlsTransport{
+			base:        c.base,
+			credentials: credentials,
+			configured:  configured,
+			dialer:      c.dialer,
+		}
+	} else {
+		c.http.Transport = c.dialer.attach(c.base)
+	}
 	return c, nil
 }
 
@@ -162,18 +180,7 @@ func userAgent() string {
 
 // Close closes idle connections. Later calls still work, but keep no connections open.
 func (c *Client) Close() {
-	c.closed.Store(true)
-	if c.connections != nil {
-		c.connections.close()
-	}
-	c.http.CloseIdleConnections()
-}
-
-// reconnect makes later requests use new connections.
-func (c *Client) reconnect() {
-	if c.connections != nil {
-		c.connections.retireAll()
-	}
+	c.markClosed()
 	c.http.CloseIdleConnections()
 }
 
@@ -226,7 +233,9 @@ func (c *Client) roundTripWith(
 	if ctx.Err() != nil {
 		return nil, &notSentError{rootCause(ctx, ctx.Err())}
 	}
-	r, err := call.httpRequest(ctx, node)
+	followed, conn, release := c.followConnection(ctx)
+	defer release()
+	r, err := call.httpRequest(followed, node)
 	if err != nil {
 		return nil, err
 	}
@@ -238,7 +247,7 @@ func (c *Client) roundTripWith(
 	required := c.session.prepare(r, call)
 	response, err := c.http.Do(r)
 	switch {
-	case is[*notSentError](err):
+	case err != nil && !conn.connected.Load():
 		return nil, &notSentError{c.nameProxy(r, rootCause(ctx, err))}
 	case err != nil:
 		return nil, c.nameProxy(r, noResponse(ctx, node, call, err))
@@ -247,7 +256,7 @@ func (c *Client) roundTripWith(
 		_ = response.Body.Close()
 		// If no node of the client's cluster has responded, the name must be resolved again: it may
 		// have another address by now.
-		if cluster, _ := c.LastSeen(); c.closed.Load() || response.Header.Get(api.HeaderCluster) != cluster {
+		if cluster, _ := c.LastSeen(); c.open.Err() != nil || response.Header.Get(api.HeaderCluster) != cluster {
 			c.http.CloseIdleConnections()
 		}
 	}()
@@ -259,27 +268,9 @@ func (c *Client) roundTripWith(
 	} else {
 		err = c.nameProxy(r, readError(ctx, node, call, response))
 	}
-	wasOvertaken := errors.Is(context.Cause(ctx), errOvertaken)
-	if !wasOvertaken && (err == nil || !isNodeFailure(call, err)) {
+	if !errors.Is(context.Cause(ctx), errOvertaken) && (err == nil || !isNodeFailure(call, err)) {
 		c.endpoints.responded(node, response.Header.Get(api.HeaderLeader))
 		c.session.responded(call, required, response)
 	}
 	return response.Header, err
-}
-
-// nameProxy adds the proxy of a request to its error, unless a node has sent the error. The proxy
-// usually comes from the environment, so the user may not know of it and would look for the fault
-// at the node.
-func (c *Client) nameProxy(r *http.Request, err error) error {
-	problem, _ := errors.AsType[*api.Problem](err)
-	sentByNode := problem != nil && problem.Code != ""
-	if c.base == nil || c.base.Proxy == nil || sentByNode {
-		return err
-	}
-	proxy, _ := c.base.Proxy(r)
-	if proxy == nil {
-		return err
-	}
-	// The URL of the proxy may contain a password.
-	return fmt.Errorf("through the proxy %s (see HTTP_PROXY, HTTPS_PROXY and NO_PROXY): %w", proxy.Host, err)
 }

@@ -7,7 +7,7 @@
 // [Watcher] read the event stream and continue it on another node.
 //
 // A client with a session never reads older data than it has already seen, on any node. The client
-// caches nothing, and only dials outlive their call. The caller runs
+// caches nothing, and only dials and overtaken tries outlive their call. The caller runs
 // [KeepEndpointsFresh] to update the list of nodes.
 //
 // The SDK is public, so this package must not import Raft, bbolt or memberlist.

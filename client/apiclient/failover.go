@@ -70,7 +70,6 @@ type failover[T any] struct {
 type nodeTry[T any] struct {
 	node     *endpoint
 	start    time.Time
-	conn     usedConnection
 	response T
 	err      error
 }
@@ -147,14 +146,9 @@ func (f *failover[T]) startNext(ctx context.Context) {
 	t := &nodeTry[T]{node: f.untried[0], start: time.Now()}
 	f.untried = f.untried[1:]
 	f.first = cmp.Or(f.first, t)
-	for _, earlier := range f.running {
-		if earlier.node == t.node {
-			earlier.conn.retire()
-		}
-	}
 	f.running = append(f.running, t)
 	go func() {
-		t.response, t.err = f.try(t.conn.track(ctx), t.node)
+		t.response, t.err = f.try(ctx, t.node)
 		f.ended <- t
 	}()
 }
@@ -190,6 +184,7 @@ func (f *failover[T]) recordLatency(last *nodeTry[T]) {
 	case last.err == nil || !isNodeFailure(f.call, last.err):
 		c.latencies.responded(f.call.kind, took, last == f.first && len(f.running) > 0)
 		c.endpoints.stayAt(last.node, c.hedge && took > overloadLatency)
+		c.dialer.responded(took)
 		// Refreshes from every client would add to an overload.
 		if last.err == nil && len(f.failed) > 0 && took <= overloadLatency {
 			concurrent.Notify(c.refresher.failed)

@@ -51,7 +51,7 @@ func RequestCertificate(ctx context.Context, c *Client, service string) (*auth.S
 	}
 	// Behind a load balancer, only a new connection leads to another node.
 	if c.endpoints.mayBeBalancer() && is[x509.CertificateInvalidError](failures[0]) {
-		c.reconnect()
+		c.http.CloseIdleConnections()
 	}
 	return nil, failures[0]
 }

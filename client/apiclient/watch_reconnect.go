@@ -125,9 +125,8 @@ type Watcher struct {
 	Handle      func(api.Event) error    // an error ends the try
 	Interrupted func(Interruption) error // called after each try; an error ends Run
 
-	node     *endpoint       // of the current try
-	conn     *usedConnection // of the current try
-	failures int             // since the last event with an id
+	node     *endpoint // of the current try
+	failures int       // since the last event with an id
 }
 
 // Interruption describes why a watch continues on another node.
@@ -162,9 +161,6 @@ func (w *Watcher) Run(ctx context.Context) error {
 			w.failures++
 			switched = w.Client.nodeFailed(w.node, err)
 		}
-		if !is[*api.Problem](err) {
-			w.leaveNodeBehindBalancer()
-		}
 		if !opened && time.Since(start) >= slowClusterTimeout { // The other nodes were asked in the meantime.
 			w.failures += nodes
 		}
@@ -178,14 +174,6 @@ func (w *Watcher) Run(ctx context.Context) error {
 			return ctx.Err()
 		}
 		w.node = next
-	}
-}
-
-// leaveNodeBehindBalancer makes later requests use another connection than the watch, so that a
-// load balancer can lead them to another node.
-func (w *Watcher) leaveNodeBehindBalancer() {
-	if w.Client.endpoints.mayBeBalancer() {
-		w.conn.retire()
 	}
 }
 
@@ -352,8 +340,7 @@ func (w *Watcher) read(ctx context.Context, onOpen func()) (opened bool, err err
 		w.Client.latencies.expected(localRead) < localHedgeDelay {
 		timeout = call.timeout // The search for a faster node does not help behind a load balancer.
 	}
-	w.conn = new(usedConnection)
-	ctx, idle := newIdleTimer(w.conn.track(ctx), timeout)
+	ctx, idle := newIdleTimer(ctx, timeout)
 	defer idle.stop()
 	_, err = w.Client.roundTrip(ctx, node, call, func(response *http.Response) error {
 		idle.reset(watchIdleTimeout)
@@ -439,7 +426,6 @@ func (w *Watcher) checkAge(ctx context.Context, e api.Event) error {
 	if bookmark.Age == nil || time.Duration(*bookmark.Age) <= MaxWatchAge {
 		return nil
 	}
-	w.leaveNodeBehindBalancer()
 	_, err := Do(ctx, w.Client, w.Request.probe(MaxWatchAge/2))
 	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
 		return errors.New("another node has a newer state")

@@ -13,9 +13,9 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/client/mesh/hostname"
+	"github.com/musterhq/muster/client/mesh/pool"
 	"github.com/musterhq/muster/client/mesh/proxied"
 	"github.com/musterhq/muster/client/outcome"
-	"github.com/musterhq/muster/client/pool"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )

@@ -80,21 +80,6 @@ func Receive[T any](ctx context.Context, from <-chan T) bool {
 	}
 }
 
-// AfterFunc is like [context.AfterFunc], but stop also waits for f if it has started. So f can use
-// what is only valid until stop returns. stop can be called more than once, but not by f.
-func AfterFunc(ctx context.Context, f func()) (stop func()) {
-	finished := make(chan struct{})
-	prevent := context.AfterFunc(ctx, func() {
-		defer close(finished)
-		f()
-	})
-	return sync.OnceFunc(func() {
-		if !prevent() {
-			<-finished
-		}
-	})
-}
-
 // AlignedDelay returns the time until the wall clock shows the next multiple of interval. That is
 // more than 0, and at most interval.
 //

@@ -72,22 +72,6 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestStopOfAfterFuncWaits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithCancel(t.Context())
-		stopEarly := AfterFunc(ctx, func() { t.Error("the function runs after its stop") })
-		stopLate := AfterFunc(ctx, func() { time.Sleep(time.Second) })
-		stopEarly()
-		stopEarly()
-		cancel()
-		began := time.Now()
-		stopLate()
-		if took := time.Since(began); took != time.Second {
-			t.Errorf("the stop took %s, want 1s", took)
-		}
-	})
-}
-
 func TestLoopsThatStartApartTickTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for start, want := range map[time.Duration]time.Duration{0: 1000, 1: 999, 999: 1} {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math"
 	"net"
 	"runtime"
 	"slices"
@@ -29,8 +28,8 @@ const (
 
 // Connections limits the open connections of a node. If there are too many, it closes the
 // connections that have been idle for the longest time, and then connections of the address that
-// has the most. It also lets connections wait for the CPUs in a [queue]. Each stream of HTTP/2
-// counts as a further connection. It is safe for concurrent use.
+// has the most. It also lets connections wait for the CPUs in a [queue]. It is safe for concurrent
+// use.
 type Connections struct {
 	limit   int
 	memory  *Memory
@@ -45,7 +44,7 @@ type Connections struct {
 	busiest          atomic.Pointer[address] // the address that had the most connections when it last opened one
 
 	mu        sync.Mutex
-	open      map[*Conn]int // with the number of its streams
+	open      map[*Conn]struct{}
 	addresses map[string]*address
 	peak      int       // the most connections so far, rounded down to a multiple of peakStep
 	peakTime  time.Time // when the peak was reached
@@ -69,7 +68,7 @@ func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 		started:    time.Now(),
 		node:       newQueue(nodeSlots * runtime.GOMAXPROCS(0)),
 		handshakes: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
-		open:       map[*Conn]int{},
+		open:       map[*Conn]struct{}{},
 		addresses:  map[string]*address{},
 	}
 }
@@ -105,7 +104,18 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 
-	l.all.closeExcess(l.all.add(c, ip))
+	excess := l.all.add(c, ip)
+	for _, other := range excess {
+		_ = other.Close()
+	}
+	if len(excess) > 0 {
+		l.all.closed.Add(uint64(len(excess)))
+		l.all.warning.Do(func() {
+			l.all.log.Warn("the API has too many connections and closes some: "+
+				"raise the limit of open files (ulimit -n) or the memory",
+				"limit", l.all.limit, "client", excess[len(excess)-1].address.ip)
+		})
+	}
 
 	if l.all.Reconnecting() {
 		l.all.notice.Do(func() {
@@ -116,21 +126,6 @@ func (l listener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-func (cs *Connections) closeExcess(excess []*Conn) {
-	if len(excess) == 0 {
-		return
-	}
-	for _, c := range excess {
-		_ = c.Close()
-	}
-	cs.closed.Add(uint64(len(excess)))
-	cs.warning.Do(func() {
-		cs.log.Warn("the API has too many connections and closes some: "+
-			"raise the limit of open files (ulimit -n) or the memory",
-			"limit", cs.limit, "client", excess[len(excess)-1].address.ip)
-	})
-}
-
 // add counts a connection, and returns the connections that must be closed.
 func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 	cs.mu.Lock()
@@ -139,64 +134,31 @@ func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 		cs.addresses[ip] = &address{ip: ip, queue: newQueue(runtime.GOMAXPROCS(0)), handshakes: newQueue(1)}
 	}
 	c.address = cs.addresses[ip]
-	cs.open[c] = 0
-	return cs.countOneMore(c.address)
-}
-
-// addStream counts a stream, and returns the connections that must be closed.
-func (cs *Connections) addStream(c *Conn) (excess []*Conn) {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	if _, open := cs.open[c]; !open {
-		return nil
-	}
-	cs.open[c]++
-	return cs.countOneMore(c.address)
-}
-
-// countOneMore counts a connection or a stream, and returns the connections that must be closed.
-// The caller holds the lock.
-func (cs *Connections) countOneMore(from *address) (excess []*Conn) {
-	ofAddress := from.connections.Add(1)
-	if busiest := cs.busiest.Load(); busiest == nil || ofAddress > busiest.connections.Load() {
-		cs.busiest.Store(from)
+	count := c.address.connections.Add(1)
+	if busiest := cs.busiest.Load(); busiest == nil || count > busiest.connections.Load() {
+		cs.busiest.Store(c.address)
 	}
 
-	total := int(cs.node.connections.Add(1))
-	if total >= cs.peak+peakStep {
-		cs.peak = total
+	cs.node.connections.Add(1)
+	cs.open[c] = struct{}{}
+	if len(cs.open) >= cs.peak+peakStep {
+		cs.peak = len(cs.open)
 		cs.peakTime = time.Now()
 	}
-	if total <= cs.limit {
+	if len(cs.open) <= cs.limit {
 		return nil
 	}
 	return cs.chooseExcess()
 }
 
-func (cs *Connections) removeStream(c *Conn) {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	if _, open := cs.open[c]; open {
-		cs.open[c]--
-		cs.uncount(c.address, 1)
-	}
-}
-
 func (cs *Connections) remove(c *Conn) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if streams, open := cs.open[c]; open {
-		delete(cs.open, c)
-		cs.uncount(c.address, 1+streams)
+	if _, open := cs.open[c]; open && c.address.connections.Add(-1) == 0 {
+		delete(cs.addresses, c.address.ip)
 	}
-}
-
-// uncount subtracts connections or streams. The caller holds the lock.
-func (cs *Connections) uncount(from *address, count int) {
-	cs.node.connections.Add(int64(-count))
-	if from.connections.Add(int64(-count)) == 0 {
-		delete(cs.addresses, from.ip)
-	}
+	delete(cs.open, c)
+	cs.node.connections.Store(int64(len(cs.open)))
 }
 
 // chooseExcess returns the connections to close. The caller holds the lock.
@@ -226,20 +188,17 @@ func (cs *Connections) chooseExcess() (excess []*Conn) {
 	})
 	counts := map[*address]int{}
 	for n := range all {
-		counts[all[n].address] += 1 + cs.open[all[n].Conn]
+		counts[all[n].address]++
 		all[n].rank = counts[all[n].address]
 		if all[n].idle >= minIdle {
-			all[n].rank = math.MaxInt
+			all[n].rank = len(all) + 1
 		}
 	}
 	slices.SortStableFunc(all, func(a, b candidate) int { return cmp.Compare(a.rank, b.rank) })
 
-	room := cs.limit - cs.limit/closeOneIn
-	for _, c := range all {
-		room -= 1 + cs.open[c.Conn]
-		if room < 0 {
-			excess = append(excess, c.Conn)
-		}
+	keep := cs.limit - cs.limit/closeOneIn
+	for _, c := range all[keep:] {
+		excess = append(excess, c.Conn)
 	}
 	return excess
 }
@@ -287,17 +246,6 @@ func (c *Conn) SetIdle(idle bool) {
 		c.wait(0)
 	}
 }
-
-// BeginStream counts a request of HTTP/2 as a further connection, until [Conn.EndStream]. That can
-// close this connection or others. The request then waits for the CPUs, because one Read can bring
-// many.
-func (c *Conn) BeginStream() {
-	c.all.closeExcess(c.all.addStream(c))
-	c.wait(someConnections)
-}
-
-// EndStream must follow each [Conn.BeginStream].
-func (c *Conn) EndStream() { c.all.removeStream(c) }
 
 // Read implements [net.Conn]. It closes the connection if its client has reserved too much memory
 // for headers.

@@ -33,7 +33,7 @@ const (
 // of the node. So one client can't fill the queues of the node. TLS handshakes have queues of their
 // own, because each costs as much as several requests.
 type queue struct {
-	connections atomic.Int64 // the number of open connections and streams
+	connections atomic.Int64 // the number of open connections
 	slots       chan struct{}
 }
 

@@ -171,10 +171,10 @@ func dialerOf(number int) *net.Dialer {
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
 // setDial replaces the private function with which a new client connects. [client.Config.Transport] would also replace
-// the pools in which the SDK keeps its connections, and these are a part of what is measured.
+// the rules by which the SDK limits its dials, and these are a part of what is measured.
 func setDial(c *client.Client, dial dialFunc) {
 	field := reflect.ValueOf(c)
-	for _, name := range []string{"calls", "base", "DialContext"} {
+	for _, name := range []string{"calls", "dialer", "connect"} {
 		field = field.Elem().FieldByName(name)
 	}
 	reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem().Set(reflect.ValueOf(dial))

@@ -129,7 +129,7 @@ func runClients(ctx context.Context, o options) (err error) {
 		}
 		s, name := musterSystem("insecure", col.binary), humanize.Comma(int64(clients))
 		if secure {
-			s, name = secureSystem("secure", col.binary, false), name+" with TLS"
+			s, name = secureSystem(col.binary), name+" with TLS"
 		}
 		s.cpus = nodeCPU
 		err = errors.Join(err, withCluster(ctx, s, func(c *cluster) error {
@@ -242,13 +242,9 @@ func choose(o options) ([]*system, []group, error) {
 	systems = slices.DeleteFunc(systems, func(s *system) bool {
 		return s.binary == "" || !systemPattern.MatchString(s.name)
 	})
-	for _, secure := range []*system{
-		secureSystem("secure", filepath.Join(o.bin, "muster"), false),
-		secureSystem("secure with HTTP/2", filepath.Join(o.bin, "muster"), true),
-	} {
-		if !o.consulAPI && o.systems != "" && systemPattern.MatchString(secure.name) {
-			systems = slices.Insert(systems, 0, secure) // The ratios divide the first system by the others.
-		}
+	if secure := secureSystem(filepath.Join(o.bin, "muster")); !o.consulAPI && o.systems != "" &&
+		systemPattern.MatchString(secure.name) {
+		systems = slices.Insert(systems, 0, secure) // The ratios divide the first system by the others.
 	}
 
 	var selected []group

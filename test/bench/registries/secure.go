@@ -13,10 +13,10 @@ import (
 
 // secureSystem is Muster with --tls-dir. Its clients use HTTPS, and a token that may write the services. Only one of
 // its clusters can exist at a time.
-func secureSystem(name, binary string, http2 bool) *system {
+func secureSystem(binary string) *system {
 	var pki string
 	var config *tls.Config
-	s := musterSystem(name, binary)
+	s := musterSystem("secure", binary)
 	s.lacks = map[feature]string{sdk: "it only shows what TLS and tokens cost"}
 	s.beforeStart = func(c *cluster) error {
 		pki = filepath.Join(c.dir, "pki")
@@ -49,8 +49,7 @@ func secureSystem(name, binary string, http2 bool) *system {
 	}
 	s.connect = func(host string) (connection, error) {
 		c := newHTTPConnection(host)
-		c.url, c.transport.TLSClientConfig = "https://"+host+clientPort, config.Clone()
-		c.transport.ForceAttemptHTTP2 = http2
+		c.url, c.transport.TLSClientConfig = "https://"+host+clientPort, config
 		c.header.Set("Authorization", "Bearer "+s.token)
 		return musterConnection{c}, nil
 	}

@@ -156,8 +156,7 @@ func TestRandomRequestsKeepTheLimitsAndLeakNothing(t *testing.T) {
 		rapid.SyncTest(t, func(t *rapid.T) {
 			s := &fakeServer{streams: rapid.IntRange(1, 3).Draw(t, "streams")}
 			maxConns := rapid.IntRange(1, 4).Draw(t, "connections")
-			maxDials := rapid.IntRange(0, 2).Draw(t, "dials")
-			p := New(Config{Dial: s.dial, MaxConns: maxConns, MaxDials: maxDials, MaxIdle: 2, IdleTimeout: 3 * time.Second})
+			p := New(Config{Dial: s.dial, MaxConns: maxConns, MaxIdle: 2, IdleTimeout: 3 * time.Second})
 			var requests sync.WaitGroup
 			defer requests.Wait()
 			for range rapid.IntRange(1, 30).Draw(t, "requests") {
@@ -203,7 +202,6 @@ func playRequest(t *rapid.T, p *Pool, need Need, event string, duration time.Dur
 		c.broken.Store(true)
 	case "retire":
 		lease.RetireIfUnresponsive()
-		time.AfterFunc(2*duration, lease.Retire) // after its release
 	case "close idle":
 		p.CloseIdle()
 	}

@@ -70,14 +70,11 @@ func (l Lease) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// Retire keeps later requests off the connection. It may also be called after Release.
-func (l Lease) Retire() { l.pool.retire(l.entry) }
-
 // RetireIfUnresponsive keeps later requests off the connection if it had no response during the
 // lease. Call it after a timeout: a dead HTTP/2 connection would be used until TCP gives up.
 func (l Lease) RetireIfUnresponsive() {
 	if l.entry.responses.Load() == l.responses {
-		l.Retire()
+		l.pool.retire(l.entry)
 	}
 }
 

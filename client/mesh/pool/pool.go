@@ -16,7 +16,6 @@ type Config struct {
 	Dial func(context.Context) (Conn, error)
 
 	MaxConns    int           // including those that are being dialed; 0 for no limit
-	MaxDials    int           // in progress; 0 for no limit
 	MaxIdle     int           // connections without a request
 	IdleTimeout time.Duration // after which those are closed; 0 for never
 }
@@ -49,7 +48,6 @@ type Pool struct {
 	mu        sync.Mutex
 	available []*entry    // idle and multiplexed connections; the last is used first
 	size      int         // all connections, also those that are in use or being dialed
-	dials     int         // in progress
 	waiters   []*waiter   // the first has waited longest
 	idleTimer *time.Timer // nil unless it runs
 	closed    bool
@@ -70,13 +68,6 @@ type entry struct {
 func New(config Config) *Pool {
 	dialing, cancelDials := context.WithCancel(context.Background())
 	return &Pool{config: config, dialing: dialing, cancelDials: cancelDials}
-}
-
-// Dialing reports whether a dial is in progress.
-func (p *Pool) Dialing() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.dials > 0
 }
 
 // TryGet returns a connection if one is available now.

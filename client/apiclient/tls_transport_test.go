@@ -59,10 +59,10 @@ func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 	}
 	configured, _ := serveTLS(t, pki+"/n1")
 	sibling, _ := serveTLS(t, elsewhere)
-	if ask(newClient(configured), sibling) == nil {
+	c := newClient(configured)
+	if ask(c, sibling) == nil {
 		t.Error("a discovered address was accepted before the name of the cluster was known")
 	}
-	c := newClient(configured)
 	if err := errors.Join(ask(c, configured), ask(c, sibling)); err != nil {
 		t.Errorf("a node of the cluster whose certificate lacks its address: %v", err)
 	}

@@ -40,8 +40,12 @@ type Socket struct {
 // DialClientConn returns an [http.ClientConn] with the settings of a transport, except for its
 // proxy and its dial functions.
 func DialClientConn(ctx context.Context, settings *http.Transport, target Target, socket Socket) (Conn, error) {
+	c := &clientConn{}
 	t := copySettings(settings, target)
-	t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return socket.Dial(ctx) }
+	t.DialContext = func(ctx context.Context, _, _ string) (_ net.Conn, err error) {
+		c.socket, err = socket.Dial(ctx)
+		return c.socket, err
+	}
 	if socket.HasTLS {
 		t.DialTLSContext = t.DialContext
 	}
@@ -49,20 +53,9 @@ func DialClientConn(ctx context.Context, settings *http.Transport, target Target
 	if target.ServerName != "" {
 		scheme = "https"
 	}
-	return NewClientConn(ctx, t, scheme, net.JoinHostPort(target.ServerName, ""))
-}
-
-// NewClientConn is [http.Transport.NewClientConn] for a pool. The transport must have a
-// DialContext, and must not be used for anything else.
-func NewClientConn(ctx context.Context, t *http.Transport, scheme, address string) (Conn, error) {
-	c := &clientConn{}
-	t.DialContext = c.keepingSocket(t.DialContext)
-	if t.DialTLSContext != nil {
-		t.DialTLSContext = c.keepingSocket(t.DialTLSContext)
-	}
 
 	var err error
-	c.ClientConn, err = t.NewClientConn(ctx, scheme, address)
+	c.ClientConn, err = t.NewClientConn(ctx, scheme, net.JoinHostPort(target.ServerName, ""))
 	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(e.RecordHeader[:]) == "HTTP/" {
 		return nil, http.ErrSchemeMismatch // as http.Client does, but only for an error that is not wrapped
 	}
@@ -71,16 +64,6 @@ func NewClientConn(ctx context.Context, t *http.Transport, scheme, address strin
 	}
 	c.multiplexed = c.Available() > 1 && !t.DisableKeepAlives
 	return c, nil
-}
-
-type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
-
-// keepingSocket returns a function that is like dial, and remembers the result for NetConn.
-func (c *clientConn) keepingSocket(dial dialFunc) dialFunc {
-	return func(ctx context.Context, network, address string) (_ net.Conn, err error) {
-		c.socket, err = dial(ctx, network, address)
-		return c.socket, err
-	}
 }
 
 // copySettings returns a transport for one connection.

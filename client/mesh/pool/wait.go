@@ -2,21 +2,16 @@ package pool
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"slices"
 	"time"
 )
 
-// ErrClosed means that the pool was closed before a request had a connection. It wraps
-// [net.ErrClosed].
-var ErrClosed = fmt.Errorf("the pool of connections is closed: %w", net.ErrClosed)
-
 // waiter is a request for which no connection was available.
 type waiter struct {
 	ctx     context.Context
 	need    Need
-	dialing bool // false while MaxConns or MaxDials allows no dial
+	dialing bool // false while MaxConns allows no dial
 
 	done  chan struct{} // closed when lease or err is set
 	lease Lease
@@ -24,8 +19,7 @@ type waiter struct {
 }
 
 // Get returns a connection. If none is available, it dials one, and returns that or one that
-// becomes available earlier. The error is that of the dial, [ErrClosed], or the cause with which ctx
-// has ended.
+// becomes available earlier. The error is that of the dial, or the cause with which ctx has ended.
 func (p *Pool) Get(ctx context.Context, need Need) (Lease, error) {
 	w := &waiter{ctx: ctx, need: need, done: make(chan struct{})}
 	p.mu.Lock()
@@ -50,7 +44,7 @@ func (p *Pool) Get(ctx context.Context, need Need) (Lease, error) {
 }
 
 // serve gives a waiter an available connection and returns true. Otherwise it starts the waiter's
-// dial as soon as the limits allow that. The caller must hold p.mu.
+// dial as soon as MaxConns allows that. The caller must hold p.mu.
 func (p *Pool) serve(w *waiter) bool {
 	if w.dialing && w.need == Unused {
 		return false
@@ -61,10 +55,8 @@ func (p *Pool) serve(w *waiter) bool {
 		return true
 	}
 	hasRoom := p.config.MaxConns <= 0 || p.size < p.config.MaxConns
-	mayDial := p.config.MaxDials <= 0 || p.dials < p.config.MaxDials
-	if hasRoom && mayDial && !w.dialing {
+	if hasRoom && !w.dialing {
 		w.dialing = true
-		p.dials++
 		p.size++
 		go p.dial(w)
 	}
@@ -94,17 +86,13 @@ func (p *Pool) dial(w *waiter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e := &entry{conn: conn, idleSince: time.Now()}
-	p.dials--
 	switch {
-	case err != nil && p.dialing.Err() != nil:
-		p.size--
-		p.fail(w, ErrClosed)
 	case err != nil:
 		p.size--
 		p.fail(w, err)
 	case p.closed:
 		p.closeIfUnused(e)
-		p.fail(w, ErrClosed)
+		p.fail(w, net.ErrClosed)
 	case p.removeWaiter(w):
 		w.lease = p.lease(e)
 		close(w.done)
