@@ -19,7 +19,7 @@ const (
 	// It is enough for 1,000 names of 128 escaped bytes.
 	maxWatchQuery = 384 << 10
 
-	headerTimeout  = 5 * time.Second  // to receive the headers
+	headerTimeout  = 10 * time.Second // for a TLS handshake, and to receive the headers
 	requestTimeout = 15 * time.Second // to receive headers and body
 	idleTimeout    = 60 * time.Second // between two requests of a connection
 

@@ -233,7 +233,7 @@ func (c *Client) roundTripWith(
 	if ctx.Err() != nil {
 		return nil, &notSentError{rootCause(ctx, ctx.Err())}
 	}
-	followed, conn, release := c.followConnection(ctx)
+	followed, conn, release := c.followConnection(ctx, call)
 	defer release()
 	r, err := call.httpRequest(followed, node)
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"maps"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -27,9 +26,9 @@ const (
 	minDialBackoff = 25 * time.Millisecond
 	maxDialBackoff = time.Second
 
-	maxDialSpacing   = 15 * time.Second
-	handshakeSpacing = 5 * time.Second        // Nodes give up on a handshake after this time.
-	balancerSpacing  = 400 * time.Millisecond // A load balancer leads the next connection to another node.
+	maxDialPause    = 10 * time.Second       // see rule 4 of [dialer]
+	quickLifetime   = 5 * time.Second        // how long a quick response shows that there is no overload
+	balancerSpacing = 400 * time.Millisecond // A load balancer leads the next connection to another node.
 )
 
 // dialer makes the connections of all calls of a client. net/http alone starts a dial for each
@@ -40,26 +39,29 @@ const (
 //     A load balancer gets a second one if the first hangs.
 //  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new
 //     connection fail immediately.
-//  3. Without a recent quick response, a client has two TLS dials at a time, for a try and its
-//     first hedged try. After an outage it has one.
-//  4. After a slow handshake, the dials to all nodes are about three such times apart, until a dial
-//     or a response is quick again.
+//  3. With TLS, the whole client has one dial at a time. Before its first connection, a read may add
+//     a second, because the application waits for it and has no cache yet.
+//  4. After a slow handshake, the client dials nothing for twice that time. Its first response will
+//     be slow too, and a hedged try would only cost another handshake.
+//
+// Rules 3 and 4 are for an overloaded cluster, so a recent quick response suspends them. And one
+// dead node looks the same at first, so they delay a request by at most half of its time.
 //
 // A request that waits can get a connection that becomes free.
 // If it ends during its dial, net/http keeps the new connection.
 type dialer struct {
-	connect    func(ctx context.Context, network, address string) (net.Conn, error)
-	balancer   bool            // see [endpoints.mayBeBalancer]
-	open       context.Context // ends with [Client.Close]
-	handshakes atomic.Int32
+	connect  func(ctx context.Context, network, address string) (net.Conn, error)
+	balancer bool            // see [endpoints.mayBeBalancer]
+	open     context.Context // ends with [Client.Close]
 
-	mu       sync.Mutex
-	nodes    map[string]*nodeDials // by host and port
-	running  int                   // dials
-	lastDial time.Time             // its start
-	quickAt  time.Time             // of the last quick response
-	spacing  time.Duration         // for rule 4
-	changed  chan struct{}         // closed when a request that waits may be able to dial
+	mu           sync.Mutex
+	nodes        map[string]*nodeDials // by host and port
+	running      int                   // dials
+	lastDial     time.Time             // its start
+	hasConnected bool                  // a dial has succeeded
+	quickAt      time.Time             // of the last quick response
+	pausedUntil  time.Time             // for rule 4
+	changed      chan struct{}         // closed when a request that waits may be able to dial
 }
 
 // nodeDials is the state of a node whose last dial runs or has failed.
@@ -97,24 +99,20 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 	}
 	start := time.Now()
 	conn, err := d.connect(ctx, "tcp", address)
-	connected := err == nil
-	if connected && config != nil {
-		conn, err = d.handshake(ctx, conn, address, config.Clone())
+	if err == nil && config != nil {
+		conn, err = handshake(ctx, conn, address, config.Clone())
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	switch took := time.Since(start); {
-	case took < overloadLatency:
-		d.spacing = 0
-	case connected && config != nil && d.quickAt.Before(start): // After a quick response, only this node is slow.
-		limit := min(4*took, maxDialSpacing)
-		d.spacing = limit/2 + rand.N(limit/2)
-	}
 	d.wakeRequests()
 	d.running--
 	node.running = false
 	if err == nil {
 		delete(d.nodes, address)
+		d.hasConnected = true
+		if took := time.Since(start); took > overloadLatency {
+			d.pausedUntil = time.Now().Add(min(2*took, maxDialPause))
+		}
 	} else if ctx.Err() == nil {
 		node.err = err
 		node.retryAt = time.Now().Add(node.backoff.Next())
@@ -134,7 +132,11 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 		if time.Now().Before(node.retryAt) {
 			return nil, node.err
 		}
-		wait, changed := d.spacingFor(node, secure)-time.Since(d.lastDial), d.changed
+		wait := d.waitForNode(node)
+		if secure {
+			wait = max(wait, d.waitInOverload(request))
+		}
+		changed := d.changed
 		if wait <= 0 {
 			d.nodes[address] = node
 			d.lastDial = time.Now()
@@ -153,26 +155,40 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 	return nil, errors.New("the request no longer needs a connection")
 }
 
-// spacingFor returns how long after the client's last dial a dial to a node may begin.
-// The caller must hold d.mu.
-func (d *dialer) spacingFor(node *nodeDials, secure bool) time.Duration {
-	switch busy := d.running >= 2 || (d.handshakes.Load() > 0 && node.err != nil); {
-	case node.running && !d.balancer:
-		return time.Hour // until the dial ends
-	case busy && secure && time.Since(d.quickAt) > handshakeSpacing:
-		return max(d.spacing, handshakeSpacing)
-	case node.running:
-		return max(d.spacing, balancerSpacing)
+// untilChange is a wait that ends with a change of the dialer.
+const untilChange = time.Hour
+
+// waitForNode returns how long rule 1 delays a dial. The caller must hold d.mu.
+func (d *dialer) waitForNode(node *nodeDials) time.Duration {
+	switch {
+	case !node.running:
+		return 0
+	case d.balancer:
+		return balancerSpacing - time.Since(d.lastDial)
 	default:
-		return d.spacing
+		return untilChange
 	}
 }
 
-func (d *dialer) handshake(ctx context.Context, conn net.Conn, address string, config *tls.Config) (net.Conn, error) {
+// waitInOverload returns how long rules 3 and 4 delay a dial. The caller must hold d.mu.
+func (d *dialer) waitInOverload(request *connRequest) time.Duration {
+	if time.Since(d.quickAt) < quickLifetime {
+		return 0
+	}
+	maxDials := 1
+	if request.isRead && !d.hasConnected {
+		maxDials = 2
+	}
+	wait := time.Until(d.pausedUntil)
+	if d.running >= maxDials {
+		wait = untilChange
+	}
+	return min(wait, time.Until(request.halfTime))
+}
+
+func handshake(ctx context.Context, conn net.Conn, address string, config *tls.Config) (net.Conn, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, errors.New("TLS handshake timeout"))
 	defer cancel()
-	d.handshakes.Add(1)
-	defer d.handshakes.Add(-1)
 	host, _, _ := net.SplitHostPort(address)
 	config.ServerName = cmp.Or(config.ServerName, host)
 	secure := tls.Client(conn, config)
@@ -192,7 +208,7 @@ func (d *dialer) responded(took time.Duration) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.quickAt = time.Now()
-		d.spacing = 0
+		d.pausedUntil = time.Time{}
 		d.wakeRequests()
 	}
 }
@@ -205,8 +221,10 @@ func (d *dialer) wakeRequests() {
 // connRequest follows the connections of a request. It reaches the [dialer] in the context.
 type connRequest struct {
 	ctx       context.Context // ends with the request; that of a dial does not
-	waiting   atomic.Bool     // it needs a connection now
-	connected atomic.Bool     // it has had one, so it may have been sent
+	isRead    bool
+	halfTime  time.Time   // when half of its time limit has passed
+	waiting   atomic.Bool // it needs a connection now
+	connected atomic.Bool // it has had one, so it may have been sent
 }
 
 type connRequestKey struct{}
@@ -214,8 +232,14 @@ type connRequestKey struct{}
 // followConnection returns the context for the HTTP request of a try. It ends with ctx, unless the
 // request was sent and another try has overtaken it. To cancel it would close its connection, and a
 // new one costs a slow node much more than the response.
-func (c *Client) followConnection(ctx context.Context) (_ context.Context, request *connRequest, release func()) {
-	request = new(connRequest)
+func (c *Client) followConnection(
+	ctx context.Context, call request,
+) (_ context.Context, request *connRequest, release func()) {
+	timeout := c.tryTimeout(call)
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = time.Until(deadline)
+	}
+	request = &connRequest{isRead: call.isRead(), halfTime: time.Now().Add(timeout / 2)}
 	withRequest := context.WithValue(context.WithoutCancel(ctx), connRequestKey{}, request)
 	detached, cancel := context.WithCancelCause(withRequest)
 	request.ctx = detached

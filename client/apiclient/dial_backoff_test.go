@@ -66,6 +66,35 @@ func (n *tlsNodes) read(t *testing.T, calls int, timeout time.Duration) int32 {
 	return failed.Load()
 }
 
+func (n *tlsNodes) write(t *testing.T, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	_, err := Do(ctx, n.Client, Call[struct{}]{write(http.MethodPut, "/", nil)})
+	return err
+}
+
+func TestFirstWriteNeedsOneHandshakeInASlowCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := startTLSNodes(t, 6*time.Second, 6*time.Second, 6*time.Second)
+		nodes.responseDelay.Store(int64(3 * time.Second))
+		err := nodes.write(t, time.Minute)
+		time.Sleep(time.Minute)
+		if err != nil || nodes.dials.Load() != 1 {
+			t.Errorf("got %v after %d dials, want success after one", err, nodes.dials.Load())
+		}
+	})
+}
+
+func TestFirstWriteGetsPastFrozenNodesInTime(t *testing.T) {
+	for _, timeout := range []time.Duration{time.Second, 10 * time.Second, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			if err := startTLSNodes(t, time.Hour, time.Hour, 0).write(t, timeout); err != nil {
+				t.Errorf("with a timeout of %s: %v", timeout, err)
+			}
+		})
+	}
+}
+
 // net/http alone dials for each call (golang/go#13957).
 func TestCallsShareSlowHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
