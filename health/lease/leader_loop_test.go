@@ -334,6 +334,18 @@ func TestRejectedExpiriesDoNotKeepTheLeaderBusy(t *testing.T) {
 	})
 }
 
+// A leader without leases does not tick.
+func TestFirstLeaseExpiresOnTime(t *testing.T) {
+	testWithCluster(t, func(_ *testing.T, c *testCluster) {
+		time.Sleep(time.Minute + concurrent.AlignedDelay(idleTick) + 2*Tick)
+		c.register("a", time.Second, 0)
+		time.Sleep(time.Second - Tick)
+		c.wantExpired("a", false)
+		time.Sleep(3 * Tick)
+		c.wantExpired("a", true)
+	})
+}
+
 func TestExpiredInstanceIsDeregistered(t *testing.T) {
 	testWithCluster(t, func(t *testing.T, c *testCluster) {
 		c.register("a", time.Second, 5*time.Second)
