@@ -40,7 +40,7 @@ func TestFiltersOfAnyShapeTakeAboutTheCapacity(t *testing.T) {
 		used := heapBytes() - before
 		t.Logf("%s: %d filters take %d KiB", name, len(cache.filters), used>>10)
 		if used > 2*Capacity || cache.bytes < Capacity*9/10 {
-			t.Errorf("%s: the cache takes %d bytes and has counted %d, want about %d", name, used, cache.bytes, Capacity)
+			t.Errorf("%s: %d bytes are used and %d are counted, want about %d", name, used, cache.bytes, Capacity)
 		}
 	}
 }
