@@ -199,16 +199,16 @@ func (n *Node) compute(ctx context.Context, c Caller, maxWait time.Duration, wor
 // CompileFilter is [registry.CompileFilter] subject to the caller's CPU and memory limits.
 // Callers with the same expression usually share the result.
 func (n *Node) CompileFilter(ctx context.Context, c Caller, expression string) (*registry.Filter, error) {
-	filter, found := n.filters.Get(expression)
-	if !found {
-		err := n.Compute(ctx, c, func(context.Context) (err error) {
-			filter, err = registry.CompileFilter(strings.Clone(expression))
+	expression = strings.Clone(expression) // The cache must not refer to the request.
+	filter, err := n.filters.Get(expression, func() (filter *registry.Filter, err error) {
+		err = n.Compute(ctx, c, func(context.Context) (err error) {
+			filter, err = registry.CompileFilter(expression)
 			return err
 		})
-		if err != nil {
-			return nil, err
-		}
-		n.filters.Add(filter.String(), filter)
+		return filter, err
+	})
+	if err != nil {
+		return nil, err
 	}
 	return filter, c.Reserve(nil, filter.Size())
 }

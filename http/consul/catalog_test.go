@@ -202,6 +202,15 @@ func TestQueriesDoNotShareTheirResponses(t *testing.T) {
 	})
 }
 
+func TestRoutesWithOtherFieldsDoNotShareACompiledFilter(t *testing.T) {
+	withCluster(t, func(c cluster) {
+		a := c.from("10.0.0.1")
+		a.register(`{"Name": "web", "ID": "a", "Port": 80}`)
+		a.wantValues("health/service/web?filter=Service.Port==80", "Service.ID", "a")
+		a.want(500, "there is no field", "GET", "catalog/service/web?filter=Service.Port==80", "")
+	})
+}
+
 // slowLog lets a test change the state between the read and the write of an edit.
 type slowLog struct{ node.Log }
 

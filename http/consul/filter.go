@@ -60,18 +60,17 @@ func takeFilter[T any](c *call) error {
 		return nil
 	}
 	key := filterKey{expression: strings.Clone(expression), element: reflect.TypeFor[T]()}
-	compiled, found := c.filters.Get(key)
-	if !found {
-		err := c.compute(func(context.Context) (err error) {
+	compiled, err := c.filters.Get(key, func() (compiled *filter, err error) {
+		err = c.compute(func(context.Context) (err error) {
 			if compiled, err = compileFilter(key.expression, key.element); err != nil {
 				return refuse(http.StatusInternalServerError, "Failed to create boolean expression evaluator: %v", err)
 			}
 			return nil
 		})
-		if err != nil {
-			return err
-		}
-		c.filters.Add(key, compiled)
+		return compiled, err
+	})
+	if err != nil {
+		return err
 	}
 	c.filter = compiled
 	return c.caller.Reserve(nil, compiled.Size())

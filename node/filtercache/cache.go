@@ -7,9 +7,9 @@ package filtercache
 import "sync"
 
 const (
-	// Capacity is the estimated memory of a full cache in bytes, which is enough for about 1,000
+	// capacity is the estimated memory of a full cache in bytes, which is enough for about 1,000
 	// usual filters. Clients choose the filters, so their number alone would limit nothing.
-	Capacity = 2 << 20
+	capacity = 2 << 20
 
 	// entryBytes is the memory of an entry with the smallest filter.
 	entryBytes = 1 << 10
@@ -29,17 +29,28 @@ type Cache[K comparable, F Filter] struct {
 	bytes   int
 }
 
-// Get returns the filter for a key, if the cache has it.
-func (c *Cache[K, F]) Get(key K) (_ F, found bool) {
+// Get returns the filter for a key. If the cache has none, Get calls compile, and keeps the filter
+// unless there is an error. Concurrent calls may each compile it.
+//
+// Neither the key nor the filter may refer to a part of a request, because that would keep the
+// whole request in memory.
+func (c *Cache[K, F]) Get(key K, compile func() (F, error)) (F, error) {
 	c.mu.RLock()
-	defer c.mu.RUnlock()
 	filter, found := c.filters[key]
-	return filter, found
+	c.mu.RUnlock()
+	if found {
+		return filter, nil
+	}
+
+	filter, err := compile()
+	if err == nil {
+		c.add(key, filter)
+	}
+	return filter, err
 }
 
-// Add stores a filter, unless the cache has one for the key. Neither may refer to a part of a
-// request, because that would keep the whole request in memory.
-func (c *Cache[K, F]) Add(key K, filter F) {
+// add stores a filter, unless the cache has one for the key.
+func (c *Cache[K, F]) add(key K, filter F) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, found := c.filters[key]; found {
@@ -52,7 +63,7 @@ func (c *Cache[K, F]) Add(key K, filter F) {
 	c.bytes += entryBytes + filter.Size()
 
 	for key, filter := range c.filters { // The order is random.
-		if c.bytes <= Capacity {
+		if c.bytes <= capacity {
 			break
 		}
 		delete(c.filters, key)

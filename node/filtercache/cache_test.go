@@ -28,33 +28,53 @@ func TestFiltersOfAnyShapeTakeAboutTheCapacity(t *testing.T) {
 	} {
 		var cache Cache[string, *registry.Filter]
 		before := heapBytes()
-		for n, added := 0, 0; added < Capacity*9/8; n++ {
+		for n, added := 0, 0; added < capacity*9/8; n++ {
 			filter, err := registry.CompileFilter(fmt.Sprintf(format, n))
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
 			filter.Match(instance) // Regular expressions are compiled at their first use.
-			cache.Add(filter.String(), filter)
+			cache.add(filter.String(), filter)
 			added += entryBytes + filter.Size()
 		}
 		used := heapBytes() - before
 		t.Logf("%s: %d filters take %d KiB", name, len(cache.filters), used>>10)
-		if used > 2*Capacity || cache.bytes < Capacity*9/10 {
-			t.Errorf("%s: %d bytes are used and %d are counted, want about %d", name, used, cache.bytes, Capacity)
+		if used > 2*capacity || cache.bytes < capacity*9/10 {
+			t.Errorf("%s: %d bytes are used and %d are counted, want about %d", name, used, cache.bytes, capacity)
 		}
 	}
 }
 
-func TestFilterIsCountedOnce(t *testing.T) {
+func TestFilterIsCompiledOnce(t *testing.T) {
 	var cache Cache[string, *registry.Filter]
-	first, _ := registry.CompileFilter("port == 80")
-	second, _ := registry.CompileFilter("port == 80")
-	cache.Add("a", first)
-	cache.Add("a", second)
-	if got, _ := cache.Get("a"); got != first || cache.bytes != entryBytes+first.Size() {
-		t.Errorf("the cache has counted %d bytes, want those of the first filter", cache.bytes)
+	compiled := 0
+	get := func(expression string) (*registry.Filter, error) {
+		return cache.Get(expression, func() (*registry.Filter, error) {
+			compiled++
+			return registry.CompileFilter(expression)
+		})
 	}
-	if _, found := cache.Get("b"); found {
-		t.Error("another key has a filter")
+	first, _ := get("port == 80")
+	again, _ := get("port == 80")
+	other, _ := get("port == 81")
+	if again != first || other == first || compiled != 2 {
+		t.Errorf("%d filters were compiled for two expressions", compiled)
+	}
+	for range 2 {
+		if _, err := get("port =="); err == nil {
+			t.Error("an invalid expression has no error")
+		}
+	}
+}
+
+func TestFilterOfConcurrentRequestsIsCountedOnce(t *testing.T) {
+	var cache Cache[string, *registry.Filter]
+	compile := func() (*registry.Filter, error) { return registry.CompileFilter("port == 80") }
+	filter, _ := cache.Get("a", func() (*registry.Filter, error) {
+		_, _ = cache.Get("a", compile) // The other request is quicker.
+		return compile()
+	})
+	if cache.bytes != entryBytes+filter.Size() {
+		t.Errorf("the cache has counted %d bytes, want those of one filter", cache.bytes)
 	}
 }
