@@ -1,8 +1,8 @@
 package consensus
 
 import (
-	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -57,8 +58,9 @@ func (n *commitNotifier) wake() {
 
 func (n *commitNotifier) run(ctx context.Context) {
 	defer n.sending.Wait()
+	n.followers = map[string]*notifiedFollower{}
 	var repeat <-chan time.Time
-	var delay time.Duration
+	delays := backoff.New(firstRepeatDelay, commitTimeout).WithJitter(0)
 	for {
 		// A follower has one notice in flight. A repetition may add a second, in case the first is
 		// lost.
@@ -66,31 +68,33 @@ func (n *commitNotifier) run(ctx context.Context) {
 		select {
 		case <-n.due:
 			n.generation++
-			delay = firstRepeatDelay
+			delays.Reset()
 		case <-repeat:
 			maxInFlight = 2
-			delay *= 2
 		case <-ctx.Done():
 			return
 		}
 
+		anyMissing := n.notify(maxInFlight)
 		repeat = nil
-		if anyMissing := n.notify(maxInFlight); anyMissing && delay < commitTimeout {
+		if delay := delays.Next(); anyMissing && delay < commitTimeout {
 			repeat = time.After(delay)
 		}
 	}
 }
 
-// notify sends a notice to the followers that have accepted none in this generation. It reports whether
-// there are any.
+// notify sends a notice to the followers that have accepted none in this generation. It reports
+// whether there are any.
 func (n *commitNotifier) notify(maxInFlight int32) (anyMissing bool) {
 	request := n.notice()
 	if request == nil {
 		return false
 	}
-	for _, m := range n.currentFollowers() {
-		follower := n.followers[m.RaftID]
-		if follower.accepted.Load() == n.generation {
+	members := n.node.peers.Members()
+	n.updateFollowers(members)
+	for _, m := range members {
+		follower, isFollower := n.followers[m.RaftID]
+		if !isFollower || follower.accepted.Load() == n.generation {
 			continue
 		}
 		anyMissing = true
@@ -103,6 +107,7 @@ func (n *commitNotifier) notify(maxInFlight int32) (anyMissing bool) {
 
 // notice returns a request with the commit index, or nil if this node need not or must not send it.
 func (n *commitNotifier) notice() *raft.AppendEntriesRequest {
+	// The commit index must belong to the term, so the term is read before and after it.
 	term := n.node.ReadyTerm()
 	committed := n.node.raft.CommitIndex()
 	if term == 0 || n.node.ReadyTerm() != term {
@@ -120,16 +125,16 @@ func (n *commitNotifier) notice() *raft.AppendEntriesRequest {
 	}
 }
 
-// currentFollowers returns the other members, and updates n.followers to match.
-func (n *commitNotifier) currentFollowers() []peer.Member {
-	isSelf := func(m peer.Member) bool { return m.RaftID == n.node.id }
-	members := slices.DeleteFunc(slices.Clone(n.node.peers.Members()), isSelf)
-	current := make(map[string]*notifiedFollower, len(members))
+// updateFollowers makes n.followers have an entry for each member but this node, and no others.
+func (n *commitNotifier) updateFollowers(members []peer.Member) {
+	maps.DeleteFunc(n.followers, func(id string, _ *notifiedFollower) bool {
+		return !slices.ContainsFunc(members, func(m peer.Member) bool { return m.RaftID == id })
+	})
 	for _, m := range members {
-		current[m.RaftID] = cmp.Or(n.followers[m.RaftID], new(notifiedFollower))
+		if m.RaftID != n.node.id && n.followers[m.RaftID] == nil {
+			n.followers[m.RaftID] = new(notifiedFollower)
+		}
 	}
-	n.followers = current
-	return members
 }
 
 // send sends a notice in the background.

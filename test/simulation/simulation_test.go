@@ -197,10 +197,8 @@ func newSimulation(t *testing.T, seed uint64, stats *statistics) *simulation {
 					Multiplier: s.mix.multiplier, SnapshotThreshold: s.mix.snapshotThreshold,
 					TrailingLogs: s.mix.trailingLogs,
 					// Idle nodes need less CPU time.
-					ReadIndexInterval: 5 * time.Second, TuneRaft: func(c *raft.Config) {
-						c.CommitTimeout = 500 * time.Millisecond
-						c.SnapshotInterval = snapshotInterval
-					},
+					ReadIndexInterval: 5 * time.Second,
+					TuneRaft:          func(c *raft.Config) { c.SnapshotInterval = snapshotInterval },
 				},
 			},
 		}
