@@ -40,7 +40,7 @@ type commitNotifier struct {
 
 	// Used only by run.
 	followers  map[string]*notifiedFollower // by Raft id
-	generation uint64                       // increases with each value of due
+	generation uint64                       // counts the wake-ups; each follower must accept a notice for the last
 	sending    sync.WaitGroup
 }
 
@@ -114,7 +114,9 @@ func (n *commitNotifier) notice() *raft.AppendEntriesRequest {
 		return nil
 	}
 	if n.node.raft.LastIndex() > committed {
-		return nil // The request with the later entry or its notice tells the followers.
+		// A later entry is being replicated. Its request, or the notice after its commit, carries
+		// the commit index.
+		return nil
 	}
 	return &raft.AppendEntriesRequest{
 		RPCHeader:         n.node.rpcHeader(),
