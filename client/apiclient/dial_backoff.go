@@ -26,9 +26,15 @@ const (
 	minDialBackoff = 25 * time.Millisecond
 	maxDialBackoff = time.Second
 
-	maxDialPause    = 10 * time.Second       // see rule 4 of [dialer]
-	quickLifetime   = 5 * time.Second        // how long a quick response shows that there is no overload
-	balancerSpacing = 400 * time.Millisecond // A load balancer leads the next connection to another node.
+	maxDialPause = 10 * time.Second // see rule 4 of [dialer]
+
+	// quickResponseWindow is how long a response within localHedgeDelay shows that the cluster is
+	// not overloaded.
+	quickResponseWindow = 5 * time.Second
+
+	// balancerSpacing is how long a dial to a load balancer may hang before a second one starts,
+	// which may reach another node.
+	balancerSpacing = 400 * time.Millisecond
 )
 
 // dialer makes the connections of all calls of a client. net/http alone starts a dial for each
@@ -39,13 +45,15 @@ const (
 //     A load balancer gets a second one if the first hangs.
 //  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new
 //     connection fail immediately.
-//  3. With TLS, the whole client has one dial at a time. Before its first connection, a read may add
-//     a second, because the application waits for it and has no cache yet.
-//  4. After a slow handshake, the client dials nothing for twice that time. Its first response will
-//     be slow too, and a hedged try would only cost another handshake.
+//  3. During a TLS handshake, the client starts no other dial, not even to a load balancer. Before
+//     its first connection, a read may add a second handshake, because the application waits for it
+//     and there is no cached data yet.
+//  4. After a slow handshake, the client dials nothing for twice that time. The first response on
+//     that connection will be slow too, and a hedged try would only cost another handshake.
 //
-// Rules 3 and 4 are for an overloaded cluster, so a recent quick response suspends them. And one
-// dead node looks the same at first, so they delay a request by at most half of its time.
+// Rules 3 and 4 are for an overloaded cluster, so a recent quick response suspends them. One frozen
+// node looks the same at first, so they delay a try by at most half of its remaining timeout. A
+// machine that is gone delays nothing, because it accepts no connection for a handshake.
 //
 // A request that waits can get a connection that becomes free.
 // If it ends during its dial, net/http keeps the new connection.
@@ -54,14 +62,14 @@ type dialer struct {
 	balancer bool            // see [endpoints.mayBeBalancer]
 	open     context.Context // ends with [Client.Close]
 
-	mu           sync.Mutex
-	nodes        map[string]*nodeDials // by host and port
-	running      int                   // dials
-	lastDial     time.Time             // its start
-	hasConnected bool                  // a dial has succeeded
-	quickAt      time.Time             // of the last quick response
-	pausedUntil  time.Time             // for rule 4
-	changed      chan struct{}         // closed when a request that waits may be able to dial
+	mu                sync.Mutex
+	nodes             map[string]*nodeDials // by host and port
+	handshakes        int                   // in flight
+	lastDial          time.Time             // its start
+	hasConnected      bool                  // a dial has succeeded
+	lastQuickResponse time.Time
+	pausedUntil       time.Time     // for rule 4
+	changed           chan struct{} // closed when a request that waits may be able to dial
 }
 
 // nodeDials is the state of a node whose last dial runs or has failed.
@@ -97,22 +105,19 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 	if err != nil {
 		return nil, err
 	}
-	start := time.Now()
 	conn, err := d.connect(ctx, "tcp", address)
 	if err == nil && config != nil {
+		done := d.trackHandshake()
 		conn, err = handshake(ctx, conn, address, config.Clone())
+		done(err)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.wakeRequests()
-	d.running--
 	node.running = false
 	if err == nil {
 		delete(d.nodes, address)
 		d.hasConnected = true
-		if took := time.Since(start); took > overloadLatency {
-			d.pausedUntil = time.Now().Add(min(2*took, maxDialPause))
-		}
 	} else if ctx.Err() == nil {
 		node.err = err
 		node.retryAt = time.Now().Add(node.backoff.Next())
@@ -132,16 +137,15 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 		if time.Now().Before(node.retryAt) {
 			return nil, node.err
 		}
-		wait := d.waitForNode(node)
+		wait := d.nodeDelay(node)
 		if secure {
-			wait = max(wait, d.waitInOverload(request))
+			wait = max(wait, d.overloadDelay(request))
 		}
 		changed := d.changed
 		if wait <= 0 {
 			d.nodes[address] = node
 			d.lastDial = time.Now()
 			node.running = true
-			d.running++
 			return node, nil
 		}
 		d.mu.Unlock()
@@ -155,35 +159,53 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 	return nil, errors.New("the request no longer needs a connection")
 }
 
-// untilChange is a wait that ends with a change of the dialer.
-const untilChange = time.Hour
+// untilWoken is a delay that only [dialer.wakeRequests] ends.
+const untilWoken = time.Hour
 
-// waitForNode returns how long rule 1 delays a dial. The caller must hold d.mu.
-func (d *dialer) waitForNode(node *nodeDials) time.Duration {
+// nodeDelay returns how long rule 1 delays a dial. The caller must hold d.mu.
+func (d *dialer) nodeDelay(node *nodeDials) time.Duration {
 	switch {
 	case !node.running:
 		return 0
 	case d.balancer:
 		return balancerSpacing - time.Since(d.lastDial)
 	default:
-		return untilChange
+		return untilWoken
 	}
 }
 
-// waitInOverload returns how long rules 3 and 4 delay a dial. The caller must hold d.mu.
-func (d *dialer) waitInOverload(request *connRequest) time.Duration {
-	if time.Since(d.quickAt) < quickLifetime {
+// overloadDelay returns how long rules 3 and 4 delay a dial. The caller must hold d.mu.
+func (d *dialer) overloadDelay(request *connRequest) time.Duration {
+	if time.Since(d.lastQuickResponse) < quickResponseWindow {
 		return 0
 	}
-	maxDials := 1
+	maxHandshakes := 1
 	if request.isRead && !d.hasConnected {
-		maxDials = 2
+		maxHandshakes = 2
 	}
 	wait := time.Until(d.pausedUntil)
-	if d.running >= maxDials {
-		wait = untilChange
+	if d.handshakes >= maxHandshakes {
+		wait = untilWoken
 	}
-	return min(wait, time.Until(request.halfTime))
+	return min(wait, time.Until(request.dialAnywayAt))
+}
+
+// trackHandshake records the start of a handshake for rules 3 and 4, and done records its result.
+func (d *dialer) trackHandshake() (done func(error)) {
+	start := time.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.handshakes++
+	return func(err error) {
+		took := time.Since(start)
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.handshakes--
+		otherNodeWasQuick := d.lastQuickResponse.After(start)
+		if err == nil && took > overloadLatency && !otherNodeWasQuick {
+			d.pausedUntil = time.Now().Add(min(2*took, maxDialPause))
+		}
+	}
 }
 
 func handshake(ctx context.Context, conn net.Conn, address string, config *tls.Config) (net.Conn, error) {
@@ -207,7 +229,7 @@ func (d *dialer) responded(took time.Duration) {
 	if d != nil && took < localHedgeDelay {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.quickAt = time.Now()
+		d.lastQuickResponse = time.Now()
 		d.pausedUntil = time.Time{}
 		d.wakeRequests()
 	}
@@ -220,11 +242,11 @@ func (d *dialer) wakeRequests() {
 
 // connRequest follows the connections of a request. It reaches the [dialer] in the context.
 type connRequest struct {
-	ctx       context.Context // ends with the request; that of a dial does not
-	isRead    bool
-	halfTime  time.Time   // when half of its time limit has passed
-	waiting   atomic.Bool // it needs a connection now
-	connected atomic.Bool // it has had one, so it may have been sent
+	ctx          context.Context // ends with the request; that of a dial does not
+	isRead       bool
+	dialAnywayAt time.Time   // when half of its remaining timeout has passed
+	waiting      atomic.Bool // it needs a connection now
+	connected    atomic.Bool // it has had one, so it may have been sent
 }
 
 type connRequestKey struct{}
@@ -239,7 +261,7 @@ func (c *Client) followConnection(
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline)
 	}
-	request = &connRequest{isRead: call.isRead(), halfTime: time.Now().Add(timeout / 2)}
+	request = &connRequest{isRead: call.isRead(), dialAnywayAt: time.Now().Add(timeout / 2)}
 	withRequest := context.WithValue(context.WithoutCancel(ctx), connRequestKey{}, request)
 	detached, cancel := context.WithCancelCause(withRequest)
 	request.ctx = detached

@@ -95,6 +95,40 @@ func TestFirstWriteGetsPastFrozenNodesInTime(t *testing.T) {
 	}
 }
 
+func TestMachineThatIsGoneDelaysAWriteOnlyUntilTheHedgedTry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := startTLSNodes(t, 0, 0, 0)
+		connect := nodes.dialer.connect
+		var firstIsGone atomic.Bool
+		nodes.dialer.connect = func(ctx context.Context, protocol, address string) (net.Conn, error) {
+			if firstIsGone.CompareAndSwap(false, true) {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			return connect(ctx, protocol, address)
+		}
+		start := time.Now()
+		if err := nodes.write(t, time.Minute); err != nil || time.Since(start) > 2*time.Second {
+			t.Errorf("got %v after %s, want success after the hedge delay", err, time.Since(start))
+		}
+	})
+}
+
+func TestLateHandshakeOfOneNodePausesNoDial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := startTLSNodes(t, 6*time.Second, 0)
+		nodes.read(t, 1, time.Minute) // The second node responds quickly.
+		time.Sleep(7 * time.Second)
+
+		const responseDelay = 600 * time.Millisecond
+		nodes.responseDelay.Store(int64(responseDelay))
+		start := time.Now()
+		if failed := nodes.read(t, 4, time.Minute); failed > 0 || time.Since(start) > responseDelay {
+			t.Errorf("%d calls failed after %s, want a connection for each at once", failed, time.Since(start))
+		}
+	})
+}
+
 // net/http alone dials for each call (golang/go#13957).
 func TestCallsShareSlowHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
