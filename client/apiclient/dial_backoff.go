@@ -45,15 +45,14 @@ const (
 //     A load balancer gets a second one if the first hangs.
 //  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new
 //     connection fail immediately.
-//  3. During a TLS handshake, the client starts no other dial, not even to a load balancer. Before
-//     its first connection, a read may add a second handshake, because the application waits for it
-//     and there is no cached data yet.
+//  3. With TLS, the whole client has one dial at a time, even to a load balancer. Before its first
+//     connection, a read may add a second, because the application waits for it and there is no
+//     cached data yet.
 //  4. After a slow handshake, the client dials nothing for twice that time. The first response on
 //     that connection will be slow too, and a hedged try would only cost another handshake.
 //
-// Rules 3 and 4 are for an overloaded cluster, so a recent quick response suspends them. One frozen
-// node looks the same at first, so they delay a try by at most half of its remaining timeout. A
-// machine that is gone delays nothing, because it accepts no connection for a handshake.
+// Rules 3 and 4 are for an overloaded cluster, so a recent quick response suspends them. One hung
+// node looks the same at first, so they delay a try by at most half of its remaining timeout.
 //
 // A request that waits can get a connection that becomes free.
 // If it ends during its dial, net/http keeps the new connection.
@@ -64,9 +63,9 @@ type dialer struct {
 
 	mu                sync.Mutex
 	nodes             map[string]*nodeDials // by host and port
-	handshakes        int                   // in flight
-	lastDial          time.Time             // its start
-	hasConnected      bool                  // a dial has succeeded
+	dialsInFlight     int
+	lastDial          time.Time // its start
+	hasConnected      bool      // a dial has succeeded
 	lastQuickResponse time.Time
 	pausedUntil       time.Time     // for rule 4
 	changed           chan struct{} // closed when a request that waits may be able to dial
@@ -105,19 +104,24 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 	if err != nil {
 		return nil, err
 	}
+	start := time.Now()
 	conn, err := d.connect(ctx, "tcp", address)
 	if err == nil && config != nil {
-		done := d.trackHandshake()
 		conn, err = handshake(ctx, conn, address, config.Clone())
-		done(err)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.wakeRequests()
+	d.dialsInFlight--
 	node.running = false
 	if err == nil {
 		delete(d.nodes, address)
 		d.hasConnected = true
+		took := time.Since(start)
+		otherNodeWasQuick := d.lastQuickResponse.After(start)
+		if took > overloadLatency && !otherNodeWasQuick {
+			d.pausedUntil = time.Now().Add(min(2*took, maxDialPause))
+		}
 	} else if ctx.Err() == nil {
 		node.err = err
 		node.retryAt = time.Now().Add(node.backoff.Next())
@@ -146,6 +150,7 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 			d.nodes[address] = node
 			d.lastDial = time.Now()
 			node.running = true
+			d.dialsInFlight++
 			return node, nil
 		}
 		d.mu.Unlock()
@@ -179,33 +184,15 @@ func (d *dialer) overloadDelay(request *connRequest) time.Duration {
 	if time.Since(d.lastQuickResponse) < quickResponseWindow {
 		return 0
 	}
-	maxHandshakes := 1
+	maxDials := 1
 	if request.isRead && !d.hasConnected {
-		maxHandshakes = 2
+		maxDials = 2
 	}
 	wait := time.Until(d.pausedUntil)
-	if d.handshakes >= maxHandshakes {
+	if d.dialsInFlight >= maxDials {
 		wait = untilWoken
 	}
 	return min(wait, time.Until(request.dialAnywayAt))
-}
-
-// trackHandshake records the start of a handshake for rules 3 and 4, and done records its result.
-func (d *dialer) trackHandshake() (done func(error)) {
-	start := time.Now()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.handshakes++
-	return func(err error) {
-		took := time.Since(start)
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.handshakes--
-		otherNodeWasQuick := d.lastQuickResponse.After(start)
-		if err == nil && took > overloadLatency && !otherNodeWasQuick {
-			d.pausedUntil = time.Now().Add(min(2*took, maxDialPause))
-		}
-	}
 }
 
 func handshake(ctx context.Context, conn net.Conn, address string, config *tls.Config) (net.Conn, error) {

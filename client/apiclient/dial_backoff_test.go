@@ -95,25 +95,6 @@ func TestFirstWriteGetsPastFrozenNodesInTime(t *testing.T) {
 	}
 }
 
-func TestMachineThatIsGoneDelaysAWriteOnlyUntilTheHedgedTry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		nodes := startTLSNodes(t, 0, 0, 0)
-		connect := nodes.dialer.connect
-		var firstIsGone atomic.Bool
-		nodes.dialer.connect = func(ctx context.Context, protocol, address string) (net.Conn, error) {
-			if firstIsGone.CompareAndSwap(false, true) {
-				<-ctx.Done()
-				return nil, ctx.Err()
-			}
-			return connect(ctx, protocol, address)
-		}
-		start := time.Now()
-		if err := nodes.write(t, time.Minute); err != nil || time.Since(start) > 2*time.Second {
-			t.Errorf("got %v after %s, want success after the hedge delay", err, time.Since(start))
-		}
-	})
-}
-
 func TestLateHandshakeOfOneNodePausesNoDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startTLSNodes(t, 6*time.Second, 0)
