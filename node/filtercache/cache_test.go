@@ -39,6 +39,9 @@ func TestFiltersOfAnyShapeTakeAboutTheCapacity(t *testing.T) {
 		}
 		used := heapBytes() - before
 		t.Logf("%s: %d filters take %d KiB", name, len(cache.filters), used>>10)
+		if cache.bytes > capacity {
+			t.Errorf("%s: the cache keeps %d bytes, want at most %d", name, cache.bytes, capacity)
+		}
 		if used > 2*capacity || cache.bytes < capacity*9/10 {
 			t.Errorf("%s: %d bytes are used and %d are counted, want about %d", name, used, cache.bytes, capacity)
 		}
