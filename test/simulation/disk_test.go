@@ -357,6 +357,8 @@ func (d *disk) StartRaft(config *raft.Config, machine raft.BatchingFSM, transpor
 	if err != nil {
 		return nil, err
 	}
+	d.process.raft = r
+
 	// Raft calls it when its state changes.
 	r.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		// The goroutines of a killed process run a little longer.

@@ -86,13 +86,19 @@ func (v *invariants) checkApplied(p *process, entry *raft.Log) {
 
 // checkLog checks that the log of a node has the committed entries, up to the last one that it has applied.
 // It may send them to others.
+//
+// It asks Raft for that index. The state machine has the index of a snapshot earlier, while the log that the snapshot
+// replaces is still being deleted. Raft waits for that, and sends no entries meanwhile.
 func (v *invariants) checkLog(p *process) {
-	if p == nil {
-		return
+	if p != nil {
+		v.checkLogUpTo(p, p.raft.AppliedIndex())
 	}
+}
+
+func (v *invariants) checkLogUpTo(p *process, applied uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for index, applied := p.disk.read().first, p.machine.Applied(); index <= applied && index > 0; index++ {
+	for index := p.disk.read().first; index <= applied && index > 0; index++ {
 		var entry raft.Log
 		if committed := v.applied[index]; committed != nil && p.disk.GetLog(index, &entry) == nil &&
 			entry.Term != committed.Term {
@@ -132,11 +138,12 @@ func (m checkedMachine) Restore(from io.ReadCloser) error {
 		n.simulation.failf("%s can't restore a snapshot: %v", n.config.Self.Name, err)
 		return err
 	}
-	if after := m.process.machine.Applied(); after < before {
+	after := m.process.machine.Applied()
+	if after < before {
 		n.simulation.failf("a snapshot takes the state of %s back from index %d to %d", n.config.Self.Name,
 			before, after)
 	}
 	n.simulation.invariants.checkHash(m.process.machine.State())
-	n.simulation.invariants.checkLog(m.process) // now, because the next snapshot would delete a wrong entry
+	n.simulation.invariants.checkLogUpTo(m.process, after) // now, because the next snapshot would delete a wrong entry
 	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster"
@@ -103,6 +105,7 @@ type process struct {
 	on        *node
 	transport *simnet.Transport
 	disk      *disk
+	raft      *raft.Raft
 	machine   *fsm.Machine
 	member    *cluster.Member
 	node      *musternode.Node
