@@ -70,13 +70,19 @@ func (s testStream) Dial(address raft.ServerAddress, timeout time.Duration) (net
 type testDisk struct {
 	*raft.InmemStore
 	snapshots *raft.InmemSnapshotStore
-	writing   chan struct{} // Entries are not stored while it is full.
+	writing   chan struct{} // Entries are neither stored nor deleted while it is full.
 }
 
 func (d testDisk) StoreLogs(entries []*raft.Log) error {
 	d.writing <- struct{}{}
 	<-d.writing
 	return d.InmemStore.StoreLogs(entries)
+}
+
+func (d testDisk) DeleteRange(first, last uint64) error {
+	d.writing <- struct{}{}
+	<-d.writing
+	return d.InmemStore.DeleteRange(first, last)
 }
 
 // testNode is hashicorp/raft with the workarounds.

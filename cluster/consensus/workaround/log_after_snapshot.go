@@ -23,7 +23,8 @@ func NewMachine(machine raft.BatchingFSM, log raft.LogStore, snapshots raft.Snap
 	return &Machine{BatchingFSM: machine, log: log, snapshots: snapshots}
 }
 
-// Restore implements [raft.FSM]. Raft's main loop waits for it.
+// Restore implements [raft.FSM]. Raft's main loop waits for it, so this node can't become the leader
+// while it has the new state and the old log.
 func (m *Machine) Restore(content io.ReadCloser) error {
 	m.restores.Add(1)
 	if err := m.BatchingFSM.Restore(content); err != nil {

@@ -2,6 +2,7 @@ package workaround
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,6 +31,29 @@ func TestSnapshotReplacesUncommittedEntries(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The state is restored before the log is deleted. A node that won an election in between could send
+// the replaced entries to others.
+func TestNoElectionBeforeTheReplacedLogIsDeleted(t *testing.T) {
+	simulate(t, func(t *testing.T, w testNetwork) {
+		n, old, leader := w.start(n1), w.peer(n2), w.peer(n3)
+		old.mustAppend(2, position{1, 1}, 1, commands(2, 2, 5)...)
+
+		n.disk.writing <- struct{}{}
+		go leader.snapshot(3, position{3, 8}, len("snapshot"), strings.NewReader("snapshot"))
+		time.Sleep(10 * ElectionTimeout)
+		n.wantState(t, "snapshot")
+		if state := n.State(); state != raft.Follower {
+			t.Errorf("while the replaced entries are in the log, the node is a %s", state)
+		}
+
+		<-n.disk.writing
+		time.Sleep(10 * ElectionTimeout)
+		if state := n.State(); state != raft.Candidate {
+			t.Errorf("after the entries were deleted, the node is a %s, although its leader is silent", state)
+		}
+	})
 }
 
 func TestReplacedLogIsDeletedAtTheStart(t *testing.T) {
