@@ -88,8 +88,11 @@ func (n *node) killProcess(p *process, silent bool) {
 	if err := p.member.Diverged(); err != nil {
 		n.simulation.failf("%s, although no disk was restored: %v", n.config.Self.Name, err)
 	}
+
+	// The process still runs for a moment. It must not acknowledge a write that the next process will not find.
+	p.transport.Disconnect(silent)
 	n.content, n.current = p.disk.kill(), nil
-	p.kill(silent)
+	p.stop()
 }
 
 // erase kills the process and empties the disk. The next process joins the cluster as a new node.
@@ -175,10 +178,9 @@ func (p *process) fail(err error) {
 	n.killProcess(p, false)
 }
 
-// kill disconnects the process, so that nothing it still does has an effect. Its goroutines exit later.
-func (p *process) kill(silent bool) {
+// stop ends a process that was disconnected. Its goroutines exit later.
+func (p *process) stop() {
 	close(p.killed)
-	p.transport.Disconnect(silent)
 	p.cancel()
 	p.running.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
