@@ -27,7 +27,9 @@ const (
 	readNodes    = `node_prefix "" { policy = "read" }`
 )
 
-// realConsul is a server and an agent of Consul, with ACLs that deny by default, beside muster dev.
+// realConsul is a server and an agent of Consul, beside muster dev. The server has ACLs that deny by default.
+// The agent only passes tokens on: with ACLs enabled, an agent of Consul 1.7.3 sometimes panics at its start
+// (consul 7955).
 type realConsul struct {
 	t                 *testing.T
 	dir               string
@@ -63,6 +65,7 @@ func startConsul(t *testing.T) *realConsul {
 func (c *realConsul) startServer() {
 	c.t.Helper()
 	c.server = c.startNode("server1", "127.0.0.1", fmt.Sprintf(`server = true, bootstrap = true
+		acl { enabled = true, default_policy = "deny" }
 		retry_join = ["127.0.0.9"], performance { raft_multiplier = 1 }, ports { https = 8501 }
 		cert_file = "%s/dc1-server-consul-0.pem", key_file = "%[1]s/dc1-server-consul-0-key.pem"`, c.dir))
 	c.awaitText(consulServer+"/v1/acl/policies", "global-management")
@@ -71,7 +74,7 @@ func (c *realConsul) startServer() {
 func (c *realConsul) startNode(name, address, settings string) *process {
 	c.t.Helper()
 	common := fmt.Sprintf(`disable_update_check = true, primary_datacenter = "dc1", log_level = "warn"
-		acl { enabled = true, default_policy = "deny", tokens { master = %q, agent = %[1]q } }`, managementToken)
+		acl { tokens { master = %q, agent = %[1]q } }`, managementToken)
 	return startProcess(c.t, nil, "consul", "agent", "-node", name, "-bind", address, "-client", address,
 		"-data-dir", filepath.Join(c.dir, name), "-hcl", common, "-hcl", settings)
 }
