@@ -28,7 +28,6 @@ func TestMain(m *testing.M) {
 type clients struct {
 	t       *testing.T
 	n       int
-	ttl     time.Duration
 	cluster *testcluster.Processes
 	workers []*subprocess.Process
 }
@@ -39,15 +38,11 @@ const clientsPerWorker = 2_500
 // startClients starts as many clients as MUSTER_RECONNECT says, and waits until all are registered.
 func startClients(t *testing.T) *clients {
 	t.Helper()
-	c := &clients{t: t, n: int(testutil.EnvNumber(t, "MUSTER_RECONNECT", 0)), ttl: 15 * time.Second}
-	if c.n == 0 {
-		// With the race detector, a heartbeat can be 2 s late while all clients register.
-		c.n, c.ttl = 200, 6*time.Second
-	}
+	c := &clients{t: t, n: int(testutil.EnvNumber(t, "MUSTER_RECONNECT", 200))}
 	c.cluster = testcluster.StartProcesses(t, 3)
 	for first := 0; first < c.n; first += clientsPerWorker {
 		worker := subprocess.Start(t, roleWorker)
-		if err := worker.Send(job{c.cluster.URLs(), first, min(clientsPerWorker, c.n-first), c.ttl}); err != nil {
+		if err := worker.Send(job{c.cluster.URLs(), first, min(clientsPerWorker, c.n-first)}); err != nil {
 			t.Fatal(err)
 		}
 		c.workers = append(c.workers, worker)
@@ -82,14 +77,17 @@ func (c *clients) receiveStatus() status {
 
 // awaitHeartbeats waits until each client has sent a heartbeat.
 func (c *clients) awaitHeartbeats() {
-	c.await(condition{HeartbeatAfter: time.Now(), Timeout: 3 * c.ttl})
+	c.t.Helper()
+	if s := c.await(condition{HeartbeatAfter: time.Now(), Timeout: 3 * ttl}); s.Waiting > 0 {
+		c.t.Errorf("%d clients have sent no heartbeat, want one from each", s.Waiting)
+	}
 }
 
 // All nodes are killed, and restarted before and after the leases of the clients end. All clients return without a new
 // registration, because the registry still has the old ones.
 func TestClientsReconnectAfterOutage(t *testing.T) {
 	c := startClients(t)
-	for _, outage := range []time.Duration{c.ttl / 3, c.ttl * 3 / 2} {
+	for _, outage := range []time.Duration{ttl / 3, ttl * 3 / 2} {
 		c.awaitHeartbeats()
 		for _, p := range c.cluster.Nodes {
 			p.Kill()
@@ -126,7 +124,7 @@ func TestClientsRegisterAgainAfterDataLoss(t *testing.T) {
 func (c *clients) verifyReconnected(fault string, start time.Time, reregistered int) {
 	c.t.Helper()
 	ready := time.Now()
-	s := c.await(condition{HeartbeatAfter: ready, Reregistered: reregistered, Timeout: 4*c.ttl + time.Minute})
+	s := c.await(condition{HeartbeatAfter: ready, Reregistered: reregistered, Timeout: 4*ttl + time.Minute})
 	if s.Waiting > 0 {
 		c.t.Errorf("%d clients have not reconnected", s.Waiting)
 	}
@@ -137,6 +135,11 @@ func (c *clients) verifyReconnected(fault string, start time.Time, reregistered 
 		c.t.Errorf("clients by the number of repeated registrations: %v; want %d for all %d", s.Reregistered,
 			reregistered, c.n)
 	}
+
+	// So far, a registration has counted as a heartbeat. But the retry of a registration whose response was lost
+	// renews no lease.
+	c.awaitHeartbeats()
+
 	var memory []string
 	for _, p := range c.cluster.Nodes {
 		if !p.Running() {

@@ -13,13 +13,17 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-const service = "reconnect"
+const (
+	service = "reconnect"
+
+	// A shorter lease would limit the latency: with the race detector on a busy machine, a heartbeat can take 4 s.
+	ttl = client.DefaultTTL
+)
 
 // job is the first value that a worker process receives.
 type job struct {
 	Nodes          []string
 	First, Clients int // numbers of the first client, and of clients
-	TTL            time.Duration
 }
 
 // condition is what a worker waits for before it reports its status again.
@@ -90,7 +94,7 @@ func register(ctx context.Context, j job, n int) (*client.Registration, error) {
 		return nil, err
 	}
 	i := registry.Instance{Service: service, ID: instanceID(j.First + n), Address: "10.0.0.7", Port: 8080}
-	return c.Register(ctx, i, client.WithTTL(j.TTL))
+	return c.Register(ctx, i, client.WithTTL(ttl))
 }
 
 func instanceID(n int) string { return fmt.Sprintf("i%05d", n) }
