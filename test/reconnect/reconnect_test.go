@@ -136,9 +136,10 @@ func (c *clients) verifyReconnected(fault string, start time.Time, reregistered 
 			reregistered, c.n)
 	}
 
-	// So far, a registration has counted as a heartbeat. But the retry of a registration whose response was lost
-	// renews no lease.
-	c.awaitHeartbeats()
+	if reregistered > 0 {
+		// A registration also sets LastHeartbeat. But if it was a retry after a lost response, it has renewed no lease.
+		c.awaitHeartbeats()
+	}
 
 	var memory []string
 	for _, p := range c.cluster.Nodes {

@@ -16,7 +16,7 @@ import (
 const (
 	service = "reconnect"
 
-	// A shorter lease would limit the latency: with the race detector on a busy machine, a heartbeat can take 4 s.
+	// With the race detector on a busy machine, a heartbeat can take 4 s, so a short lease would expire.
 	ttl = client.DefaultTTL
 )
 
