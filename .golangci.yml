@@ -32,6 +32,7 @@ linters:
     - intrange
     - lll # long lines
     - misspell
+    - modernize # the analyzers of go fix
     - nolintlint
     - predeclared
     - revive
@@ -66,6 +67,9 @@ linters:
     lll:
       line-length: 120
       tab-width: 4
+    modernize:
+      disable:
+        - slicesbackward # go fix of Go 1.26 does not have it
     nolintlint:
       require-explanation: true
       require-specific: true
@@ -118,10 +122,10 @@ linters:
         linters: [bodyclose, durationcheck, errorlint, gocritic, noctx, unparam, usestdlibvars] # harmless in tests
 
 formatters:
-  enable: [gofmt, goimports]
+  enable: [gci, gofmt]
   settings:
-    goimports:
-      local-prefixes: [github.com/musterhq/muster]
+    gci:
+      sections: [standard, default, prefix(github.com/musterhq/muster)]
   exclusions:
     generated: strict
 

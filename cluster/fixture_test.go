@@ -12,9 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/hashicorp/memberlist"
+	"go.uber.org/goleak"
 
 	"github.com/musterhq/muster/cluster/consensus"
 	"github.com/musterhq/muster/cluster/gossip"
