@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -164,6 +165,10 @@ type protocol struct {
 	major     int
 	protocols *http.Protocols
 	tls       *tls.Config // of servers; nil without TLS
+
+	// awaitsAccept makes a dial wait until the server has accepted the connection, as a TLS handshake does.
+	// Use it only without TLS.
+	awaitsAccept bool
 }
 
 func protocols() map[string]*protocol {
@@ -175,10 +180,10 @@ func protocols() map[string]*protocol {
 	http2.SetHTTP2(true)
 	unencrypted.SetUnencryptedHTTP2(true)
 	return map[string]*protocol{
-		"HTTP1":             {"http", 1, http1, nil},
-		"HTTP1 with TLS":    {"https", 1, http1, config},
-		"HTTP2 with TLS":    {"https", 2, http2, config},
-		"unencrypted HTTP2": {"http", 2, unencrypted, nil},
+		"HTTP1":             {scheme: "http", major: 1, protocols: http1},
+		"HTTP1 with TLS":    {scheme: "https", major: 1, protocols: http1, tls: config},
+		"HTTP2 with TLS":    {scheme: "https", major: 2, protocols: http2, tls: config},
+		"unencrypted HTTP2": {scheme: "http", major: 2, protocols: unencrypted},
 	}
 }
 
@@ -194,7 +199,33 @@ func insecureTLS() *tls.Config { return &tls.Config{InsecureSkipVerify: true} } 
 func (p *protocol) url() string { return p.scheme + "://payments/charge" }
 
 func (p *protocol) base() *http.Transport {
-	return &http.Transport{Protocols: p.protocols, MaxIdleConnsPerHost: 128, TLSClientConfig: insecureTLS()}
+	base := &http.Transport{Protocols: p.protocols, MaxIdleConnsPerHost: 128, TLSClientConfig: insecureTLS()}
+	if p.awaitsAccept {
+		base.DialContext = dialAndAwaitAccept
+	}
+	return base
+}
+
+// confirmAccept is the ConnState of a server. It writes one byte to each new connection.
+func confirmAccept(c net.Conn, state http.ConnState) {
+	if state == http.StateNew {
+		_, _ = c.Write([]byte{0})
+	}
+}
+
+// dialAndAwaitAccept returns a connection when it has read the byte of confirmAccept.
+func dialAndAwaitAccept(ctx context.Context, network, address string) (net.Conn, error) {
+	c, err := new(net.Dialer).DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	defer stop()
+	if _, err := c.Read(make([]byte, 1)); err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	return c, nil
 }
 
 // testServer is an instance that can be stopped.
@@ -207,6 +238,9 @@ type testServer struct {
 func (s *testService) start(h http.Handler, p *protocol) *testServer {
 	l := s.listen()
 	server := &http.Server{Handler: h, Protocols: p.protocols, ErrorLog: log.New(io.Discard, "", 0)}
+	if p.awaitsAccept {
+		server.ConnState = confirmAccept
+	}
 	w := &testServer{server: server, done: make(chan struct{})}
 	go func() {
 		defer close(w.done)

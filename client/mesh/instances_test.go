@@ -364,6 +364,11 @@ func TestHTTP2RestartWithoutDrainLosesNoPost(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, p *protocol) {
 		if p.major == 2 {
 			t.Parallel() // Each shutdown waits for up to a second after its GOAWAY.
+
+			// A connection that the server has not accepted gets a reset instead of GOAWAY. Without TLS, a request
+			// can already be on it, and only a drain saves that.
+			p.awaitsAccept = p.tls == nil
+
 			testRollingRestart(t, p, func(s *testService, server *testServer, _ *confirmingSource) {
 				// An unused connection that was opened during the shutdown can delay it until the instance is
 				// deregistered.
