@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidwall/btree"
+	"github.com/musterhq/muster/internal/sortedmap"
 )
 
 // Registry is a service registry for one process. All methods are safe for concurrent use. Methods
@@ -23,7 +23,7 @@ type Registry struct {
 
 // version is an immutable version of all services, or of the instances of one service.
 type version[T any] struct {
-	*btree.Map[string, T]
+	sortedmap.Map[T]
 	index uint64
 	next  *Change // the next change that watchers see
 }
@@ -38,28 +38,14 @@ type registryVersion struct {
 	policies map[string]*Policy
 }
 
-// treeDegree keeps the nodes of a tree small, because a change copies all nodes on its path.
-const treeDegree = 8
-
 func newVersion[T any]() *version[T] {
-	return &version[T]{Map: btree.NewMap[string, T](treeDegree), next: newChange()}
-}
-
-// cloneTree gives a copy of a version its own tree, so that it can be changed.
-func (v *version[T]) cloneTree() {
-	header := *v.Map // Copy writes to its receiver, which readers use.
-	v.Map = header.Copy()
+	return &version[T]{Map: sortedmap.New[T](), next: newChange()}
 }
 
 // get returns the value of a key, or nil.
 func (v *version[T]) get(key string) T {
 	value, _ := v.Get(key)
 	return value
-}
-
-// all yields the values, sorted by their keys.
-func (v *version[T]) all(yield func(T) bool) {
-	v.Scan(func(_ string, value T) bool { return yield(value) })
 }
 
 // New returns an empty Registry.
@@ -238,8 +224,8 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 		services.added = newChange()
 	}
 
-	service.cloneTree()
-	services.cloneTree()
+	service.Map = service.Clone()
+	services.Map = services.Clone()
 	if next != nil {
 		service.Set(id, next)
 	} else {
@@ -289,7 +275,7 @@ func (r *Registry) updatePolicy(name string, change func(old *Policy, at Revisio
 	}
 	if old := services.get(name); old != nil {
 		defer old.next.announce()
-		services.cloneTree()
+		services.Map = services.Clone()
 		services.Set(name, &serviceVersion{Map: old.Map, index: services.index, next: newChange()})
 	}
 	r.services.Store(&services)

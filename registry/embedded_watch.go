@@ -104,8 +104,8 @@ func (r *Registry) WatchAll(ctx context.Context) iter.Seq[[]*Instance] {
 		for ctx.Err() == nil {
 			services := r.services.Load()
 			var instances []*Instance
-			for s := range services.all {
-				instances = slices.AppendSeq(instances, s.all)
+			for s := range services.ScanValues {
+				instances = slices.AppendSeq(instances, s.ScanValues)
 			}
 			if !yield(instances) {
 				return

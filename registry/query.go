@@ -69,7 +69,7 @@ func (q Query) selectFrom(s *serviceVersion) []Instance {
 		return nil
 	}
 	matching := make([]*Instance, 0, 64) // Instances are large, so they are copied only when their number is known.
-	for i := range s.all {
+	for i := range s.ScanValues {
 		if q.Match(i) {
 			matching = append(matching, i)
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/sortedmap"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 )
@@ -12,7 +13,7 @@ import (
 // lookups finds instances by the names that Consul's API uses. It is derived from the instances, so
 // it is not stored. A key consists of its kind and of strings. Each part ends with a zero byte,
 // which no valid string contains.
-type lookups = *tree[struct{}]
+type lookups = sortedmap.Map[struct{}]
 
 // The kinds of keys, and their strings. Only instances of Consul's API have keys.
 const (
@@ -50,7 +51,7 @@ func lookupKeys(i *registry.Instance) (keys []string) {
 // lookups returns the lookups of the next state, which the transaction may change.
 func (t *Txn) lookups() lookups {
 	if !t.ownsLookups {
-		t.next.lookups = clone(t.next.lookups)
+		t.next.lookups = t.next.lookups.Clone()
 		t.ownsLookups = true
 	}
 	return t.next.lookups

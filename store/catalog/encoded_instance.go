@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"weak"
 
+	"github.com/musterhq/muster/internal/sortedmap"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/codec"
 )
@@ -68,7 +69,7 @@ func (s *Service) Outlines() iter.Seq[*registry.Instance] {
 // decodedInstances holds the instances of one version of a service, sorted by ID.
 // Readers decode an instance when they first need it.
 type decodedInstances struct {
-	of    *tree[record]
+	of    sortedmap.Map[record]
 	slots []instanceSlot
 }
 

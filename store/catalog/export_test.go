@@ -12,7 +12,7 @@ func (s *State) ChangeLogSize() (counted, bytes, changedServices int) {
 	for service := range s.Services() {
 		bytes += service.changes.bytes()
 	}
-	for service := range values(s.log.tombstones) {
+	for service := range s.log.tombstones.ScanValues {
 		bytes += service.changes.bytes()
 	}
 	return s.log.bytes, bytes, s.log.changed.newer.count + s.log.changed.older.count

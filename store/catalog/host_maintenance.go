@@ -79,7 +79,7 @@ func (s *State) HostMaintenance(host string) *HostMaintenance {
 }
 
 // HostMaintenances yields the maintenances of all hosts, sorted by host. Do not change them.
-func (s *State) HostMaintenances() iter.Seq[*HostMaintenance] { return values(s.hostMaintenances) }
+func (s *State) HostMaintenances() iter.Seq[*HostMaintenance] { return s.hostMaintenances.ScanValues }
 
 // MaintenanceFor returns the maintenance that an instance must have. Its own maintenance comes
 // first, then the maintenance of the host on which it was registered, and then the maintenance of
@@ -150,7 +150,7 @@ func (t *Txn) storeHostMaintenance(host string, next *HostMaintenance) error {
 		return &registry.InvalidError{Field: "host", Reason: fmt.Sprintf(format, MaxHostMaintenances)}
 	}
 
-	t.next.hostMaintenances = clone(t.next.hostMaintenances)
+	t.next.hostMaintenances = t.next.hostMaintenances.Clone()
 	if old != nil {
 		t.next.hostMaintenances.Delete(host)
 		t.next.hashes.hostMaintenances.RemoveAll(old.hash())
@@ -174,7 +174,7 @@ func (t *Txn) OnMachine(host string) (instances []*registry.Instance) {
 		if name == registry.HostService {
 			continue
 		}
-		for r := range values(t.current(name).instances) {
+		for r := range t.current(name).instances.ScanValues {
 			// The encoding contains every string as it is, so most instances need not be decoded.
 			if !strings.Contains(string(r), host) {
 				continue

@@ -27,7 +27,7 @@ func (s *State) Policy(service string) *registry.Policy {
 }
 
 // Policies yields all policies, sorted by service.
-func (s *State) Policies() iter.Seq[*registry.Policy] { return values(s.policies) }
+func (s *State) Policies() iter.Seq[*registry.Policy] { return s.policies.ScanValues }
 
 // Policy returns the policy of the service, or nil.
 func (s *Service) Policy() *registry.Policy { return s.policy }
@@ -58,7 +58,7 @@ func (t *Txn) storePolicy(service string, p *registry.Policy) error {
 		return &registry.InvalidError{Field: "policy", Reason: reason}
 	}
 
-	t.next.policies = clone(t.next.policies)
+	t.next.policies = t.next.policies.Clone()
 	if p != nil {
 		t.next.policies.Set(service, p)
 	} else {

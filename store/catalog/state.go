@@ -8,9 +8,8 @@ import (
 	"sync/atomic"
 	"weak"
 
-	"github.com/tidwall/btree"
-
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/sortedmap"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/codec"
 )
@@ -20,29 +19,29 @@ import (
 type State struct {
 	index       uint64
 	instances   int
-	size        int             // of the instances; see [State.Size]
-	largest     int             // see [State.LargestService]
-	services    *tree[*Service] // by name; none is empty
-	changed     uint64          // see [State.ChangeIndex]
+	size        int                     // of the instances; see [State.Size]
+	largest     int                     // see [State.LargestService]
+	services    sortedmap.Map[*Service] // by name; none is empty
+	changed     uint64                  // see [State.ChangeIndex]
 	lookups     lookups
 	hostOutputs uint64 // see [State.HostOutputs]
 	log         stateLog
 	retained    []*RetainedMaintenance
-	policies    *tree[*registry.Policy] // by service
+	policies    sortedmap.Map[*registry.Policy] // by service
 	hashes      tableHashes
 
-	hostMaintenances     *tree[*HostMaintenance] // by host
-	hostMaintenancesSize int                     // see [State.Size]
+	hostMaintenances     sortedmap.Map[*HostMaintenance] // by host
+	hostMaintenancesSize int                             // see [State.Size]
 }
 
 // NewState returns an empty State at index 0.
 func NewState() *State {
 	return &State{
-		services:         newTree[*Service](),
-		policies:         newTree[*registry.Policy](),
-		hostMaintenances: newTree[*HostMaintenance](),
-		lookups:          newTree[struct{}](),
-		log:              stateLog{tombstones: newTree[*Service]()},
+		services:         sortedmap.New[*Service](),
+		policies:         sortedmap.New[*registry.Policy](),
+		hostMaintenances: sortedmap.New[*HostMaintenance](),
+		lookups:          sortedmap.New[struct{}](),
+		log:              stateLog{tombstones: sortedmap.New[*Service]()},
 	}
 }
 
@@ -65,7 +64,7 @@ func (s *State) Service(name string) *Service {
 }
 
 // Services yields the services, sorted by name.
-func (s *State) Services() iter.Seq[*Service] { return values(s.services) }
+func (s *State) Services() iter.Seq[*Service] { return s.services.ScanValues }
 
 // Instance returns one instance. The error is [registry.ErrServiceNotFound] or
 // [registry.ErrInstanceNotFound].
@@ -85,7 +84,7 @@ func (s *State) Instance(service, id string) (*registry.Instance, error) {
 // share it until it changes.
 type Service struct {
 	serviceInfo
-	instances *tree[record] // by ID
+	instances sortedmap.Map[record] // by ID
 
 	decoded   atomic.Pointer[weak.Pointer[decodedInstances]] // of this or an earlier version; see [Service.decodeAll]
 	decoding  sync.Mutex                                     // held by readers while they replace decoded
@@ -175,26 +174,4 @@ func (s *Service) Select(ctx context.Context, q registry.Query) ([]*registry.Ins
 		}
 	}
 	return selected, nil
-}
-
-// treeDegree keeps the nodes of a tree small, because a change copies all nodes on its path.
-const treeDegree = 8
-
-// tree is a sorted map. Readers take no lock, so the tree of a [State] or a [Service] must never
-// change: change a [clone].
-type tree[V any] = btree.Map[string, V]
-
-func newTree[V any]() *tree[V] { return btree.NewMap[string, V](treeDegree) }
-
-// clone returns a tree that shares its nodes with t until it changes them.
-// It takes constant time, and only reads t.
-func clone[V any](t *tree[V]) *tree[V] {
-	header := *t // Copy writes to its receiver.
-	return header.Copy()
-}
-
-func values[V any](t *tree[V]) iter.Seq[V] {
-	return func(yield func(V) bool) {
-		t.Scan(func(_ string, v V) bool { return yield(v) })
-	}
 }

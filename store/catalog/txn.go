@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/sortedmap"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 )
@@ -216,8 +217,8 @@ func (t *Txn) Commit() *State {
 	}
 	changed := slices.SortedFunc(maps.Values(t.services), byIndex)
 
-	next.services = clone(next.services)
-	next.log.tombstones = clone(next.log.tombstones)
+	next.services = next.services.Clone()
+	next.log.tombstones = next.log.tombstones.Clone()
 	for _, s := range changed {
 		if s.len == 0 {
 			next.services.Delete(s.name)
@@ -243,10 +244,10 @@ func (t *Txn) service(name string) *Service {
 		return s
 	}
 	if old := t.base.serviceOrTombstone(name); old != nil {
-		s = &Service{serviceInfo: old.serviceInfo, instances: clone(old.instances)}
+		s = &Service{serviceInfo: old.serviceInfo, instances: old.instances.Clone()}
 		s.decoded.Store(old.decoded.Load())
 	} else {
-		s = &Service{instances: newTree[record]()}
+		s = &Service{instances: sortedmap.New[record]()}
 		s.name = strings.Clone(name) // A substring would keep the whole registration in memory.
 		s.changes.floor = t.base.log.floor
 		s.policy = t.Policy(name)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/sortedmap"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/memlimit"
 )
@@ -29,9 +30,9 @@ const (
 // stateLog holds the recent changes that the services themselves do not know.
 type stateLog struct {
 	floor      uint64
-	changed    changeLog[string] // names of services
-	tombstones *tree[*Service]   // services without instances, by name
-	bytes      int               // in the logs of all services and tombstones
+	changed    changeLog[string]       // names of services
+	tombstones sortedmap.Map[*Service] // services without instances, by name
+	bytes      int                     // in the logs of all services and tombstones
 }
 
 // instanceChange is a change in the change log of a [Service].
@@ -65,7 +66,7 @@ func (s *State) Tombstone(name string) *Service {
 }
 
 // Tombstones yields all tombstones, sorted by name; see [State.Tombstone].
-func (s *State) Tombstones() iter.Seq[*Service] { return values(s.log.tombstones) }
+func (s *State) Tombstones() iter.Seq[*Service] { return s.log.tombstones.ScanValues }
 
 func (s *State) serviceOrTombstone(name string) *Service {
 	return cmp.Or(s.Service(name), s.Tombstone(name))
@@ -193,8 +194,8 @@ func (s *State) limitChangeLogs() {
 	oldest = slices.DeleteFunc(oldest, func(service *Service) bool { return service.changes.bytes() == 0 })
 	slices.SortFunc(oldest, byIndex)
 
-	s.services = clone(s.services)
-	s.log.tombstones = clone(s.log.tombstones)
+	s.services = s.services.Clone()
+	s.log.tombstones = s.log.tombstones.Clone()
 	for _, old := range oldest {
 		short := &Service{serviceInfo: old.serviceInfo, instances: old.instances}
 		for s.log.bytes > target && short.changes.bytes() > 0 {
@@ -230,9 +231,9 @@ func (s *State) limitTombstones() {
 		return
 	}
 
-	oldest := slices.SortedFunc(values(log.tombstones), byIndex)
+	oldest := slices.SortedFunc(log.tombstones.ScanValues, byIndex)
 	log.floor = max(log.floor, oldest[len(oldest)/2].index)
-	log.tombstones = clone(log.tombstones)
+	log.tombstones = log.tombstones.Clone()
 	for _, service := range oldest {
 		if service.index <= log.floor {
 			log.tombstones.Delete(service.name)
