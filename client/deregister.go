@@ -76,9 +76,9 @@ func (o *owner) writeDeregistration(ctx context.Context) error {
 // it is applied once and always returns the same index.
 func (o *owner) sendDeregistration(ctx context.Context, drain time.Duration) (api.DeregisterResponse, error) {
 	call := apiclient.DeregisterOwn(o.name.Service, o.name.ID, o.group.id, o.keys.exit, drain)
-	o.keys.deregister = cmp.Or(o.keys.deregister, call.Key())
+	o.keys.deregister = cmp.Or(o.keys.deregister, apiclient.Key(call))
 	o.confirmed = instanceState{}
-	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.keys.deregister))
+	response, err := apiclient.Do(ctx, o.group.calls, apiclient.WithKey(call, o.keys.deregister))
 	switch {
 	case err == nil:
 		o.claim = claim{}

@@ -62,8 +62,8 @@ func (o *owner) writeReport(ctx context.Context) error {
 	report := o.wanted.report
 	body := api.HealthReport{Status: report.Status, Output: report.Output, RegistrationID: o.group.id}
 	call := apiclient.ReportHealth(o.name.Service, o.name.ID, body)
-	o.keys.report = cmp.Or(o.keys.report, call.Key())
-	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.keys.report))
+	o.keys.report = cmp.Or(o.keys.report, apiclient.Key(call))
+	response, err := apiclient.Do(ctx, o.group.calls, apiclient.WithKey(call, o.keys.report))
 	switch {
 	case err == nil:
 		o.confirmed.report = report

@@ -55,7 +55,7 @@ func (c *Client) advertisedAddresses(ctx context.Context) ([]string, error) {
 		defer cancel()
 	}
 
-	response, err := apiclient.Do(ctx, c.calls, apiclient.GetCluster().WithTimeout(c.config.Timeout))
+	response, err := apiclient.Do(ctx, c.calls, apiclient.WithTimeout(apiclient.GetCluster(), c.config.Timeout))
 	if err != nil && len(cached) > 0 {
 		return cached, nil
 	}

@@ -148,14 +148,14 @@ func (o *owner) writeDocument(ctx context.Context) error {
 
 	call := apiclient.Register(*o.wanted.document)
 	if o.claim.wasRegistered || o.claim.standby {
-		call = call.Again()
+		call = apiclient.Again(call)
 	}
 	if errors.Is(o.claim.lost, ErrForgotten) {
 		// A node has just responded, and all other clients may be registering again, too.
-		call = call.WithoutHedging()
+		call = apiclient.WithoutHedging(call)
 	}
-	o.keys.register = cmp.Or(o.keys.register, call.Key())
-	response, err := apiclient.Do(ctx, o.group.calls, call.WithKey(o.keys.register))
+	o.keys.register = cmp.Or(o.keys.register, apiclient.Key(call))
+	response, err := apiclient.Do(ctx, o.group.calls, apiclient.WithKey(call, o.keys.register))
 	switch {
 	case err == nil:
 		o.markRegistered(response)

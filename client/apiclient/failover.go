@@ -26,7 +26,12 @@ const slowAfter = 500 * time.Millisecond
 // reached. It is marked with [fault.Unknown] if a write may have been applied. Index, Cluster and
 // Age of the response are also set after a [*api.Problem].
 func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
-	response, _, err := sendToNodes[T](ctx, c, call.request, c.nodesFor(call.request))
+	response, err := doUntyped(ctx, c, untyped(call))
+	return typed[T](response), err
+}
+
+func doUntyped(ctx context.Context, c *Client, call request) (untypedResponse, error) {
+	response, _, err := sendToNodes(ctx, c, call, c.nodesFor(call))
 	if err == nil || is[*api.Problem](err) {
 		concurrent.Notify(c.refresher.used) // only now, so that the refresh finds an idle connection
 	}
@@ -43,48 +48,46 @@ func (c *Client) nodesFor(call request) []*endpoint {
 }
 
 // sendToNodes is like [Do] for the given nodes. It also returns the node of the last try.
-func sendToNodes[T any](
-	ctx context.Context, c *Client, call request, nodes []*endpoint,
-) (Response[T], *endpoint, error) {
-	return tryNodes(ctx, c, call, nodes, func(ctx context.Context, node *endpoint) (Response[T], error) {
-		return send[T](ctx, c, node.url, call)
+func sendToNodes(ctx context.Context, c *Client, call request, nodes []*endpoint) (untypedResponse, *endpoint, error) {
+	return tryNodes(ctx, c, call, nodes, func(ctx context.Context, node *endpoint) (untypedResponse, error) {
+		return send(ctx, c, node.url, call)
 	})
 }
 
 // failover is one call with its tries. This file runs the tries, and records what each says about
 // its node. node_order.go decides which node is tried next, hedge.go when to hedge, and
 // retryable_errors.go which errors allow another try.
-type failover[T any] struct {
+type failover struct {
 	client *Client
 	call   request
-	try    tryFunc[T]
+	try    tryFunc
 
 	untried []*endpoint
-	first   *nodeTry[T]
-	running []*nodeTry[T]
-	ended   chan *nodeTry[T] // has room for all tries that run at the same time
+	first   *nodeTry
+	running []*nodeTry
+	ended   chan *nodeTry // has room for all tries that run at the same time
 	failed  []FailedTry
 }
 
 // nodeTry is a request to one node. Its response and its error are set when it has ended.
-type nodeTry[T any] struct {
+type nodeTry struct {
 	node     *endpoint
 	start    time.Time
-	response T
+	response untypedResponse
 	err      error
 }
 
 // errOvertaken ends the other tries of a call that has succeeded.
 var errOvertaken = fmt.Errorf("another node was faster: %w", context.Canceled)
 
-type tryFunc[T any] func(context.Context, *endpoint) (T, error)
+type tryFunc func(context.Context, *endpoint) (untypedResponse, error)
 
 // tryNodes calls try for one node after the other, until one responds or the error rules out a
 // failover.
-func tryNodes[T any](
-	ctx context.Context, c *Client, call request, nodes []*endpoint, try tryFunc[T],
-) (T, *endpoint, error) {
-	f := &failover[T]{client: c, call: call, try: try, untried: nodes, ended: make(chan *nodeTry[T], 2*len(nodes)+1)}
+func tryNodes(
+	ctx context.Context, c *Client, call request, nodes []*endpoint, try tryFunc,
+) (untypedResponse, *endpoint, error) {
+	f := &failover{client: c, call: call, try: try, untried: nodes, ended: make(chan *nodeTry, 2*len(nodes)+1)}
 	last := f.run(ctx)
 	f.recordUnresponsive(ctx, last)
 	f.recordLatency(last)
@@ -105,7 +108,7 @@ func tryNodes[T any](
 // run starts tries until one decides the call, and returns that one. Earlier tries keep running
 // until then, because the whole cluster may be slow. If ctx ends first, run waits for one try, so
 // that it has an error to report.
-func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
+func (f *failover) run(ctx context.Context) *nodeTry {
 	tries, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	plan, usualEnd := f.client.planHedges(ctx, f.call, f.untried), time.Now().Add(f.call.timeout)
@@ -142,8 +145,8 @@ func (f *failover[T]) run(ctx context.Context) *nodeTry[T] {
 	}
 }
 
-func (f *failover[T]) startNext(ctx context.Context) {
-	t := &nodeTry[T]{node: f.untried[0], start: time.Now()}
+func (f *failover) startNext(ctx context.Context) {
+	t := &nodeTry{node: f.untried[0], start: time.Now()}
 	f.untried = f.untried[1:]
 	f.first = cmp.Or(f.first, t)
 	f.running = append(f.running, t)
@@ -154,8 +157,8 @@ func (f *failover[T]) startNext(ctx context.Context) {
 }
 
 // recordEnd records a try that has ended before the call was decided.
-func (f *failover[T]) recordEnd(ctx context.Context, t *nodeTry[T]) {
-	f.running = slices.DeleteFunc(f.running, func(other *nodeTry[T]) bool { return other == t })
+func (f *failover) recordEnd(ctx context.Context, t *nodeTry) {
+	f.running = slices.DeleteFunc(f.running, func(other *nodeTry) bool { return other == t })
 	if t.err == nil {
 		return
 	}
@@ -168,7 +171,7 @@ func (f *failover[T]) recordEnd(ctx context.Context, t *nodeTry[T]) {
 }
 
 // recordUnresponsive records the nodes that had not responded when the last try decided the call.
-func (f *failover[T]) recordUnresponsive(ctx context.Context, last *nodeTry[T]) {
+func (f *failover) recordUnresponsive(ctx context.Context, last *nodeTry) {
 	for _, t := range f.running {
 		overtaken := ctx.Err() == nil && t.node != last.node && t.start.Before(last.start)
 		if overtaken || wasSlow(ctx, t.start) {
@@ -178,7 +181,7 @@ func (f *failover[T]) recordUnresponsive(ctx context.Context, last *nodeTry[T]) 
 }
 
 // recordLatency records what the call says about the speed of the cluster.
-func (f *failover[T]) recordLatency(last *nodeTry[T]) {
+func (f *failover) recordLatency(last *nodeTry) {
 	switch c, took := f.client, time.Since(last.start); {
 	case f.call.query.Has(api.ParamDrain): // The node waits on purpose.
 	case last.err == nil || !isNodeFailure(f.call, last.err):

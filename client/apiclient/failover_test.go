@@ -153,13 +153,13 @@ func TestUnknownOutcomeOfWrites(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				call := Deregister("payments", "p1", 0)
-				call.timeout = 100 * time.Millisecond
+				call.request.timeout = 100 * time.Millisecond
 				_, err := Do(t.Context(), client(t, serve(t, c.node).url), call)
 				if err == nil || fault.IsUnknown(err) != c.want {
 					t.Errorf("%v, unknown: %v, want %v", err, fault.IsUnknown(err), c.want)
 				}
 				read := ListServices(Query{})
-				read.timeout = call.timeout
+				read.request.timeout = call.request.timeout
 				if _, err := Do(t.Context(), client(t, serve(t, c.node).url), read); c.want && name != "unknown" &&
 					fault.IsUnknown(err) {
 					t.Errorf("a read's outcome is not unknown: %v", err)

@@ -22,24 +22,24 @@ func RequestCertificate(ctx context.Context, c *Client, service string) (*auth.S
 	if err != nil {
 		return nil, err
 	}
-	call := request{
+	call := untyped(Call[auth.IssuedCertificate]{request{
 		method:     http.MethodPost,
 		path:       api.PathCertificates,
 		body:       api.CertificateRequest{Service: service, CSR: key.CSR},
 		idempotent: true,
 		timeout:    localTimeout,
 		hedgeDelay: localHedgeDelay,
-	}
+	}})
 	var failures []error
 	for nodes := c.nodesFor(call); len(nodes) > 0; {
-		response, node, err := sendToNodes[auth.IssuedCertificate](ctx, c, call, slices.Clone(nodes))
+		response, node, err := sendToNodes(ctx, c, call, slices.Clone(nodes))
 		if err != nil && !errors.Is(err, fault.ErrConflict) {
 			failures = append(failures, err)
 			break
 		}
 		concurrent.Notify(c.refresher.used) // The client may not know the other nodes yet.
 		if err == nil {
-			certificate, invalid := key.Complete(response.Body)
+			certificate, invalid := key.Complete(response.Body.(auth.IssuedCertificate))
 			if invalid == nil {
 				return certificate, nil
 			}
@@ -59,8 +59,8 @@ func RequestCertificate(ctx context.Context, c *Client, service string) (*auth.S
 // ReportListener sends the callers of an instance.
 func ReportListener(report api.ListenerReport) Call[api.HeartbeatResponse] {
 	call := ReportCalls()
-	call.body = api.HeartbeatRequest{Listener: &report}
-	call.idempotent = true
+	call.request.body = api.HeartbeatRequest{Listener: &report}
+	call.request.idempotent = true
 	return call
 }
 

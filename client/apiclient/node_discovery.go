@@ -29,16 +29,17 @@ type refresher struct {
 // refreshEndpoints asks a node for the members of the cluster and adds them to the endpoints of the
 // client. It removes former members, but never a configured address.
 func refreshEndpoints(ctx context.Context, c *Client) error {
-	call := getAddresses().request
-	result, _, err := sendToNodes[api.ClusterAddresses](ctx, c, call, c.endpoints.order(preferWatched, call.timeout))
+	call := untyped(getAddresses())
+	result, _, err := sendToNodes(ctx, c, call, c.endpoints.order(preferWatched, call.timeout))
 	if err != nil {
 		return err
 	}
-	if result.Body.ID == "" {
+	cluster := result.Body.(api.ClusterAddresses)
+	if cluster.ID == "" {
 		return errors.New("the node has not joined a cluster")
 	}
 	var addresses []string
-	for _, node := range result.Body.Nodes {
+	for _, node := range cluster.Nodes {
 		addresses = append(addresses, node.HTTP)
 	}
 	c.endpoints.setDiscovered(addresses)

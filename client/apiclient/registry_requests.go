@@ -143,7 +143,7 @@ func Register(i registry.Instance) Call[registry.Instance] {
 // it was read. The document may be that of a superseded process.
 func ReplaceUnchanged(stored, document registry.Instance) Call[registry.Instance] {
 	call := Register(document)
-	call.ifMatch = stored.ModifyIndex
+	call.request.ifMatch = stored.ModifyIndex
 	return call
 }
 
@@ -151,7 +151,7 @@ func ReplaceUnchanged(stored, document registry.Instance) Call[registry.Instance
 // [api.CodeSuperseded] if an instance has another registration ID than its operation.
 func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
 	r := write(http.MethodPost, api.PathBatch, api.BatchRequest{Operations: operations})
-	return validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }).Again()
+	return Again(validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }))
 }
 
 // Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging
@@ -184,7 +184,7 @@ func (r request) withDrain(drain time.Duration) request {
 // read.
 func DeregisterUnchanged(i registry.Instance) Call[api.DeregisterResponse] {
 	call := Deregister(i.Service, i.ID, 0)
-	call.ifMatch = i.ModifyIndex
+	call.request.ifMatch = i.ModifyIndex
 	return call
 }
 

@@ -35,34 +35,56 @@ const (
 )
 
 // Call is a call of the HTTP API that can be sent to any node. T is the type of the response body.
-type Call[T any] struct{ request }
+//
+// Call has functions instead of methods, because Go would compile each method for every T in every
+// importing package, whether it is used there or not.
+type Call[T any] struct{ request request }
 
 // WithTimeout returns the call with another time limit for each node.
-func (c Call[T]) WithTimeout(timeout time.Duration) Call[T] {
-	c.timeout = timeout
+func WithTimeout[T any](c Call[T], timeout time.Duration) Call[T] {
+	c.request.timeout = timeout
 	return c
 }
 
 // Key returns the idempotency key of a write, or an empty string if the call has none.
-func (c Call[T]) Key() string { return c.key }
+func Key[T any](c Call[T]) string { return c.request.key }
 
 // WithKey returns the write with the idempotency key of an earlier one, which it retries. The write
 // is applied once. Only the drain time may differ.
-func (c Call[T]) WithKey(key string) Call[T] {
-	c.key = key
+func WithKey[T any](c Call[T], key string) Call[T] {
+	c.request.key = key
 	return c
 }
 
 // Again returns a registration with [api.ParamAgain], which does not supersede another process.
-func (c Call[T]) Again() Call[T] {
-	c.query = url.Values{api.ParamAgain: {"true"}}
+func Again[T any](c Call[T]) Call[T] {
+	c.request.query = url.Values{api.ParamAgain: {"true"}}
 	return c
 }
 
 // WithoutHedging returns a call that is sent to one node at a time.
-func (c Call[T]) WithoutHedging() Call[T] {
-	c.hedgeDelay = 0
+func WithoutHedging[T any](c Call[T]) Call[T] {
+	c.request.hedgeDelay = 0
 	return c
+}
+
+// untyped returns the request with a decoder for a response body of type T.
+//
+// To keep builds fast, [Do] and [Retry] only convert with untyped and [typed], and leave the work
+// to functions that are not generic, which are compiled once.
+func untyped[T any](c Call[T]) request {
+	c.request.decode = decodeBody[T]
+	return c.request
+}
+
+// decodeBody returns a T, which is the zero value if the body is empty.
+func decodeBody[T any](data []byte) (any, error) {
+	var body T
+	if len(data) == 0 {
+		return body, nil
+	}
+	err := json.Unmarshal(data, &body)
+	return body, err
 }
 
 // request is the part of a [Call] that does not depend on the type of the response.
@@ -87,6 +109,8 @@ type request struct {
 
 	sessionRead bool // the response must not be older than what the session has seen
 	idempotent  bool // it is safe to retry the call without a key, although it is not a read
+
+	decode func(data []byte) (body any, err error) // set by [untyped]; [exchange] requires it
 
 	validate func(body any) bool // reports whether the body of a successful response matches this call; nil accepts any
 }
@@ -203,7 +227,19 @@ type Response[T any] struct {
 	Digest  string        // of a registration; see [api.HeaderDigest]
 }
 
-func (r *Response[T]) setHeader(h http.Header) {
+// untypedResponse is the response to a [request]. Its body is nil if the request has failed.
+type untypedResponse Response[any]
+
+// typed converts the response to a request from [untyped] back to the type of the call.
+func typed[T any](r untypedResponse) Response[T] {
+	var body T
+	if r.Body != nil {
+		body = r.Body.(T)
+	}
+	return Response[T]{Body: body, Created: r.Created, Index: r.Index, Cluster: r.Cluster, Age: r.Age, Digest: r.Digest}
+}
+
+func (r *untypedResponse) setHeader(h http.Header) {
 	r.Index = indexOf(h)
 	r.Cluster = h.Get(api.HeaderCluster)
 	r.Digest = h.Get(api.HeaderDigest)
@@ -219,24 +255,21 @@ func indexOf(h http.Header) uint64 {
 }
 
 // send sends a call to one node.
-func send[T any](ctx context.Context, c *Client, node *url.URL, call request) (Response[T], error) {
+func send(ctx context.Context, c *Client, node *url.URL, call request) (untypedResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.tryTimeout(call))
 	defer cancel()
-	return exchange[T](ctx, c, node, call)
+	return exchange(ctx, c, node, call)
 }
 
 // exchange is like send, but only ctx limits its time.
-func exchange[T any](ctx context.Context, c *Client, node *url.URL, call request) (Response[T], error) {
-	var response Response[T]
+func exchange(ctx context.Context, c *Client, node *url.URL, call request) (untypedResponse, error) {
+	var response untypedResponse
 	header, err := c.roundTrip(ctx, node, call, func(result *http.Response) error {
 		data, err := readBody(ctx, node, call, result)
 		if err != nil {
 			return err
 		}
-		var body T
-		if len(data) > 0 {
-			err = json.Unmarshal(data, &body)
-		}
+		body, err := call.decode(data)
 		if err == nil && call.validate != nil && !call.validate(body) {
 			err = fmt.Errorf("unexpected content: %.80q", data)
 		}

@@ -35,21 +35,26 @@ func (c *Client) WithDefaultTimeout(ctx context.Context) (context.Context, conte
 // read. If that read is also behind, the cluster was restored from older data, and the session
 // resets to the lower index.
 func Retry[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error) {
+	response, err := retryUntyped(ctx, c, untyped(call))
+	return typed[T](response), err
+}
+
+func retryUntyped(ctx context.Context, c *Client, call request) (untypedResponse, error) {
 	ctx, cancel := c.WithDefaultTimeout(ctx)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	// A caller with a long timeout can wait for slow nodes.
 	call.timeout = max(call.timeout, min(time.Until(deadline), c.timeout)/2)
 
-	var response Response[T]
+	var response untypedResponse
 	err := Repeat(ctx, func() (retry bool, err error) {
-		response, err = Do(ctx, c, call)
+		response, err = doUntyped(ctx, c, call)
 		if call.sessionRead && errors.Is(err, fault.ErrIndexNotReached) {
 			call.query = maps.Clone(call.query)
 			call.query.Set(api.ParamConsistency, api.Linearizable)
-			call.request = call.throughLeader()
+			call = call.throughLeader()
 		}
-		return canTryNext(call.request, err), err
+		return canTryNext(call, err), err
 	})
 	return response, err
 }

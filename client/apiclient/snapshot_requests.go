@@ -22,10 +22,11 @@ func SaveSnapshot(
 	ctx context.Context, c *Client, stale bool, idleTimeout time.Duration, save func(snapshot io.Reader) error,
 ) error {
 	call := saveRequest(stale)
-	try := func(ctx context.Context, node *endpoint) (saveErr, err error) {
+	var saveErr error // The call is not hedged, so its tries never overlap.
+	try := func(ctx context.Context, node *endpoint) (untypedResponse, error) {
 		ctx, idle := newIdleTimer(ctx, call.timeout)
 		defer idle.stop()
-		_, err = c.roundTrip(ctx, node.url, call, func(response *http.Response) error {
+		_, err := c.roundTrip(ctx, node.url, call, func(response *http.Response) error {
 			saveErr = save(readerFunc(func(b []byte) (int, error) {
 				idle.reset(idleTimeout)
 				defer idle.pause() // The caller may wait for the reader of a pipe, which is no fault of the node.
@@ -37,10 +38,9 @@ func SaveSnapshot(
 			}))
 			return nil // The node has responded, so do not try another one.
 		})
-		return saveErr, err
+		return untypedResponse{}, err
 	}
-	saveErr, _, err := tryNodes(ctx, c, call, c.nodesFor(call), try)
-	if err != nil {
+	if _, _, err := tryNodes(ctx, c, call, c.nodesFor(call), try); err != nil {
 		return err
 	}
 	return saveErr
@@ -59,9 +59,9 @@ func saveRequest(stale bool) request {
 func RestoreSnapshot(
 	ctx context.Context, c *Client, tokens string, idleTimeout time.Duration, snapshot io.ReaderAt, size int64,
 ) (Response[api.RestoreResponse], error) {
-	call := restoreRequest(tokens)
+	call := untyped(Call[api.RestoreResponse]{restoreRequest(tokens)})
 	call.snapshotSize = size
-	try := func(ctx context.Context, node *endpoint) (Response[api.RestoreResponse], error) {
+	try := func(ctx context.Context, node *endpoint) (untypedResponse, error) {
 		ctx, idle := newIdleTimer(ctx, idleTimeout)
 		defer idle.stop()
 		upload := io.NewSectionReader(snapshot, 0, size)
@@ -73,10 +73,10 @@ func RestoreSnapshot(
 			}
 			return n, err
 		})
-		return exchange[api.RestoreResponse](ctx, c, node.url, call)
+		return exchange(ctx, c, node.url, call)
 	}
 	response, _, err := tryNodes(ctx, c, call, c.nodesFor(call), try)
-	return response, err
+	return typed[api.RestoreResponse](response), err
 }
 
 func restoreRequest(tokens string) request {

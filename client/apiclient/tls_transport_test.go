@@ -54,7 +54,7 @@ func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 	}
 	ask := func(c *Client, address string) error {
 		node, _ := ParseAddress(address)
-		_, err := send[api.Self](t.Context(), c, node, GetSelf("").request)
+		_, err := send(t.Context(), c, node, untyped(GetSelf("")))
 		return err
 	}
 	configured, _ := serveTLS(t, pki+"/n1")

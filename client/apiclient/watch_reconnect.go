@@ -283,7 +283,7 @@ func (c *Client) callWatchNode(ctx context.Context, node string, call request) e
 	}
 	call.idempotent = true
 	call.timeout = localTimeout
-	_, err = send[struct{}](ctx, c, u, call)
+	_, err = send(ctx, c, u, untyped(Call[struct{}]{call}))
 	return err
 }
 
@@ -312,7 +312,7 @@ func (w *Watcher) readPastUnresponsiveNode(ctx context.Context) (opened bool, er
 // findFasterNode waits for the hedge delay, and then returns the first node besides w.node that
 // responds to a read, or nil.
 func (w *Watcher) findFasterNode(ctx context.Context) *endpoint {
-	call := w.Request.probe(0).WithTimeout(slowClusterTimeout).request
+	call := untyped(WithTimeout(w.Request.probe(0), slowClusterTimeout))
 	delay := w.Client.planHedges(ctx, call, []*endpoint{w.node}).delay
 	if w.failures >= w.Client.endpoints.count() { // After an outage, all clients return together.
 		delay = max(delay, maxWatchDelay/2)
@@ -324,7 +324,7 @@ func (w *Watcher) findFasterNode(ctx context.Context) *endpoint {
 	if len(others) == 0 {
 		return nil
 	}
-	response, node, err := sendToNodes[struct{}](ctx, w.Client, call, others)
+	response, node, err := sendToNodes(ctx, w.Client, call, others)
 	if response.Cluster == "" || (err != nil && !errors.Is(err, registry.ErrServiceNotFound)) {
 		return nil
 	}
