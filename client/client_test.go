@@ -234,27 +234,30 @@ func TestLocalAddress(t *testing.T) {
 }
 
 func TestLocalAddressUsesTheLastAnswerIfTheNodeIsSilent(t *testing.T) {
-	var silent atomic.Bool
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if silent.Load() {
-			<-r.Context().Done()
-			return
+	synctest.Test(t, func(t *testing.T) {
+		var silent atomic.Bool
+		node := network.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if silent.Load() {
+				<-r.Context().Done()
+				return
+			}
+			_, _ = io.WriteString(w, `{"nodes": [{"peer": "127.0.0.1:2"}]}`)
+		}))
+		defer node.Close()
+		config := Config{Addrs: []string{node.URL}, CacheFile: t.TempDir() + "/cache", Timeout: time.Hour}
+		config.Transport = &http.Transport{DialContext: network.DialContext}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for _, isSilent := range []bool{false, true} {
+			silent.Store(isSilent)
+			c, err := New(config)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if address, err := c.LocalAddress(ctx); address != "127.0.0.1" {
+				t.Errorf("silent: %t: got %q and %v, want 127.0.0.1", isSilent, address, err)
+			}
+			_ = c.Close()
 		}
-		_, _ = io.WriteString(w, `{"nodes": [{"peer": "127.0.0.1:2"}]}`)
-	}))
-	defer node.Close()
-	config := Config{Addrs: []string{node.URL}, CacheFile: t.TempDir() + "/cache", Timeout: time.Hour}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	for _, isSilent := range []bool{false, true} {
-		silent.Store(isSilent)
-		c, err := New(config)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if address, err := c.LocalAddress(ctx); address != "127.0.0.1" {
-			t.Errorf("silent: %t: got %q and %v, want 127.0.0.1", isSilent, address, err)
-		}
-		_ = c.Close()
-	}
+	})
 }

@@ -102,6 +102,7 @@ func eventuallyFails(t *testing.T, call func() error, text string) (err error) {
 	return err
 }
 
+// Slow: leases of 2 s must expire, and real sockets rule out virtual time.
 func TestCallsContinueIfHeartbeatsAreLost(t *testing.T) {
 	for name, newCaller := range callers {
 		t.Run(name, func(t *testing.T) {

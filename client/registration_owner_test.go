@@ -49,14 +49,17 @@ func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		const ttl = 3 * time.Second
-		for n := range 2500 {
+		// Registering all instances again takes 6.25 s, however many there are.
+		instances := testutil.ShortOr(500, 2500)
+		latency := 50 * time.Second / time.Duration(instances)
+		for n := range instances {
 			mustRegister(t, c, payments(fmt.Sprint("p", n)), InBackground(), WithTTL(ttl))
 		}
 		time.Sleep(10 * ttl)
 		kept := mustRegister(t, c, payments("p0"), WithTTL(ttl))
 		f.set(func() {
 			f.onRequest = func(*http.Request, string) error {
-				time.Sleep(20 * time.Millisecond)
+				time.Sleep(latency)
 				return nil
 			}
 		})
@@ -68,8 +71,8 @@ func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
 				t.Fatalf("no heartbeat for %s, want at most %v", time.Since(s.LastHeartbeat), ttl/3*5/4)
 			}
 		}
-		if f.state().Len() != 2500 {
-			t.Errorf("%d of 2,500 instances are registered", f.state().Len())
+		if f.state().Len() != instances {
+			t.Errorf("%d of %d instances are registered", f.state().Len(), instances)
 		}
 	})
 }
@@ -86,7 +89,8 @@ func TestManyRegistrationsShareHeartbeatsAndTakeTurns(t *testing.T) {
 			}
 			return nil
 		}
-		for i := range 1000 {
+		instances := testutil.ShortOr(300, 1000)
+		for i := range instances {
 			mustRegister(t, c, payments(fmt.Sprint("p", i)), InBackground())
 		}
 		time.Sleep(2 * beat)
@@ -108,18 +112,19 @@ func TestManyRegistrationsShareHeartbeatsAndTakeTurns(t *testing.T) {
 		f.down(false)
 		time.Sleep(2 * beat)
 		f.set(func() {
-			if f.state().Len() != 1000 || most > 8 {
-				t.Errorf("%d instances were registered, %d at a time; want 1,000 and 8", f.state().Len(), most)
+			if f.state().Len() != instances || most > 8 {
+				t.Errorf("%d instances were registered, %d at a time; want %d and 8", f.state().Len(), most, instances)
 			}
 		})
 	})
 }
 
-// A thousand clients start at the same moment and lose the registry at the same moment.
+// Many clients start at the same moment and lose the registry at the same moment.
 func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, _ *Client) {
-		for i := range 1000 {
+		clients := testutil.ShortOr(400, 1000)
+		for i := range clients {
 			c := f.client(t)
 			mustRegister(t, c, payments(fmt.Sprint("p", i)))
 		}
@@ -142,8 +147,8 @@ func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
 		began := time.Now()
 		time.Sleep(2 * beat)
 		most, _ := peak(began)
-		if most > 100 {
-			t.Errorf("%d calls in 100 ms at the start, want at most 100", most)
+		if limit := clients / 10; most > limit {
+			t.Errorf("%d calls in 100 ms at the start, want at most %d", most, limit)
 		}
 		f.down(true)
 		time.Sleep(6 * beat)
@@ -153,11 +158,11 @@ func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
 		time.Sleep(2 * beat)
 		most, all := peak(began)
 		t.Logf("after an outage: %d calls in two beats, at most %d in a tenth of a second", all, most)
-		if f.state().Len() != 1000 {
-			t.Errorf("%d of 1,000 instances are registered after two heartbeat intervals", f.state().Len())
+		if f.state().Len() != clients {
+			t.Errorf("%d of %d instances are registered after two heartbeat intervals", f.state().Len(), clients)
 		}
-		if most > 150 {
-			t.Errorf("%d calls in 100 ms, want at most 150", most)
+		if limit := clients * 15 / 100; most > limit {
+			t.Errorf("%d calls in 100 ms, want at most %d", most, limit)
 		}
 	})
 }

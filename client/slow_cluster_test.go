@@ -60,10 +60,16 @@ func requestsOfClients(t *testing.T, delay, ttl time.Duration, coldStart bool) (
 
 func TestSlowerClusterGetsNoMoreRequests(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
+	delays := []time.Duration{2 * time.Second, 4 * time.Second, 6 * time.Second}
+	ttls := []time.Duration{DefaultTTL, time.Minute}
+	if testing.Short() {
+		delays = []time.Duration{6 * time.Second}
+		ttls = []time.Duration{DefaultTTL}
+	}
 	for _, coldStart := range []bool{true, false} {
-		for _, ttl := range []time.Duration{DefaultTTL, time.Minute} {
+		for _, ttl := range ttls {
 			usual := requestsOfClients(t, 0, ttl, coldStart)
-			for _, delay := range []time.Duration{2 * time.Second, 4 * time.Second, 6 * time.Second} {
+			for _, delay := range delays {
 				ratio := float64(requestsOfClients(t, delay, ttl, coldStart)) / float64(usual)
 				t.Logf("cold start: %v, TTL %s, delay %s: %.2f times the %d requests without a delay", coldStart, ttl,
 					delay, ratio, usual)

@@ -37,6 +37,8 @@ func exportMetrics(t *testing.T) func() map[string]float64 {
 }
 
 // A metric stays 0 if an update of a library changes its key.
+//
+// Slow: three nodes form a cluster over real sockets, and wait for a snapshot.
 func TestMetricsOfAllLibrariesAreExported(t *testing.T) {
 	values := exportMetrics(t)
 	c := loopback(t).startCluster(3, func(c *Config) { c.Raft.SnapshotThreshold = 1 })

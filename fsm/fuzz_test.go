@@ -30,7 +30,9 @@ import (
 // with the same hash. The script chooses the commands and what is wrong with them. The text is used for wrong fields
 // and as a raw command.
 func FuzzCommands(f *testing.F) {
-	for _, script := range seedScripts() {
+	// TestSeedsOfFuzzCommandsReachAllRulesAndTables runs all scripts even with -short.
+	scripts := seedScripts()
+	for _, script := range testutil.ShortOr(scripts[:16], scripts) {
 		f.Add(script, "text")
 	}
 	f.Fuzz(func(t *testing.T, script []byte, text string) { runScript(t, script, text) })

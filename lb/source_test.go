@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -177,7 +178,7 @@ func TestLocalChangeIsSeenAtOnce(t *testing.T) {
 
 // Each goroutine changes its own instance, and asks for it with a filter. New balancers cover the first call, too.
 func TestConcurrentCallersSeeTheirLocalChanges(t *testing.T) {
-	for range 50 {
+	for range testutil.ShortOr(10, 50) {
 		reg := newRegistry(t, "stays")
 		s := newBalancer(t, "least-connections", lb.Local(reg)).Service("payments")
 		var wg sync.WaitGroup

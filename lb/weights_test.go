@@ -73,7 +73,7 @@ func TestWeightIsAShare(t *testing.T) {
 			return time.Millisecond, lb.Success
 		},
 	} {
-		for _, callers := range []int{1, 20} {
+		for _, callers := range testutil.ShortOr([]int{20}, []int{1, 20}) {
 			synctest.Test(t, func(t *testing.T) {
 				if got := percentages(t, weightedService(t, 95, 5), callers, behave)[1]; got < 3.5 || got > 7 {
 					t.Errorf("%s, %d callers: the weight 5 of 100 got %.1f%%", name, callers, got)
@@ -110,6 +110,9 @@ func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
 		"hangs":                  {5 * time.Second, lb.TimedOut, 1, 2},
 		"hangs, short deadlines": {200 * time.Millisecond, lb.Expired, 1, 2},
 	} {
+		if testing.Short() && name != "fails half" && name != "hangs" {
+			continue
+		}
 		for _, callers := range []int{1, 20} {
 			synctest.Test(t, func(t *testing.T) {
 				s, works := weightedService(t, 10_000, 3, 1), succeeding(10, 10, 10)

@@ -78,6 +78,7 @@ func TestGRPC(t *testing.T) {
 func TestGRPCCallsOfOneConnectionAvoidAFailingInstance(t *testing.T) {
 	for _, place := range []string{"headers", "trailers"} {
 		t.Run(place, func(t *testing.T) {
+			t.Parallel()
 			f := newFixture(t)
 			f.grpcInstance("good",
 				grpc.UnaryInterceptor(

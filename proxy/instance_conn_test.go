@@ -8,9 +8,12 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 // targetsOf returns the URLs of a port as an instance and as another host.
@@ -19,7 +22,7 @@ func (f *fixture) targetsOf(port int) []string {
 	return []string{"http://payments/", fmt.Sprintf("http://127.0.0.1:%d/", port)}
 }
 
-// gunicorn closes an idle connection after 2 s. Real sockets can't use synctest, but longer pauses
+// Slow: gunicorn closes an idle connection after 2 s. Real sockets can't use synctest, but longer pauses
 // have the same result.
 func TestIdleConnectionGoesToAGetButNotToAPost(t *testing.T) {
 	t.Parallel()
@@ -29,7 +32,8 @@ func TestIdleConnectionGoesToAGetButNotToAPost(t *testing.T) {
 	for _, target := range f.targetsOf(port) {
 		first[target] = f.get(target).body
 	}
-	for _, method := range []string{http.MethodGet, http.MethodGet, http.MethodGet, http.MethodPost} {
+	gets := slices.Repeat([]string{http.MethodGet}, testutil.ShortOr(1, 3))
+	for _, method := range append(gets, http.MethodPost) {
 		time.Sleep(2 * time.Second)
 		for target, address := range first {
 			reused := f.do(f.request(method, target, nil)).body == address

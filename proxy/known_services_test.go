@@ -32,6 +32,7 @@ func TestUnknownNamesLeaveNothingBehind(t *testing.T) {
 	f.get("http://made-up-0").want("found")
 }
 
+// Slow: the proxy waits 3 s for the registry, and real sockets rule out virtual time.
 func TestCallsContinueWhileTheRegistryIsDown(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -78,6 +79,7 @@ func TestCacheAgeCountsOnlyServicesInUse(t *testing.T) {
 	}
 }
 
+// Slow: the first call report is sent after 3 s, and real sockets rule out virtual time.
 func TestCallsToSomeUnknownServicesAreReported(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -129,6 +131,7 @@ func TestServiceIsForgottenAgainAfterALongPoll(t *testing.T) {
 	}
 }
 
+// Slow: the first call report is sent after 3 s, and real sockets rule out virtual time.
 func TestOldUnknownNamesMakeRoomForNewOnes(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -194,18 +194,19 @@ func TestRestartWritesNothing(t *testing.T) {
 }
 
 func TestErrorIsNotAnEmptyList(t *testing.T) {
+	outage := testutil.ShortOr(10*time.Minute, time.Hour)
 	withFixture(t, func(f *fixture) {
 		h := f.start("h")
 		h.set("a:1 b:2")
 		f.want(moment, "a:1 b:2")
 		h.update(nil, io.EOF)
-		f.want(time.Hour, "a:1 b:2")
+		f.want(outage, "a:1 b:2")
 		h.stop()
 		h = f.start("h")
 		h.update(nil, io.EOF)
 		f.want(time.Second, "a:1 b:2")
 		h.set("a:1? b:2 c:3?")
-		f.want(time.Hour, "a:1 b:2")
+		f.want(outage, "a:1 b:2")
 		// An engine that stops may list nothing before it fails.
 		f.beforeRead.Store(new(func() { h.update(nil, io.EOF) }))
 		h.set("")

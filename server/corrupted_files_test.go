@@ -357,7 +357,7 @@ func TestStartWithCheckpointOfNewerFormat(t *testing.T) {
 
 // corruptions returns the number of random corruptions in a test.
 func corruptions(t *testing.T) int {
-	return int(testutil.EnvNumber(t, "MUSTER_CORRUPTIONS", 25))
+	return int(testutil.EnvNumber(t, "MUSTER_CORRUPTIONS", testutil.ShortOr[uint64](5, 25)))
 }
 
 // results counts the results of random corruptions by their kind.

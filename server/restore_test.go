@@ -21,6 +21,9 @@ func TestNoLeaseExpiresSoonAfterARestore(t *testing.T) {
 		"restart":     {restartAll, 30 * time.Second}, // The minute begins again.
 	} {
 		t.Run(name, func(t *testing.T) {
+			if testing.Short() && name != "lost leader" {
+				t.Skip("-short runs one case, because each simulates a cluster for over two minutes")
+			}
 			simulate(t, func(t *testing.T, network *testNetwork) {
 				nodes := network.startCluster()
 				n := nodes[0]

@@ -191,6 +191,7 @@ func TestNodeVerifiesWhomItCalls(t *testing.T) {
 	}
 }
 
+// Slow: the node polls its TLS files, and real sockets rule out virtual time.
 func TestRemovedCALosesItsOpenConnections(t *testing.T) {
 	t.Parallel()
 	n, next := startSecureNode(t), testutil.NewPKI(t)
@@ -398,7 +399,7 @@ func TestExpiryAfterARenewalCausesNoElection(t *testing.T) {
 		}
 		operator, _ := as(t, pki+"/operator", 0).GetClientCertificate(nil)
 		term := nodes[0].member.Term()
-		for i := range 200 {
+		for i := range testutil.ShortOr(90, 200) { // Even the short run outlasts the first certificates.
 			n := nodes[i%3]
 			if i%20 < 3 {
 				issue(n)

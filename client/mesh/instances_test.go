@@ -20,6 +20,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -422,7 +423,8 @@ func testRollingRestart(t *testing.T, p *protocol, stop func(*testService, *test
 	})
 	restarts := 0
 	// However long a restart takes, all servers are replaced, and one of the new ones, too.
-	for end := time.Now().Add(time.Second); restarts <= len(servers) || time.Now().Before(end); restarts++ {
+	end := time.Now().Add(testutil.ShortOr(0, time.Second))
+	for ; restarts <= len(servers) || time.Now().Before(end); restarts++ {
 		old := servers[restarts%len(servers)]
 		servers[restarts%len(servers)] = s.start(h, p)
 		stop(s, old, source)

@@ -134,6 +134,7 @@ func TestClosingBodyDuringReadIsNoFailure(t *testing.T) {
 // context has ended.
 func TestBlockedBodyDoesNotBlockCall(t *testing.T) {
 	forEachProtocol(t, func(t *testing.T, p *protocol) {
+		t.Parallel()
 		for name, serverCloses := range map[string]bool{"server waits": false, "server closes": true} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()

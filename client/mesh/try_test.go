@@ -24,6 +24,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -116,7 +117,7 @@ func TestPostOnClosedIdleConnection(t *testing.T) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, address)
 			return &closeNotifier{conn, &closed}, err
 		}}))
-	for range 200 {
+	for range testutil.ShortOr(40, 200) {
 		r, err := post(t, c, strings.NewReader("ten"))
 		checkResponse(t, r, err, 200, "200 ten")
 		before := closed.Load()

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/cluster/consensus/workaround"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/simnet"
 )
 
@@ -40,10 +41,10 @@ func wantFastElection(t *testing.T, n *testNode, term uint64, within time.Durati
 
 func byRaftID(a, b *testNode) int { return strings.Compare(a.RaftID(), b.RaftID()) }
 
-// forVoters runs a test with three and with five voters.
+// forVoters runs a test with three and with five voters. With -short, it runs only with three.
 func forVoters(t *testing.T, test func(t *testing.T, w *testNetwork, voters int)) {
 	t.Helper()
-	for _, voters := range []int{3, 5} {
+	for _, voters := range testutil.ShortOr([]int{3}, []int{3, 5}) {
 		t.Run(fmt.Sprint(voters, " voters"), func(t *testing.T) {
 			t.Parallel()
 			simulate(t, func(t *testing.T, w *testNetwork) { test(t, w, voters) })

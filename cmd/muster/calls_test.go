@@ -68,6 +68,7 @@ web       1          1        -        -       -
 `)
 }
 
+// Slow: the command refreshes every 2 s, and real sockets rule out virtual time.
 func TestWatchCalls(t *testing.T) {
 	t.Parallel()
 	addr := serveCluster(t)

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
+// Slow: three nodes form a cluster over real sockets.
 func TestDevRunsCluster(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	c := startCLI(t, program{environ: os.Environ, startNode: nodeadmin.StartNode}, "dev --http-port 0")

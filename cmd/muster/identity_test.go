@@ -128,6 +128,7 @@ func everySecond(kind registry.CheckType) registry.Check {
 	return registry.Check{Type: kind, Interval: registry.Duration(time.Second), Rise: 1}
 }
 
+// Slow: the first call report is sent after 3 s, and real sockets rule out virtual time.
 func TestAllowAccessAndEnforce(t *testing.T) {
 	m := startSecureMesh(t)
 	payments, l := m.client(client.Config{Identity: "Payments"}), listen(t)

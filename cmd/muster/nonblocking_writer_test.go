@@ -109,6 +109,8 @@ func (w *failingWriter) Write(text []byte) (int, error) {
 }
 
 // Commands that run something must stop even if their output is not read.
+//
+// Slow: the commands wait in real time for their output to be flushed before they give up.
 func TestCommandsStopWithStalledOutput(t *testing.T) {
 	t.Parallel()
 	addr := serveCluster(t)

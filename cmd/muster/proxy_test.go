@@ -65,6 +65,7 @@ func waitForCalls(t *testing.T, addr, service string) {
 	})
 }
 
+// Slow: the first call report is sent after 3 s, and real sockets rule out virtual time.
 func TestProxy(t *testing.T) {
 	t.Parallel()
 	addr, tcp := serveInstances(t), unusedAddress(t)
@@ -81,6 +82,7 @@ func TestProxy(t *testing.T) {
 	c.stop(exitOK)
 }
 
+// Slow: the first call report is sent after 3 s, and real sockets rule out virtual time.
 func TestRunWithProxy(t *testing.T) {
 	t.Parallel()
 	addr := serveInstances(t)
@@ -217,6 +219,7 @@ func TestProxyStartsWhileRegistryIsSilent(t *testing.T) {
 	c.stop(exitOK)
 }
 
+// Slow: the first call report is sent after 3 s, and real sockets rule out virtual time.
 func TestIngressOpensTheGeneralPortOnlyWithListen(t *testing.T) {
 	t.Parallel()
 	addr := serveInstances(t)

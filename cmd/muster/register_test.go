@@ -38,6 +38,7 @@ func TestRegisterReportAndDeregister(t *testing.T) {
 	}
 }
 
+// Slow: the drain must time out, and a shorter one could also miss the working watcher on a busy machine.
 func TestDeregisterWithDrain(t *testing.T) {
 	t.Parallel()
 	addr := serveCluster(t)

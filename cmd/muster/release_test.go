@@ -89,7 +89,10 @@ func TestRolloutArguments(t *testing.T) {
 }
 
 // test/mesh has the signals, and node/rollout the verdicts.
+//
+// Slow: the command polls the rollout over real sockets, which rule out virtual time.
 func TestRolloutCommands(t *testing.T) {
+	t.Parallel()
 	addr := serveCluster(t)
 	wantOutput := func(line string, status int, texts ...string) {
 		t.Helper()

@@ -42,6 +42,7 @@ func (m secureMesh) forward(host, flags string) (address string, application *co
 	return fmt.Sprint(host, ":", port), application
 }
 
+// Slow: the first call report is sent after 3 s, and real sockets rule out virtual time.
 func TestForwardAcceptsOnlyMutualTLS(t *testing.T) {
 	m := startSecureMesh(t)
 	_, application := m.forward("127.0.0.1", "")
@@ -75,6 +76,7 @@ func TestOnlyEnforceOffLetsPlainCallersInAgain(t *testing.T) {
 	}
 }
 
+// Slow: the first call report is sent after 3 s, and real sockets rule out virtual time.
 func TestFileThatEnforcesRulesMustAllowTheKnownCallers(t *testing.T) {
 	m := startSecureMesh(t)
 	m.forward("127.0.0.1", "")
@@ -106,6 +108,7 @@ func TestApplicationSeesTheAddressThatWasDialed(t *testing.T) {
 	m.want(m.posterOf(m.client(client.Config{Identity: "shop"}), "http://web/")(), "from 127.0.0.2:")
 }
 
+// Slow: the first call report is sent after 3 s, and real sockets rule out virtual time.
 func TestWorkerRegistersNothingAndReportsItsCalls(t *testing.T) {
 	m := startSecureMesh(t)
 	m.forward("127.0.0.1", "")

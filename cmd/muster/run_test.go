@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+// Slow: muster run polls a real port, which opens and closes twice.
 func TestRunListsProcessWhileItsPortIsOpen(t *testing.T) {
 	t.Parallel()
 	s := clienttest.NewServer()

@@ -18,7 +18,9 @@ import (
 	"github.com/musterhq/muster/registrar/process/systemd"
 )
 
+// Slow: without a registry, muster run waits 5 s before it reports readiness, and it has a real child process.
 func TestServerAndRunNotifySystemd(t *testing.T) {
+	t.Parallel()
 	dir, err := os.MkdirTemp("", "muster")
 	if err != nil {
 		t.Fatal(err)

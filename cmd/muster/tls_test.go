@@ -162,6 +162,7 @@ func TestSecureCluster(t *testing.T) {
 	run(t, addr, "token revoke "+created.ID+operator).wantError(exitNotFound, "revoked already")
 }
 
+// Slow: three nodes form a cluster over real sockets.
 func TestDevSecure(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	c := startCLI(t, program{environ: os.Environ, startNode: nodeadmin.StartNode}, "dev --http-port 0 --secure")

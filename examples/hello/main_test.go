@@ -18,6 +18,8 @@ import (
 )
 
 // The first node is down, and the second has no leader at first.
+//
+// Slow: the example listens on a real socket, and waits a second before each of its four retries.
 func TestHelloRegistersAndDeregisters(t *testing.T) {
 	s := clienttest.NewServer()
 	defer s.Close()

@@ -132,6 +132,7 @@ func TestUnresolvableNameIsTimeout(t *testing.T) {
 		"no name server answered for web.example")
 }
 
+// Slow: four probes must time out on real sockets.
 func TestTimeoutIsKept(t *testing.T) {
 	accepted := make(chan net.Conn, 16)
 	address := startTCP(t, func(conn net.Conn) { accepted <- conn })

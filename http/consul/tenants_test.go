@@ -125,7 +125,7 @@ func (t *tenant) readAll() string {
 func TestTenantsAreApart(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
 	succeeded := map[string]bool{}
-	for seed := range uint64(10) {
+	for seed := range testutil.ShortOr[uint64](5, 10) {
 		withCluster(t, func(c cluster) {
 			r, tenants := rand.New(rand.NewPCG(seed, 0)), []*tenant{{service: "alpha"}, {service: "bravo"}}
 			for _, each := range tenants {

@@ -38,6 +38,15 @@ func EnvNumber(t testing.TB, name string, defaultValue uint64) uint64 {
 	return n
 }
 
+// ShortOr returns short if the tests run with -short, as in `make test`, and full otherwise. It sets the size of a long
+// test, such as its number of rounds. Property tests do not need it: with -short, rapid runs a fifth of its cases.
+func ShortOr[T any](short, full T) T {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
 // SkipSlowWithRace skips a test if the race detector is enabled, which makes code about ten times slower. It is for
 // tests that need much CPU time because of their size, and whose concurrent code also runs in smaller tests. `make
 // test` still runs them.

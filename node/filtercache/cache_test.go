@@ -26,6 +26,9 @@ func TestFiltersOfAnyShapeTakeAboutTheCapacity(t *testing.T) {
 		"short expressions":  strings.Repeat(`id matches "b" or `, 10) + "port == %d",
 		"regular expression": `id matches "^[a-z]{200}%d"`,
 	} {
+		if testing.Short() && name != "regular expression" {
+			continue
+		}
 		var cache Cache[string, *registry.Filter]
 		before := heapBytes()
 		for n, added := 0, 0; added < capacity*9/8; n++ {

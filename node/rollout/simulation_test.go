@@ -152,7 +152,7 @@ func TestSimulation(t *testing.T) {
 	rates := []float64{0.2, 1, 10, 100, 1000}
 	failures := []float64{0, 0.005, 0.05}
 	if rollouts == 0 {
-		rollouts, rates, failures = 20, []float64{0.2, 100}, []float64{0.005}
+		rollouts, rates, failures = testutil.ShortOr(4, 20), []float64{0.2, 100}, []float64{0.005}
 	}
 	for _, test := range []struct {
 		name string

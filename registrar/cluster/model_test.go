@@ -33,7 +33,7 @@ func TestThreeSitesWithRandomFaults(t *testing.T) {
 	random := testutil.NewRand(t)
 	withSites(t, func(w *world, east, west *site) {
 		m := newModel(w, random, east, west, w.newSite("north"))
-		for range testutil.EnvNumber(t, "MUSTER_MODEL_ROUNDS", 15) {
+		for range testutil.EnvNumber(t, "MUSTER_MODEL_ROUNDS", testutil.ShortOr[uint64](3, 15)) {
 			for range 12 {
 				m.changeSomething()
 				time.Sleep(pick(random, 0, 0, time.Millisecond, time.Second, 12*time.Second))

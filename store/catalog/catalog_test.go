@@ -104,7 +104,7 @@ func TestConcurrentWaitForIndex(t *testing.T) {
 // TestNotificationIsNotMissed publishes at the moment when a goroutine starts to wait. It also checks that the
 // goroutine sees the new state.
 func TestNotificationIsNotMissed(t *testing.T) {
-	const rounds = 10_000
+	rounds := testutil.ShortOr(2_000, 10_000)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for name, wait := range map[string]func(c *catalog.Catalog, sub *catalog.Subscription, index uint64) error{

@@ -501,7 +501,7 @@ func TestKilledProcessLeavesCompleteState(t *testing.T) {
 	random := rand.New(rand.NewPCG(7, 7))
 	var states savedStates
 	reached := 0
-	for n := range 24 {
+	for n := range testutil.ShortOr(6, 24) {
 		wait := func(save time.Duration) { time.Sleep(time.Duration(random.Float64() * float64(save))) }
 		if n%2 == 1 {
 			wait = func(save time.Duration) { waitForCommit(t, path, save) }
@@ -656,7 +656,7 @@ func TestFileDoesNotGrowWithoutLimit(t *testing.T) {
 	random := rand.New(rand.NewPCG(8, 8))
 	s := newState(300)
 	largest, compactions := int64(0), 0
-	for n := range 120 {
+	for n := range testutil.ShortOr(40, 120) {
 		before := fileSize(t, path)
 		if n%10 == 0 {
 			save(t, c, newState(6_000))
@@ -852,6 +852,7 @@ func TestFlippedBitIsDetectedOrHarmless(t *testing.T) {
 		pages = max(pages, int(binary.NativeEndian.Uint64(content[meta+16+40:])))
 	}
 	random := rand.New(rand.NewPCG(200, 0))
+	scale := testutil.ShortOr(1, 5)
 	total := 0
 	flip := func(t *testing.T, at int) (path string, detected bool) {
 		t.Helper()
@@ -875,12 +876,12 @@ func TestFlippedBitIsDetectedOrHarmless(t *testing.T) {
 		}
 	}
 	t.Run("anywhere", func(t *testing.T) {
-		for range 200 {
+		for range 40 * scale {
 			flip(t, random.IntN(pages*size))
 		}
 	})
 	t.Run("page headers", func(t *testing.T) {
-		for range 100 {
+		for range 20 * scale {
 			flipAndSave(t, random.IntN(pages)*size+random.IntN(96))
 		}
 	})
@@ -889,13 +890,14 @@ func TestFlippedBitIsDetectedOrHarmless(t *testing.T) {
 			if kind := binary.NativeEndian.Uint16(content[id*size+8:]); kind == 0 || kind == leafPage {
 				continue
 			}
-			for range 20 {
+			for range 4 * scale {
 				flipAndSave(t, id*size+random.IntN(256))
 			}
 		}
 	})
-	if total < 150 {
-		t.Errorf("only %d flipped bits were detected; want at least 150", total)
+	// The layout of the file varies, and with it the share of flips that hit data, more so in a small sample.
+	if least := testutil.ShortOr(10, 150); total < least {
+		t.Errorf("only %d flipped bits were detected; want at least %d", total, least)
 	}
 }
 

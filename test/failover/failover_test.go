@@ -12,6 +12,8 @@ import (
 func TestMain(m *testing.M) { testcluster.RunTests(m) }
 
 // Clients write to all three processes while the leader is killed with SIGKILL and restarted.
+//
+// Slow: it links the binary, and starts real processes.
 func TestKilledLeaderLosesNoAcknowledgedWrite(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3)
 	w := workload.StartWriters(t, c,
