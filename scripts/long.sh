@@ -46,10 +46,9 @@ long_test() {
 
 # compare_clusters FLAGS... builds and runs test/bench/registries. BENCHFLAGS adds flags.
 compare_clusters() {
-	make build
-	go -C test/bench build -o "$PWD/bin/" ./registries
+	make bench-binaries
 	# shellcheck disable=SC2086 # BENCHFLAGS is a list.
-	bin/registries "$@" ${BENCHFLAGS:-}
+	bin/bench/registries "$@" ${BENCHFLAGS:-}
 }
 
 case "${1:-help}" in

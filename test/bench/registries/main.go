@@ -40,7 +40,7 @@ type options struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.bin, "bin", "bin", "directory with the binaries muster, etcd and floor")
+	flag.StringVar(&o.bin, "bin", "bin/bench", "directory with the binaries muster, etcd and floor")
 	flag.StringVar(&o.baseline, "baseline", "", "another muster binary, for one more column")
 	flag.StringVar(&o.rows, "rows", "", "regular expression that selects rows, or the phases after the cold start of -clients")
 	flag.StringVar(&o.systems, "systems", "",
