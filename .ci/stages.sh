@@ -14,9 +14,9 @@ go_test() {
 	go -C "$1" test -vet=off -count=1 -timeout 14m "${@:2}"
 }
 
-# race_test MODULE ARGUMENT... runs tests with the race detector. `make test` has run all 100 cases of each property test.
+# race_test MODULE ARGUMENT... runs tests with the race detector.
 race_test() {
-	CGO_ENABLED=1 RAPID_CHECKS=20 GORACE=atexit_sleep_ms=0 go_test "$1" -race "${@:2}"
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go_test "$1" -race "${@:2}"
 }
 
 # compile MODULE ARGUMENT... fills the build cache for tests. Otherwise go test compiles beside tests with real clocks.
