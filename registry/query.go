@@ -68,12 +68,8 @@ func (q Query) selectFrom(s *serviceVersion) []Instance {
 	if s == nil {
 		return nil
 	}
-	matching := make([]*Instance, 0, 64) // Instances are large, so they are copied only when their number is known.
-	for i := range s.ScanValues {
-		if q.Match(i) {
-			matching = append(matching, i)
-		}
-	}
+	// Instances are large, so they are copied only when their number is known.
+	matching := slices.DeleteFunc(s.Values(), func(i *Instance) bool { return !q.Match(i) })
 	selected := make([]Instance, len(matching))
 	for n, i := range matching {
 		selected[n] = *i

@@ -8,7 +8,8 @@ import "github.com/tidwall/btree"
 //
 // Map is an interface to keep builds fast. Go compiles the methods of a generic type again in each
 // package that can reach it through an import, even by way of unexported fields. Behind an
-// interface, the B-tree is compiled only in the packages that call [New].
+// interface, the B-tree is compiled only in the packages that call [New]. In return, the variables
+// that a yield function captures escape to the heap.
 type Map[V any] interface {
 	// Len returns the number of entries.
 	Len() int
@@ -21,6 +22,9 @@ type Map[V any] interface {
 
 	// Keys returns the keys in ascending order, in a new slice.
 	Keys() []string
+
+	// Values returns the values in ascending order of their keys, in a new slice.
+	Values() []V
 
 	// Scan yields the entries in ascending order of their keys.
 	Scan(yield func(key string, value V) bool)

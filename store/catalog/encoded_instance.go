@@ -116,10 +116,18 @@ func (s *Service) decodedInstances() *decodedInstances {
 		}
 	}
 
-	decoded := &decodedInstances{of: s.instances, slots: make([]instanceSlot, s.len)}
+	decoded := &decodedInstances{of: s.instances, slots: s.newSlots(earlier)}
+	s.decoded.Store(new(weak.Make(decoded)))
+	return decoded
+}
+
+// newSlots returns a slot for each instance. It reuses the decoded instances of earlier slots whose
+// records have not changed.
+func (s *Service) newSlots(earlier []instanceSlot) []instanceSlot {
+	slots := make([]instanceSlot, s.len)
 	n := 0
 	for id, r := range s.instances.Scan {
-		slot := &decoded.slots[n]
+		slot := &slots[n]
 		slot.id = id
 		slot.record = r
 		n++
@@ -131,6 +139,5 @@ func (s *Service) decodedInstances() *decodedInstances {
 			slot.instance.Store(earlier[0].instance.Load())
 		}
 	}
-	s.decoded.Store(new(weak.Make(decoded)))
-	return decoded
+	return slots
 }
