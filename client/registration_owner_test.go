@@ -49,7 +49,7 @@ func TestRegistrationsDoNotDelayHeartbeats(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		const ttl = 3 * time.Second
-		// Registering all instances again takes 6.25 s, however many there are.
+		// At 8 requests at a time, registering all instances again takes 6.25 s, however many there are.
 		instances := testutil.ShortOr(500, 2500)
 		latency := 50 * time.Second / time.Duration(instances)
 		for n := range instances {

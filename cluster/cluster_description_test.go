@@ -102,7 +102,8 @@ func TestFirewallForNewConnectionsLowersTheFailureTolerance(t *testing.T) {
 				leader: "healthy", b: "unhealthy: " + a.config.Self.Name + " can't connect to " + b.config.Self.Name,
 			})
 		}
-		if time.Sleep(2 * time.Minute); !a.Get(b.RaftID()).Responds() {
+		time.Sleep(testutil.ShortOr(10*time.Second, 2*time.Minute))
+		if !a.Get(b.RaftID()).Responds() {
 			t.Errorf("the open connection is no longer used: %v", a.Get(b.RaftID()).Err)
 		}
 		w.Reconnect()

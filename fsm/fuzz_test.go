@@ -30,9 +30,8 @@ import (
 // with the same hash. The script chooses the commands and what is wrong with them. The text is used for wrong fields
 // and as a raw command.
 func FuzzCommands(f *testing.F) {
-	// TestSeedsOfFuzzCommandsReachAllRulesAndTables runs all scripts even with -short.
 	scripts := seedScripts()
-	for _, script := range testutil.ShortOr(scripts[:16], scripts) {
+	for _, script := range testutil.ShortOr(scripts[:32], scripts) {
 		f.Add(script, "text")
 	}
 	f.Fuzz(func(t *testing.T, script []byte, text string) { runScript(t, script, text) })
@@ -49,6 +48,9 @@ func seedScripts() [][]byte {
 }
 
 func TestSeedsOfFuzzCommandsReachAllRulesAndTables(t *testing.T) {
+	if testing.Short() {
+		t.Skip("with -short, FuzzCommands runs only some of the seeds")
+	}
 	testutil.SkipSlowWithRace(t)
 	rules, tables := map[history.Rule]bool{}, map[string]bool{}
 	for _, script := range seedScripts() {

@@ -26,11 +26,12 @@ func liveHeap() int {
 // memory.
 func TestInstancesThatAreGoneTakeLimitedMemory(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
-	for name, form := range map[string]struct{ jobs, services, nameBytes, metadata, maxMiB int }{
+	forms := map[string]struct{ jobs, services, nameBytes, metadata, maxMiB int }{
 		"long names":                {jobs: 8_000, services: 8_000, nameBytes: registry.MaxNameBytes, maxMiB: 10},
 		"large metadata":            {jobs: 200, services: 200, nameBytes: 8, metadata: 60, maxMiB: 7},
 		"few services with new IDs": {jobs: 3_000, services: 500, nameBytes: 8, metadata: 4, maxMiB: 9},
-	} {
+	}
+	for name, form := range testutil.ShortCases(t, forms, "large metadata") {
 		t.Run(name, func(t *testing.T) {
 			metadata := map[string]string{}
 			for n := range form.metadata {

@@ -55,7 +55,7 @@ func TestAllInstancesComeThroughTheWatchOfAWrapper(t *testing.T) {
 // The service appears while the watch reads the registry, and leaves while the consumer is busy.
 func TestLocalWatchReportsThatAShortLivedServiceHasLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for range 20_000 {
+		for range testutil.ShortOr(4_000, 20_000) {
 			reg := registry.New()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			go func() {

@@ -95,7 +95,7 @@ func TestLatencyChoosesAmongEqualWeights(t *testing.T) {
 func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
 	random := testutil.NewRand(t)
-	for name, c := range map[string]struct {
+	cases := map[string]struct {
 		latency time.Duration
 		result  lb.Result
 		rate    float64 // of the bad calls
@@ -109,10 +109,8 @@ func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
 		"hangs until canceled":   {5 * time.Second, lb.Neutral, 1, 2},
 		"hangs":                  {5 * time.Second, lb.TimedOut, 1, 2},
 		"hangs, short deadlines": {200 * time.Millisecond, lb.Expired, 1, 2},
-	} {
-		if testing.Short() && name != "fails half" && name != "hangs" {
-			continue
-		}
+	}
+	for name, c := range testutil.ShortCases(t, cases, "fails half", "hangs") {
 		for _, callers := range []int{1, 20} {
 			synctest.Test(t, func(t *testing.T) {
 				s, works := weightedService(t, 10_000, 3, 1), succeeding(10, 10, 10)

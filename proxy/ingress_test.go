@@ -191,6 +191,17 @@ func TestOnlyThePortChoosesTheService(t *testing.T) {
 		}
 	})
 
+	// A short run may draw no valid request, so a fixed one shows that both versions can reach the service.
+	valid := rawRequest{method: "GET", target: "/", host: "orders", header: "X-Forwarded-Host", value: "orders"}
+	for version, response := range map[string]string{
+		"HTTP/1.1": valid.overHTTP1(dial(t, f.address).conn, "HTTP/1.1"),
+		"HTTP/2":   valid.overHTTP2(dial(t, f.address).conn),
+	} {
+		if !strings.Contains(response, "right") {
+			t.Fatalf("%s: got %q, want the response of the service", version, response)
+		}
+	}
+
 	delivered := map[string]int{}
 	rapid.Check(t, func(t *rapid.T) {
 		for _, r := range rapid.SliceOfN(requests, 5, 10).Draw(t, "requests") {
@@ -215,7 +226,7 @@ func TestOnlyThePortChoosesTheService(t *testing.T) {
 			}
 		}
 	})
-	if delivered["HTTP/1.1"] == 0 || delivered["HTTP/2"] == 0 {
+	if !testing.Short() && (delivered["HTTP/1.1"] == 0 || delivered["HTTP/2"] == 0) {
 		t.Errorf("the service has got these requests: %v; want some with each version", delivered)
 	}
 }

@@ -22,8 +22,9 @@ func (f *fixture) targetsOf(port int) []string {
 	return []string{"http://payments/", fmt.Sprintf("http://127.0.0.1:%d/", port)}
 }
 
-// Slow: gunicorn closes an idle connection after 2 s. Real sockets can't use synctest, but longer pauses
-// have the same result.
+// gunicorn closes an idle connection after 2 s.
+//
+// Slow: the test pauses for 2 s before each request, and real sockets rule out virtual time.
 func TestIdleConnectionGoesToAGetButNotToAPost(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

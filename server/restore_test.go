@@ -11,7 +11,7 @@ import (
 
 func TestNoLeaseExpiresSoonAfterARestore(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
-	for name, test := range map[string]struct {
+	cases := map[string]struct {
 		change func(t *testing.T, nodes []*testNode)
 		late   time.Duration // how much later than promised a lease may expire
 	}{
@@ -19,11 +19,9 @@ func TestNoLeaseExpiresSoonAfterARestore(t *testing.T) {
 		"transfer":    {transferLeadership, 2 * time.Second},
 		"lost leader": {loseLeader, 2 * time.Second},
 		"restart":     {restartAll, 30 * time.Second}, // The minute begins again.
-	} {
+	}
+	for name, test := range testutil.ShortCases(t, cases, "lost leader") {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && name != "lost leader" {
-				t.Skip("-short runs one case, because each simulates a cluster for over two minutes")
-			}
 			simulate(t, func(t *testing.T, network *testNetwork) {
 				nodes := network.startCluster()
 				n := nodes[0]

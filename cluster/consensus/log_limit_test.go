@@ -55,7 +55,7 @@ func TestLogIsLimitedInBytesOnAllNodes(t *testing.T) {
 		leader := c.leader()
 		late := c.others(leader)[0]
 		late.stop()
-		for i := range 24 {
+		for i := range testutil.ShortOr(14, 24) {
 			if i == 12 {
 				late.start() // It needs a snapshot, while the writes go on.
 			}

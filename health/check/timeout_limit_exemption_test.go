@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 )
@@ -41,7 +42,8 @@ func TestTimeoutsAreNotLimitedWhileAThirdResponds(t *testing.T) {
 
 func TestDeadZoneOfALargeServiceLeaves(t *testing.T) {
 	runCluster(t, 3, func(c *testCluster) {
-		for n := range 2100 {
+		perZone := testutil.ShortOr(70, 700)
+		for n := range 3 * perZone {
 			c.add(fmt.Sprint("zone", n%3, "-", n), strictCheck(time.Second))
 		}
 		time.Sleep(checkInterval + time.Second)
@@ -52,7 +54,7 @@ func TestDeadZoneOfALargeServiceLeaves(t *testing.T) {
 			return passed
 		})
 		time.Sleep(3 * checkInterval)
-		c.expect(registry.Unhealthy, 700)
+		c.expect(registry.Unhealthy, perZone)
 	})
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testutil"
 )
 
 func TestTransfer(t *testing.T) {
@@ -81,7 +83,7 @@ func TestTakeOverIgnoresReplacedLease(t *testing.T) {
 func TestNewLeaderTakesOverAges(t *testing.T) {
 	testWithCluster(t, func(t *testing.T, c *testCluster) {
 		const ttl = 4 * time.Second
-		const old = agesPerCall + 1
+		old := testutil.ShortOr(100, agesPerCall+1)
 		for n := range old {
 			c.register(fmt.Sprint("old", n), ttl, 0)
 		}

@@ -39,12 +39,28 @@ func EnvNumber(t testing.TB, name string, defaultValue uint64) uint64 {
 }
 
 // ShortOr returns short if the tests run with -short, as in `make test`, and full otherwise. It sets the size of a long
-// test, such as its number of rounds. Property tests do not need it: with -short, rapid runs a fifth of its cases.
+// test, such as its number of rounds. Property tests do not need it: with -short, rapid runs a fifth of its cases, and
+// half of the steps of a state machine.
 func ShortOr[T any](short, full T) T {
 	if testing.Short() {
 		return short
 	}
 	return full
+}
+
+// ShortCases returns only the named cases of a table if the tests run with -short, and all cases otherwise. It fails
+// the test if the table lacks one of the names.
+func ShortCases[T any](t testing.TB, cases map[string]T, names ...string) map[string]T {
+	t.Helper()
+	short := map[string]T{}
+	for _, name := range names {
+		c, ok := cases[name]
+		if !ok {
+			t.Fatalf("the table has no case %q", name)
+		}
+		short[name] = c
+	}
+	return ShortOr(short, cases)
 }
 
 // SkipSlowWithRace skips a test if the race detector is enabled, which makes code about ten times slower. It is for

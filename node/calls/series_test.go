@@ -35,7 +35,8 @@ func paymentsOf(t testing.TB, m *Monitor) []api.CallPoint {
 }
 
 func TestSteadyCallsGiveAConstantRate(t *testing.T) {
-	for _, interval := range []time.Duration{callreport.MinReportInterval, 7 * time.Second, callreport.ReportInterval} {
+	intervals := []time.Duration{callreport.MinReportInterval, 7 * time.Second, callreport.ReportInterval}
+	for _, interval := range testutil.ShortOr([]time.Duration{callreport.ReportInterval}, intervals) {
 		for _, otherPairs := range []int{0, maxShortSlotRecords} {
 			synctest.Test(t, func(t *testing.T) {
 				const clients = 4

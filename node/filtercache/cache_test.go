@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -19,16 +20,14 @@ func heapBytes() int {
 
 func TestFiltersOfAnyShapeTakeAboutTheCapacity(t *testing.T) {
 	instance := &registry.Instance{ID: "a", Tags: []string{"a"}}
-	for name, format := range map[string]string{
+	cases := map[string]string{
 		"short":              "port == %d",
 		"many terms":         strings.Repeat("port == 1 or ", 30) + "port == %d",
 		"long value":         `id == "` + strings.Repeat("a", 900) + `%d"`,
 		"short expressions":  strings.Repeat(`id matches "b" or `, 10) + "port == %d",
 		"regular expression": `id matches "^[a-z]{200}%d"`,
-	} {
-		if testing.Short() && name != "regular expression" {
-			continue
-		}
+	}
+	for name, format := range testutil.ShortCases(t, cases, "regular expression") {
 		var cache Cache[string, *registry.Filter]
 		before := heapBytes()
 		for n, added := 0, 0; added < capacity*9/8; n++ {

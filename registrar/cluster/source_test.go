@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/sitecopy"
@@ -147,7 +148,7 @@ func TestCopyFromConsulCountsAsLocal(t *testing.T) {
 }
 
 func TestLastListAppliesWhileTheLinkIsDown(t *testing.T) {
-	for _, state := range []linkState{refusing, dropping} {
+	for _, state := range testutil.ShortOr([]linkState{dropping}, []linkState{refusing, dropping}) {
 		withSites(t, func(w *world, east, west *site) {
 			east.register("a")
 			west.register("a")
