@@ -5,6 +5,9 @@ cd "$(dirname "$0")/.."
 . scripts/fast-build-env.sh
 go=${GO:-go}
 
+# Each compiler process is short-lived, so it saves time by collecting garbage only when it reaches this limit.
+export GOGC=off GOMEMLIMIT=512MiB
+
 # show_progress TOTAL reads the output of `go build -v`. It counts the import paths, and passes on all other lines, which are errors.
 show_progress() {
 	started=0
@@ -21,7 +24,7 @@ show_progress() {
 	done
 }
 
-echo "Building $*. The first build downloads and compiles the dependencies, which takes a minute or two." >&2
+echo "Building $*. With an empty build cache, this takes a minute or two." >&2
 stale=$("$go" list -deps -f '{{if .Stale}}{{.ImportPath}}{{end}}' "$@")
 total=$(($(echo "$stale" | wc -w)))
 

@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 go=${GO:-go}
 
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+trap 'wait; rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
 
 # go_test MODULE ARGUMENT... records a failure in a file, because it runs in a pipeline, and not every sh has pipefail.
@@ -22,9 +22,9 @@ echo "Compiling and running the tests." >&2
 # The failover test is never cached, because Go does not notice a change of the binary that it builds.
 go_test test "$@" -count=1 ./failover >"$work/failover" &
 
-# Many tests mostly wait, so four packages, and four tests of each, run in parallel even on two cores. The package server is
+# Many tests mostly wait, so five packages, and five tests of each, run in parallel even on two cores. The package server is
 # listed first because it is slow, and would otherwise still be running when all others have finished.
-go_test . -p 4 -parallel 4 "$@" ./server ./... | tee "$work/output"
+go_test . -p 5 -parallel 5 "$@" ./server ./... | tee "$work/output"
 
 wait
 tee -a "$work/output" <"$work/failover"

@@ -1,9 +1,9 @@
 // Command hello is a service that registers itself with plain HTTP requests, as an application in any language can do.
 // Go applications should use package client instead, as the example payments does.
 //
-//	go run ./cmd/muster dev                 # a registry
+//	make build && bin/muster dev            # a registry
 //	go run ./examples/hello                 # in a second terminal
-//	go run ./cmd/muster discover hello      # in a third terminal
+//	bin/muster discover hello               # in a third terminal
 package main
 
 import (

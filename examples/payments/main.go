@@ -1,7 +1,7 @@
 // Command payments is a service that the example shop calls by name.
 // You can start and stop any number of instances; no call fails.
 //
-//	go run ./cmd/muster dev                 # a registry
+//	make build && bin/muster dev            # a registry
 //	go run ./examples/payments              # in a second terminal, or in several
 //	go run ./examples/shop                  # in a third terminal
 //	curl -X POST http://127.0.0.1:8080/buy  # in a fourth terminal

@@ -42,7 +42,8 @@ type Map[V any] interface {
 	Delete(key string) (old V, existed bool)
 
 	// Clone returns a copy in constant time. The copy shares each node of the tree with the
-	// original until it modifies that node.
+	// original until it modifies that node. The original must not be modified afterwards, because
+	// that would also change the copy.
 	Clone() Map[V]
 }
 
