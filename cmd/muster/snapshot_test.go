@@ -276,7 +276,8 @@ func TestSnapshotThroughAPipe(t *testing.T) {
 		w.WriteHeader(problem.Status)
 		_ = json.NewEncoder(w).Encode(problem)
 	})
-	t.Setenv("TMPDIR", "/missing")
+	unreachable := unusedAddress(t) // Reserving a port needs the real TMPDIR.
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
 	for _, command := range []string{"verify", "inspect", "restore"} {
 		save := start(t, from, "snapshot save "+fifo)
 		run(t, refusing+","+to, "snapshot "+command+" "+fifo).wantSuccess()
@@ -284,7 +285,7 @@ func TestSnapshotThroughAPipe(t *testing.T) {
 	}
 	run(t, to, "discover orders").wantSuccess()
 
-	save := start(t, unusedAddress(t), "snapshot save "+fifo)
+	save := start(t, unreachable, "snapshot save "+fifo)
 	run(t, to, "snapshot restore "+fifo).wantError(exitFailed, "is not a valid snapshot", "nothing was changed")
 	save.wantStatus(exitUnreachable)
 	run(t, to, "discover orders").wantSuccess()
