@@ -423,8 +423,11 @@ func (m *model) apply(index uint64, op operation.Operation) (operation.Result, e
 		for n, c := range i.Checks {
 			i.Checks[n].Status = registry.Unknown
 			for _, before := range old.Checks {
-				if sameProcess && before.Name == c.Name && before.Port == c.Port {
+				renamed := !hasCheck(old, c) && !hasCheck(op.Instance, before)
+				continues := before.Port == c.Port && (before.Name == c.Name || renamed)
+				if sameProcess && continues {
 					i.Checks[n] = before
+					i.Checks[n].Name = c.Name
 				}
 			}
 		}
@@ -512,6 +515,12 @@ func (m *model) apply(index uint64, op operation.Operation) (operation.Result, e
 		m.services[service] = index
 	}
 	return operation.Result{Instance: &i, Created: !exists, Changed: changed}, nil
+}
+
+// hasCheck reports whether an instance has a check with the name and the target of c.
+func hasCheck(i registry.Instance, c registry.Check) bool {
+	namesake := i.Check(c.Name)
+	return namesake != nil && namesake.Port == c.Port
 }
 
 func unchanged(old registry.Instance, exists bool) operation.Result {
