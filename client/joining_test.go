@@ -86,7 +86,7 @@ func TestServicesJoinOneByOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClient(t, nil, startNode(t, newCluster(t, "C1")))
 		var first *serviceData
-		for n := range testutil.ShortOr(maxServices/4, maxServices) { // Only the full run can exhaust the quota.
+		for n := range maxServices {
 			began := time.Now()
 			_, err := c.Discover(t.Context(), fmt.Sprint("s", n))
 			if !errors.Is(err, registry.ErrServiceNotFound) || time.Since(began) > 20*time.Millisecond {

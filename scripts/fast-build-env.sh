@@ -9,7 +9,7 @@
 # which the tests need for their speed. Without -buildvcs=false, the build would fail in a checkout that belongs to another user.
 fast_flags="-buildvcs=false -ldflags=-w '-gcflags=all=-l -dwarf=false -c=1'"
 for inlined in runtime internal/... sync/... math/... crypto/internal/... encoding/... unicode/... reflect time; do
-	fast_flags="$fast_flags -gcflags=$inlined=-dwarf=false"
+	fast_flags="$fast_flags '-gcflags=$inlined=-dwarf=false -c=1'"
 done
 
 # The user's own flags come last, so that they take precedence.

@@ -6,8 +6,14 @@ cd "$(dirname "$0")/.."
 . scripts/fast-build-env.sh
 go=${GO:-go}
 
+# The compiler and the tests save CPU time by collecting garbage less often. The limit applies to each of about ten processes.
+export GOGC=800 GOMEMLIMIT=512MiB
+
+# The SDK reads these variables, so the user's settings for a real cluster would otherwise reach the tests.
+unset MUSTER_ADDR MUSTER_CA_FILE MUSTER_TLS_DIR MUSTER_TOKEN MUSTER_TOKEN_FILE
+
 work=$(mktemp -d)
-trap 'wait; rm -rf "$work"' EXIT
+trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM
 
 # go_test MODULE ARGUMENT... records a failure in a file, because it runs in a pipeline, and not every sh has pipefail.
@@ -17,16 +23,22 @@ go_test() {
 	"$go" -C "$module" test -short "$@" || touch "$work/failed"
 }
 
-echo "Compiling and running the tests." >&2
-
 # The failover test is never cached, because Go does not notice a change of the binary that it builds.
-go_test test "$@" -count=1 ./failover >"$work/failover" &
+test_failover() {
+	go_test test "$@" -count=1 ./failover >"$work/failover"
+}
 
 # Many tests mostly wait, so five packages, and five tests of each, run in parallel even on two cores. The package server is
 # listed first because it is slow, and would otherwise still be running when all others have finished.
-go_test . -p 5 -parallel 5 "$@" ./server ./... | tee "$work/output"
+test_root_module() {
+	go_test . -p 5 -parallel 5 "$@" ./server ./... | tee "$work/output"
+}
 
-wait
+echo "Compiling and running the tests." >&2
+
+# The pipe carries no data. It runs both at once in the foreground, because a background job would ignore Ctrl-C.
+test_failover "$@" | test_root_module "$@"
+
 tee -a "$work/output" <"$work/failover"
 if [ -e "$work/failed" ]; then
 	echo "Some tests failed. Search the output above for FAIL." >&2
@@ -37,7 +49,8 @@ export LC_ALL=C # Go prints a decimal point in every locale.
 printf '\nAll tests passed. The slowest packages were:\n'
 awk '$1 == "ok" && $3 != "(cached)" { printf "%6.1f s  %s\n", $3, $2 }' "$work/output" | sort -rn | head -n 5
 
-slow=$(awk -F '[ ()]+' '/^--- PASS/ && $4 + 0 > 2 { printf "%6.1f s  %s\n", $4, $3 }' "$work/output" | sort -rn)
+# Subtests are included, because the time of a test does not cover its parallel subtests.
+slow=$(tr -d '()' <"$work/output" | awk '$1 == "---" && $2 == "PASS:" && $4 + 0 > 2 { printf "%6.1f s  %s\n", $4, $3 }' | sort -rn)
 if [ -n "$slow" ]; then
 	printf '\nThese tests took more than two seconds:\n%s\n' "$slow"
 fi

@@ -8,7 +8,7 @@ import (
 	"testing/fstest"
 )
 
-// The scripts behind `make test` filter the output of the go command, and run a part of it in the background. Both
+// The scripts behind `make test` filter the output of the go command, and run it in a pipeline. Both
 // can lose an exit status, and the gate would then pass whatever the tests say.
 func TestMakeTestReportsFailures(t *testing.T) {
 	const (
