@@ -102,7 +102,8 @@ func TestFirewallForNewConnectionsLowersTheFailureTolerance(t *testing.T) {
 				leader: "healthy", b: "unhealthy: " + a.config.Self.Name + " can't connect to " + b.config.Self.Name,
 			})
 		}
-		time.Sleep(testutil.ShortOr(10*time.Second, 2*time.Minute))
+		// Even in a short run, the connection is now more than a minute old, which is a usual idle timeout.
+		time.Sleep(testutil.ShortOr(40*time.Second, 2*time.Minute))
 		if !a.Get(b.RaftID()).Responds() {
 			t.Errorf("the open connection is no longer used: %v", a.Get(b.RaftID()).Err)
 		}

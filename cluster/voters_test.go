@@ -134,7 +134,7 @@ func TestTimeWithoutAResponseCountsFromTheElection(t *testing.T) {
 		c := w.startCluster(5, func(c *Config) { c.Membership.DeadAfter = 20 * time.Second })
 		next, other := c.others(c.leader())[0], c.others(c.leader())[1]
 		w.Block(next.config.Self.Name, other.config.Self.Name)
-		time.Sleep(testutil.ShortOr(25*time.Second, time.Minute))
+		time.Sleep(testutil.ShortOr(25*time.Second, time.Minute)) // Both are longer than DeadAfter.
 		if _, err := next.TransferLeadership(testContext(t), next.RaftID()); err != nil {
 			t.Fatal(err)
 		}

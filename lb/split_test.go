@@ -68,8 +68,9 @@ func triedVersions(t *testing.T, s *lb.Service, q lb.Query, o lb.Outcome) string
 
 func TestShareDependsOnNeitherStrategyNorSpeed(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
-	for _, strategy := range testutil.ShortOr([]string{"adaptive"}, lb.Strategies()) {
-		for _, canary := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
+	const fast, slow = time.Millisecond, 100 * time.Millisecond
+	for _, strategy := range lb.Strategies() {
+		for _, canary := range testutil.ShortOr([]time.Duration{slow}, []time.Duration{fast, slow}) {
 			synctest.Test(t, func(t *testing.T) {
 				reg := versioned(t, registry.Policy{Split: registry.Split{"b": 5}}, "a1", "a2", "a3", "b1", "b2")
 				s := newBalancer(t, strategy, lb.Local(reg), lb.WithBreaker(breaker.DefaultConfig())).

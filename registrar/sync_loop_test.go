@@ -194,7 +194,7 @@ func TestRestartWritesNothing(t *testing.T) {
 }
 
 func TestErrorIsNotAnEmptyList(t *testing.T) {
-	outage := testutil.ShortOr(11*time.Minute, time.Hour)
+	outage := testutil.ShortOr(deregisterAfter+time.Minute, time.Hour)
 	withFixture(t, func(f *fixture) {
 		h := f.start("h")
 		h.set("a:1 b:2")

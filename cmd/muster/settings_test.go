@@ -111,6 +111,7 @@ func TestSettingsOfAllTypes(t *testing.T) {
 }
 
 func TestSettingsErrorsHavePosition(t *testing.T) {
+	missing := filepath.Join(t.TempDir(), "muster.yaml")
 	for name, test := range map[string]struct {
 		file    string // lines separated by |
 		environ string
@@ -140,7 +141,7 @@ func TestSettingsErrorsHavePosition(t *testing.T) {
 		"pair in environ": {
 			"", "MUSTER_NODE_META=a=b,c", `MUSTER_NODE_META: invalid value "c": must have the form key=value`,
 		},
-		"missing file": {"", "MUSTER_CONFIG=/missing/muster.yaml", "/missing/muster.yaml: no such file"},
+		"missing file": {"", "MUSTER_CONFIG=" + missing, missing + ": no such file"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			flags := ""

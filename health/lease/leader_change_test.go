@@ -83,7 +83,7 @@ func TestTakeOverIgnoresReplacedLease(t *testing.T) {
 func TestNewLeaderTakesOverAges(t *testing.T) {
 	testWithCluster(t, func(t *testing.T, c *testCluster) {
 		const ttl = 4 * time.Second
-		old := testutil.ShortOr(100, agesPerCall+1)
+		old := testutil.ShortOr(100, agesPerCall+1) // Only the full run needs a second call.
 		for n := range old {
 			c.register(fmt.Sprint("old", n), ttl, 0)
 		}

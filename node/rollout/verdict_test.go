@@ -99,6 +99,7 @@ func (r release) run(c *cluster) (seconds int, warnings string) {
 	return seconds, warnings
 }
 
+// Slow: it simulates about 40 rollouts, each of which checks a different rule.
 func TestVerdicts(t *testing.T) {
 	const promoted, back, undecided = registry.RolloutPromoted, registry.RolloutRolledBack, registry.RolloutUndecided
 	good, old := succeeded("new", 180), succeeded("old", 180)
