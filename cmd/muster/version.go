@@ -18,7 +18,7 @@ var releaseVersion string
 // build describes how this binary was built.
 type build struct {
 	Version  string `json:"version"`
-	Revision string `json:"revision,omitempty"` // empty if built outside of a repository
+	Revision string `json:"revision,omitempty"` // empty if built outside of a repository, or by `make build`
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
 }

@@ -64,12 +64,12 @@ func ShortCases[T any](t testing.TB, cases map[string]T, names ...string) map[st
 }
 
 // SkipSlowWithRace skips a test if the race detector is enabled, which makes code about ten times slower. It is for
-// tests that need much CPU time because of their size, and whose concurrent code also runs in smaller tests. `make
-// test` still runs them.
+// tests that need much CPU time because of their size, and whose concurrent code also runs in smaller tests. They
+// still run without the race detector.
 func SkipSlowWithRace(t testing.TB) {
 	t.Helper()
 	if RaceDetector {
-		t.Skip("too slow with the race detector; make test runs it without")
+		t.Skip("too slow with the race detector")
 	}
 }
 

@@ -123,6 +123,9 @@ func (s *Service) decodedInstances() *decodedInstances {
 
 // newSlots returns a slot for each instance. It reuses the decoded instances of earlier slots whose
 // records have not changed.
+//
+// The variables that its loop captures escape to the heap. As part of [Service.decodedInstances], they
+// would be allocated on every read, even if the slots are cached.
 func (s *Service) newSlots(earlier []instanceSlot) []instanceSlot {
 	slots := make([]instanceSlot, s.len)
 	n := 0
