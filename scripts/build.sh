@@ -5,9 +5,6 @@ cd "$(dirname "$0")/.."
 . scripts/fast-build-env.sh
 go=${GO:-go}
 
-# Each compiler process is short-lived, so it saves time by collecting garbage only when it reaches this limit.
-export GOGC=off GOMEMLIMIT=512MiB
-
 # show_progress TOTAL reads the output of `go build -v`. It counts the import paths, and passes on all other lines, which are errors.
 show_progress() {
 	started=0

@@ -6,9 +6,6 @@ cd "$(dirname "$0")/.."
 . scripts/fast-build-env.sh
 go=${GO:-go}
 
-# The compiler and the tests save CPU time by collecting garbage less often. The limit applies to each of about ten processes.
-export GOGC=800 GOMEMLIMIT=512MiB
-
 # The SDK reads these variables, so the user's settings for a real cluster would otherwise reach the tests.
 unset MUSTER_ADDR MUSTER_CA_FILE MUSTER_TLS_DIR MUSTER_TOKEN MUSTER_TOKEN_FILE
 
