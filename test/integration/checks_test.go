@@ -16,7 +16,10 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-func TestHealthChecks(t *testing.T) { checkFailingInstances(t) }
+func TestHealthChecks(t *testing.T) {
+	t.Parallel()
+	checkFailingInstances(t)
+}
 
 func BenchmarkRecoveryOfHealthChecks(b *testing.B) {
 	for b.Loop() {
