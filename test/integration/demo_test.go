@@ -43,7 +43,8 @@ func startDemo(t *testing.T, env ...string) *runningDemo {
 	d.t, d.log = t, output.Name()
 	d.command = exec.CommandContext(t.Context(), testcluster.Binary(t), "demo", "--http-port", strconv.Itoa(d.port))
 	d.command.Env = append(os.Environ(), "TMPDIR="+d.temp, "MUSTER_NONVOTER=true") // The nodes must ignore the setting.
-	d.command.Env = append(d.command.Env, "MUSTER_TOKEN_FILE=missing.token")       // left from 'muster dev --secure'
+	// These are left from 'muster dev --secure'.
+	d.command.Env = append(d.command.Env, "MUSTER_TOKEN_FILE=missing.token", "MUSTER_CA_FILE=missing.crt")
 	d.command.Env = append(d.command.Env, env...)
 	d.command.Stdout, d.command.Stderr = output, output
 	d.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -24,7 +24,8 @@ func serveShopPage(w http.ResponseWriter, _ *http.Request) {
 
 // StartIngress runs a proxy with an ingress port for storefront, until stop is called. nodes are URLs.
 func StartIngress(ctx context.Context, nodes []string, port *net.TCPListener) (stop func(), err error) {
-	sdk, err := client.New(client.Config{Addrs: nodes, Caller: "edge", Token: noToken})
+	// With a transport, the SDK does not take the TLS files of the user's own cluster from the environment.
+	sdk, err := client.New(client.Config{Addrs: nodes, Caller: "edge", Token: noToken, Transport: new(http.Transport)})
 	if err != nil {
 		return nil, err
 	}
