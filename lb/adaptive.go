@@ -9,7 +9,7 @@ import (
 
 const (
 	// unknownLatency is the latency, in seconds, of an endpoint that has not responded yet while
-	// calls wait for it. So a new endpoint gets one call at a time until its latency is known.
+	// calls wait for it. So a new endpoint gets only probes until its latency is known.
 	unknownLatency = 1e9
 
 	// minLatency is the latency, in seconds, of an endpoint that has not responded yet and has no
@@ -34,6 +34,11 @@ const (
 	// minSuccessFactor limits the effect of the success rate, so that endpoints that always fail
 	// can still be compared.
 	minSuccessFactor = 1e-6
+
+	// maxLatencyRatio limits how much slower than the fastest of a sample an endpoint counts. Its
+	// latency may stem from one unusual request. So it gets calls again, and with them a new latency,
+	// before the queues of the others grow long.
+	maxLatencyRatio = 4
 
 	// latencyLifetime is the time in which the latency of an endpoint without calls falls to a
 	// third.
@@ -66,37 +71,67 @@ func (a *adaptive) pick(q Query, now time.Duration) *endpoint {
 	return cmp.Or(lowestCost(a.byWeight[drawn.weight()], q, now), drawn)
 }
 
-// lowestCost returns the best of a sample of endpoints.
+// lowestCost returns the best of a sample of endpoints. The first of the sample is drawn at random,
+// and gets the call regardless of its cost if it is due for a probe. So probes never exceed the share
+// that round robin would give it.
 func lowestCost(endpoints []*endpoint, q Query, now time.Duration) (best *endpoint) {
 	if len(endpoints) == 0 { // The weight has just changed.
 		return nil
 	}
+	compared := sample(make([]*endpoint, adaptiveSample), endpoints, rand.IntN(len(endpoints)))
+	maxLatency := maxLatencyRatio * lowestLatency(compared)
+	if e := compared[0]; !q.Stream && !q.Tried.Has(e.id) && e.isDueForProbe(now, maxLatency) {
+		return e
+	}
 	lowest := math.Inf(1)
-	for _, e := range sample(make([]*endpoint, adaptiveSample), endpoints, rand.IntN(len(endpoints))) {
-		if cost := e.cost(now, q.Stream); cost < lowest*similarCost && !q.Tried.Has(e.id) {
+	for _, e := range compared {
+		if cost := e.cost(now, q.Stream, maxLatency); cost < lowest*similarCost && !q.Tried.Has(e.id) {
 			best, lowest = e, cost
 		}
 	}
 	return best
 }
 
-// cost estimates the time until a successful response: the latency, times the calls in flight,
-// divided by the square of the success rate. Without the success rate, an endpoint that fails
-// immediately would be the best.
-func (e *endpoint) cost(now time.Duration, stream bool) float64 {
+// lowestLatency returns the lowest latency that is known, in seconds, or infinity.
+func lowestLatency(endpoints []*endpoint) float64 {
+	lowest := math.Inf(1)
+	for _, e := range endpoints {
+		e.mu.Lock()
+		if e.latency > 0 {
+			lowest = min(lowest, e.latency)
+		}
+		e.mu.Unlock()
+	}
+	return lowest
+}
+
+func (e *endpoint) isDueForProbe(now time.Duration, maxLatency float64) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	load, waits := float64(e.inFlight.load(stream)+1), e.inFlight.waiting.Load() > 0
-	if e.latency == 0 && waits {
+	return e.waiting.isDueForProbe(now, min(e.latency, maxLatency))
+}
+
+// cost estimates the time until a successful response: the latency, times the calls in flight,
+// divided by the square of the success rate. Without the success rate, an endpoint that fails
+// immediately would be the best. maxLatency limits the latency, in seconds.
+func (e *endpoint) cost(now time.Duration, stream bool, maxLatency float64) float64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	latency, success, idle := min(max(e.latency, minLatency), maxLatency), e.success, now-e.measuredAt
+	load, silent := float64(e.waiting.load(now, latency)+1), e.waiting.isSilent(now)
+	if stream {
+		load = float64(e.inFlight.load(stream) + 1)
+		silent = silent && len(e.waiting.starts) > 0 // A stream is no probe, so it could not end the silence.
+	}
+	switch {
+	case silent && e.latency == 0:
 		return unknownLatency * load
-	}
-	latency, success, idle := max(e.latency, minLatency), e.success, now-e.measuredAt
-	// Latencies are measured when calls end, so an instance that hangs would keep its good latency
-	// and attract all clients. The longer the wait, the less likely is a response.
-	if ratio := (now - e.waitingSince).Seconds() / latency; waits && ratio > 1 {
+	case silent:
+		// Latencies are measured when calls end, so an instance that hangs would keep its good latency
+		// and attract all clients. The longer the wait, the less likely is a response.
+		ratio := max(1, (now-e.waiting.first).Seconds()/latency)
 		latency *= ratio * ratio * ratio
-	}
-	if idle > decayTime {
+	case idle > decayTime:
 		lifetime := latencyLifetime
 		if e.consecutiveFailures > 0 {
 			lifetime += lifetime / 2 // Trying a failing endpoint again is less urgent.

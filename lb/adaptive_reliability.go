@@ -79,9 +79,6 @@ func (r *recentCalls) begin(now time.Duration) {
 }
 
 func (r *recentCalls) end(now, latency time.Duration, result Result) {
-	if result == Neutral && !r.hangs(latency) {
-		return
-	}
 	r.failureRate = r.failureRate * decay(now-r.ratedAt, failureDecay) * (1 - callWeight)
 	r.ratedAt = now
 	if result != Success {
@@ -94,15 +91,16 @@ func (r *recentCalls) end(now, latency time.Duration, result Result) {
 	}
 }
 
-func (r *recentCalls) hangs(waited time.Duration) bool {
-	return waited > minHangTime && waited.Seconds() > hangLatencies*r.latency
+// hangTime returns the time after which a call seems to hang, for a usual latency in seconds.
+func hangTime(latency float64) time.Duration {
+	return max(minHangTime, time.Duration(hangLatencies*latency*float64(time.Second)))
 }
 
 // isDown reports whether the last calls of an endpoint have all failed or hang.
 func (e *endpoint) isDown(now time.Duration) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	hangsOrFails := e.recent.hangs(now-e.recent.first) || e.consecutiveFailures >= downCalls
+	hangsOrFails := now-e.recent.first > hangTime(e.recent.latency) || e.consecutiveFailures >= downCalls
 	return e.recent.sinceSuccess >= downCalls && hangsOrFails
 }
 

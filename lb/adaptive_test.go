@@ -289,3 +289,66 @@ func TestOpenStreamsAndDownloadsAreNotStalled(t *testing.T) {
 		}
 	})
 }
+
+// TestFrozenInstanceCostsFewCalls: its callers never give up, so no call fails.
+func TestFrozenInstanceCostsFewCalls(t *testing.T) {
+	for _, latency := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newService(t, "adaptive", instances(3))
+			callUntil(t, s, time.Now().Add(2*time.Second), always(latency))
+			lostIn := func(d time.Duration) (lost int) {
+				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+					call := acquire(t, s)
+					if call.Instance().ID == "i0000" {
+						lost++
+						continue
+					}
+					time.Sleep(latency)
+					call.Done(lb.Outcome{})
+				}
+				return lost
+			}
+			first, later := lostIn(time.Minute), lostIn(5*time.Minute)
+			t.Logf("with a latency of %v: %d calls in the first minute, and %d in the next five", latency, first, later)
+			if first > 8 || later < 5 || later > 10 {
+				t.Errorf("%d calls hang in the first minute and %d in the next five, want at most 8, and 5 to 10",
+					first, later)
+			}
+		})
+	}
+}
+
+func TestCanceledCallDoesNotKeepStreamsAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "adaptive", instances(2))
+		canceled := acquire(t, s)
+		canceled.Done(lb.Outcome{Result: lb.Neutral})
+		time.Sleep(time.Minute)
+		for range 20 {
+			if _, err := s.Acquire(t.Context(), lb.Query{Stream: true}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if n := endpoints(s)[canceled.Instance().ID].InFlight; n < 5 {
+			t.Errorf("the instance got %d of 20 streams, want about half", n)
+		}
+	})
+}
+
+// TestLongPollDoesNotKeepCallsAway: even if the other instances are idle, the instance must get the chance to show
+// that it responds. Its first call is the long poll, so its latency is unknown.
+func TestLongPollDoesNotKeepCallsAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "adaptive", instances(3))
+		poll := acquire(t, s)
+		callUntil(t, s, time.Now().Add(2*time.Second), always(10*time.Millisecond))
+		if !poll.InstanceHasResponded() {
+			t.Error("the instance has got no other call in 2 s")
+		}
+		callUntil(t, s, time.Now().Add(20*time.Second), always(10*time.Millisecond))
+		poll.Done(lb.Outcome{})
+		if got := endpoints(s)[poll.Instance().ID].Latency; got > 11*time.Millisecond {
+			t.Errorf("after the long poll, the latency is %v, want that of the other calls", got)
+		}
+	})
+}

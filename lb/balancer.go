@@ -1,7 +1,6 @@
 package lb
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,7 +62,7 @@ func (b *Balancer) Service(name string) *Service { return &Service{b, registry.F
 func (b *Balancer) Filter() *registry.Filter { return b.options.compiledFilter }
 
 // SelectInstance chooses an instance without counting a call or using a probe of a circuit breaker.
-// Its errors are those of [Service.Acquire].
+// Its errors are those of [Service.Acquire], but open circuit breakers are never one.
 func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry.Instance, error) {
 	c, err := b.candidatesOf(ctx, registry.FoldName(service))
 	if err != nil {
@@ -72,12 +71,14 @@ func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry
 	if c.home.err != nil {
 		return registry.Instance{}, AddCacheError(c.home.err, b.source, c.session.name)
 	}
-	for _, g := range c.home.groupsFor(&Query{}) {
-		if e := cmp.Or(g.pick(&Query{}, b.now()), g.halfOpen()); e != nil {
-			return *e.instance.Load(), nil
-		}
+	groups := c.home.groupsFor(&Query{})
+	isRunning := func(g group) bool { return slices.ContainsFunc(g.all, (*endpoint).isReachable) }
+	g := groups[max(0, slices.IndexFunc(groups, isRunning))]
+	e := g.pick(&Query{}, b.now())
+	if e == nil {
+		e = lowestCost(g.all, Query{}, b.now())
 	}
-	return registry.Instance{}, c.noCandidate(c.home.groups[0].rejection())
+	return *e.instance.Load(), nil
 }
 
 // Pick chooses an instance for a call. The caller ends the call with done, which takes the error of
@@ -130,7 +131,7 @@ func (s *session) addEvent(e Event) {
 // Query holds the options of one call. The zero value has none.
 type Query struct {
 	// Key is a value such as a user ID, and can be empty. It determines the version in a split, and
-	// the instance with the strategy "rendezvous".
+	// the instance with the strategy "rendezvous". If it is empty, the sticky value of Header does.
 	Key string
 
 	Tried  *Tried // instances that must not be chosen; can be nil
@@ -144,10 +145,10 @@ type Query struct {
 	// [registry.Policy]. It can be nil.
 	Header http.Header
 
-	// Untrusted marks a request that anybody can have written. Its pin header is ignored. Such
-	// requests can also be made to get no response, and so open all circuit breakers. Therefore every
-	// instance that accepts connections can be their last resort; see [Call.LastResort].
+	// Untrusted marks a request that anybody can have written. Its pin header is ignored.
 	Untrusted bool
+
+	sticky string // the sticky value of Header; Acquire sets it
 }
 
 // Tried is the set of instances that a call has already tried, so that a retry goes to another
@@ -192,9 +193,9 @@ func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 // ctx has no deadline, when the source fails. Later calls do not wait for the source.
 //
 // The error matches [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances] if the source
-// has reported that, [ErrAllTried] if the query excludes all instances, [breaker.ErrOpen] if all
-// circuit breakers reject the call and there is no last resort (see [Call.LastResort]),
-// [ErrClosed], or the error of ctx.
+// has reported that, [ErrAllTried] if the query excludes all instances, [breaker.ErrOpen] if the
+// circuit breakers reject the call, [ErrClosed], or the error of ctx. Breakers reject the first try of
+// a call only if the connections to all instances time out, and each is already being tried.
 func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	c, err := s.balancer.candidatesOf(ctx, s.name)
 	if err != nil {
@@ -207,15 +208,18 @@ func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	if selected.policy == nil {
 		return c.acquireAmong(selected.groups, &q, s.balancer.now())
 	}
+	q.sticky = stickyValue(selected.policy.Sticky, q.Header)
 	call, err := c.acquire(selected, &q, s.balancer.now())
 	call.policy = selected.policy
 	return call, err
 }
 
+// noCandidate explains why no instance accepts a call. rejection is [ErrAllTried], or the error of a
+// circuit breaker.
 func (c *candidates) noCandidate(rejection error) error {
 	source, service := c.session.balancer.source, c.session.name
 	switch {
-	case rejection != nil:
+	case !errors.Is(rejection, ErrAllTried):
 		err := fmt.Errorf("no instance of service %q accepts calls: %w", service, rejection)
 		return AddCacheError(err, source, service)
 	case c.ejected > 0:

@@ -92,6 +92,7 @@ type Call struct {
 	stream     bool
 	pinned     bool
 	lastResort bool
+	holdsTurn  bool // see [reach.takeTurn]
 
 	running   bool // until Done
 	responded bool // the outcome was counted
@@ -105,10 +106,9 @@ func (e *endpoint) newCall(q *Query, now time.Duration, permit breaker.Permit) C
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		e.recent.begin(now)
+		e.waiting.add(now)
+		e.inFlight.waiting.Add(1)
 		e.session.inFlight.waiting.Add(1)
-		if e.inFlight.waiting.Add(1) == 1 {
-			e.waitingSince = now
-		}
 	}
 	return Call{endpoint: e, permit: permit, start: now, stream: q.Stream, running: true}
 }
@@ -126,7 +126,18 @@ func (c *Call) Pinned() bool { return c.pinned }
 // Connected reports that the call has its connection. The latency of a response counts from here,
 // so that an instance with few calls does not seem slow because of its handshakes. Without
 // Connected, it counts from the choice of the instance.
-func (c *Call) Connected() { c.connecting = c.endpoint.session.balancer.now() - c.start }
+func (c *Call) Connected() {
+	c.connecting = c.endpoint.session.balancer.now() - c.start
+	c.endpoint.reach.connected()
+}
+
+// InstanceHasResponded reports whether the instance has responded to any call since this one began.
+// If so, a lack of a response to this call does not mean that the instance hangs.
+func (c *Call) InstanceHasResponded() bool {
+	c.endpoint.mu.Lock()
+	defer c.endpoint.mu.Unlock()
+	return c.endpoint.respondedAt > c.start
+}
 
 // ResponseStarted reports that the response has begun, for example that its headers have arrived.
 // The outcome counts now, however long the response is, and the call is no longer a load for its
@@ -170,8 +181,11 @@ func (c *Call) count(o *Outcome) {
 	if o.NoConnection || dialFailed {
 		hadEnoughTime := s.balancer.now()-c.start >= minConnectTime
 		if r == Failure || hadEnoughTime {
-			s.connectionFailed(e)
+			s.connectionFailed(e, hadEnoughTime)
 		}
+	}
+	if c.holdsTurn {
+		e.reach.endTurn(c.start)
 	}
 	switch r {
 	case Failure:
@@ -192,24 +206,29 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	now, latency := s.balancer.now(), unmeasured
 	if !c.stream {
 		latency = now - c.start
+		e.waiting.remove(c.start)
 	} else if r != Neutral {
 		e.recent.begin(now) // A stream that hangs looks like an idle one, so only its result counts.
 	}
+	isLongRunning := c.start < e.waiting.longRunningBefore(now)
 	if c.responded || r.isResponse() {
-		e.unreachable = false
-		e.unanswered = 0
+		e.reach.connected()
+		e.respondedAt = now
+		e.waiting.responded(c.start, now)
+	} else if r == Failure { // The instance does not hang. Its success rate now keeps calls away.
+		e.waiting.unanswered = 0
 	}
 	switch r {
-	case Success, ServerError, Rejected:
-		e.waitingSince = now
-		likelyToBreakOff := c.responded && e.brokenResponses > 1
-		if r == Success && likelyToBreakOff {
+	case Success:
+		if likelyToBreakOff := c.responded && e.brokenResponses > 1; likelyToBreakOff {
 			r = ServerError
 		}
 	case TimedOut, Expired:
 		r = c.classifyTimeout(r, latency)
 	}
-	if c.responded && !c.stream {
+	if isLongRunning {
+		latency = unmeasured
+	} else if c.responded && !c.stream {
 		latency -= c.connecting
 	}
 	e.measure(now, latency, r)
@@ -217,13 +236,8 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	case Success:
 		e.calls.Add(now, 1)
 		e.consecutiveFailures = 0
-	case ServerError:
+	case ServerError, Failure:
 		e.countFailure(now, o.Err)
-	case Failure:
-		e.countFailure(now, o.Err)
-		if !c.responded {
-			e.unanswered++
-		}
 	}
 	return r
 }
@@ -234,7 +248,7 @@ func (c *Call) classifyTimeout(r Result, latency time.Duration) Result {
 	switch {
 	case r == Expired && latency < FairTime: // This includes streams, which last as long as the caller wants.
 		return Neutral
-	case !c.stream && c.endpoint.waitingSince > c.start:
+	case !c.stream && c.endpoint.respondedAt > c.start:
 		return ServerError
 	default:
 		return Failure

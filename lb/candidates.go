@@ -27,7 +27,6 @@ type candidates struct {
 type pool struct {
 	endpoints []*endpoint // without those whose circuit breakers are not closed
 	picker    picker      // nil if there are no endpoints
-	halfOpen  []*endpoint
 }
 
 // poolKey identifies a pool while its endpoints change.
@@ -50,11 +49,8 @@ func (s *session) publish() {
 func (s *session) newPool(key poolKey, endpoints []*endpoint) pool {
 	var p pool
 	for _, e := range endpoints {
-		switch e.breakerState() {
-		case breaker.Closed:
+		if e.breakerState() == breaker.Closed {
 			p.endpoints = append(p.endpoints, e)
-		case breaker.HalfOpen:
-			p.halfOpen = append(p.halfOpen, e)
 		}
 	}
 	if len(p.endpoints) > 0 {

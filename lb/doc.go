@@ -19,8 +19,11 @@
 //   - With the default strategy, a weight is a share of the calls. An instance that fails or hangs
 //     loses its calls, even if it has the highest weight, or fails faster than the others respond.
 //   - With every strategy, a version gets the share that the policy of its service gives it, as
-//     long as it accepts calls.
-//   - If all circuit breakers are open, a call fails at once only if the instances do not respond.
+//     long as it accepts connections.
+//   - Calls that wait for long, such as uploads and long polls, do not keep others away from an
+//     instance that still responds.
+//   - Open circuit breakers reject a call only if the connections to all instances time out. Each
+//     instance then still gets one call at a time, until it accepts a connection.
 //   - All state of a service is freed when the service is idle.
 //
 // The package makes no calls and no retries. Packages client/mesh and client/grpcresolver do, and

@@ -95,8 +95,8 @@ func TestEjectedInstanceIsUsedIfAllOtherBreakersAreOpen(t *testing.T) {
 			lb.WithBreaker(breaker.DefaultConfig()))
 		failCalls(t, s, "i0000", 5)
 		failCalls(t, s, "i0001", 10)
-		if n := countCalls(t, s, 10)["i0000"]; n != 10 {
-			t.Errorf("the ejected instance got %d of 10 calls, want all", n)
+		if n := callWithBadInstance(t, s, 100, "i0001", lb.Outcome{Err: errDown}); n > 5 {
+			t.Errorf("the ejected instance got %d of 100 calls, want almost all", 100-n)
 		}
 	})
 }

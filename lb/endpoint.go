@@ -65,6 +65,7 @@ type endpoint struct {
 	instance atomic.Pointer[registry.Instance]
 	breaker  *breaker.Breaker // can be nil
 	inFlight inFlight
+	reach    reach
 
 	mu sync.Mutex
 	measurements
@@ -163,43 +164,39 @@ const (
 
 // measurements are the results of the calls to an endpoint.
 type measurements struct {
-	latency      float64       // moving average in seconds; 0 if unknown
-	success      float64       // moving average of the share of successful calls
-	measuredAt   time.Duration // when the averages changed
-	waitingSince time.Duration // when the instance last responded, or when the first of the waiting calls began
-	recent       recentCalls
+	latency     float64       // moving average in seconds; 0 if unknown
+	success     float64       // moving average of the share of successful calls
+	measuredAt  time.Duration // when the averages changed
+	respondedAt time.Duration // when the instance last responded
+	waiting     waitingCalls
+	recent      recentCalls
 
 	calls, failures     window.Counter // for ejection
 	consecutiveFailures int
-	unanswered          int   // failed calls since the last response
 	brokenResponses     int   // in a row
 	lastFailure         error // can be nil
-	unreachable         bool  // a connection has failed, and the instance has not responded since
 }
 
 // measure updates the averages with a call.
 func (m *measurements) measure(now, latency time.Duration, r Result) {
+	if r == Neutral {
+		return
+	}
 	m.recent.end(now, latency, r)
 	keep, sample := decay(now-m.measuredAt, decayTime), latency.Seconds()
-	switch r {
-	case Success:
+	m.measuredAt = now
+	if r == Success {
 		if latency != unmeasured {
 			m.latency = movingAverage(m.latency, sample, keep)
 		}
 		m.success = 1 - (1-m.success)*keep
-	case Failure, Rejected, ServerError:
-		if m.latency == 0 && latency != unmeasured {
-			m.latency = decayTime.Seconds()
-		}
-		m.latency = max(m.latency, sample) // A fast failure does not mean that responses are fast.
-		m.success *= min(keep, 1-minFailureWeight)
-	default:
-		if sample <= m.latency {
-			return
-		}
-		m.latency = movingAverage(m.latency, sample, keep) // The response would have taken at least this long.
+		return
 	}
-	m.measuredAt = now
+	if m.latency == 0 && latency != unmeasured {
+		m.latency = decayTime.Seconds()
+	}
+	m.latency = max(m.latency, sample) // A fast failure does not mean that responses are fast.
+	m.success *= min(keep, 1-minFailureWeight)
 }
 
 // decay returns the share of an average that is left after some time.

@@ -2,76 +2,122 @@ package lb
 
 import (
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
 )
 
-// One broken path or dependency can open the circuit breakers of all instances. Rejecting every
-// call would then hide the application's errors, block the paths that work, and delay the recovery.
-// So a call fails at once only if the instances do not respond.
+// A circuit breaker moves calls from a bad instance to good ones. But one broken path, one dependency
+// or one hostile visitor can open the breakers of all instances. Obeying them would then overload the
+// remaining instances, block the paths that work, and delay the recovery. So:
+//
+//  1. If the open breakers of a version are not outnumbered by its usable instances, they are
+//     ignored. Only instances that accept connections count here. Envoy calls this panic mode.
+//  2. If no instance of any version is usable, even those that accept no connections get calls.
+//
+// Whether an instance accepts connections is the only evidence that does not depend on the request.
+// So it is also the only reason for which a call is rejected; see [reach.takeTurn].
 
-// LastResort reports whether the call goes to an instance whose circuit breaker has not admitted
-// it. The service is in trouble, so do not hedge such a call, and do not repeat it if it was sent.
+// LastResort reports whether no instance was usable, so that the call goes to one whose circuit
+// breaker is not closed. The service is in trouble, so do not hedge such a call, and do not repeat it
+// if it was sent.
 func (c *Call) LastResort() bool { return c.lastResort }
 
-// lastResortAmong returns the endpoint for a call that no circuit breaker has admitted, or nil.
-//
-// A retry can get one too, because its first try may have been the probe of a dead instance. But if
-// it has tried an instance that is still usable, it has better chances there.
-func lastResortAmong(groups []group, q *Query, now time.Duration) *endpoint {
-	for _, g := range groups {
-		if slices.ContainsFunc(g.all, (*endpoint).isUsable) {
-			return nil
-		}
-	}
-	best := bestAmong(groups, q, now, (*endpoint).responds)
-	if best == nil && q.Untrusted { // The requests without a response may have been at fault themselves.
-		return bestAmong(groups, q, now, (*endpoint).isReachable)
-	}
-	return best
+func (e *endpoint) isReachable() bool { return e.reach.state.Load() == reachable }
+
+func (e *endpoint) isUsable() bool { return e.isReachable() && e.breakerState() == breaker.Closed }
+
+func anyUsable(groups []group) bool {
+	return slices.ContainsFunc(groups, func(g group) bool { return slices.ContainsFunc(g.all, (*endpoint).isUsable) })
 }
 
-func (e *endpoint) isReachable() bool { return !e.measured().unreachable }
-
-func (e *endpoint) isUsable() bool {
-	return e.breakerState() == breaker.Closed && e.isReachable()
-}
-
-// bestAmong returns the best endpoint of the first group in which one qualifies, or nil.
-func bestAmong(groups []group, q *Query, now time.Duration, qualifies func(*endpoint) bool) *endpoint {
-	for _, g := range groups {
-		if e := g.best(q, now, qualifies); e != nil {
-			return e
-		}
-	}
-	return nil
-}
-
-// best chooses among the untried endpoints that qualify, whatever their breakers say. It compares
-// costs with every strategy, because nothing else keeps calls from the worst instance now.
-func (v *view) best(q *Query, now time.Duration, qualifies func(*endpoint) bool) *endpoint {
-	var qualified []*endpoint
+// ignoresBreakers reports whether rule 1 applies.
+func (v *view) ignoresBreakers() bool {
+	usable, open := 0, 0
 	for _, e := range v.all {
-		if !q.Tried.Has(e.id) && qualifies(e) {
-			qualified = append(qualified, e)
+		switch {
+		case e.isUsable():
+			usable++
+		case e.isReachable():
+			open++
 		}
 	}
-	return lowestCost(qualified, *q, now)
+	return open > 0 && open >= usable
 }
 
-// responds reports false after as many calls in a row without a response as would open the breaker
-// by themselves. A single timeout among many responses must not block all calls.
-func (e *endpoint) responds() bool {
-	limit := 1
-	if config := e.session.options.breaker; config != nil {
-		limit = max(limit, config.ConsecutiveFailures)
+// acquireIgnoringBreakers begins a call at an untried endpoint, whatever its breaker says. It compares
+// costs with every strategy, because nothing else keeps calls from the worst instance now.
+func (v *view) acquireIgnoringBreakers(q *Query, now time.Duration) (Call, bool) {
+	remaining := slices.DeleteFunc(slices.Clone(v.all), func(e *endpoint) bool { return q.Tried.Has(e.id) })
+	for len(remaining) > 0 {
+		e := lowestCost(remaining, *q, now)
+		needsTurn := e.reach.state.Load() == timingOut
+		if needsTurn && !e.reach.takeTurn(now) {
+			remaining = slices.DeleteFunc(remaining, func(other *endpoint) bool { return other == e })
+			continue
+		}
+		call, err := e.tryBreaker(q, now) // Only calls that a breaker has admitted can close it.
+		if err != nil {
+			call = e.newCall(q, now, breaker.Permit{})
+		}
+		call.holdsTurn = needsTurn
+		call.lastResort = true // unless another instance is usable, which the caller checks
+		return call, true
 	}
-	return e.measured().unanswered < limit
+	return Call{}, false
 }
 
-func (e *endpoint) newLastResort(q *Query, now time.Duration) Call {
-	call := e.newCall(q, now, breaker.Permit{})
-	call.lastResort = true
-	return call
+// The states of a [reach].
+const (
+	reachable = iota
+	refusing  // the last connection has failed at once
+	timingOut // the last connection has failed after at least [minConnectTime]
+)
+
+// reach records whether an instance accepts connections. It is safe for concurrent use.
+type reach struct {
+	state atomic.Int32
+
+	mu       sync.Mutex
+	turnEnds time.Duration // when the next call may begin
+}
+
+func (r *reach) connected() {
+	if r.state.Load() != reachable {
+		r.state.Store(reachable)
+	}
+}
+
+func (r *reach) connectionFailed(timedOut bool) {
+	if timedOut {
+		r.state.Store(timingOut)
+	} else {
+		r.state.Store(refusing)
+	}
+}
+
+// takeTurn admits one call at a time to an instance whose connections time out, so that the others
+// fail at once instead of piling up. A turn lasts at most [FairTime], because TCP retransmits ever more
+// rarely: an old attempt to connect would notice late that the instance is back.
+//
+// An instance that refuses connections needs no turns, because its calls fail at once anyway.
+func (r *reach) takeTurn(now time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now < r.turnEnds {
+		return false
+	}
+	r.turnEnds = now + FairTime
+	return true
+}
+
+// endTurn ends the turn that was taken at start, unless another one has begun.
+func (r *reach) endTurn(start time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.turnEnds == start+FairTime {
+		r.turnEnds = 0
+	}
 }

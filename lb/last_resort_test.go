@@ -2,6 +2,8 @@ package lb_test
 
 import (
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,12 +25,15 @@ func respond(call *lb.Call, result lb.Result) {
 // unavailableService returns a service whose breakers were all opened by responses.
 func unavailableService(t *testing.T, size int) *lb.Service {
 	s := newService(t, "round-robin", instances(size), threeFailures)
-	for range 3 * size {
-		call := acquire(t, s)
+	isClosed := func(e lb.Endpoint) bool { return e.State == lb.Ready }
+	for call := acquire(t, s); ; call = acquire(t, s) {
 		if call.LastResort() {
 			t.Fatal("a call is a last resort although a breaker is closed")
 		}
 		respond(&call, lb.Failure)
+		if !slices.ContainsFunc(s.Endpoints(), isClosed) {
+			break
+		}
 	}
 	return s
 }
@@ -55,52 +60,121 @@ func TestLastResortsGoToTheInstanceThatWorks(t *testing.T) {
 	})
 }
 
-func TestLastResortsEndWhenResponsesEnd(t *testing.T) {
+// A request can make an instance hang up or time out, so neither is a reason to reject others. A refused connection
+// fails at once anyway.
+func TestOpenBreakerRejectsNothingUnlessConnectionsTimeOut(t *testing.T) {
 	for name, outcome := range map[string]lb.Outcome{
-		"no connection":     {Err: errDown, NoConnection: true},
-		"broken connection": {Err: errDown},
-		"timeout":           {Result: lb.TimedOut},
+		"refused connection": {Err: errDown, NoConnection: true},
+		"broken connection":  {Err: errDown},
+		"timeout":            {Result: lb.TimedOut},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := unavailableService(t, 1)
-			for range 3 {
+			for range 30 {
 				call := acquire(t, s)
 				call.Done(outcome)
 			}
-			if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, breaker.ErrOpen) {
-				t.Errorf("%s: got %v, want an open breaker", name, err)
-			}
-
-			time.Sleep(time.Minute)
-			probe := acquire(t, s)
-			respond(&probe, lb.Failure)
-			if call := acquire(t, s); !call.LastResort() {
-				t.Errorf("%s: no last resort after a probe got a response", name)
+			for range 30 {
+				if call := acquire(t, s); !call.LastResort() {
+					t.Errorf("%s: a call is no last resort", name)
+				}
 			}
 		})
 	}
 }
 
-func TestRetryGetsALastResortOnlyWithoutAUsableInstance(t *testing.T) {
+// timeOut ends a call whose connection has taken too long.
+func timeOut(call *lb.Call) {
+	time.Sleep(lb.FairTime / 2)
+	call.Done(lb.Outcome{Err: errDown, Result: lb.TimedOut, NoConnection: true})
+	synctest.Wait()
+}
+
+func TestInstanceWhoseConnectionsTimeOutGetsOneCallAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "adaptive", instances(2), threeFailures)
+		wantRejection := func(when string) {
+			t.Helper()
+			_, err := s.Acquire(t.Context(), lb.Query{})
+			if !errors.Is(err, breaker.ErrOpen) || !strings.HasSuffix(err.Error(), "last failure: down") {
+				t.Errorf("%s: got %v, want an open breaker with the last failure", when, err)
+			}
+		}
+		for range 20 { // Calls that follow each other are never rejected.
+			call := acquire(t, s)
+			timeOut(&call)
+		}
+
+		first, second := acquire(t, s), acquire(t, s)
+		if first.Instance().ID == second.Instance().ID {
+			t.Error("one instance has got two calls at a time")
+		}
+		wantRejection("while both are tried")
+
+		time.Sleep(lb.FairTime)
+		third := acquire(t, s)
+		acquire(t, s)
+		timeOut(&first)
+		timeOut(&second)
+		synctest.Wait()
+		third.Connected()
+		for range 30 {
+			acquire(t, s)
+		}
+	})
+}
+
+func TestRetryPrefersAUsableInstanceToAnUnreachableOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "round-robin", instances(2), threeFailures)
-		results := map[string]lb.Result{"i0000": lb.Failure, "i0001": lb.Success}
+		refused := lb.Outcome{Err: errDown, NoConnection: true}
+		outcomes := map[string]lb.Outcome{"i0000": refused}
 		for range 6 {
 			call := acquire(t, s)
-			respond(&call, results[call.Instance().ID])
+			call.Done(outcomes[call.Instance().ID])
 		}
+		synctest.Wait()
 		retry := lb.Query{Tried: new(lb.Tried)}
 		retry.Tried.Add("i0001")
 		if _, err := s.Acquire(t.Context(), retry); !errors.Is(err, breaker.ErrOpen) {
 			t.Errorf("got %v, want an open breaker", err)
 		}
 
-		refused := acquire(t, s)
-		refused.Done(lb.Outcome{Err: errDown, NoConnection: true})
+		call := acquire(t, s)
+		call.Done(refused)
 		if call, err := s.Acquire(t.Context(), retry); !call.LastResort() {
 			t.Errorf("got %v after a refused connection, want a last resort", err)
 		}
 	})
+}
+
+// The last instance with a closed breaker must not get all calls.
+func TestBreakersAreIgnoredWhileHalfOfThemAreOpen(t *testing.T) {
+	for open, wantUsed := range map[int]int{1: 3, 2: 4, 3: 4} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newService(t, "round-robin", instances(4), threeFailures)
+			for range 3 * 4 {
+				call := acquire(t, s)
+				result := lb.Success
+				if number(call.Instance().ID) < open {
+					result = lb.Failure
+				}
+				respond(&call, result)
+			}
+			time.Sleep(50 * time.Second)
+			used := map[string]bool{}
+			for range 100 {
+				call := acquire(t, s)
+				used[call.Instance().ID] = true
+				if call.LastResort() {
+					t.Errorf("with %d open breakers, a call is a last resort although an instance is usable", open)
+				}
+			}
+			if len(used) != wantUsed {
+				t.Errorf("with %d open breakers, the calls went to %v, want %d instances", open, used, wantUsed)
+			}
+		})
+	}
 }
 
 // Two of three calls get no response, so the breaker opens because of its failure rate.

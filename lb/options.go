@@ -40,8 +40,8 @@ func WithFilter(expression string) Option { return func(o *options) { o.filter =
 func WithEjection(e Ejection) Option { return func(o *options) { o.ejection = e } }
 
 // WithBreaker gives each instance a circuit breaker. An instance with an open breaker is not
-// chosen. An instance with a half-open breaker is chosen first, for as many probes as the breaker
-// admits.
+// chosen, and one with a half-open breaker only for as many probes as the breaker admits. But breakers
+// are ignored while they would exclude at least half of the instances that accept connections.
 func WithBreaker(c breaker.Config) Option { return func(o *options) { o.breaker = &c } }
 
 // WithOnChange sets a function that receives the events of the balancer. The events of a service

@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"math"
 	"math/rand/v2"
 	"time"
 
@@ -11,6 +12,9 @@ import (
 // endpoint comes or goes, only its own keys move. If an endpoint has more calls in flight than
 // maxKeyLoad allows, its keys move to the endpoint with the next highest score. The strategy
 // ignores weights. It computes the score of every endpoint.
+//
+// A call without a key uses its sticky value. That never moves because of load: it stands for a
+// session, whose own long poll would otherwise drive its next request to another instance.
 type rendezvousHashing struct {
 	endpoints []*endpoint
 	hashes    []uint64
@@ -30,11 +34,13 @@ func newRendezvous(s *session, _ poolKey, endpoints []*endpoint) picker {
 
 func (r *rendezvousHashing) pick(q Query, _ time.Duration) *endpoint {
 	hash := rand.Uint64()
-	if q.Key != "" {
-		hash = rendezvous.Hash(q.Key)
-	}
 	total := r.total.load(q.Stream)
 	limit := 1 + int64(maxKeyLoad*float64(total)/float64(len(r.endpoints)))
+	if q.Key != "" {
+		hash = rendezvous.Hash(q.Key)
+	} else if q.sticky != "" {
+		hash, limit = rendezvous.Hash(q.sticky), math.MaxInt64
+	}
 	var best *endpoint
 	var bestScore uint64
 	bestHasRoom := false

@@ -175,10 +175,8 @@ func (s *session) apply(snapshot registry.Snapshot, err error) {
 
 // connectionFailed records that an instance can't be reached.
 // If its lease has expired, it is no longer a candidate.
-func (s *session) connectionFailed(e *endpoint) {
-	e.mu.Lock()
-	e.unreachable = true
-	e.mu.Unlock()
+func (s *session) connectionFailed(e *endpoint, timedOut bool) {
+	e.reach.connectionFailed(timedOut)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := e.instance.Load(); i.Expired && i.Discoverable() {
@@ -208,7 +206,7 @@ func (s *session) refresh() {
 	}
 	s.snapshot = s.newest(s.snapshot)
 	instances := s.keeper.Apply(s.snapshot.Instances, func(id string) bool {
-		return s.endpoints[id] == nil || s.endpoints[id].measured().unreachable
+		return s.endpoints[id] == nil || !s.endpoints[id].isReachable()
 	})
 	instances = s.snapshot.Policy.AccessRules().Callable(instances)
 	s.options.onInstances(s.name, instances, true)

@@ -7,16 +7,33 @@ import (
 	"github.com/musterhq/muster/breaker"
 )
 
-// maxServerErrors limits the errors in a row of an endpoint with a closed circuit breaker.
-// Then it has to compete with the endpoints whose breakers are open.
-const maxServerErrors = 10
-
 // acquire begins a call. The error is [ErrAllTried], or that of a circuit breaker.
-//
-// It chooses a half-open endpoint first: strategies avoid it because it has failed, so it would
-// never be probed.
-func (v *view) acquire(q *Query, now time.Duration) (Call, error) {
-	if e := v.halfOpen(); e != nil && !q.Tried.Has(e.id) {
+func (v *view) acquire(q *Query, now time.Duration) (call Call, err error) {
+	// Usually most breakers are closed, and there is no need to look at each of them.
+	if 2*v.closedBreakers() > len(v.all) {
+		if call, err = v.acquireWithBreakers(q, now); err == nil {
+			return call, nil
+		}
+	}
+	if v.ignoresBreakers() {
+		if call, ok := v.acquireIgnoringBreakers(q, now); ok {
+			return call, nil
+		}
+	}
+	return v.acquireWithBreakers(q, now)
+}
+
+// closedBreakers returns how many circuit breakers were closed when the view was created.
+func (v *view) closedBreakers() int {
+	if v.far == nil {
+		return len(v.near.endpoints)
+	}
+	return len(v.near.endpoints) + len(v.far.endpoints)
+}
+
+// acquireWithBreakers begins a call at an endpoint whose circuit breaker admits it.
+func (v *view) acquireWithBreakers(q *Query, now time.Duration) (Call, error) {
+	if e := v.drawHalfOpen(); e != nil && !q.Tried.Has(e.id) {
 		if call, err := e.tryBreaker(q, now); err == nil {
 			return call, nil
 		}
@@ -27,15 +44,6 @@ func (v *view) acquire(q *Query, now time.Duration) (Call, error) {
 		e := v.pick(q, now)
 		if e == nil {
 			break
-		}
-		if e.breaker == nil {
-			return e.newCall(q, now, breaker.Permit{}), nil
-		}
-		// Its breaker ignores these errors, but an open one may work.
-		if e.measured().consecutiveFailures >= maxServerErrors {
-			if other := v.best(q, now, (*endpoint).responds); other != nil && other.breakerState() != breaker.Closed {
-				return other.newLastResort(q, now), nil
-			}
 		}
 		if call, err := e.tryBreaker(q, now); err == nil {
 			return call, nil
@@ -57,6 +65,9 @@ func (v *view) acquire(q *Query, now time.Duration) (Call, error) {
 
 // tryBreaker begins a call if the circuit breaker of the endpoint admits it.
 func (e *endpoint) tryBreaker(q *Query, now time.Duration) (Call, error) {
+	if e.breaker == nil {
+		return e.newCall(q, now, breaker.Permit{}), nil
+	}
 	p, err := e.breaker.Allow()
 	if err != nil {
 		return Call{}, err
@@ -65,18 +76,6 @@ func (e *endpoint) tryBreaker(q *Query, now time.Duration) (Call, error) {
 		p.SucceedAfter(FairTime)
 	}
 	return e.newCall(q, now, p), nil
-}
-
-// rejection returns the error of an open circuit breaker.
-func (v *view) rejection() error {
-	for _, e := range v.all {
-		permit, err := e.breaker.Allow()
-		if err != nil {
-			return err
-		}
-		permit.Report(breaker.Neutral)
-	}
-	return breaker.ErrOpen
 }
 
 // breakerChanged records the event and wakes the maintenance loop, which moves the endpoint to
@@ -97,12 +96,15 @@ func (s *session) breakerChanged(e *endpoint, event breaker.Event) {
 	s.wakeMaintenance()
 }
 
-// halfOpen returns an endpoint with a half-open circuit breaker, or nil.
-func (v *view) halfOpen() *endpoint {
-	for _, p := range []*pool{&v.near, v.far} {
-		if p != nil && len(p.halfOpen) > 0 {
-			return p.halfOpen[rand.IntN(len(p.halfOpen))]
-		}
+// drawHalfOpen draws an endpoint, and returns it if its circuit breaker is half-open. Strategies avoid
+// such an endpoint because it has failed, so it would never be probed. The draw limits probes to the
+// share that round robin would give it.
+func (v *view) drawHalfOpen() *endpoint {
+	if v.closedBreakers() == len(v.all) {
+		return nil
+	}
+	if e := v.all[rand.IntN(len(v.all))]; e.breakerState() == breaker.HalfOpen {
+		return e
 	}
 	return nil
 }

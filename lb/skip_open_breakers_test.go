@@ -1,7 +1,6 @@
 package lb_test
 
 import (
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +9,20 @@ import (
 	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 )
+
+// awaitCallTo returns the next call that goes to an instance. The calls before it succeed.
+func awaitCallTo(t *testing.T, s *lb.Service, id string) lb.Call {
+	t.Helper()
+	for range 1000 {
+		call := acquire(t, s)
+		if call.Instance().ID == id {
+			return call
+		}
+		call.Done(lb.Outcome{})
+	}
+	t.Fatalf("%s has got none of 1,000 calls", id)
+	return lb.Call{}
+}
 
 func TestOpenBreakerIsAvoidedAndHalfOpenBreakerProbed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -35,10 +48,7 @@ func TestOpenBreakerIsAvoidedAndHalfOpenBreakerProbed(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			probe := acquire(t, s)
-			if probe.Instance().ID != "i0002" {
-				t.Errorf("%s: the half-open breaker was not probed first", strategy)
-			}
+			probe := awaitCallTo(t, s, "i0002")
 			if n := countCalls(t, s, 100)["i0002"]; n != 0 {
 				t.Errorf("%s: %d calls during the probe, want 0", strategy, n)
 			}
@@ -62,9 +72,7 @@ func TestProbeThatNeverEnds(t *testing.T) {
 		synctest.Wait()
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if probe := acquire(t, s); probe.Instance().ID != id {
-			t.Fatal("the instance was not probed")
-		}
+		awaitCallTo(t, s, id)
 		for range 60 {
 			time.Sleep(time.Minute)
 			synctest.Wait()
@@ -76,25 +84,31 @@ func TestProbeThatNeverEnds(t *testing.T) {
 	})
 }
 
-func TestAllBreakersOpen(t *testing.T) {
+// If calls are rare, the breaker is half-open at each of them.
+func TestProbesDoNotExceedTheShareOfRoundRobin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBalancer(t, "adaptive", sourcetest.Fixed(instances(3)),
+		s := newService(t, "round-robin", instances(4), lb.WithBreaker(breaker.DefaultConfig()))
+		failCalls(t, s, "i0000", 10)
+		failed := 0
+		for range 400 {
+			time.Sleep(time.Minute)
+			failed += callWithBadInstance(t, s, 1, "i0000", lb.Outcome{Err: errDown})
+		}
+		if failed < 50 || failed > 150 {
+			t.Errorf("%d of 400 calls were probes, want about 100", failed)
+		}
+	})
+}
+
+func TestSelectInstanceIgnoresBreakersIfAllAreOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBalancer(t, "round-robin", sourcetest.Fixed(instances(3)),
 			lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1, OpenFor: time.Minute}))
-		s := b.Service("payments")
-		for range 3 {
-			call := acquire(t, s)
-			call.Done(lb.Outcome{Err: errDown})
+		for _, i := range instances(3) {
+			failCalls(t, b.Service("payments"), i.ID, 1)
 		}
-		for range 2 {
-			_, err := s.Acquire(t.Context(), lb.Query{})
-			open, ok := errors.AsType[*breaker.OpenError](err)
-			if !errors.Is(err, breaker.ErrOpen) || !ok || open.RetryAfter() != time.Minute {
-				t.Errorf("Acquire: %v, want ErrOpen for a minute", err)
-			}
-			synctest.Wait()
-		}
-		if _, err := b.SelectInstance(t.Context(), "payments"); !errors.Is(err, breaker.ErrOpen) {
-			t.Errorf("SelectInstance: %v, want %v", err, breaker.ErrOpen)
+		if _, err := b.SelectInstance(t.Context(), "payments"); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -101,10 +101,13 @@ func (c *candidates) acquire(selected *selection, q *Query, now time.Duration) (
 	if pinned := selected.pinnedView(q); pinned != nil {
 		// Somebody who tests a version must see its errors.
 		// So the call goes elsewhere only if the version is not running.
-		call, err := c.acquireAmong([]group{{view: pinned}}, q, now)
-		if err == nil || slices.ContainsFunc(pinned.all, (*endpoint).isReachable) {
+		call, err := pinned.acquire(q, now)
+		if err == nil {
 			call.pinned = true
-			return call, err
+			return call, nil
+		}
+		if slices.ContainsFunc(pinned.all, (*endpoint).isReachable) {
+			return Call{}, c.noCandidate(err)
 		}
 	}
 	return c.acquireAmong(selected.groupsFor(q), q, now)
@@ -112,18 +115,24 @@ func (c *candidates) acquire(selected *selection, q *Query, now time.Duration) (
 
 // acquireAmong begins a call in the first group that accepts it.
 func (c *candidates) acquireAmong(groups []group, q *Query, now time.Duration) (Call, error) {
-	var rejection error
+	rejection := ErrAllTried
 	for _, g := range groups {
 		call, err := g.acquire(q, now)
 		if err == nil {
+			call.lastResort = call.lastResort && !anyUsable(groups)
 			return call, nil
 		}
 		if !errors.Is(err, ErrAllTried) {
 			rejection = err
 		}
 	}
-	if e := lastResortAmong(groups, q, now); e != nil {
-		return e.newLastResort(q, now), nil
+	// A retry that has tried a usable instance has better chances there than at an unreachable one.
+	if q.Tried.Len() == 0 || !anyUsable(groups) {
+		for _, g := range groups {
+			if call, ok := g.acquireIgnoringBreakers(q, now); ok {
+				return call, nil
+			}
+		}
 	}
 	return Call{}, c.noCandidate(rejection)
 }
@@ -146,7 +155,7 @@ func (s *selection) groupsFor(q *Query) []group {
 		return s.groups
 	}
 	user := rand.Uint64()
-	if value := cmp.Or(q.Key, stickyValue(s.policy.Sticky, q.Header)); value != "" {
+	if value := cmp.Or(q.Key, q.sticky); value != "" {
 		user = rendezvous.Hash(value)
 	}
 	groups := slices.Clone(s.groups)

@@ -1,7 +1,7 @@
 package lb_test
 
 import (
-	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"net/http"
@@ -151,25 +151,56 @@ func TestPinnedCallLeavesOnlyAVersionThatIsNotRunning(t *testing.T) {
 	}
 }
 
-func TestOpenBreakersPassOnAShare(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		reg := versioned(t, registry.Policy{Split: registry.Split{"b": 90, "c": 0}}, "a1", "b1", "c1")
-		s := payments(t, reg, lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1}))
-		failCalls(t, s, "b1", 1)
-		for range 100 {
-			if got := versionFor(t, s, lb.Query{}); got != "a" {
-				t.Fatalf("a call went to %s", got)
+func TestOpenBreakersPassOnAShareOnlyWithoutConnections(t *testing.T) {
+	for noConnection, want := range map[bool]string{false: "b", true: "a"} {
+		synctest.Test(t, func(t *testing.T) {
+			reg := versioned(t, registry.Policy{Split: registry.Split{"b": 90, "c": 0}}, "a1", "b1", "c1")
+			s := payments(t, reg, lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1}))
+			call := awaitCallTo(t, s, "b1")
+			call.Done(lb.Outcome{Err: errDown, NoConnection: noConnection})
+			synctest.Wait()
+
+			calls := map[string]int{}
+			for range 200 {
+				call := acquire(t, s)
+				calls[call.Instance().Version()]++
+				if call.LastResort() {
+					t.Fatal("a call is a last resort although it can be retried at another version")
+				}
 			}
+			if calls[want] < 150 || calls["c"] > 0 {
+				t.Errorf("without a connection: %t; the calls went to %v, want most for %s", noConnection, calls, want)
+			}
+
+			time.Sleep(time.Minute)
+			if calls := countCalls(t, s, 200); calls["b1"] < 140 {
+				t.Errorf("after the recovery: %v", calls)
+			}
+		})
+	}
+}
+
+func TestStickyValueChoosesTheInstanceWithRendezvous(t *testing.T) {
+	reg := versioned(t, registry.Policy{Sticky: registry.Sticky{Cookie: "session"}}, "a1", "a2", "a3")
+	s := newBalancer(t, "rendezvous", lb.Local(reg)).Service("payments")
+	used := map[string]bool{}
+	for session := range 50 {
+		ofSession := map[string]bool{}
+		for range 10 { // The calls keep waiting, as long polls do.
+			call, err := s.Acquire(t.Context(), lb.Query{Header: http.Header{"Cookie": {fmt.Sprint("session=", session)}}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ofSession[call.Instance().ID] = true
 		}
-		failCalls(t, s, "a1", 1)
-		if _, err := s.Acquire(t.Context(), lb.Query{}); !errors.Is(err, breaker.ErrOpen) {
-			t.Errorf("got %v, want no call for the share of 0", err)
+		if len(ofSession) != 1 {
+			t.Fatalf("the calls of a session went to %v, want one instance", ofSession)
 		}
-		time.Sleep(time.Minute)
-		if calls := countCalls(t, s, 200); calls["b1"] < 140 {
-			t.Errorf("after the recovery: %v", calls)
-		}
-	})
+		maps.Copy(used, ofSession)
+	}
+	if len(used) != 3 {
+		t.Errorf("the sessions went to %v, want all instances", used)
+	}
 }
 
 func TestStickyUsersKeepTheirVersion(t *testing.T) {

@@ -48,10 +48,8 @@ func TestMetrics(t *testing.T) {
 func TestOpenCircuitBreakerIsCounted(t *testing.T) {
 	f := newFixture(t)
 	f.register("payments", "dead", closedPort)
-	eventually(t, "the circuit breaker is open", func() bool {
-		return f.get("http://payments/").StatusCode == http.StatusServiceUnavailable
-	})
 	eventually(t, "the event is counted", func() bool {
+		f.get("http://payments/").wantError(http.StatusBadGateway, "connection_refused", "dead")
 		return strings.Contains(f.getDirectly("", "/metrics").body,
 			`muster_proxy_balancer_events_total{event="breaker open",service="payments"}`)
 	})

@@ -16,6 +16,9 @@ import (
 // another one.
 const maxConnectWait = time.Second
 
+// connectWaitInterval is how often the balancer checks whether [maxConnectWait] has passed.
+const connectWaitInterval = 50 * time.Millisecond
+
 // awaitedInstances returns the IDs of the instances that get calls although their connections are
 // not ready. Those calls wait or fail. Otherwise the version that connects first would get all
 // calls, even with a share of 0. The caller must hold b.mu.
@@ -39,7 +42,7 @@ func (b *clientBalancer) awaitedInstances() map[string]bool {
 		since := cmp.Or(b.unreadySince[i.Version()], time.Now())
 		connecting := c.State.ConnectivityState != connectivity.TransientFailure && time.Since(since) < maxConnectWait
 		if connecting {
-			b.publishAfter(breakerRetryDelay) // to end the wait in time
+			b.publishAfter(connectWaitInterval)
 		}
 		awaited[i.ID] = connecting || (!shareIsReady && b.policy.Split.Share(i.Version()) > 0)
 		unreadySince[i.Version()] = since

@@ -3,8 +3,6 @@ package grpcresolver_test
 import (
 	"context"
 	"fmt"
-	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,7 +16,6 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/client/grpcresolver"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -74,7 +71,7 @@ func withBreaker(openFor time.Duration) grpcresolver.Option {
 func TestBreakerOpens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reg := registry.New()
-		servers := startServers(t, reg, "a", "b")
+		servers := startServers(t, reg, "a", "b", "c")
 		client := newClient(t, lb.Local(reg), grpcresolver.WithStrategy("round-robin"), withBreaker(time.Hour))
 		waitForServers(t, client, servers...)
 		servers[0].handle(fail(codes.Unavailable))
@@ -92,15 +89,11 @@ func TestBreakerOpens(t *testing.T) {
 			s.handle(hang(t))
 		}
 		callMany(t, client, 1, 50)
-		_, err := call(t.Context(), client)
-		if status.Code(err) != codes.Unavailable ||
-			!strings.Contains(err.Error(), "last failure: rpc error") {
-			t.Errorf("with all breakers open: %v, want Unavailable with the last failure", err)
+		for _, s := range servers {
+			s.handle(succeed)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		defer cancel()
-		if _, err := call(ctx, client, grpc.WaitForReady(true)); status.Code(err) != codes.DeadlineExceeded {
-			t.Errorf("with all breakers open and WaitForReady: %v", err)
+		if _, err := call(t.Context(), client); err != nil {
+			t.Errorf("with all breakers open: %v", err)
 		}
 	})
 }
@@ -118,47 +111,6 @@ func TestDefaultBreakerRejectsNothingIfTheInstanceResponds(t *testing.T) {
 		a.handle(succeed)
 		if err := watch(t, client); err != nil {
 			t.Errorf("another method: %v", err)
-		}
-	})
-}
-
-// openBreaker returns a client with retries whose only instance has an open circuit breaker.
-// New connections take a second.
-func openBreaker(t *testing.T, reg *registry.Registry) healthpb.HealthClient {
-	t.Helper()
-	startServers(t, reg, "broken")[0].handle(hang(t))
-	slow := grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-		concurrent.Sleep(ctx, time.Second)
-		return network.DialContext(ctx, "tcp", address)
-	})
-	client := dialWithOptions(t, "muster:///payments", lb.Local(reg), []grpc.DialOption{slow},
-		withBreaker(time.Hour), grpcresolver.WithServiceConfig(retryConfig))
-	callMany(t, client, 1, 5)
-	checkUnavailable(t, client, "is open")
-	return client
-}
-
-func TestCallWaitsForConnectionIfBreakersAreOpen(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		reg := registry.New()
-		client := openBreaker(t, reg)
-		startServers(t, reg, "new")
-		synctest.Wait()
-		if _, err := call(t.Context(), client); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-func TestRetryOnTheOnlyInstanceWithClosedBreaker(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		reg := registry.New()
-		client := openBreaker(t, reg)
-		s := startServers(t, reg, "new")[0]
-		waitForServers(t, client, s)
-		s.handle(func(ctx context.Context) error { s.handle(succeed); return fail(codes.Unavailable)(ctx) })
-		if _, err := call(t.Context(), client); err != nil {
-			t.Error(err)
 		}
 	})
 }

@@ -15,16 +15,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/client/outcome"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
-
-// breakerRetryDelay is how long after a rejected call gRPC gets a new picker. Calls with
-// [grpc.WaitForReady] are tried again only then, and a circuit breaker may admit them by that time.
-const breakerRetryDelay = 50 * time.Millisecond
 
 // picker chooses the connection of each call.
 type picker struct {
@@ -95,9 +90,6 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 func (p *picker) reject(err error) error {
 	if errors.Is(err, registry.ErrInvalid) { // gRPC does not allow the code InvalidArgument here.
 		return status.Error(codes.Internal, err.Error())
-	}
-	if errors.Is(err, breaker.ErrOpen) || errors.Is(err, lb.ErrAllTried) { // Breakers and ejections change with time.
-		p.balancer.publishAfter(breakerRetryDelay)
 	}
 	if !p.final.Load() || errors.Is(err, lb.ErrClosed) {
 		return balancer.ErrNoSubConnAvailable // The call waits for the next picker.

@@ -3,8 +3,6 @@ package grpcresolver_test
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,7 +16,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/client/grpcresolver"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/lb"
@@ -113,18 +110,6 @@ func serveMethods(methods map[string]method, repeated *atomic.Int64) grpc.Stream
 	}
 }
 
-// canSilenceInstances reports whether so many calls time out that the instances may count as not
-// responding.
-func canSilenceInstances(callers [][]burst) bool {
-	timeouts := 0
-	for _, b := range slices.Concat(callers...) {
-		if b.Timeout >= lb.FairTime && b.Method.Latency >= b.Timeout {
-			timeouts += b.Calls
-		}
-	}
-	return timeouts >= breaker.DefaultConfig().ConsecutiveFailures
-}
-
 // responses runs the callers at the same time. It returns the responses by call, without the calls
 // that time out at every instance.
 func responses(conn *grpc.ClientConn, callers [][]burst) map[string]string {
@@ -212,11 +197,6 @@ func TestSameResponsesAsPlainGRPC(t *testing.T) {
 				t.Fatalf("%d requests were handled twice, want none", n)
 			}
 			for id, want := range run("passthrough:///" + last.address) {
-				// A call with WaitForReady can use up its time while the breakers are open.
-				blocked := strings.Contains(got[id], "circuit breaker") || strings.Contains(got[id], "DeadlineExceeded")
-				if blocked && canSilenceInstances(callers) {
-					continue
-				}
 				if got[id] != want {
 					t.Fatalf("%s: got %q, want %q", id, got[id], want)
 				}

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,7 +16,6 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -71,7 +69,7 @@ var (
 )
 
 // TestMeshIsNoWorseThanPlain runs each scenario with net/http alone against one instance, and with the default options
-// of the mesh against all. An open breaker may reject calls only if others get no response.
+// of the mesh against all.
 func TestMeshIsNoWorseThanPlain(t *testing.T) {
 	all := protocols()
 	rapid.Check(t, func(rt *rapid.T) {
@@ -80,34 +78,17 @@ func TestMeshIsNoWorseThanPlain(t *testing.T) {
 		meshed, app := sc.run(t, all[sc.Protocol], true)
 		for id, want := range plain {
 			got := meshed[id]
-			if errors.Is(got.err, breaker.ErrOpen) && sc.canSilenceInstances() {
-				continue
-			}
 			if want.err == nil && got != want {
 				rt.Fatalf("call %s: got %d %.40q, %v; want %d %.40q", id, got.status, got.text, got.err,
 					want.status, want.text)
 			}
 		}
 		for id, n := range app.received {
-			if n > 4 || (n > 1 && (strings.HasPrefix(id, "POST") || strings.HasPrefix(id, "PATCH"))) {
+			if n > 2 || (n > 1 && (strings.HasPrefix(id, "POST") || strings.HasPrefix(id, "PATCH"))) {
 				rt.Fatalf("call %s was handled %d times", id, n)
 			}
 		}
 	})
-}
-
-// canSilenceInstances reports whether so many tries can end without a response that all instances
-// count as not responding.
-func (sc scenario) canSilenceInstances() bool {
-	unanswered := 0
-	for _, st := range slices.Concat(sc.Callers...) {
-		work, _ := time.ParseDuration(st.Path[1:])
-		timesOut := st.Timeout >= lb.FairTime && work >= st.Timeout
-		if timesOut || st.Path == "/panic" {
-			unanswered += st.Times * (1 + defaultRetries)
-		}
-	}
-	return unanswered >= sc.Instances*breaker.DefaultConfig().ConsecutiveFailures
 }
 
 // application is the handler of all instances. They share a database.

@@ -94,10 +94,10 @@ func TestDialerAvoidsInstancesThatRefuse(t *testing.T) {
 	s := newTestService(t)
 	s.refuse()
 	d := s.dialer(lb.WithBreaker(breaker.Config{ConsecutiveFailures: 2}))
-	for _, want := range []error{syscall.ECONNREFUSED, syscall.ECONNREFUSED, breaker.ErrOpen} {
+	for range 3 { // The only instance is dialed even while its breaker is open.
 		_, err := d.DialContext(t.Context(), "tcp", "payments:5432")
-		if !errors.Is(err, want) {
-			t.Errorf("got %v, want %v", err, want)
+		if !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("got %v, want a refused connection", err)
 		}
 		if e, ok := errors.AsType[*TryError](err); ok && (e.Instance != "p1" || e.Tries != 1) {
 			t.Errorf("got %+v, want an error of p1 after one try", e)

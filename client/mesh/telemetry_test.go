@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 	"weak"
 
@@ -113,25 +114,34 @@ func (m testMeter) check(t *testing.T, want map[string]int64) {
 	}
 }
 
+// The connections to the only instance time out, and one of two calls gets its turn.
+func TestRejectedCallIsCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newTestService(t), newMeter()
+		base := s.serveInMemory(protocols()["HTTP1"], nil)
+		tr := s.transport(WithBase(base), WithMeterProvider(m), WithRetries(0), sensitiveBreaker)
+		post := step{Method: "POST", Path: "/", Timeout: 2 * time.Second, Times: 2, Parallel: true}
+		call := func(int) { post.call(t.Context(), &http.Client{Transport: tr}, "") }
+		call(0)
+		post.repeat(call)
+		m.check(t, map[string]int64{
+			"lb.picks{muster.service=payments}":                         2,
+			"lb.picks{error.type=breaker_open,muster.service=payments}": 1,
+			"breaker.rejected{muster.service=payments}":                 1,
+		})
+	})
+}
+
 func TestCallMetrics(t *testing.T) {
 	s := newTestService(t)
-	first := s.serve(new(counter).respond(503))
-	second := s.serve(new(counter).respond(503))
+	s.serve(new(counter).respond(503))
+	s.serve(new(counter).respond(503))
 	m := newMeter()
 	c := s.client(WithMeterProvider(m), WithRetries(1), WithBudget(Budget{Share: -1, Floor: 0.1}), sensitiveBreaker)
 	get(t, c, 503, "503 ")
-	first.Close()
-	second.Close()
-	// Both breakers are open now. Two last resorts find out that the instances no longer respond.
-	for range 2 {
-		request := newRequest(t, "GET", "http://payments/", nil)
-		callAndRead(c.Transport.(*Transport), request.WithContext(NoRetry(t.Context())))
-	}
-	for _, u := range []string{"http://payments/", "http://unknown/"} {
-		if r, err := c.Get(u); err == nil {
-			r.Body.Close()
-			t.Errorf("a call to %s succeeded", u)
-		}
+	if r, err := c.Get("http://unknown/"); err == nil {
+		r.Body.Close()
+		t.Error("a call to an unknown service succeeded")
 	}
 	eventually(t, "the open breakers are counted", func() bool {
 		return m.read(t)["breaker.transitions{muster.service=payments,state=open}"] == 2
@@ -139,10 +149,8 @@ func TestCallMetrics(t *testing.T) {
 	m.check(t, map[string]int64{
 		"http.client.request.duration{error.type=503,http.request.method=GET,http.response.status_code=503," +
 			"network.protocol.version=1.1,server.address=payments,server.port=80}": 2,
-		"lb.picks{muster.service=payments}":                             4,
-		"lb.picks{error.type=breaker_open,muster.service=payments}":     1,
+		"lb.picks{muster.service=payments}":                             2,
 		"lb.picks{error.type=service_not_found,muster.service=unknown}": 1,
-		"breaker.rejected{muster.service=payments}":                     1,
 		"lb.endpoints{muster.service=payments,state=open}":              2,
 		"retry.budget.exhausted{muster.service=payments}":               0,
 	})

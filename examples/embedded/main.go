@@ -72,12 +72,24 @@ func run(ctx context.Context, out io.Writer) error {
 	}
 	show("all are healthy")
 
+	servers["p3"].broken.Store(true)
+	show("p3 passes its health check, but fails calls")
+	show("the circuit breaker of p3 is open")
+	if err := reg.Deregister("payments", "p3"); err != nil {
+		return err
+	}
+
 	// The report applies until the next report, although the health check of p1 passes.
 	report := registry.Report{Status: registry.Unhealthy, Output: "no database"}
 	if err := reg.ReportHealth("payments", "p1", "", report); err != nil {
 		return err
 	}
 	show("p1 is reported as unhealthy")
+
+	if err := reg.ReportHealth("payments", "p1", "", registry.Report{Status: registry.Healthy}); err != nil {
+		return err
+	}
+	show("p1 is reported as healthy")
 
 	servers["p2"].Close()
 	for range reg.Watch(ctx, "payments") {
@@ -86,23 +98,13 @@ func run(ctx context.Context, out io.Writer) error {
 		}
 	}
 	show("p2 fails its health check")
-
-	servers["p3"].broken.Store(true)
-	show("p3 passes its health check, but fails calls")
-
-	if err := reg.ReportHealth("payments", "p1", "", registry.Report{Status: registry.Healthy}); err != nil {
-		return err
-	}
-	show("p1 is reported as healthy")
 	return nil
 }
 
 // charge makes one call. It returns the ID of the instance that has responded, or why none has.
 func charge(ctx context.Context, balancer *lb.Balancer) string {
 	instance, done, err := balancer.Pick(ctx, "payments")
-	if errors.Is(err, breaker.ErrOpen) {
-		return "not sent"
-	} else if err != nil {
+	if err != nil {
 		return err.Error()
 	}
 	err = post(ctx, "http://"+net.JoinHostPort(instance.Address, strconv.Itoa(instance.Port))+"/charge")

@@ -18,10 +18,11 @@ func TestOutput(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := `all are healthy: map[p1:2 p2:2 p3:2]
-p1 is reported as unhealthy: map[p2:3 p3:3]
-p2 fails its health check: map[p3:6]
-p3 passes its health check, but fails calls: map[failed:2 not sent:4]
-p1 is reported as healthy: map[p1:6]
+p3 passes its health check, but fails calls: map[failed:2 p1:2 p2:2]
+the circuit breaker of p3 is open: map[p1:3 p2:3]
+p1 is reported as unhealthy: map[p2:6]
+p1 is reported as healthy: map[p1:3 p2:3]
+p2 fails its health check: map[p1:6]
 `
 	if diff := cmp.Diff(want, out.String()); diff != "" {
 		t.Errorf("output (-want +got):\n%s", diff)

@@ -98,7 +98,7 @@ func TestAvoidedInstanceStaysFailing(t *testing.T) {
 			}
 		}
 		c.call(1, "p2", "1.0", 503)
-		check(6*time.Minute, "p2 is failing (status 503)") // the longest time that a circuit breaker stays open
+		check(6*time.Minute, "p2 is failing (status 503)") // A caller may not try the instance again for minutes.
 		c.gone = "p2"
 		check(0, "")
 		c.gone = ""

@@ -68,7 +68,7 @@ func TestLastInstanceIsLostAndReturns(t *testing.T) {
 				i.machine.Reconnect()
 			}
 		}},
-		{"machine lost briefly", leaseTTL + 2*soon, eventually, func(_ *testing.T, east *site) (_, _ func()) {
+		{"machine lost briefly", leaseTTL + 2*soon, soon, func(_ *testing.T, east *site) (lose, bringBack func()) {
 			i := east.startInstance()
 			return i.machine.Disconnect, i.machine.Reconnect
 		}},
@@ -146,8 +146,7 @@ func TestLinkIsCutAndReturns(t *testing.T) {
 	time.Sleep(20 * time.Second)
 	link.Heal()
 	t.Logf("the calls went to west %s after the link was back", l.await("west"))
-	// Each probe that fails keeps a circuit breaker open for longer: about 10 s, then 15 s, then 22 s.
-	l.wantOutageBelow(20*time.Second+eventually, "a cut of 20 s during a failover", "west")
+	l.wantOutageBelow(30*time.Second, "a cut of 20 s during a failover", "west")
 
 	second := west.startInstance()
 	took := east.awaitCopies(eventually, service, remote.machine.Address, second.machine.Address)
