@@ -48,6 +48,7 @@ type Pool struct {
 	mu        sync.Mutex
 	available []*entry    // idle and multiplexed connections; the last is used first
 	size      int         // all connections, also those that are in use or being dialed
+	dials     int         // connections that are being dialed
 	waiters   []*waiter   // the first has waited longest
 	idleTimer *time.Timer // nil unless it runs
 	closed    bool
@@ -127,6 +128,7 @@ func (p *Pool) release(e *entry) {
 		p.available = append(p.available, e)
 	}
 	p.serveWaiters()
+	p.closeIfSpare(e)
 	p.limitIdle()
 }
 

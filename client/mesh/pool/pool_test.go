@@ -33,6 +33,8 @@ func (c *fakeConn) Capacity() int {
 	return c.streams
 }
 
+func (c *fakeConn) RoundTrip(*http.Request) (*http.Response, error) { return new(http.Response), nil }
+
 func (c *fakeConn) Close() error {
 	c.closes.Add(1)
 	return nil
@@ -93,6 +95,7 @@ func use(t *testing.T, p *Pool, need Need, duration time.Duration) {
 		t.Error(err)
 		return
 	}
+	_, _ = lease.RoundTrip(nil) //nolint:bodyclose // It has no body.
 	time.Sleep(duration)
 	lease.Release()
 }
@@ -147,6 +150,20 @@ func TestBurstLeavesFewConnections(t *testing.T) {
 			s.want(t, 20, open)
 		})
 	}
+}
+
+// The requests take turns on the first connection before their own dials end.
+func TestConnectionThatNobodyWaitsForIsClosed(t *testing.T) {
+	withPool(t, 1, func(t *testing.T, p *Pool, s *fakeServer) {
+		use(t, p, Any, 0)
+		var requests sync.WaitGroup
+		for range 5 {
+			requests.Go(func() { use(t, p, Any, time.Millisecond) })
+		}
+		requests.Wait()
+		time.Sleep(dialTime)
+		s.want(t, 5, 1)
+	})
 }
 
 // A request that waits for ever fails the test as a deadlock.

@@ -58,6 +58,7 @@ func (p *Pool) serve(w *waiter) bool {
 	if hasRoom && !w.dialing {
 		w.dialing = true
 		p.size++
+		p.dials++
 		go p.dial(w)
 	}
 	return false
@@ -85,6 +86,7 @@ func (p *Pool) dial(w *waiter) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.dials--
 	e := &entry{conn: conn, idleSince: time.Now()}
 	switch {
 	case err != nil:
@@ -105,7 +107,21 @@ func (p *Pool) dial(w *waiter) {
 		p.available = append(p.available, e)
 	}
 	p.serveWaiters()
+	p.closeIfSpare(e)
 	p.limitIdle()
+}
+
+// closeIfSpare closes an HTTP/1 connection that has never had a response and that nobody waits for,
+// unless it is the only one. Servers such as gunicorn give a new connection a thread until its first
+// request arrives, so a few spare ones block them. The caller must hold p.mu.
+func (p *Pool) closeIfSpare(e *entry) {
+	hasOthers := p.size-p.dials > 1
+	if !hasOthers || e.responses.Load() > 0 {
+		return
+	}
+	if n := slices.Index(p.available, e); n >= 0 && !e.conn.Multiplexed() {
+		p.remove(n)
+	}
 }
 
 // fail gives a waiter an error, unless it no longer waits. The caller must hold p.mu.
