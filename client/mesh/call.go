@@ -46,12 +46,11 @@ type call struct {
 	maxRetries int
 	hedging    *Hedging // can be nil
 
-	tried         lb.Tried     // the instances of this round
-	lastRound     bool         // whether the call ends when it has tried all instances
-	tries         int          // started tries, also those that were not sent
-	retries       atomic.Int64 // how often the request was sent again; hedges of [WithHedging] do not count
-	statusRetries int          // how many more retries may follow an error status
-	notRetried    error        // what has prevented a retry; can be nil
+	tried      lb.Tried     // the instances of this round
+	lastRound  bool         // whether the call ends when it has tried all instances
+	tries      int          // started tries, also those that were not sent
+	retries    atomic.Int64 // how often the request was sent again; hedges of [WithHedging] do not count
+	notRetried error        // what has prevented a retry; can be nil
 }
 
 func newCall(t *Transport, s *service, req *http.Request) *call {
@@ -74,9 +73,11 @@ func newCall(t *Transport, s *service, req *http.Request) *call {
 }
 
 // asksForStream reports whether a request asks for a stream, such as server-sent events or a
-// WebSocket.
+// WebSocket. It is enough that events are one of the accepted media types, as with the clients of the
+// Model Context Protocol.
 func asksForStream(req *http.Request) bool {
-	return slices.Contains(req.Header["Accept"], "text/event-stream") || len(req.Header["Upgrade"]) > 0
+	listsEvents := func(accept string) bool { return strings.Contains(strings.ToLower(accept), "text/event-stream") }
+	return slices.ContainsFunc(req.Header["Accept"], listsEvents) || len(req.Header["Upgrade"]) > 0
 }
 
 func (c *call) isUntrusted() bool { return c.proxied != nil && c.proxied.Untrusted }
@@ -191,8 +192,6 @@ func (c *call) claimRetry(last *try) bool {
 		return false
 	case !c.idempotent, c.retriesLeft() <= 0:
 		return false
-	case responded && c.statusRetries <= 0:
-		return false
 	case !c.body.takeBack():
 		return false
 	case !c.spendBudget():
@@ -200,9 +199,6 @@ func (c *call) claimRetry(last *try) bool {
 		return false
 	}
 	c.retries.Add(1)
-	if responded {
-		c.statusRetries--
-	}
 	if responded && last.response.Header.Get("Retry-After") != "" {
 		c.lastRound = true // Only other instances may be called immediately.
 	}

@@ -84,6 +84,9 @@ func TestReportedResults(t *testing.T) {
 		"caller ends a stream": {
 			handler: afterHeaders(hang), proxy: true, cancelAfter: time.Minute, want: "0 of 1 failed, 1 success",
 		},
+		"caller stops a download": {
+			handler: afterHeaders(hang, "10"), proxy: true, cancelAfter: time.Minute, want: "0 of 1 failed, 1 success",
+		},
 		"gRPC is canceled": {handler: hang, cancelAfter: time.Second, proxy: true, grpcTimeout: "1M"},
 		"gRPC deadline": {
 			handler: hang, cancelAfter: 195 * time.Millisecond, proxy: true, grpcTimeout: "200m",
@@ -119,6 +122,21 @@ func TestReportedResults(t *testing.T) {
 			traffictest.Want(t, source, test.want)
 		})
 	}
+}
+
+func TestCallerThatLeavesALongPollIsNoFailure(t *testing.T) {
+	inVirtualTime(t, "", func(t *testing.T, s *testService, p *protocol) {
+		transport, source := s.reportingTransport(WithBase(s.serveInMemory(p, func(_ http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/poll" {
+				<-r.Context().Done()
+			}
+		})))
+		ctx, leave := context.WithCancel(proxied.NewContext(t.Context(), new(proxied.Call)))
+		time.AfterFunc(time.Second, func() { callAndRead(transport, newRequest(t, "GET", "http://payments/", nil)) })
+		time.AfterFunc(2*time.Second, leave)
+		callAndRead(transport, newRequest(t, "GET", "http://payments/poll", nil).WithContext(ctx))
+		traffictest.Want(t, source, "0 of 1 failed, 1 success")
+	})
 }
 
 func TestReportsShowWhatRetriesHide(t *testing.T) {

@@ -175,6 +175,21 @@ func TestUnsentTriesAreFree(t *testing.T) {
 	}
 }
 
+// The request may be what crashes the instances.
+func TestRequestIsRepeatedOnceByDefault(t *testing.T) {
+	s := newTestService(t)
+	var n counter
+	for range 4 {
+		s.serve(func(http.ResponseWriter, *http.Request) {
+			n.Add(1)
+			panic(http.ErrAbortHandler)
+		})
+	}
+	if _, err := s.client().Get("http://payments/"); err == nil || n.Load() != 2 {
+		t.Errorf("sent %d times, %v; want twice and an error", n.Load(), err)
+	}
+}
+
 // TestEverySendingCounts: net/http would send a request again on each idle connection.
 func TestEverySendingCounts(t *testing.T) {
 	for retries, want := range map[int]int64{0: 2, 1: 2, 3: 4} {

@@ -13,11 +13,11 @@
 // # Guarantees
 //
 //   - With the default options, a call that net/http alone would complete against a working
-//     instance gets the same response. The exception is the open circuit breaker of an instance
-//     that fails every call.
+//     instance gets the same response. The exception is the moment at which an instance returns
+//     whose connections have timed out: it gets one call at a time until it has accepted one.
 //   - A request that an instance may have received is sent again only if its method is idempotent,
-//     or if the caller or the policy of the service allows it. A request that was not sent can go
-//     to another instance, whatever its method.
+//     or if the caller or the policy of the service allows it. By default, it is sent again at
+//     most once. A request that was not sent can go to another instance, whatever its method.
 //   - A retry goes to an instance that the call has not tried yet, if there is one.
 //   - The retries and hedges of a service stay within its budget, except for a request that is
 //     sent again because its idle connection was closed.

@@ -177,13 +177,15 @@ func TestRunningHedgeIsUsedAfterFailure(t *testing.T) {
 }
 
 func TestTriesShareTheDeadline(t *testing.T) {
-	client := func(s *testService, base *http.Transport) *http.Client {
-		return &http.Client{Transport: s.transport(WithBase(base), sensitiveBreaker), Timeout: time.Second}
+	client := func(s *testService, base *http.Transport, opts ...Option) *http.Client {
+		transport := s.transport(append(opts, WithBase(base), sensitiveBreaker)...)
+		return &http.Client{Transport: transport, Timeout: time.Second}
 	}
 	inVirtualTime(t, "hung instances", func(t *testing.T, s *testService, p *protocol) {
 		var hung counter
 		hang := hung.respondAfter(time.Minute)
-		c := client(s, s.serveInMemory(p, hang, hang, new(counter).respond(200)))
+		works := new(counter).respond(200)
+		c := client(s, s.serveInMemory(p, hang, hang, works, works, works), WithRetries(2))
 		for range 10 {
 			get(t, c, 200, "200 ")
 			synctest.Wait()

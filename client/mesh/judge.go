@@ -66,7 +66,6 @@ func (t *try) judgeEndOfBody(err error) outcome.Outcome {
 	}
 	c := t.call
 	ended := c.ended()
-	hasLength := t.response.ContentLength > 0
 	switch {
 	case t.body.failure() != nil:
 		return outcome.Outcome{Cause: outcome.InvalidRequest, Err: err}
@@ -76,8 +75,6 @@ func (t *try) judgeEndOfBody(err error) outcome.Outcome {
 		return outcome.Outcome{Cause: outcome.BodyBroken, Err: err}
 	case errors.Is(ended, context.DeadlineExceeded) && !c.stream:
 		return outcome.Outcome{Cause: outcome.BodyTimeout, Err: err}
-	case hasLength && t.hasCallerTimedOut():
-		return outcome.Outcome{Cause: outcome.CallerTimeout, Err: err}
 	default: // The caller has read as much as it wanted.
 		return outcome.Outcome{Cause: outcome.Success}
 	}
@@ -87,8 +84,10 @@ func (t *try) judgeEndOfBody(err error) outcome.Outcome {
 // leaves earlier has probably lost interest.
 const minCallerTimeout = 400 * time.Millisecond
 
-// hasCallerTimedOut reports whether a cancellation counts as a timeout. Only gRPC tells a proxy the
-// deadline of its caller. Without this rule, a service that hangs would seem to get no calls.
+// hasCallerTimedOut reports whether a cancellation before the response counts as a timeout. Only gRPC
+// tells a proxy the deadline of its caller. Other callers may just have closed a tab or ended a long
+// poll, so it counts only if the instance has responded to nothing in the meantime. If it never did, a
+// service that hangs would seem to get no calls.
 func (t *try) hasCallerTimedOut() bool {
 	c := t.call
 	switch {
@@ -97,7 +96,7 @@ func (t *try) hasCallerTimedOut() bool {
 	case c.proxied == nil, c.stream, t.body.waitsForCaller():
 		return false
 	default:
-		return time.Since(t.start) >= minCallerTimeout
+		return time.Since(t.start) >= minCallerTimeout && !t.picked.InstanceHasResponded()
 	}
 }
 

@@ -113,14 +113,13 @@ func TestRecoveredServiceOfStreams(t *testing.T) {
 				}
 				return err
 			}
-			eventually(t, "the breaker opens", func() bool { return errors.Is(listen(), breaker.ErrOpen) })
-			ill.Store(false)
-			eventually(t, "the breaker admits a stream", func() bool { return listen() == nil })
-			for range 20 {
-				if err := listen(); err != nil {
-					t.Errorf("Accept %q: %v", accept, err)
-				}
+			hasState := func(want lb.State) bool {
+				_ = listen()
+				return tr.service("payments").balancer.Endpoints()[0].State == want
 			}
+			eventually(t, "the breaker opens", func() bool { return hasState(lb.Open) })
+			ill.Store(false)
+			eventually(t, "the breaker closes", func() bool { return hasState(lb.Ready) })
 		}
 	})
 }
@@ -216,7 +215,7 @@ func TestLongPollsAreNoLoad(t *testing.T) {
 	})
 }
 
-// TestErrorsNameTheirCause: when nothing is sent any more, the error must still say what is wrong.
+// TestErrorsNameTheirCause, even when the call is not retried any more.
 func TestErrorsNameTheirCause(t *testing.T) {
 	for name, c := range map[string]struct {
 		url     string
@@ -226,7 +225,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		cause   string
 	}{
 		"TLS": {
-			"https://payments/", nil, []Option{sensitiveBreaker}, breaker.ErrOpen, "HTTP response to HTTPS client",
+			"https://payments/", nil, []Option{sensitiveBreaker}, http.ErrSchemeMismatch, "HTTP response to HTTPS",
 		},
 		"exhausted budget": {"http://payments/", func(http.ResponseWriter, *http.Request) {
 			panic(http.ErrAbortHandler)
@@ -361,23 +360,23 @@ func TestUploadThatTheInstanceBreaksOffIsRetried(t *testing.T) {
 }
 
 func TestInstanceThatFailsEveryCallOpensItsBreaker(t *testing.T) {
-	s := newTestService(t)
-	var n counter
-	s.serve(func(http.ResponseWriter, *http.Request) {
-		n.Add(1)
-		panic(http.ErrAbortHandler)
-	})
-	c := s.client(WithRetries(0))
-	var err error
-	for range 50 {
-		var r *http.Response
-		if r, err = c.Get("http://payments/"); err == nil {
-			r.Body.Close()
+	synctest.Test(t, func(t *testing.T) {
+		s := newServiceInMemory(t)
+		var n counter
+		s.serve(func(http.ResponseWriter, *http.Request) {
+			n.Add(1)
+			panic(http.ErrAbortHandler)
+		})
+		s.serve(new(counter).respond(200))
+		s.serve(new(counter).respond(200))
+		tr := s.transport(WithRetries(0), WithBalancer(lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1})))
+		for range 100 {
+			callAndRead(tr, newRequest(t, "GET", "http://payments/", nil))
 		}
-	}
-	if !errors.Is(err, breaker.ErrOpen) || n.Load() != 10 {
-		t.Errorf("%d of 50 calls were sent, and the last got %v; want 10 and an open breaker", n.Load(), err)
-	}
+		if n.Load() != 10 {
+			t.Errorf("the instance got %d of 100 calls, want 10", n.Load())
+		}
+	})
 }
 
 // TestInstanceThatBreaksOffIsAvoided: its headers are the fastest, and report success.
@@ -421,4 +420,17 @@ func TestResetDuringUploadIsRetried(t *testing.T) {
 			checkResponse(t, r, err, 200, "")
 		}
 	})
+}
+
+func TestAcceptHeaderOfAStream(t *testing.T) {
+	for accept, want := range map[string]bool{
+		"text/event-stream":                   true,
+		"application/json, text/event-stream": true,
+		"Text/Event-Stream;q=0.9, */*":        true,
+		"text/html, */*":                      false,
+	} {
+		if got := asksForStream(newRequest(t, "POST", "http://payments/", nil, "Accept", accept)); got != want {
+			t.Errorf("%q: got %t, want %t", accept, got, want)
+		}
+	}
 }

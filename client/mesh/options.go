@@ -99,9 +99,9 @@ func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 // wait for the caller's own data.
 func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = &d } }
 
-// WithRetries limits how often a call is sent again. The default is 3 times, but only once because
-// of an error status: in a chain of services, the retries of each multiply. Tries that were not
-// sent do not count. With 0, a call has only one try. The option wins over the policy of a service.
+// WithRetries limits how often a call is sent again. The default is once: the request itself may be
+// what crashes an instance, and in a chain of services, the retries of each multiply. Tries that were
+// not sent do not count. With 0, a call has only one try. The option wins over the policy of a service.
 func WithRetries(n int) Option { return func(o *options) { o.retries = new(max(0, n)) } }
 
 // WithBudget limits the retries and hedges of each service.

@@ -19,8 +19,8 @@ import (
 var ErrPolicyTimeout = fmt.Errorf("no response within the timeout of the service's policy: %w",
 	context.DeadlineExceeded)
 
-// The defaults of [WithRetries].
-const defaultRetries, defaultStatusRetries = 3, 1
+// defaultRetries is the default of [WithRetries].
+const defaultRetries = 1
 
 // configure sets the limits of a call when it has its first instance. The policy can be nil. A
 // setting of the call wins over an option of the transport, that over the policy, and that over the
@@ -43,13 +43,8 @@ func (c *call) configure(policy *registry.Policy) {
 	if c.options.noRetry {
 		return
 	}
-	c.maxRetries = defaultRetries
-	c.statusRetries = defaultStatusRetries
+	c.maxRetries = *cmp.Or(o.retries, route.Retries, new(defaultRetries))
 	c.hedging = o.hedging
-	if retries := cmp.Or(o.retries, route.Retries); retries != nil {
-		c.maxRetries = *retries
-		c.statusRetries = *retries
-	}
 }
 
 // timedOut reports whether the timeout of the policy has passed.

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/client/mesh/proxied"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
 	"github.com/musterhq/muster/registry"
 )
@@ -52,7 +53,12 @@ func TestPolicyLimitsTimeAndTries(t *testing.T) {
 	}{
 		"timeout": {policy: policy{Timeout: seconds(5)}, tries: 1, seconds: 5},
 		"timeout of all tries": {
-			policy: policy{Timeout: seconds(5), TryTimeout: seconds(2)}, method: "PUT", tries: 3, seconds: 5,
+			policy: policy{Timeout: seconds(5), TryTimeout: seconds(2), Retries: new(5)}, method: "PUT",
+			tries: 3, seconds: 5,
+		},
+		"the proxy does not hedge": {
+			policy: policy{Timeout: seconds(40)}, method: "GET", tries: 1, seconds: 40,
+			context: func(ctx context.Context) context.Context { return proxied.NewContext(ctx, new(proxied.Call)) },
 		},
 		"a slow read is hedged": {
 			policy: policy{Timeout: seconds(4), Retries: new(1)}, method: "GET", tries: 2, seconds: 4,

@@ -15,7 +15,9 @@ import (
 //   - A request that can't be sent again, such as a POST, gets only a [pool.Recent] connection. The
 //     instance may be closing an older one.
 //   - A request body with GetBody is in memory, and has the declared length.
-//   - The deadline of the caller is unknown, so a late cancellation is reported as a timeout.
+//   - The request is not hedged, because it may be a long poll.
+//   - The deadline of the caller is unknown. So a late cancellation is reported as a timeout if the
+//     instance has responded to nothing in the meantime.
 type Call struct {
 	// NewConn speaks HTTP on a new connection to an instance. If it is nil, net/http does. All calls
 	// of a transport must have the same function, because they share the connections.
