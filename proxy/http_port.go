@@ -12,8 +12,9 @@ import (
 //
 //  1. The port alone chooses the service; see [callerConn.hostFor].
 //  2. An error tells only its type; see [httpPort.errorText].
-//  3. The balancer does not trust the request; see [lb.Query.Untrusted].
+//  3. The request can't ask for a version; see [lb.Query.Untrusted].
 //  4. Headers that pose as those of the edge are removed; see [imitatesXForwarded].
+//  5. An HTTP/2 connection has a limited number of streams; see [Proxy.serveHTTP].
 type httpPort struct {
 	address *net.TCPAddr
 	ingress string // the host of the service; empty for the general port
@@ -42,6 +43,11 @@ func (p *Proxy) serveHTTP(port httpPort, listeners ...net.Listener) {
 	}
 	if port.isOnNetwork() {
 		server.ReadHeaderTimeout = headerTimeout
+	}
+	if port.isIngress() {
+		// This selects the default of net/http. An edge opens another connection at the limit, whereas
+		// a gRPC client at the general port would wait.
+		server.HTTP2.MaxConcurrentStreams = 0
 	}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)

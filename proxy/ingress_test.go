@@ -342,6 +342,19 @@ func TestOneVisitorDoesNotLockOutTheOthers(t *testing.T) {
 	f.visit("/").want("welcome")
 }
 
+func TestOnlyAnIngressPortLimitsStreams(t *testing.T) {
+	f := newIngressFixture(t, "payments")
+	for address, wantLimit := range map[string]bool{f.address: true, f.proxy.generalAddress.String(): false} {
+		conn := dial(t, address).send(http2.ClientPreface).conn
+		frame, err := http2.NewFramer(conn, conn).ReadFrame()
+		must(t, err)
+		streams, _ := frame.(*http2.SettingsFrame).Value(http2.SettingMaxConcurrentStreams)
+		if hasLimit := streams <= 1000; hasLimit != wantLimit {
+			t.Errorf("a connection can have %d streams; want a limit: %t", streams, wantLimit)
+		}
+	}
+}
+
 func TestIngressWorksWhileTheRegistryIsDown(t *testing.T) {
 	f := newIngressFixture(t, "payments")
 	f.instance("p1", respondWith("paid"))

@@ -27,7 +27,7 @@ const maxResponseHeader = 10 << 20
 // need two goroutines more, and lose an early response or the rest of its upload.
 //
 // One rule keeps callers apart: a connection is used again only if both messages were complete, and
-// no further byte has arrived.
+// no further byte has arrived or is to be expected.
 type instanceConn struct {
 	socket   *socket
 	limit    io.LimitedReader // beneath reader
@@ -112,6 +112,12 @@ type exchange struct {
 
 // run writes the request, and reads up to the headers of the final response.
 func (e *exchange) run(r *http.Request) (*http.Response, error) {
+	// Some applications send a body after the response to HEAD, which would look like the next
+	// response. The headers do not tell, because they describe the body of a GET either way.
+	if r.Method == http.MethodHead {
+		r = r.WithContext(r.Context())
+		r.Close = true
+	}
 	if err := e.send(r); err != nil {
 		return nil, err
 	}
@@ -129,7 +135,7 @@ func (e *exchange) run(r *http.Request) (*http.Response, error) {
 			e.upload.gotStatus(status)
 		}
 		if !isInterim {
-			e.keepAlive = !response.Close && !announcesForbiddenBody(response)
+			e.keepAlive = !r.Close && !response.Close && !announcesForbiddenBody(response)
 			return response, nil
 		}
 	}
@@ -198,10 +204,10 @@ func (c *instanceConn) readResponse(r *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// announcesForbiddenBody reports whether a response with status 204 claims to have a body. If that
-// arrived late, it would look like the next response.
+// announcesForbiddenBody reports whether a response with status 204 or 304 claims to have a
+// body. If that arrived late, it would look like the next response.
 func announcesForbiddenBody(r *http.Response) bool {
-	if r.StatusCode != http.StatusNoContent {
+	if r.StatusCode != http.StatusNoContent && r.StatusCode != http.StatusNotModified {
 		return false
 	}
 	length := r.Header.Get("Content-Length")

@@ -117,3 +117,29 @@ func TestUpgradeToHTTP2IsNotHiddenInAList(t *testing.T) {
 		t.Errorf("got %q, want no upgrade", got)
 	}
 }
+
+// The instance sends the body only when the next request arrives, so no look at the socket could find it.
+func TestBodyAfterHeadOrNotModifiedReachesNoOtherCaller(t *testing.T) {
+	const forged = "HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nforged"
+	for method, status := range map[string]int{http.MethodHead: 200, http.MethodGet: 304} {
+		f := newFixture(t)
+		port := serveTCP(t, func(conn *net.TCPConn) {
+			reader := bufio.NewReader(conn)
+			for r, err := http.ReadRequest(reader); err == nil; r, err = http.ReadRequest(reader) {
+				if r.URL.Path != "/file" {
+					fmt.Fprint(conn, shortResponse)
+					continue
+				}
+				fmt.Fprintf(conn, "HTTP/1.1 %d OK\r\nContent-Length: %d\r\n\r\n", status, len(forged))
+				_, _ = reader.Peek(1)
+				fmt.Fprint(conn, forged)
+			}
+		})
+		for _, target := range f.targetsOf(port) {
+			if got := f.do(f.request(method, target+"file", nil)).StatusCode; got != status {
+				t.Errorf("%s: got status %d, want %d", method, got, status)
+			}
+			f.get(target).want("ok")
+		}
+	}
+}
