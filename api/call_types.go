@@ -22,7 +22,7 @@ const (
 	ResultBroken      Result = "broken"  // The connection or the stream ended before the response was complete.
 	ResultTimeout     Result = "timeout"
 
-	// ResultNoInstance means that no instance was healthy, that all circuit breakers were open, or
+	// ResultNoInstance means that no instance was healthy, that circuit breakers rejected the call, or
 	// that gRPC could not connect to any instance.
 	ResultNoInstance Result = "no_instance"
 

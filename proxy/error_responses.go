@@ -60,8 +60,8 @@ func classify(err error) proxyError {
 	if o, ok := outcome.Find(err); ok {
 		return errorOfTry(o)
 	}
-	// No instance was called: none is healthy, all circuit breakers are open, or the registry does
-	// not respond.
+	// No instance was called: none is healthy, the circuit breakers have rejected the call, or the
+	// registry does not respond.
 	return proxyError{"destination_unavailable", http.StatusServiceUnavailable}
 }
 
