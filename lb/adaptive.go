@@ -105,10 +105,14 @@ func lowestLatency(endpoints []*endpoint) float64 {
 	return lowest
 }
 
+// isDueForProbe reports whether a call is needed to find out whether the instance works. That is so
+// if it is silent, or if it was failing when another instance recovered: both may have had the same
+// outage, and the first to recover must not get all calls.
 func (e *endpoint) isDueForProbe(now time.Duration, maxLatency float64) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.waiting.isDueForProbe(now, min(e.latency, maxLatency))
+	mayHaveRecovered := e.consecutiveFailures > 0 && e.pending.lastStart < time.Duration(e.session.recoveredAt.Load())
+	return mayHaveRecovered || e.pending.isDueForProbe(now, min(e.latency, maxLatency))
 }
 
 // cost estimates the time until a successful response: the latency, times the calls in flight,
@@ -118,18 +122,20 @@ func (e *endpoint) cost(now time.Duration, stream bool, maxLatency float64) floa
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	latency, success, idle := min(max(e.latency, minLatency), maxLatency), e.success, now-e.measuredAt
-	load, silent := float64(e.waiting.load(now, latency)+1), e.waiting.isSilent(now)
+	load, silent := float64(e.pending.load(now, latency)+1), e.pending.isSilent(now)
 	if stream {
 		load = float64(e.inFlight.load(stream) + 1)
-		silent = silent && len(e.waiting.starts) > 0 // A stream is no probe, so it could not end the silence.
 	}
 	switch {
+	case stream && (!silent || len(e.pending.starts) == 0):
+		// A stream is no probe and measures no latency. So an old latency must not attract it, and a
+		// silence must not keep it away after the callers have given up.
 	case silent && e.latency == 0:
 		return unknownLatency * load
 	case silent:
 		// Latencies are measured when calls end, so an instance that hangs would keep its good latency
 		// and attract all clients. The longer the wait, the less likely is a response.
-		ratio := max(1, (now-e.waiting.first).Seconds()/latency)
+		ratio := max(1, (now-e.pending.firstStart).Seconds()/latency)
 		latency *= ratio * ratio * ratio
 	case idle > decayTime:
 		lifetime := latencyLifetime

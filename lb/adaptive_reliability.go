@@ -59,8 +59,9 @@ const (
 	maxDownPause  = 30 * time.Second      // between two calls to an endpoint that is down
 )
 
-// recentCalls tells whether an endpoint deserves its share. The averages of [measurements] can't:
-// they depend on the rate of calls, so they are comparable only between equal weights.
+// recentCalls tells whether an endpoint deserves its share, and is used only if weights differ. The
+// averages of [measurements] depend on the rate of calls, so they are comparable only between equal
+// weights.
 type recentCalls struct {
 	latency     float64 // of the successful calls, in seconds
 	failureRate float64

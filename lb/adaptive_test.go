@@ -318,6 +318,22 @@ func TestFrozenInstanceCostsFewCalls(t *testing.T) {
 	}
 }
 
+func TestAllInstancesGetCallsSoonAfterACommonOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "adaptive", instances(3))
+		callUntil(t, s, time.Now().Add(time.Second), always(10*time.Millisecond))
+		for range 100 {
+			respond(new(acquire(t, s)), lb.Failure)
+		}
+		callUntil(t, s, time.Now().Add(time.Second), always(10*time.Millisecond))
+		for id, e := range endpoints(s) {
+			if e.ConsecutiveFailures > 0 {
+				t.Errorf("%s has got no call in the second after the outage", id)
+			}
+		}
+	})
+}
+
 func TestCanceledCallDoesNotKeepStreamsAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "adaptive", instances(2))

@@ -46,7 +46,7 @@ func (r Result) isResponse() bool { return r == Success || r == ServerError || r
 
 // FairTime is how long an instance must have had for a call until the lack of a response says
 // something about it. A call whose deadline was shorter does not count. A stream that has run for
-// this time opens no circuit breaker, whatever comes later.
+// this time opens no circuit breaker, whatever comes later. A call is load for at least this time.
 const FairTime = time.Second
 
 // minConnectTime is how long a caller must have waited for a connection, so that giving up counts
@@ -92,7 +92,7 @@ type Call struct {
 	stream     bool
 	pinned     bool
 	lastResort bool
-	holdsTurn  bool // see [reach.takeTurn]
+	holdsTurn  bool // see [reachability.takeTurn]
 
 	running   bool // until Done
 	responded bool // the outcome was counted
@@ -106,7 +106,7 @@ func (e *endpoint) newCall(q *Query, now time.Duration, permit breaker.Permit) C
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		e.recent.begin(now)
-		e.waiting.add(now)
+		e.pending.add(now)
 		e.inFlight.waiting.Add(1)
 		e.session.inFlight.waiting.Add(1)
 	}
@@ -128,7 +128,7 @@ func (c *Call) Pinned() bool { return c.pinned }
 // Connected, it counts from the choice of the instance.
 func (c *Call) Connected() {
 	c.connecting = c.endpoint.session.balancer.now() - c.start
-	c.endpoint.reach.connected()
+	c.endpoint.reachability.markReachable()
 }
 
 // InstanceHasResponded reports whether the instance has responded to any call since this one began.
@@ -180,12 +180,12 @@ func (c *Call) count(o *Outcome) {
 	dialFailed := isNetwork && op.Op == "dial"
 	if o.NoConnection || dialFailed {
 		hadEnoughTime := s.balancer.now()-c.start >= minConnectTime
-		if r == Failure || hadEnoughTime {
+		if (r == Failure || hadEnoughTime) && !c.InstanceHasResponded() {
 			s.connectionFailed(e, hadEnoughTime)
 		}
 	}
 	if c.holdsTurn {
-		e.reach.endTurn(c.start)
+		e.reachability.endTurn(c.start)
 	}
 	switch r {
 	case Failure:
@@ -206,17 +206,17 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	now, latency := s.balancer.now(), unmeasured
 	if !c.stream {
 		latency = now - c.start
-		e.waiting.remove(c.start)
+		e.pending.remove(c.start)
 	} else if r != Neutral {
 		e.recent.begin(now) // A stream that hangs looks like an idle one, so only its result counts.
 	}
-	isLongRunning := c.start < e.waiting.longRunningBefore(now)
+	isLongRunning := c.start < e.pending.longRunningCutoff(now)
 	if c.responded || r.isResponse() {
-		e.reach.connected()
+		e.reachability.markReachable()
 		e.respondedAt = now
-		e.waiting.responded(c.start, now)
+		e.pending.responded(c.start, now)
 	} else if r == Failure { // The instance does not hang. Its success rate now keeps calls away.
-		e.waiting.unanswered = 0
+		e.pending.unanswered = 0
 	}
 	switch r {
 	case Success:
@@ -234,6 +234,9 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 	e.measure(now, latency, r)
 	switch r {
 	case Success:
+		if e.consecutiveFailures >= downCalls {
+			s.recoveredAt.Store(int64(now))
+		}
 		e.calls.Add(now, 1)
 		e.consecutiveFailures = 0
 	case ServerError, Failure:

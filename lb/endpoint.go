@@ -60,12 +60,12 @@ func (s *Service) Endpoints() (list []Endpoint) {
 // endpoint holds the measurements of an instance. It is kept while the instances change, unless the
 // instance has restarted or moved.
 type endpoint struct {
-	session  *session
-	id       string
-	instance atomic.Pointer[registry.Instance]
-	breaker  *breaker.Breaker // can be nil
-	inFlight inFlight
-	reach    reach
+	session      *session
+	id           string
+	instance     atomic.Pointer[registry.Instance]
+	breaker      *breaker.Breaker // can be nil
+	inFlight     inFlight
+	reachability reachability
 
 	mu sync.Mutex
 	measurements
@@ -140,7 +140,8 @@ type inFlight struct {
 
 // load returns how many calls count for the choice of an endpoint. A call counts while it waits.
 // Open streams are usually idle: if they counted, a new instance would get nearly all calls. They
-// count only for the choice of another stream, so that streams are spread evenly.
+// count only for the choice of another stream, so that streams are spread evenly. For other calls,
+// [adaptive] uses [pendingCalls.load] instead.
 func (f *inFlight) load(stream bool) int64 {
 	if stream {
 		return f.calls.Load()
@@ -168,7 +169,7 @@ type measurements struct {
 	success     float64       // moving average of the share of successful calls
 	measuredAt  time.Duration // when the averages changed
 	respondedAt time.Duration // when the instance last responded
-	waiting     waitingCalls
+	pending     pendingCalls
 	recent      recentCalls
 
 	calls, failures     window.Counter // for ejection

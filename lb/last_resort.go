@@ -11,50 +11,47 @@ import (
 
 // A circuit breaker moves calls from a bad instance to good ones. But one broken path, one dependency
 // or one hostile visitor can open the breakers of all instances. Obeying them would then overload the
-// remaining instances, block the paths that work, and delay the recovery. So:
+// remaining instances, block the paths that work, and delay the recovery. So the breakers of a version
+// are obeyed only while its usable instances outnumber those that accept connections but are excluded
+// by their breakers. Envoy calls the opposite state panic mode.
 //
-//  1. If the open breakers of a version are not outnumbered by its usable instances, they are
-//     ignored. Only instances that accept connections count here. Envoy calls this panic mode.
-//  2. If no instance of any version is usable, even those that accept no connections get calls.
-//
-// Whether an instance accepts connections is the only evidence that does not depend on the request.
-// So it is also the only reason for which a call is rejected; see [reach.takeTurn].
+// Whether an instance accepts connections is the only evidence that does not depend on the request. So
+// it is the only reason for which a call is rejected, or goes to another version than its own; see
+// [reachability.takeTurn].
 
-// LastResort reports whether no instance was usable, so that the call goes to one whose circuit
-// breaker is not closed. The service is in trouble, so do not hedge such a call, and do not repeat it
-// if it was sent.
+// LastResort reports whether the call found no usable instance: none that accepts connections and has
+// a closed circuit breaker. The service is in trouble, so do not hedge such a call, and do not repeat
+// it if it was sent.
 func (c *Call) LastResort() bool { return c.lastResort }
 
-func (e *endpoint) isReachable() bool { return e.reach.state.Load() == reachable }
+func (e *endpoint) isReachable() bool { return e.reachability.state.Load() == reachable }
 
+// isUsable reports whether the instance accepts connections, and its circuit breaker is closed.
 func (e *endpoint) isUsable() bool { return e.isReachable() && e.breakerState() == breaker.Closed }
 
-func anyUsable(groups []group) bool {
-	return slices.ContainsFunc(groups, func(g group) bool { return slices.ContainsFunc(g.all, (*endpoint).isUsable) })
-}
+func (v *view) hasUsableEndpoint() bool { return slices.ContainsFunc(v.all, (*endpoint).isUsable) }
 
-// ignoresBreakers reports whether rule 1 applies.
-func (v *view) ignoresBreakers() bool {
-	usable, open := 0, 0
+// hasTooManyOpenBreakers reports whether the circuit breakers are to be ignored.
+func (v *view) hasTooManyOpenBreakers() bool {
+	usable, excluded := 0, 0
 	for _, e := range v.all {
 		switch {
 		case e.isUsable():
 			usable++
 		case e.isReachable():
-			open++
+			excluded++
 		}
 	}
-	return open > 0 && open >= usable
+	return excluded >= usable
 }
 
-// acquireIgnoringBreakers begins a call at an untried endpoint, whatever its breaker says. It compares
-// costs with every strategy, because nothing else keeps calls from the worst instance now.
+// acquireIgnoringBreakers begins a call at an untried endpoint, whatever its breaker says.
 func (v *view) acquireIgnoringBreakers(q *Query, now time.Duration) (Call, bool) {
 	remaining := slices.DeleteFunc(slices.Clone(v.all), func(e *endpoint) bool { return q.Tried.Has(e.id) })
 	for len(remaining) > 0 {
-		e := lowestCost(remaining, *q, now)
-		needsTurn := e.reach.state.Load() == timingOut
-		if needsTurn && !e.reach.takeTurn(now) {
+		e := pickIgnoringBreakers(remaining, q, now)
+		needsTurn := e.reachability.state.Load() == timingOut
+		if needsTurn && !e.reachability.takeTurn(now) {
 			remaining = slices.DeleteFunc(remaining, func(other *endpoint) bool { return other == e })
 			continue
 		}
@@ -63,34 +60,48 @@ func (v *view) acquireIgnoringBreakers(q *Query, now time.Duration) (Call, bool)
 			call = e.newCall(q, now, breaker.Permit{})
 		}
 		call.holdsTurn = needsTurn
-		call.lastResort = true // unless another instance is usable, which the caller checks
+		call.lastResort = !v.hasUsableEndpoint()
 		return call, true
 	}
 	return Call{}, false
 }
 
-// The states of a [reach].
+// pickIgnoringBreakers compares costs with every strategy, because nothing else keeps calls from the
+// worst instance now. But a session keeps its instance. endpoints must not be empty.
+func pickIgnoringBreakers(endpoints []*endpoint, q *Query, now time.Duration) *endpoint {
+	s := endpoints[0].session
+	if hasKey := q.Key != "" || q.sticky != ""; hasKey && s.balancer.strategy.name == "rendezvous" {
+		return newRendezvous(s, poolKey{}, endpoints).pick(*q, now)
+	}
+	return lowestCost(endpoints, *q, now)
+}
+
+// The states of a [reachability].
 const (
 	reachable = iota
 	refusing  // the last connection has failed at once
 	timingOut // the last connection has failed after at least [minConnectTime]
 )
 
-// reach records whether an instance accepts connections. It is safe for concurrent use.
-type reach struct {
+// maxTurn limits a turn of [reachability.takeTurn]. TCP retransmits ever more rarely, so an old attempt
+// to connect would notice late that the instance is back.
+const maxTurn = time.Second
+
+// reachability records whether an instance accepts connections. It is safe for concurrent use.
+type reachability struct {
 	state atomic.Int32
 
 	mu       sync.Mutex
 	turnEnds time.Duration // when the next call may begin
 }
 
-func (r *reach) connected() {
-	if r.state.Load() != reachable {
+func (r *reachability) markReachable() {
+	if r.state.Load() != reachable { // Almost every call gets here, and a load is cheaper than a store.
 		r.state.Store(reachable)
 	}
 }
 
-func (r *reach) connectionFailed(timedOut bool) {
+func (r *reachability) markUnreachable(timedOut bool) {
 	if timedOut {
 		r.state.Store(timingOut)
 	} else {
@@ -99,25 +110,23 @@ func (r *reach) connectionFailed(timedOut bool) {
 }
 
 // takeTurn admits one call at a time to an instance whose connections time out, so that the others
-// fail at once instead of piling up. A turn lasts at most [FairTime], because TCP retransmits ever more
-// rarely: an old attempt to connect would notice late that the instance is back.
-//
-// An instance that refuses connections needs no turns, because its calls fail at once anyway.
-func (r *reach) takeTurn(now time.Duration) bool {
+// fail fast instead of piling up. An instance that refuses connections needs no turns, because its
+// calls fail fast anyway.
+func (r *reachability) takeTurn(now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now < r.turnEnds {
 		return false
 	}
-	r.turnEnds = now + FairTime
+	r.turnEnds = now + maxTurn
 	return true
 }
 
 // endTurn ends the turn that was taken at start, unless another one has begun.
-func (r *reach) endTurn(start time.Duration) {
+func (r *reachability) endTurn(start time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.turnEnds == start+FairTime {
+	if r.turnEnds == start+maxTurn {
 		r.turnEnds = 0
 	}
 }

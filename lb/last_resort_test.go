@@ -114,11 +114,24 @@ func TestInstanceWhoseConnectionsTimeOutGetsOneCallAtATime(t *testing.T) {
 		time.Sleep(lb.FairTime)
 		third := acquire(t, s)
 		acquire(t, s)
-		timeOut(&first)
-		timeOut(&second)
-		synctest.Wait()
+		first.Done(lb.Outcome{Result: lb.Neutral})
+		second.Done(lb.Outcome{Result: lb.Neutral})
+		wantRejection("after the calls of the earlier turns have ended")
 		third.Connected()
 		for range 30 {
+			acquire(t, s)
+		}
+	})
+}
+
+// When a link returns, the connections that began before still time out.
+func TestLateTimeoutDoesNotBlockAnInstanceThatResponds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := unavailableService(t, 1)
+		old, recent := acquire(t, s), acquire(t, s)
+		respond(&recent, lb.Success)
+		timeOut(&old)
+		for range 10 {
 			acquire(t, s)
 		}
 	})

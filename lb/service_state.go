@@ -43,6 +43,8 @@ type session struct {
 	used       atomic.Bool                // since the last idle check
 	inFlight   inFlight
 
+	recoveredAt atomic.Int64 // when an instance last succeeded after [downCalls] failures in a row
+
 	mu        sync.Mutex
 	err       error             // why the instances are not known yet
 	snapshot  registry.Snapshot // as the source has reported it
@@ -176,7 +178,7 @@ func (s *session) apply(snapshot registry.Snapshot, err error) {
 // connectionFailed records that an instance can't be reached.
 // If its lease has expired, it is no longer a candidate.
 func (s *session) connectionFailed(e *endpoint, timedOut bool) {
-	e.reach.connectionFailed(timedOut)
+	e.reachability.markUnreachable(timedOut)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := e.instance.Load(); i.Expired && i.Discoverable() {

@@ -8,14 +8,15 @@ import (
 )
 
 // acquire begins a call. The error is [ErrAllTried], or that of a circuit breaker.
-func (v *view) acquire(q *Query, now time.Duration) (call Call, err error) {
-	// Usually most breakers are closed, and there is no need to look at each of them.
-	if 2*v.closedBreakers() > len(v.all) {
-		if call, err = v.acquireWithBreakers(q, now); err == nil {
+func (v *view) acquire(q *Query, now time.Duration) (Call, error) {
+	// Usually most breakers are closed, and there is no need to look at each of them. If that has
+	// changed since the view was published, the call continues below.
+	if 2*v.closedAtPublish() > len(v.all) {
+		if call, err := v.acquireWithBreakers(q, now); err == nil {
 			return call, nil
 		}
 	}
-	if v.ignoresBreakers() {
+	if v.hasTooManyOpenBreakers() {
 		if call, ok := v.acquireIgnoringBreakers(q, now); ok {
 			return call, nil
 		}
@@ -23,8 +24,8 @@ func (v *view) acquire(q *Query, now time.Duration) (call Call, err error) {
 	return v.acquireWithBreakers(q, now)
 }
 
-// closedBreakers returns how many circuit breakers were closed when the view was created.
-func (v *view) closedBreakers() int {
+// closedAtPublish returns how many circuit breakers were closed when the view was published.
+func (v *view) closedAtPublish() int {
 	if v.far == nil {
 		return len(v.near.endpoints)
 	}
@@ -100,7 +101,7 @@ func (s *session) breakerChanged(e *endpoint, event breaker.Event) {
 // such an endpoint because it has failed, so it would never be probed. The draw limits probes to the
 // share that round robin would give it.
 func (v *view) drawHalfOpen() *endpoint {
-	if v.closedBreakers() == len(v.all) {
+	if v.closedAtPublish() == len(v.all) {
 		return nil
 	}
 	if e := v.all[rand.IntN(len(v.all))]; e.breakerState() == breaker.HalfOpen {

@@ -119,19 +119,11 @@ func (c *candidates) acquireAmong(groups []group, q *Query, now time.Duration) (
 	for _, g := range groups {
 		call, err := g.acquire(q, now)
 		if err == nil {
-			call.lastResort = call.lastResort && !anyUsable(groups)
+			call.lastResort = call.lastResort && !slices.ContainsFunc(groups, group.hasUsableEndpoint)
 			return call, nil
 		}
 		if !errors.Is(err, ErrAllTried) {
 			rejection = err
-		}
-	}
-	// A retry that has tried a usable instance has better chances there than at an unreachable one.
-	if q.Tried.Len() == 0 || !anyUsable(groups) {
-		for _, g := range groups {
-			if call, ok := g.acquireIgnoringBreakers(q, now); ok {
-				return call, nil
-			}
 		}
 	}
 	return Call{}, c.noCandidate(rejection)

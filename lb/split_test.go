@@ -151,13 +151,21 @@ func TestPinnedCallLeavesOnlyAVersionThatIsNotRunning(t *testing.T) {
 	}
 }
 
-func TestOpenBreakersPassOnAShareOnlyWithoutConnections(t *testing.T) {
-	for noConnection, want := range map[bool]string{false: "b", true: "a"} {
+// A refused call goes to another version by its retry. If later calls went there at once, they would not notice that
+// the instance is back.
+func TestOpenBreakersPassOnAShareOnlyIfConnectionsTimeOut(t *testing.T) {
+	for name, test := range map[string]struct {
+		fail func(*lb.Call)
+		want string
+	}{
+		"broken":    {func(c *lb.Call) { c.Done(lb.Outcome{Err: errDown}) }, "b"},
+		"refused":   {func(c *lb.Call) { c.Done(lb.Outcome{Err: errDown, NoConnection: true}) }, "b"},
+		"timed out": {timeOut, "a"},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			reg := versioned(t, registry.Policy{Split: registry.Split{"b": 90, "c": 0}}, "a1", "b1", "c1")
 			s := payments(t, reg, lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1}))
-			call := awaitCallTo(t, s, "b1")
-			call.Done(lb.Outcome{Err: errDown, NoConnection: noConnection})
+			test.fail(new(awaitCallTo(t, s, "b1")))
 			synctest.Wait()
 
 			calls := map[string]int{}
@@ -165,16 +173,16 @@ func TestOpenBreakersPassOnAShareOnlyWithoutConnections(t *testing.T) {
 				call := acquire(t, s)
 				calls[call.Instance().Version()]++
 				if call.LastResort() {
-					t.Fatal("a call is a last resort although it can be retried at another version")
+					t.Fatalf("%s: a call is a last resort although it can be retried at another version", name)
 				}
 			}
-			if calls[want] < 150 || calls["c"] > 0 {
-				t.Errorf("without a connection: %t; the calls went to %v, want most for %s", noConnection, calls, want)
+			if calls[test.want] < 150 || calls["c"] > 0 {
+				t.Errorf("%s: the calls went to %v, want most for %s", name, calls, test.want)
 			}
 
 			time.Sleep(time.Minute)
 			if calls := countCalls(t, s, 200); calls["b1"] < 140 {
-				t.Errorf("after the recovery: %v", calls)
+				t.Errorf("%s: after the recovery: %v", name, calls)
 			}
 		})
 	}
@@ -182,9 +190,15 @@ func TestOpenBreakersPassOnAShareOnlyWithoutConnections(t *testing.T) {
 
 func TestStickyValueChoosesTheInstanceWithRendezvous(t *testing.T) {
 	reg := versioned(t, registry.Policy{Sticky: registry.Sticky{Cookie: "session"}}, "a1", "a2", "a3")
-	s := newBalancer(t, "rendezvous", lb.Local(reg)).Service("payments")
+	s := newBalancer(t, "rendezvous", lb.Local(reg), threeFailures).Service("payments")
 	used := map[string]bool{}
 	for session := range 50 {
+		if session == 25 { // A broken path opens all circuit breakers.
+			for range 100 {
+				call := acquire(t, s)
+				call.Done(lb.Outcome{Err: errDown})
+			}
+		}
 		ofSession := map[string]bool{}
 		for range 10 { // The calls keep waiting, as long polls do.
 			call, err := s.Acquire(t.Context(), lb.Query{Header: http.Header{"Cookie": {fmt.Sprint("session=", session)}}})

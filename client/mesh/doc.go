@@ -13,8 +13,8 @@
 // # Guarantees
 //
 //   - With the default options, a call that net/http alone would complete against a working
-//     instance gets the same response. The exception is the moment at which an instance returns
-//     whose connections have timed out: it gets one call at a time until it has accepted one.
+//     instance gets the same response. The exception is a service whose connections have timed out:
+//     each instance gets one call at a time until it has accepted a connection.
 //   - A request that an instance may have received is sent again only if its method is idempotent,
 //     or if the caller or the policy of the service allows it. By default, it is sent again at
 //     most once. A request that was not sent can go to another instance, whatever its method.

@@ -139,7 +139,7 @@ func (g *hedgeGroup) run() {
 	}
 }
 
-// addHedge starts the planned hedge, if the retry budget allows it.
+// addHedge starts the planned hedge, if the retries and the retry budget allow it.
 // It returns when the next one is due, or nil.
 func (g *hedgeGroup) addHedge() <-chan time.Time {
 	c := g.call
@@ -154,10 +154,12 @@ func (g *hedgeGroup) addHedge() <-chan time.Time {
 		c.service.budget.refund()
 		return nil
 	}
-	if g.forSlow {
-		c.retries.Add(1)
-	} else {
+	if !g.forSlow {
 		g.hedges++
+	} else if c.retries.Add(1) > int64(c.maxRetries) { // A resend has taken it just now.
+		t.discard()
+		c.service.budget.refund()
+		return nil
 	}
 	return g.launch(t)
 }

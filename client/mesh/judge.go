@@ -86,7 +86,7 @@ const minCallerTimeout = 400 * time.Millisecond
 
 // hasCallerTimedOut reports whether a cancellation before the response counts as a timeout. Only gRPC
 // tells a proxy the deadline of its caller. Other callers may just have closed a tab or ended a long
-// poll, so it counts only if the instance has responded to nothing in the meantime. If it never did, a
+// poll, so it counts only if the instance has responded to nothing in the meantime. Without this rule, a
 // service that hangs would seem to get no calls.
 func (t *try) hasCallerTimedOut() bool {
 	c := t.call

@@ -77,7 +77,8 @@ func (p *Pool) removeWaiter(w *waiter) bool {
 	return true
 }
 
-// dial opens a connection for a waiter. If that no longer waits, others can use the connection.
+// dial opens a connection for a waiter. If that no longer waits, the connection goes to another one;
+// see also [Pool.closeIfSpare].
 func (p *Pool) dial(w *waiter) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(w.ctx))
 	defer cancel()

@@ -17,47 +17,47 @@ import (
 //   - A silent instance is avoided, but probed with single calls.
 
 // probeBackoff is the pause before the next probe, as a multiple of how long the instance had been
-// silent at the last one. So a hung instance gets at most five probes in the first 30 s, and then one
-// for each [maxDownPause].
+// silent at the last one. So a hung instance gets about five probes in the first minute, and then one
+// for each [maxDownPause]. These probes have nothing to do with those of a circuit breaker.
 const probeBackoff = 3
 
-// waitingCalls tracks the calls of an endpoint until their responses. Streams are not among them.
-type waitingCalls struct {
+// pendingCalls tracks the calls of an endpoint until their responses. Streams are not among them.
+type pendingCalls struct {
 	starts []time.Duration // of the calls that wait, in ascending order
 
 	// Of the calls that have got a response, this is the one that began last.
 	newestStart, newestLatency time.Duration
 
 	// The calls that have begun since the last response, even if their callers have given up.
-	unanswered  int
-	first, last time.Duration // when they began
+	unanswered            int
+	firstStart, lastStart time.Duration
 }
 
-func (w *waitingCalls) add(start time.Duration) {
-	w.starts = slices.Insert(w.starts, w.countBefore(start), start)
-	if w.unanswered == 0 {
-		w.first = start
+func (p *pendingCalls) add(start time.Duration) {
+	p.starts = slices.Insert(p.starts, p.countBefore(start), start)
+	if p.unanswered == 0 {
+		p.firstStart = start
 	}
-	w.unanswered++
-	w.last = start
+	p.unanswered++
+	p.lastStart = start
 }
 
-func (w *waitingCalls) remove(start time.Duration) {
-	n := w.countBefore(start)
-	w.starts = slices.Delete(w.starts, n, n+1)
+func (p *pendingCalls) remove(start time.Duration) {
+	n := p.countBefore(start)
+	p.starts = slices.Delete(p.starts, n, n+1)
 }
 
 // countBefore returns how many of the waiting calls began before a time.
-func (w *waitingCalls) countBefore(t time.Duration) int {
-	n, _ := slices.BinarySearch(w.starts, t)
+func (p *pendingCalls) countBefore(t time.Duration) int {
+	n, _ := slices.BinarySearch(p.starts, t)
 	return n
 }
 
 // responded records the response to the call that began at start.
-func (w *waitingCalls) responded(start, now time.Duration) {
-	w.unanswered = 0
-	if start >= w.newestStart {
-		w.newestStart, w.newestLatency = start, now-start
+func (p *pendingCalls) responded(start, now time.Duration) {
+	p.unanswered = 0
+	if start >= p.newestStart {
+		p.newestStart, p.newestLatency = start, now-start
 	}
 }
 
@@ -65,24 +65,24 @@ func (w *waitingCalls) responded(start, now time.Duration) {
 func ordinaryTime(latency float64) time.Duration { return max(FairTime, hangTime(latency)) }
 
 // load returns how many of the waiting calls are load. latency is the usual one, in seconds.
-func (w *waitingCalls) load(now time.Duration, latency float64) int {
-	return len(w.starts) - w.countBefore(now-ordinaryTime(latency))
+func (p *pendingCalls) load(now time.Duration, latency float64) int {
+	return len(p.starts) - p.countBefore(now-ordinaryTime(latency))
 }
 
-// longRunningBefore returns the time before which a call must have begun to be long-running. It does
+// longRunningCutoff returns the time before which a call must have begun to be long-running. It does
 // not use the average latency: if long polls had raised that, they would keep it high for good.
-func (w *waitingCalls) longRunningBefore(now time.Duration) time.Duration {
-	return min(w.newestStart, now-ordinaryTime(w.newestLatency.Seconds()))
+func (p *pendingCalls) longRunningCutoff(now time.Duration) time.Duration {
+	return min(p.newestStart, now-ordinaryTime(p.newestLatency.Seconds()))
 }
 
-// isSilent reports whether the endpoint is silent. If so, it has been since w.first.
-func (w *waitingCalls) isSilent(now time.Duration) bool {
-	return w.unanswered > w.countBefore(w.longRunningBefore(now))
+// isSilent reports whether the endpoint is silent. If so, it has been since p.firstStart.
+func (p *pendingCalls) isSilent(now time.Duration) bool {
+	return p.unanswered > p.countBefore(p.longRunningCutoff(now))
 }
 
 // isDueForProbe reports whether the endpoint seems to hang, and has had no call for some time. latency
 // is its usual one, in seconds.
-func (w *waitingCalls) isDueForProbe(now time.Duration, latency float64) bool {
-	pause := min(probeBackoff*(w.last-w.first), maxDownPause)
-	return w.isSilent(now) && now-w.first > hangTime(latency) && now-w.last > pause
+func (p *pendingCalls) isDueForProbe(now time.Duration, latency float64) bool {
+	pause := min(probeBackoff*(p.lastStart-p.firstStart), maxDownPause)
+	return p.isSilent(now) && now-p.firstStart > hangTime(latency) && now-p.lastStart > pause
 }
