@@ -57,7 +57,8 @@ func (p *pendingCalls) countBefore(t time.Duration) int {
 func (p *pendingCalls) responded(start, now time.Duration) {
 	p.unanswered = 0
 	if start >= p.newestStart {
-		p.newestStart, p.newestLatency = start, now-start
+		p.newestStart = start
+		p.newestLatency = now - start
 	}
 }
 
