@@ -111,7 +111,7 @@ func TestAdaptiveIsNoWorseThanRoundRobin(t *testing.T) {
 			t.Logf("p90 with round robin: %v, with adaptive: %v", plain, runs)
 			// Nothing can beat round robin if all pages take the same time. Random choices need 2.5 times as long.
 			if best := slices.Min(runs); best > plain*5/2 {
-				t.Errorf("the p90 of adaptive is at least %v, want at most 2.5 times the %v of round robin", best, plain)
+				t.Errorf("the best p90 is %v, want at most 2.5 times the %v of round robin", best, plain)
 			}
 		})
 	}

@@ -200,8 +200,9 @@ func TestStickyValueChoosesTheInstanceWithRendezvous(t *testing.T) {
 			}
 		}
 		ofSession := map[string]bool{}
+		query := lb.Query{Header: http.Header{"Cookie": {fmt.Sprint("session=", session)}}}
 		for range 10 { // The calls keep waiting, as long polls do.
-			call, err := s.Acquire(t.Context(), lb.Query{Header: http.Header{"Cookie": {fmt.Sprint("session=", session)}}})
+			call, err := s.Acquire(t.Context(), query)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -125,12 +125,13 @@ func TestReportedResults(t *testing.T) {
 }
 
 func TestCallerThatLeavesALongPollIsNoFailure(t *testing.T) {
+	handler := func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/poll" {
+			<-r.Context().Done()
+		}
+	}
 	inVirtualTime(t, "", func(t *testing.T, s *testService, p *protocol) {
-		transport, source := s.reportingTransport(WithBase(s.serveInMemory(p, func(_ http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/poll" {
-				<-r.Context().Done()
-			}
-		})))
+		transport, source := s.reportingTransport(WithBase(s.serveInMemory(p, handler)))
 		ctx, leave := context.WithCancel(proxied.NewContext(t.Context(), new(proxied.Call)))
 		time.AfterFunc(time.Second, func() { callAndRead(transport, newRequest(t, "GET", "http://payments/", nil)) })
 		time.AfterFunc(2*time.Second, leave)

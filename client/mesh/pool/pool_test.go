@@ -95,7 +95,7 @@ func use(t *testing.T, p *Pool, need Need, duration time.Duration) {
 		t.Error(err)
 		return
 	}
-	_, _ = lease.RoundTrip(nil) //nolint:bodyclose // It has no body.
+	_, _ = lease.RoundTrip(nil)
 	time.Sleep(duration)
 	lease.Release()
 }
