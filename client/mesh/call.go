@@ -51,6 +51,8 @@ type call struct {
 	tries      int          // started tries, also those that were not sent
 	retries    atomic.Int64 // how often the request was sent again; hedges of [WithHedging] do not count
 	notRetried error        // what has prevented a retry; can be nil
+
+	needsNewConn bool // whether a retry stands in for a resend, and so must not reuse a connection
 }
 
 func newCall(t *Transport, s *service, req *http.Request) *call {
@@ -188,6 +190,10 @@ func (c *call) claimRetry(last *try) bool {
 		return c.tries < maxRefusedTries && c.body.takeBack()
 	case !last.sent: // That was no load for the service, so the retry is free, whatever the method.
 		return c.body.takeBack()
+	case last.leavesResend && c.retriesLeft() > 0: // Like a resend, this needs no budget.
+		c.retries.Add(1)
+		c.needsNewConn = true
+		return true
 	case last.picked.LastResort():
 		return false
 	case !c.idempotent, c.retriesLeft() <= 0:
@@ -207,7 +213,7 @@ func (c *call) claimRetry(last *try) bool {
 
 // cancelRetry is called if a retry was allowed, but has found no instance.
 func (c *call) cancelRetry(last *try, err error) {
-	if last.sent {
+	if last.sent && !last.leavesResend {
 		c.service.budget.refund()
 	}
 	if errors.Is(err, breaker.ErrOpen) {
@@ -236,12 +242,18 @@ func (c *call) claimResend(t *try, failure outcome.Outcome) bool {
 		return c.body.takeBack()
 
 	case failure.IsClosedWithoutResponse():
-		wasIdle := t.conn.Reused && !t.conn.Multiplexed()
-		if !wasIdle || !c.canResend() {
+		wasKeptAlive := t.conn.Reused && !t.conn.Multiplexed()
+		if !wasKeptAlive || !c.canResend() {
+			return false
+		}
+		t.pool.CloseIdle() // The instance may have closed them too.
+		// If no timeout explains the close, the instance may be dying. Its port accepts connections for
+		// a moment longer, so a resend would waste the only retry.
+		if !t.conn.WasIdle && c.retriesLeft() > 0 {
+			t.leavesResend = true
 			return false
 		}
 		t.resends++
-		t.pool.CloseIdle() // The instance may have closed them too.
 		// The instance may have got the request, so this counts as a retry. One is always allowed.
 		return c.retries.Add(1) <= int64(max(1, c.maxRetries))
 

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/client/mesh/pool"
 )
 
 func TestRetryOnAnotherInstance(t *testing.T) {
@@ -187,6 +189,28 @@ func TestRequestIsRepeatedOnceByDefault(t *testing.T) {
 	}
 	if _, err := s.client().Get("http://payments/"); err == nil || n.Load() != 2 {
 		t.Errorf("sent %d times, %v; want twice and an error", n.Load(), err)
+	}
+}
+
+// The port of a dying process accepts connections for a moment after its connections have closed.
+func TestOnlyRetryIsNotWastedOnADyingInstance(t *testing.T) {
+	for pause, wantStatus := range map[time.Duration]int{0: 200, 2 * pool.RecentFor: 204} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newServiceInMemory(t)
+			s.serveConns(func(c net.Conn) {
+				readRequest(c)
+				fmt.Fprint(c, "HTTP/1.1 204 No Content\r\n\r\n")
+				readRequest(c)
+			})
+			c := s.client(WithBudget(Budget{Share: -1, Floor: -1}))
+			get(t, c, 204, "")
+			s.serve(func(http.ResponseWriter, *http.Request) {})
+			get(t, c, 200, "")
+
+			// After a pause, the instance has probably only closed an idle connection, and keeps the call.
+			time.Sleep(pause)
+			get(t, c, wantStatus, "")
+		})
 	}
 }
 

@@ -41,6 +41,8 @@ type try struct {
 	sent    bool     // whether the instance may have received the request on the last connection
 	resends int
 
+	leavesResend bool // whether a retry at another instance is to stand in for a resend
+
 	// Set by the third step, or by a failure.
 	response     *http.Response  // can be nil
 	responseBody responseBody    // here to save an allocation
@@ -106,7 +108,7 @@ func (t *try) chooseInstance() (err error) {
 // need says which connections the try can use.
 func (t *try) need() pool.Need {
 	switch {
-	case t.resends > 0:
+	case t.resends > 0, t.call.needsNewConn:
 		return pool.Unused
 	case t.call.proxied != nil && !t.call.canResend():
 		return pool.Recent

@@ -50,6 +50,10 @@ type Lease struct {
 	// closed it without the client knowing yet.
 	Reused bool
 
+	// WasIdle is true if the connection was idle for longer than [RecentFor], so that a timeout for idle
+	// connections may have passed.
+	WasIdle bool
+
 	pool      *Pool
 	entry     *entry
 	responses int64 // of the connection when the lease began

@@ -94,6 +94,7 @@ func (p *Pool) take(need Need) (Lease, bool) {
 			}
 			lease := p.lease(e)
 			lease.Reused = true
+			lease.WasIdle = time.Since(e.idleSince) > RecentFor
 			return lease, true
 		}
 		if e.leases == 0 {
