@@ -123,21 +123,21 @@ func (e *endpoint) cost(now time.Duration, stream bool, maxLatency float64) floa
 	defer e.mu.Unlock()
 	latency, success, idle := min(max(e.latency, minLatency), maxLatency), e.success, now-e.measuredAt
 	load, silent := float64(e.pending.load(now, latency)+1), e.pending.isSilent(now)
+	// Latencies are measured when calls end, so an instance that hangs would keep its good latency
+	// and attract all clients. The longer the wait, the less likely is a response.
+	overdue := max(1, (now-e.pending.firstStart).Seconds()/latency)
 	if stream {
-		load = float64(e.inFlight.load(stream) + 1)
+		// A stream stays for long, so only an even spread matters. It is no probe either, so a silence
+		// must not keep it away after the callers have given up.
+		latency, load = 1, float64(e.inFlight.load(stream)+1)
+		silent = silent && len(e.pending.starts) > 0
 	}
 	switch {
-	case stream && (!silent || len(e.pending.starts) == 0):
-		// A stream is no probe and measures no latency. So an old latency must not attract it, and a
-		// silence must not keep it away after the callers have given up.
 	case silent && e.latency == 0:
 		return unknownLatency * load
 	case silent:
-		// Latencies are measured when calls end, so an instance that hangs would keep its good latency
-		// and attract all clients. The longer the wait, the less likely is a response.
-		ratio := max(1, (now-e.pending.firstStart).Seconds()/latency)
-		latency *= ratio * ratio * ratio
-	case idle > decayTime:
+		latency *= overdue * overdue * overdue
+	case idle > decayTime && !stream:
 		lifetime := latencyLifetime
 		if e.consecutiveFailures > 0 {
 			lifetime += lifetime / 2 // Trying a failing endpoint again is less urgent.

@@ -334,6 +334,25 @@ func TestAllInstancesGetCallsSoonAfterACommonOutage(t *testing.T) {
 	})
 }
 
+func TestStreamsAreSpreadRegardlessOfLatency(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "adaptive", instances(3))
+		callUntil(t, s, time.Now().Add(time.Second), func(id string) time.Duration {
+			return time.Duration(1+5*number(id)) * time.Millisecond
+		})
+		for range 30 {
+			if _, err := s.Acquire(t.Context(), lb.Query{Stream: true}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for id, e := range endpoints(s) {
+			if e.InFlight < 8 {
+				t.Errorf("%s has %d of 30 streams, want about 10", id, e.InFlight)
+			}
+		}
+	})
+}
+
 func TestCanceledCallDoesNotKeepStreamsAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "adaptive", instances(2))
