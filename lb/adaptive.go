@@ -37,8 +37,8 @@ const (
 
 	// maxLatencyRatio limits how much slower than the fastest of a sample an endpoint counts. Its
 	// latency may stem from one unusual request. So it gets calls again, and with them a new latency,
-	// before the queues of the others grow long.
-	maxLatencyRatio = 4
+	// before the queues of the others grow long. With 4, instances that really are slow got too many.
+	maxLatencyRatio = 8
 
 	// latencyLifetime is the time in which the latency of an endpoint without calls falls to a
 	// third.

@@ -334,6 +334,24 @@ func TestAllInstancesGetCallsSoonAfterACommonOutage(t *testing.T) {
 	})
 }
 
+// At night, no other call overtakes the long poll, so it counts as the latency of its instance.
+func TestOneSlowCallDoesNotLeaveABurstToTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, "adaptive", instances(2))
+		callUntil(t, s, time.Now().Add(time.Second), always(10*time.Millisecond))
+		poll := acquire(t, s)
+		time.Sleep(20 * time.Second)
+		poll.Done(lb.Outcome{})
+		callUntil(t, s, time.Now().Add(time.Millisecond), always(10*time.Millisecond))
+		for range 20 {
+			acquire(t, s)
+		}
+		if endpoints(s)[poll.Instance().ID].InFlight == 0 {
+			t.Error("the instance of the long poll has got none of 20 concurrent calls")
+		}
+	})
+}
+
 func TestStreamsAreSpreadRegardlessOfLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "adaptive", instances(3))
