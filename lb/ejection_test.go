@@ -93,6 +93,8 @@ func TestEjectedInstanceIsUsedIfAllOtherBreakersAreOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newService(t, "round-robin", instances(2), lb.WithEjection(lb.Ejection{}),
 			lb.WithBreaker(breaker.DefaultConfig()))
+		// Both get the same latency. Otherwise the one with a call that took no time would look far better.
+		callUntil(t, s, time.Now().Add(time.Second), always(10*time.Millisecond))
 		failCalls(t, s, "i0000", 5)
 		failCalls(t, s, "i0001", 10)
 		if n := callWithBadInstance(t, s, 100, "i0001", lb.Outcome{Err: errDown}); n > 5 {
