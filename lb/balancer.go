@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,8 +73,10 @@ func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry
 		return registry.Instance{}, AddCacheError(c.home.err, b.source, c.session.name)
 	}
 	groups := c.home.groupsFor(&Query{})
-	isRunning := func(g group) bool { return slices.ContainsFunc(g.all, (*endpoint).isReachable) }
-	g := groups[max(0, slices.IndexFunc(groups, isRunning))]
+	g := groups[0]
+	if n := slices.IndexFunc(groups, group.hasReachableEndpoint); n >= 0 {
+		g = groups[n]
+	}
 	e := g.pick(&Query{}, b.now())
 	if e == nil {
 		e = lowestCost(g.all, Query{}, b.now())
@@ -150,6 +153,9 @@ type Query struct {
 
 	sticky string // the sticky value of Header; Acquire sets it
 }
+
+// keyOrSticky returns what identifies the user of the call, or "".
+func (q *Query) keyOrSticky() string { return cmp.Or(q.Key, q.sticky) }
 
 // Tried is the set of instances that a call has already tried, so that a retry goes to another
 // instance. The zero value is empty. A Tried is not safe for concurrent use.

@@ -29,6 +29,10 @@ func (e *endpoint) isReachable() bool { return e.reachability.state.Load() == re
 // isUsable reports whether the instance accepts connections, and its circuit breaker is closed.
 func (e *endpoint) isUsable() bool { return e.isReachable() && e.breakerState() == breaker.Closed }
 
+func (v *view) hasReachableEndpoint() bool {
+	return slices.ContainsFunc(v.all, (*endpoint).isReachable)
+}
+
 func (v *view) hasUsableEndpoint() bool { return slices.ContainsFunc(v.all, (*endpoint).isUsable) }
 
 // hasTooManyOpenBreakers reports whether the circuit breakers are to be ignored.
@@ -70,7 +74,8 @@ func (v *view) acquireIgnoringBreakers(q *Query, now time.Duration) (Call, bool)
 // worst instance now. But a session keeps its instance. endpoints must not be empty.
 func pickIgnoringBreakers(endpoints []*endpoint, q *Query, now time.Duration) *endpoint {
 	s := endpoints[0].session
-	if hasKey := q.Key != "" || q.sticky != ""; hasKey && s.balancer.strategy.name == "rendezvous" {
+	keysChooseInstances := s.balancer.strategy.name == rendezvousName
+	if keysChooseInstances && q.keyOrSticky() != "" {
 		return newRendezvous(s, poolKey{}, endpoints).pick(*q, now)
 	}
 	return lowestCost(endpoints, *q, now)

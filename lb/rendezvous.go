@@ -8,6 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/rendezvous"
 )
 
+const rendezvousName = "rendezvous"
+
 // rendezvousHashing chooses the endpoint with the highest score for the key of a call. If an
 // endpoint comes or goes, only its own keys move. If an endpoint has more calls in flight than
 // maxKeyLoad allows, its keys move to the endpoint with the next highest score. The strategy
@@ -39,7 +41,8 @@ func (r *rendezvousHashing) pick(q Query, _ time.Duration) *endpoint {
 	if q.Key != "" {
 		hash = rendezvous.Hash(q.Key)
 	} else if q.sticky != "" {
-		hash, limit = rendezvous.Hash(q.sticky), math.MaxInt64
+		hash = rendezvous.Hash(q.sticky)
+		limit = math.MaxInt64
 	}
 	var best *endpoint
 	var bestScore uint64

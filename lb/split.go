@@ -106,7 +106,7 @@ func (c *candidates) acquire(selected *selection, q *Query, now time.Duration) (
 			call.pinned = true
 			return call, nil
 		}
-		if slices.ContainsFunc(pinned.all, (*endpoint).isReachable) {
+		if pinned.hasReachableEndpoint() {
 			return Call{}, c.noCandidate(err)
 		}
 	}
@@ -147,7 +147,7 @@ func (s *selection) groupsFor(q *Query) []group {
 		return s.groups
 	}
 	user := rand.Uint64()
-	if value := cmp.Or(q.Key, q.sticky); value != "" {
+	if value := q.keyOrSticky(); value != "" {
 		user = rendezvous.Hash(value)
 	}
 	groups := slices.Clone(s.groups)

@@ -22,7 +22,7 @@ var strategies = []strategy{
 	{"random", newRandom},
 	{"weighted", newWeighted},
 	{"least-connections", newLeastConnections},
-	{"rendezvous", newRendezvous},
+	{rendezvousName, newRendezvous},
 }
 
 // picker is a strategy for one list of endpoints. It is safe for concurrent use. If the call has

@@ -23,7 +23,6 @@ import (
 
 // picker chooses the connection of each call.
 type picker struct {
-	balancer *clientBalancer
 	resolver *serviceResolver
 	service  *lb.Service
 	policy   *registry.Policy           // can be nil
@@ -34,7 +33,6 @@ type picker struct {
 // newPicker returns a picker for the connections. The caller must hold b.mu.
 func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picker {
 	p := &picker{
-		balancer: b,
 		resolver: b.resolver,
 		service:  b.service,
 		policy:   b.policy,

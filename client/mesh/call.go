@@ -226,7 +226,7 @@ const maxResends = 3
 
 // claimResend decides whether a try sends its request again to the same instance, and counts that.
 // It does if probably only the connection has failed. So would a plain client, so a resend needs no
-// budget.
+// budget. If the instance may be dying instead, it leaves the resend to [call.claimRetry].
 func (c *call) claimResend(t *try, failure outcome.Outcome) bool {
 	switch {
 	case errors.Is(failure.Err, pool.ErrStale): // Nothing was sent.

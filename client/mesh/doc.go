@@ -20,7 +20,7 @@
 //     most once. A request that was not sent can go to another instance, whatever its method.
 //   - A retry goes to an instance that the call has not tried yet, if there is one.
 //   - The retries and hedges of a service stay within its budget, except for a request that is
-//     sent again because its idle connection was closed.
+//     sent again because a reused connection was closed.
 //   - If a retry is not possible or has no response, the caller gets the last response. It gets an
 //     error only if there was no response at all.
 //   - A call is a load for its instance until the response headers arrive. The instance also counts

@@ -94,7 +94,7 @@ func (p *Pool) take(need Need) (Lease, bool) {
 			}
 			lease := p.lease(e)
 			lease.Reused = true
-			lease.WasIdle = time.Since(e.idleSince) > RecentFor
+			lease.WasIdle = !e.isRecent()
 			return lease, true
 		}
 		if e.leases == 0 {
@@ -108,8 +108,10 @@ func (e *entry) satisfies(need Need) bool {
 	if need == Any || e.conn.Multiplexed() {
 		return true
 	}
-	return need == Recent && time.Since(e.idleSince) <= RecentFor
+	return need == Recent && e.isRecent()
 }
+
+func (e *entry) isRecent() bool { return time.Since(e.idleSince) <= RecentFor }
 
 // lease counts a request on a connection. The caller must hold p.mu.
 func (p *Pool) lease(e *entry) Lease {
