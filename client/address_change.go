@@ -68,7 +68,7 @@ func (w addressWatch) awaitChange(ctx context.Context, address string) (string, 
 	return "", ctx.Err()
 }
 
-// isCurrent sends nothing to the nodes. As in [sourceAddress], the first node that is not on
+// isCurrent sends nothing to the nodes. As in [Client.LocalAddress], the first node that is not on
 // loopback decides. So the answer does not depend on which node the client uses at the moment.
 // A loopback address is never current: only a node can tell if the cluster is still on loopback.
 func (w addressWatch) isCurrent(ctx context.Context, address string) bool {
@@ -101,7 +101,7 @@ func routesTo(ctx context.Context, node string) (sources []netip.Addr, complete 
 		return nil, false
 	}
 	for _, ip := range ips {
-		if source, err := routeToHost(ctx, ip, u.Port()); err == nil {
+		if source, err := apiclient.RouteTo(ctx, ip, u.Port()); err == nil {
 			sources = append(sources, source)
 		}
 	}

@@ -99,7 +99,7 @@ func New(config Config) (*Client, error) {
 		return nil, err
 	}
 	calls, err := apiclient.NewWith(apiclient.Options{
-		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true, Hedge: true,
+		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true,
 		Timeout: config.Timeout, TLS: config.TLSConfig, Transport: config.Transport, Logger: config.Logger,
 		Credentials: apiclient.Credentials{
 			Token: auth.Secret(config.Token), TokenFile: config.TokenFile, CAFile: config.CAFile, TLSDir: config.TLSDir,
@@ -151,8 +151,7 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Logger returns the logger of the configuration, or one that logs nothing.
-// Packages lb, mesh and grpcresolver use it.
+// Logger returns [Config.Logger] or its default. Packages lb, mesh and grpcresolver use it.
 func (c *Client) Logger() *slog.Logger { return c.config.Logger }
 
 // UsesTLS reports whether the client reaches the nodes with TLS, as a secure cluster requires.

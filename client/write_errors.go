@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"time"
@@ -16,14 +15,10 @@ import (
 
 // retry calls write until it succeeds or is refused, the credentials are refused, or ctx ends.
 func retry(ctx context.Context, write func(context.Context) error) error {
-	err := apiclient.Repeat(ctx, func() (bool, error) {
+	return apiclient.Repeat(ctx, func() (bool, error) {
 		err := write(ctx)
 		return !isRefused(err), err
 	})
-	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("%w; last error: %w", context.Cause(ctx), err)
-	}
-	return err
 }
 
 // jitter returns a random duration that differs from d by up to a tenth.

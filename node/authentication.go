@@ -55,7 +55,7 @@ func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, rea
 
 var (
 	errNoCredentials = fmt.Errorf(
-		"%w: this cluster is secure: send a token in the header Authorization: Bearer, or with --token-file",
+		"%w: this cluster is secure: a request needs a token (in the header Authorization: Bearer)",
 		api.ErrUnauthorized)
 	errUnknownToken = fmt.Errorf(
 		"%w: the token is wrong, or it was revoked; ask an operator for a new one",

@@ -33,18 +33,21 @@ const (
 )
 
 // Client sends calls to the nodes of one cluster. It sends writes to the leader first and asks
-// nodes that failed last. It is safe for concurrent use.
+// nodes that failed last. It hedges: while a node is unresponsive, a call also asks the next one.
+// It is safe for concurrent use.
 type Client struct {
 	endpoints   endpoints
 	refresher   refresher
 	session     session
 	credentials *credentials
+	outages     outageLog
 	userAgent   string
 	timeout     time.Duration
-	hedge       bool
+	hedge       bool // false for a pinned client
+	shortLived  bool
 	http        *http.Client
 	base        *http.Transport // has the settings for proxies and dials; nil if [Options.Transport] has another type
-	dialer      *dialer         // nil unless the client hedges and has its own transport
+	dialer      *dialer         // nil for a pinned or short-lived client, and with [Options.Transport]
 	open        context.Context // ends with Close
 	markClosed  func()
 	latencies   latencies
@@ -54,19 +57,20 @@ type Client struct {
 type Options struct {
 	Addresses []string // see [New]
 	Scatter   bool     // shuffle the addresses, so that many clients spread over the nodes
-	Pinned    bool     // use no other addresses; see [Client.Pin]
+	Pinned    bool     // use no other addresses, and do not hedge; see [Client.Pin]
 	Session   bool     // reads never show older data than the client has already seen, on any node
 
-	// Hedge is for the SDK: calls also ask the next node while one is unresponsive.
-	// See hedge.go and dial_backoff.go.
-	Hedge bool
+	// ShortLived is for a command that exits after a few calls. Such a client sends all calls to one
+	// node instead of sending writes to the leader, so the next command reads them at the same
+	// address. It has had no time to learn which nodes work, so it probes; see [Client.probeNodes].
+	ShortLived bool
 
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
 	TLS       *tls.Config       // for HTTPS, unless Transport is set
 	Transport http.RoundTripper // nil for a transport of its own
 
 	Credentials Credentials
-	Logger      *slog.Logger // gets refusals of the credentials, and changes of their files; may be nil
+	Logger      *slog.Logger // gets outages, refusals of the credentials, and changes of their files; may be nil
 }
 
 // New returns a client for the nodes at these addresses, which it asks in this order. An address is
@@ -103,8 +107,10 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		endpoints:   endpoints{pinned: o.Pinned, check: credentials.checkAddress},
 		refresher:   refresher{used: make(chan struct{}, 1), failed: make(chan struct{}, 1)},
 		session:     session{ordered: o.Session},
-		hedge:       o.Hedge,
+		hedge:       !o.Pinned,
+		shortLived:  o.ShortLived,
 		credentials: credentials,
+		outages:     outageLog{log: credentials.log},
 		userAgent:   userAgent(),
 		timeout:     cmp.Or(o.Timeout, defaultTimeout),
 		http: &http.Client{
@@ -141,7 +147,7 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		c.base, _ = o.Transport.(*http.Transport)
 		return c, nil
 	}
-	if o.Hedge {
+	if c.hedge && !c.shortLived {
 		c.dialer = &dialer{
 			connect:  (&net.Dialer{Timeout: sharedDialTimeout}).DialContext,
 			balancer: c.endpoints.mayBeBalancer(),
@@ -224,6 +230,7 @@ func (c *Client) roundTrip(
 	if errors.Is(err, api.ErrUnauthorized) && c.credentials.changedAfterRefusal(sent, err) && call.snapshot == nil {
 		return c.roundTripWith(ctx, c.credentials.current().token, node, call, read)
 	}
+	c.credentials.adviseIfMissing(err)
 	return header, err
 }
 
@@ -269,8 +276,12 @@ func (c *Client) roundTripWith(
 		err = c.nameProxy(r, readError(ctx, node, call, response))
 	}
 	if !errors.Is(context.Cause(ctx), errOvertaken) && (err == nil || !isNodeFailure(call, err)) {
-		c.endpoints.responded(node, response.Header.Get(api.HeaderLeader))
+		leader := response.Header.Get(api.HeaderLeader)
+		c.endpoints.responded(node, leader)
 		c.session.responded(call, required, response)
+		if leader != "" {
+			c.outages.recordRecovery(ctx)
+		}
 	}
 	return response.Header, err
 }

@@ -10,30 +10,28 @@ import (
 
 // GetCluster returns the members of the cluster and the state of Raft.
 func GetCluster() Call[api.Cluster] {
-	return Call[api.Cluster]{request{method: http.MethodGet, path: api.PathCluster}.throughLeader()}
+	return Call[api.Cluster]{read(api.PathCluster, nil).throughLeader()}
 }
 
 // getAddresses returns the addresses of the nodes. The node serves them from memory.
 // It is a background call, so it is not hedged.
 func getAddresses() Call[api.ClusterAddresses] {
 	query := url.Values{api.ParamAddresses: {"true"}}
-	r := request{method: http.MethodGet, path: api.PathCluster, query: query, timeout: localTimeout}
-	return Call[api.ClusterAddresses]{r}
+	return WithoutHedging(Call[api.ClusterAddresses]{read(api.PathCluster, query)})
 }
 
 // GetSelf describes the node with a name or Raft id.
 // If node is empty, it describes the node that responds.
 func GetSelf(node string) Call[api.Self] {
 	query := queryOf(map[string]string{api.ParamNode: node})
-	return Call[api.Self]{request{method: http.MethodGet, path: api.PathSelf, query: query, timeout: localTimeout}}
+	return Call[api.Self]{read(api.PathSelf, query)}
 }
 
 // GetDiagnosis makes a node measure its disk and contact the other nodes.
 // The node is given as for [GetSelf].
 func GetDiagnosis(node string) Call[api.Diagnosis] {
 	query := queryOf(map[string]string{api.ParamNode: node})
-	r := request{method: http.MethodGet, path: api.PathDiagnosis, query: query, timeout: 2 * localTimeout}
-	return Call[api.Diagnosis]{r}
+	return WithTimeout(WithoutHedging(Call[api.Diagnosis]{read(api.PathDiagnosis, query)}), 2*localTimeout)
 }
 
 // GetClusterEvents returns what happened to the cluster, the newest first. The parameters since and
@@ -43,8 +41,7 @@ func GetClusterEvents(since, until string, limit uint) Call[api.ClusterEventList
 	if limit > 0 {
 		query.Set(api.ParamLimit, strconv.FormatUint(uint64(limit), 10))
 	}
-	r := request{method: http.MethodGet, path: api.PathEvents, query: query, timeout: localTimeout}
-	return Call[api.ClusterEventList]{r}
+	return Call[api.ClusterEventList]{read(api.PathEvents, query)}
 }
 
 // InitCluster forms a new cluster of the nodes that wait for one.
@@ -72,8 +69,7 @@ func RemoveNode(node string, force bool) Call[api.RemoveNodeResponse] {
 
 // GetMe returns the name and the permissions of the caller.
 func GetMe() Call[api.Me] {
-	r := request{method: http.MethodGet, path: api.PathMe, timeout: localTimeout, hedgeDelay: localHedgeDelay}
-	return Call[api.Me]{r}
+	return Call[api.Me]{read(api.PathMe, nil)}
 }
 
 // CreateToken creates a token. If the outcome is unknown, the token may exist, but its secret is
@@ -85,7 +81,7 @@ func CreateToken(r api.CreateTokenRequest) Call[api.CreatedToken] {
 
 // ListTokens returns all tokens.
 func ListTokens() Call[api.TokenList] {
-	return Call[api.TokenList]{request{method: http.MethodGet, path: api.PathTokens, timeout: localTimeout}}
+	return Call[api.TokenList]{read(api.PathTokens, nil)}
 }
 
 // RevokeToken removes the token with an id.

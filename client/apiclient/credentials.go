@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 )
 
@@ -23,6 +24,13 @@ const (
 	EnvTokenFile = "MUSTER_TOKEN_FILE"
 	EnvCAFile    = "MUSTER_CA_FILE"
 	EnvTLSDir    = "MUSTER_TLS_DIR"
+)
+
+// Errors name the settings of [Credentials] by their fields in the SDK. The command line replaces
+// these names with its flags.
+const (
+	FieldTokenFile = "Config.TokenFile"
+	FieldCAFile    = "Config.CAFile"
 )
 
 // Credentials say who a client is, and which nodes it trusts. The zero value is for an insecure
@@ -136,6 +144,14 @@ func (c *credentials) changedAfterRefusal(refused credentialsVersion, refusal er
 		c.warning.Do(func() { c.log.Warn("a node does not accept the credentials of this client", "error", refusal) })
 	}
 	return false
+}
+
+// adviseIfMissing adds to a node's refusal of a client without credentials where they are configured.
+func (c *credentials) adviseIfMissing(err error) {
+	problem, ok := errors.AsType[*api.Problem](err)
+	if ok && problem.Code == api.CodeUnauthorized && c.source.isAnonymous() {
+		problem.Detail += "; set " + FieldTokenFile + " or " + EnvToken
+	}
 }
 
 // scheme returns the scheme of addresses that have none.

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// sharedDialTimeout is longer than dialTimeout, because a client that hedges does not wait for
-	// an unresponsive node.
+	// sharedDialTimeout is longer than dialTimeout, because later requests can use the connection,
+	// and the first is hedged.
 	sharedDialTimeout = 5 * time.Second
 
 	// The limit of a node's backoff is low, because a node that has started expects heartbeats
@@ -27,6 +27,10 @@ const (
 	maxDialBackoff = time.Second
 
 	maxDialPause = 10 * time.Second // see rule 4 of [dialer]
+
+	// hungDialTime is how long a dial holds back one to another node. An overloaded node refuses a
+	// handshake that has waited this long, so a node that is still silent is probably hung.
+	hungDialTime = 2 * time.Second
 
 	// quickResponseWindow is how long a response within localHedgeDelay shows that the cluster is
 	// not overloaded.
@@ -37,17 +41,17 @@ const (
 	balancerSpacing = 400 * time.Millisecond
 )
 
-// dialer makes the connections of all calls of a client. net/http alone starts a dial for each
-// request that finds no idle connection. When many clients do that, handshakes wait until the nodes
-// give up on them, and the cluster never recovers. So there are four rules:
+// dialer makes the connections of all calls of a long-lived client. net/http alone starts a dial for
+// each request that finds no idle connection. When many clients do that, handshakes wait until the
+// nodes give up on them, and the cluster never recovers. So there are four rules:
 //
 //  1. A node has one dial at a time, including its handshake.
 //     A load balancer gets a second one if the first hangs.
 //  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new
 //     connection fail immediately.
-//  3. With TLS, the whole client has one dial at a time, even to a load balancer. Before its first
-//     connection, a read may add a second, because the application waits for it and there is no
-//     cached data yet.
+//  3. With TLS, the whole client has one dial at a time, even to a load balancer. It adds a second
+//     when the first has taken hungDialTime, or immediately if the application has no usable data:
+//     for an urgent request, and for a read before the client's first connection.
 //  4. After a slow handshake, the client dials nothing for twice that time. The first response on
 //     that connection will be slow too, and a hedged try would only cost another handshake.
 //
@@ -184,13 +188,13 @@ func (d *dialer) overloadDelay(request *connRequest) time.Duration {
 	if time.Since(d.lastQuickResponse) < quickResponseWindow {
 		return 0
 	}
-	maxDials := 1
-	if request.isRead && !d.hasConnected {
-		maxDials = 2
-	}
+	lacksData := request.urgent || (request.isRead && !d.hasConnected)
 	wait := time.Until(d.pausedUntil)
-	if d.dialsInFlight >= maxDials {
+	switch {
+	case d.dialsInFlight > 1:
 		wait = untilWoken
+	case d.dialsInFlight == 1 && !lacksData:
+		wait = max(wait, hungDialTime-time.Since(d.lastDial))
 	}
 	return min(wait, time.Until(request.dialAnywayAt))
 }
@@ -231,6 +235,7 @@ func (d *dialer) wakeRequests() {
 type connRequest struct {
 	ctx          context.Context // ends with the request; that of a dial does not
 	isRead       bool
+	urgent       bool
 	dialAnywayAt time.Time   // when half of its remaining timeout has passed
 	waiting      atomic.Bool // it needs a connection now
 	connected    atomic.Bool // it has had one, so it may have been sent
@@ -248,7 +253,7 @@ func (c *Client) followConnection(
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline)
 	}
-	request = &connRequest{isRead: call.isRead(), dialAnywayAt: time.Now().Add(timeout / 2)}
+	request = &connRequest{isRead: call.isRead(), urgent: call.urgent, dialAnywayAt: time.Now().Add(timeout / 2)}
 	withRequest := context.WithValue(context.WithoutCancel(ctx), connRequestKey{}, request)
 	detached, cancel := context.WithCancelCause(withRequest)
 	request.ctx = detached

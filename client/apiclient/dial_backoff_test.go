@@ -26,7 +26,7 @@ type tlsNodes struct {
 }
 
 func startTLSNodes(t *testing.T, handshakeDelays ...time.Duration) *tlsNodes {
-	nodes, options := &tlsNodes{}, Options{Hedge: true, TLS: &tls.Config{InsecureSkipVerify: true}}
+	nodes, options := &tlsNodes{}, Options{TLS: &tls.Config{InsecureSkipVerify: true}}
 	for _, delay := range handshakeDelays {
 		server := &httptest.Server{
 			Listener: network.Listen(), Config: &http.Server{ErrorLog: log.New(io.Discard, "", 0)},
@@ -73,14 +73,42 @@ func (n *tlsNodes) write(t *testing.T, timeout time.Duration) error {
 	return err
 }
 
-func TestFirstWriteNeedsOneHandshakeInASlowCluster(t *testing.T) {
+func TestFirstWriteLimitsItsHandshakesInASlowCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := startTLSNodes(t, 6*time.Second, 6*time.Second, 6*time.Second)
-		nodes.responseDelay.Store(int64(3 * time.Second))
-		err := nodes.write(t, time.Minute)
-		time.Sleep(time.Minute)
-		if err != nil || nodes.dials.Load() != 1 {
-			t.Errorf("got %v after %d dials, want success after one", err, nodes.dials.Load())
+		// A node refuses a handshake that has waited for 2 s, so a longer one looks like a frozen node.
+		for handshake, want := range map[time.Duration]int32{1900 * time.Millisecond: 1, 6 * time.Second: 2} {
+			nodes := startTLSNodes(t, handshake, handshake, handshake)
+			nodes.responseDelay.Store(int64(3 * time.Second))
+			err := nodes.write(t, time.Minute)
+			time.Sleep(time.Minute)
+			if err != nil || nodes.dials.Load() != want {
+				t.Errorf("handshakes of %s: got %v after %d dials, want success after %d",
+					handshake, err, nodes.dials.Load(), want)
+			}
+		}
+	})
+}
+
+func TestFirstWriteGetsPastOneFrozenNodeQuickly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		err := startTLSNodes(t, time.Hour, 0, 0).write(t, time.Minute)
+		if took := time.Since(start); err != nil || took > 2*time.Second {
+			t.Errorf("got %v after %s, want success within 2 s", err, took)
+		}
+	})
+}
+
+// The client has no idle connection, and the handshake with the node of its watch hangs.
+func TestProbeOfAWatchDoesNotWaitForAHungDial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := startTLSNodes(t, time.Hour, 0, 0)
+		nodes.dialer.hasConnected = true
+		nodes.endpoints.setWatched(nodes.endpoints.configured[0])
+		start := time.Now()
+		probe, err := ProbeWatch(t.Context(), nodes.Client, "payments")
+		if took := time.Since(start); err != nil || !probe.NodeFailed || took > localHedgeDelay {
+			t.Errorf("got %+v, %v after %s, want a failed node after the hedge delay", probe, err, took)
 		}
 	})
 }

@@ -6,6 +6,9 @@
 // leader first and carry an idempotency key, so a retried write is applied only once. [Watch] and
 // [Watcher] read the event stream and continue it on another node.
 //
+// No call waits long for one unresponsive node: hedge.go has the rules for hedged tries, and
+// probe.go covers the calls that can't be hedged, and watches.
+//
 // A client with a session never reads older data than it has already seen, on any node. The client
 // caches nothing, and only dials and overtaken tries outlive their call. The caller runs
 // [KeepEndpointsFresh] to update the list of nodes.

@@ -19,8 +19,8 @@ const slowAfter = 500 * time.Millisecond
 
 // Do tries the nodes in order until one responds. All reads, and writes that have an idempotency
 // key, fail over after any node failure. Other calls fail over only if the failed node definitely
-// did not apply them. With [Options.Hedge], Do tries the next node without waiting for an
-// unresponsive node to time out.
+// did not apply them. Do hedges the former, so it does not wait for an unresponsive node to time
+// out.
 //
 // The error is a [*api.Problem] if a node returned one, or an [*UnreachableError] if no node was
 // reached. It is marked with [fault.Unknown] if a write may have been applied. Index, Cluster and
@@ -31,7 +31,13 @@ func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error
 }
 
 func doUntyped(ctx context.Context, c *Client, call request) (untypedResponse, error) {
-	response, _, err := sendToNodes(ctx, c, call, c.nodesFor(call))
+	start := time.Now()
+	nodes, err := c.probeNodes(ctx, call)
+	if err != nil {
+		return untypedResponse{}, err
+	}
+	response, _, err := sendToNodes(ctx, c, call, nodes)
+	c.outages.recordCall(ctx, call, start, err)
 	if err == nil || is[*api.Problem](err) {
 		concurrent.Notify(c.refresher.used) // only now, so that the refresh finds an idle connection
 	}
@@ -186,7 +192,7 @@ func (f *failover) recordLatency(last *nodeTry) {
 	case f.call.query.Has(api.ParamDrain): // The node waits on purpose.
 	case last.err == nil || !isNodeFailure(f.call, last.err):
 		c.latencies.responded(f.call.kind, took, last == f.first && len(f.running) > 0)
-		c.endpoints.stayAt(last.node, c.hedge && took > overloadLatency)
+		c.endpoints.stayAt(last.node, c.shortLived || took > overloadLatency)
 		c.dialer.responded(took)
 		// Refreshes from every client would add to an overload.
 		if last.err == nil && len(f.failed) > 0 && took <= overloadLatency {

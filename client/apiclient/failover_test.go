@@ -209,12 +209,14 @@ func TestProblemIsPreferredToConnectionErrors(t *testing.T) {
 
 func TestContextDeadlineIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := serve(t, unresponsive), serve(t, respondOK)
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		first, second := serve(t, unresponsive), serve(t, unresponsive)
+		const timeout = 50 * time.Millisecond
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
+		start := time.Now()
 		_, err := Do(ctx, client(t, first.url, second.url), ListServices(Query{}))
-		if !errors.Is(err, fault.ErrTimeout) || second.asked.Load() != 0 {
-			t.Errorf("%v; the second node was asked %d times", err, second.asked.Load())
+		if !errors.Is(err, fault.ErrTimeout) || time.Since(start) != timeout {
+			t.Errorf("got %v after %s, want a timeout after %s", err, time.Since(start), timeout)
 		}
 	})
 }
@@ -311,7 +313,7 @@ func TestRetryReportsTheProblemInsteadOfTheLastTimeout(t *testing.T) {
 func TestHedgedWriteLeavesAnUnresponsiveNodeBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := serve(t, unresponsive), serve(t, respondOK)
-		c, began := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true}), time.Now()
+		c, began := clientWith(t, Options{Addresses: []string{first.url, second.url}}), time.Now()
 		for range 3 {
 			do(t, c, Deregister("payments", "p1", 0))
 		}
@@ -326,7 +328,7 @@ func TestWriteIsHedgedSoonerAfterAQuickResponse(t *testing.T) {
 	for latency, want := range map[time.Duration]time.Duration{0: failoverHedgeDelay, quickLatency: leaderHedgeDelay} {
 		synctest.Test(t, func(t *testing.T) {
 			first, second := serve(t, unresponsive), serve(t, respondOK)
-			c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true})
+			c := clientWith(t, Options{Addresses: []string{first.url, second.url}})
 			c.latencies.responded(heartbeat, latency, false)
 
 			began := time.Now()
@@ -341,7 +343,7 @@ func TestWriteIsHedgedSoonerAfterAQuickResponse(t *testing.T) {
 func TestDrainIsNotHedgedWhileTheNodeMayWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := serve(t, unresponsive), serve(t, respondOK)
-		c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true})
+		c := clientWith(t, Options{Addresses: []string{first.url, second.url}})
 		c.latencies.responded(heartbeat, 0, false)
 
 		const drain = time.Second
@@ -356,7 +358,7 @@ func TestDrainIsNotHedgedWhileTheNodeMayWait(t *testing.T) {
 func TestWritesWithoutKeyAreNotHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := serve(t, unresponsive), serve(t, respondOK)
-		c := clientWith(t, Options{Addresses: []string{first.url, second.url}, Hedge: true})
+		c := clientWith(t, Options{Addresses: []string{first.url, second.url}})
 		if _, err := Do(t.Context(), c, RemoveNode("n2", false)); !fault.IsUnknown(err) ||
 			first.asked.Load()+second.asked.Load() != 1 {
 			t.Errorf("got %v, want an unknown outcome after one request", err)
@@ -368,7 +370,7 @@ func TestWritesWithoutKeyAreNotHedged(t *testing.T) {
 func TestRefusalOfANodeDoesNotDecideAHedgedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		addresses := []string{serve(t, unresponsive).url, serve(t, failing(api.CodeUnauthorized, api.NotApplied)).url}
-		_, err := Do(t.Context(), clientWith(t, Options{Addresses: addresses, Hedge: true}),
+		_, err := Do(t.Context(), clientWith(t, Options{Addresses: addresses}),
 			Deregister("payments", "p1", 0))
 		if api.ErrorCode(err) != api.CodeUnauthorized || !fault.IsUnknown(err) {
 			t.Errorf("got %v, want unauthorized with an unknown outcome", err)
@@ -396,7 +398,7 @@ func TestOneNodeIsAskedAgainAfterHalfOfTheTime(t *testing.T) {
 			},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			if _, err := Do(ctx, clientWith(t, Options{Addresses: addresses, Hedge: true}),
+			if _, err := Do(ctx, clientWith(t, Options{Addresses: addresses}),
 				Deregister("payments", "p1", 0)); err != nil {
 				t.Errorf("%s: %v, want success", name, err)
 			}

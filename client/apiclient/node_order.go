@@ -22,6 +22,7 @@ const (
 // endpoint is a node that the client can ask.
 type endpoint struct {
 	url          *url.URL
+	respondedAt  time.Time
 	failing      bool // since its last response
 	penalties    backoff.Backoff
 	penaltyUntil time.Time
@@ -108,13 +109,28 @@ func (e *endpoints) setWatched(n *endpoint) {
 	e.watched = n
 }
 
-// stayAt sends all calls to the node of the last response, if that was slow. The client has a
-// connection to it, and an overloaded cluster can't afford more handshakes.
-func (e *endpoints) stayAt(n *endpoint, slow bool) {
+// watchedIsFailing reports whether the node of the last watch has failed since its last response.
+func (e *endpoints) watchedIsFailing() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.watched != nil && e.watched.failing
+}
+
+// respondedWithin reports whether a node has responded within a time, and has not failed since.
+func (e *endpoints) respondedWithin(n *endpoint, d time.Duration) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return !n.failing && time.Since(n.respondedAt) < d
+}
+
+// stayAt decides whether all calls go to the node of the last response. They do for a short-lived
+// client, and after a slow response: the client has a connection to that node, and an overloaded
+// cluster can't afford more handshakes.
+func (e *endpoints) stayAt(n *endpoint, stay bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.stay = nil
-	if slow {
+	if stay {
 		e.stay = n
 	}
 }
@@ -152,6 +168,7 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 	defer e.mu.Unlock()
 	for _, n := range e.all() {
 		if n.url == node {
+			n.respondedAt = time.Now()
 			n.failing = false
 			n.unproven = false
 		}

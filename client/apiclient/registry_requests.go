@@ -42,14 +42,8 @@ func (q Query) values() url.Values {
 }
 
 func (q Query) read(path string) request {
-	r := request{
-		method:      http.MethodGet,
-		path:        path,
-		query:       q.values(),
-		timeout:     localTimeout,
-		hedgeDelay:  localHedgeDelay,
-		sessionRead: true,
-	}
+	r := read(path, q.values())
+	r.sessionRead = true
 	if q.Linearizable {
 		return r.throughLeader()
 	}
@@ -116,7 +110,7 @@ func (q TransitionQuery) read(path string) request {
 // name is empty.
 func ListCalls(service string, window time.Duration) Call[api.CallList] {
 	query := queryOf(map[string]string{api.ParamService: service, api.ParamWindow: window.String()})
-	return Call[api.CallList]{request{method: http.MethodGet, path: api.PathCalls, query: query, timeout: localTimeout}}
+	return Call[api.CallList]{read(api.PathCalls, query)}
 }
 
 // ReportCalls sends call reports without heartbeats.

@@ -103,6 +103,7 @@ type request struct {
 	kind       callKind
 	prefer     preference    // see [Client.nodesFor]
 	hedgeDelay time.Duration // see [localHedgeDelay]; 0 if the call is not hedged
+	urgent     bool          // calls of the application fail until it returns; see rule 3 of [dialer]
 
 	snapshot     io.Reader // uploaded in place of body; can be nil
 	snapshotSize int64     // bytes
@@ -189,6 +190,11 @@ func queryOf(parameters map[string]string) url.Values {
 		}
 	}
 	return query
+}
+
+// read returns a read that a node serves without the leader.
+func read(path string, query url.Values) request {
+	return request{method: http.MethodGet, path: path, query: query, timeout: localTimeout, hedgeDelay: localHedgeDelay}
 }
 
 // write returns a write to the replicated state. Its idempotency key ensures that it is applied

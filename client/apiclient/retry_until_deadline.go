@@ -3,6 +3,7 @@ package apiclient
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"time"
 
@@ -60,7 +61,8 @@ func retryUntyped(ctx context.Context, c *Client, call request) (untypedResponse
 }
 
 // Repeat calls try with growing delays until it succeeds or wants no retry, the credentials are
-// refused, or ctx ends. The outcome of the error is unknown if that of any try was.
+// refused, or ctx ends. In the last case, the error matches both the cause of that and the error of
+// the last try. The outcome of the error is unknown if that of any try was.
 func Repeat(ctx context.Context, try func() (retry bool, err error)) error {
 	delays := backoff.New(minRetryDelay, maxRetryDelay)
 	var last error
@@ -76,8 +78,12 @@ func Repeat(ctx context.Context, try func() (retry bool, err error)) error {
 		if unknown = unknown || fault.IsUnknown(err); unknown && !fault.IsUnknown(last) {
 			last = fault.Unknown(last)
 		}
-		if !retry || errors.Is(err, api.ErrUnauthorized) || !delays.Wait(ctx) {
-			return last
+		if retry && !errors.Is(err, api.ErrUnauthorized) && delays.Wait(ctx) {
+			continue
 		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("%w; last error: %w", context.Cause(ctx), last)
+		}
+		return last
 	}
 }

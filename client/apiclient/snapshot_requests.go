@@ -22,6 +22,10 @@ func SaveSnapshot(
 	ctx context.Context, c *Client, stale bool, idleTimeout time.Duration, save func(snapshot io.Reader) error,
 ) error {
 	call := saveRequest(stale)
+	nodes, err := c.probeNodes(ctx, call)
+	if err != nil {
+		return err
+	}
 	var saveErr error // The call is not hedged, so its tries never overlap.
 	try := func(ctx context.Context, node *endpoint) (untypedResponse, error) {
 		ctx, idle := newIdleTimer(ctx, call.timeout)
@@ -40,14 +44,16 @@ func SaveSnapshot(
 		})
 		return untypedResponse{}, err
 	}
-	if _, _, err := tryNodes(ctx, c, call, c.nodesFor(call), try); err != nil {
+	if _, _, err := tryNodes(ctx, c, call, nodes, try); err != nil {
 		return err
 	}
 	return saveErr
 }
 
 func saveRequest(stale bool) request {
-	call := request{method: http.MethodGet, path: api.PathSnapshot, accept: api.TypeSnapshot, timeout: leaderTimeout}
+	call := read(api.PathSnapshot, nil).throughLeader()
+	call.accept = api.TypeSnapshot
+	call.hedgeDelay = 0
 	if stale {
 		call.query = url.Values{api.ParamStale: {"true"}}
 	}
@@ -61,6 +67,10 @@ func RestoreSnapshot(
 ) (Response[api.RestoreResponse], error) {
 	call := untyped(Call[api.RestoreResponse]{restoreRequest(tokens)})
 	call.snapshotSize = size
+	nodes, err := c.probeNodes(ctx, call)
+	if err != nil {
+		return Response[api.RestoreResponse]{}, err
+	}
 	try := func(ctx context.Context, node *endpoint) (untypedResponse, error) {
 		ctx, idle := newIdleTimer(ctx, idleTimeout)
 		defer idle.stop()
@@ -75,13 +85,15 @@ func RestoreSnapshot(
 		})
 		return exchange(ctx, c, node.url, call)
 	}
-	response, _, err := tryNodes(ctx, c, call, c.nodesFor(call), try)
+	response, _, err := tryNodes(ctx, c, call, nodes, try)
 	return typed[api.RestoreResponse](response), err
 }
 
 func restoreRequest(tokens string) request {
-	query := queryOf(map[string]string{api.ParamTokens: tokens})
-	return request{method: http.MethodPut, path: api.PathSnapshot, query: query, timeout: restoreTimeout}
+	call := writeWithoutKey(http.MethodPut, api.PathSnapshot, nil)
+	call.query = queryOf(map[string]string{api.ParamTokens: tokens})
+	call.timeout = restoreTimeout
+	return call
 }
 
 // idleTimer cancels a context after a time without progress, with [fault.ErrTimeout] as the cause.

@@ -154,14 +154,14 @@ func (e *TLSError) Unwrap() error { return e.Err }
 
 var errPlainHTTP = &TLSError{
 	Err:    errors.New("the node requires TLS"),
-	Advice: "use https:// with --ca-file, and a token or --tls-dir",
+	Advice: "use https://, and give the ca.crt of the cluster with " + FieldCAFile + " or " + EnvCAFile,
 }
 
 // explainTLS returns a [TLSError] for the usual errors of TLS, and otherwise the error itself.
 func explainTLS(err error) error {
 	switch alert, _ := errors.AsType[*net.OpError](err); {
 	case is[x509.UnknownAuthorityError](err):
-		return &TLSError{err, "give the ca.crt of the cluster with --ca-file or " + EnvCAFile}
+		return &TLSError{err, "give the ca.crt of the cluster with " + FieldCAFile + " or " + EnvCAFile}
 	case is[x509.HostnameError](err):
 		return &TLSError{err, "use a name that the certificate has, or add this one with 'muster tls issue'"}
 	case is[x509.CertificateInvalidError](err):

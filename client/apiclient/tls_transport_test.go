@@ -45,6 +45,7 @@ func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 	newClient := func(address string) *Client {
 		c, err := NewWith(Options{
 			Addresses: []string{address}, Credentials: Credentials{Token: "secret", CAFile: pki + "/ca.crt"},
+			ShortLived: true, // so that a failed handshake starts no backoff
 		})
 		if err != nil {
 			t.Fatal(err)

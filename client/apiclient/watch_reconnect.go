@@ -105,12 +105,10 @@ func (w WatchRequest) request(after Position) request {
 // probe returns a read that shows whether a node can serve the watch.
 // A maxStale of 0 accepts a state of any age.
 func (w WatchRequest) probe(maxStale time.Duration) Call[struct{}] {
-	query := Query{Status: registry.StatusAny, MaxStale: maxStale}
 	if w.All {
-		return Call[struct{}]{ListServices(query).request}
+		return Call[struct{}]{ListServices(Query{MaxStale: maxStale}).request}
 	}
-	service := w.Names()[0]
-	return Call[struct{}]{query.read(api.PathService(service))}
+	return Call[struct{}]{serviceIndexRequest(w.Names()[0], maxStale)}
 }
 
 // Watcher reads the event stream of one node after the other. It is the reconnect loop of the SDK

@@ -35,8 +35,12 @@ func TestExitStatusOfProblems(t *testing.T) {
 	} {
 		t.Run(string(code), func(t *testing.T) {
 			addr := serveProblem(t, api.NewProblem(code, "the detail"))
-			run(t, addr, "discover payments").wantError(want, "muster: the detail\n")
-			run(t, addr, "deregister payments p1").wantError(want, "muster: the detail\n")
+			message := "muster: the detail\n"
+			if code == api.CodeUnauthorized {
+				message = "muster: the detail; set --token-file or MUSTER_TOKEN\n"
+			}
+			run(t, addr, "discover payments").wantError(want, message)
+			run(t, addr, "deregister payments p1").wantError(want, message)
 		})
 	}
 	p := api.NewProblem(api.CodeNoLeader, "no leader any more (it is unknown whether the write was applied)")

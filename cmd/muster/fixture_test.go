@@ -324,11 +324,19 @@ func newLog(t *testing.T) *memlog.Log {
 
 func serveNode(t *testing.T, m *memlog.Member) *httptest.Server {
 	t.Helper()
+	s := newNodeServer(t, m)
+	s.Start()
+	return s
+}
+
+// newNodeServer returns a server that has not started. Like a frozen node, it accepts connections.
+func newNodeServer(t *testing.T, m *memlog.Member) *httptest.Server {
+	t.Helper()
 	front, err := http.New(http.Config{Node: m.Node})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := httptest.NewServer(front.Handler())
+	s := httptest.NewUnstartedServer(front.Handler())
 	t.Cleanup(s.Close)
 	return s
 }

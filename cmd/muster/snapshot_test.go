@@ -151,7 +151,10 @@ func TestFailedSaveKeepsOldFile(t *testing.T) {
 	noLeader := serveProblem(t, api.NewProblem(api.CodeNoLeader, "there is no leader"))
 	run(t, noLeader, "snapshot save "+path).wantError(exitNoLeader, "there is no leader")
 	run(t, unusedAddress(t), "snapshot save "+path).wantError(exitUnreachable, "connection refused")
-	incomplete := serveHandler(t, func(w nethttp.ResponseWriter, _ *nethttp.Request) {
+	incomplete := serveHandler(t, func(w nethttp.ResponseWriter, r *nethttp.Request) {
+		if r.URL.Path != api.PathSnapshot {
+			return
+		}
 		w.Header().Set("Content-Length", strconv.Itoa(len(before)))
 		_, _ = w.Write(before[:len(before)/2])
 	})

@@ -42,14 +42,16 @@ data:
 func TestWatchContinuesOnNextNode(t *testing.T) {
 	log := newLog(t)
 	leader, follower := log.Join("n1", ""), log.Join("n2", "")
-	first, second := serveNode(t, follower), serveNode(t, leader)
+	first := serveNode(t, follower)
+	second := newNodeServer(t, leader) // It starts later, because the watch tries the addresses in a random order.
 	const register = "register payments --address 10.0.0.7 --port 80 --id "
 	run(t, first.URL, register+"p1").wantSuccess()
-	w := start(t, first.URL+","+second.URL, "watch payments")
+	w := start(t, first.URL+","+second.Listener.Addr().String(), "watch payments")
 	want := `CHANGE   SERVICE   ID  ADDRESS      STATUS   TAGS
 present  payments  p1  10.0.0.7:80  healthy  -
 `
 	w.stdout.waitForAll(t, want)
+	second.Start()
 	follower.Pause()
 	run(t, second.URL, register+"p2").wantSuccess()
 	first.CloseClientConnections()

@@ -58,7 +58,6 @@ func (p *Program) Complete(cmd *cobra.Command, find func(context.Context, *apicl
 	if err != nil {
 		return nil
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
 	return find(ctx, client)

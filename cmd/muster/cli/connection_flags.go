@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -20,12 +23,18 @@ type ConnectionFlags struct {
 	Timeout time.Duration // for a request, including retries
 
 	Credentials apiclient.Credentials
+
+	longRunning bool         // see [ConnectionFlags.SetLongRunning]
+	log         *slog.Logger // can be nil
+
+	mu     sync.Mutex
+	client *apiclient.Client // nil until a command needs it
 }
 
 func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
 	c.Format = Choice{Value: FormatTable, Allowed: []string{FormatTable, FormatJSON, FormatYAML}}
 	flags.StringSliceVar(&c.Addr, "addr", []string{apiclient.DefaultAddr},
-		"addresses of nodes or load balancers, tried in this order; HTTPS with --ca-file or --tls-dir")
+		"addresses of nodes or load balancers; HTTPS with --ca-file or --tls-dir")
 	flags.VarP(&c.Format, "format", "o", "output format")
 	flags.DurationVar(&c.Timeout, "timeout", 30*time.Second, "time limit for the request, including retries")
 	flags.StringVar(&c.Credentials.TokenFile, "token-file", "",
@@ -34,34 +43,75 @@ func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&c.Credentials.TLSDir, "tls-dir", "", "directory with the certificate of an operator, and ca.crt")
 }
 
-// Client returns a client for single requests. The caller must close it.
+// SetLongRunning marks a command that runs until it is stopped. Many machines run such a command with
+// the same addresses, so its client tries them in a random order, and one node does not get all the
+// load. Call it before [ConnectionFlags.Client]. The client logs to log, which may be nil.
+func (c *ConnectionFlags) SetLongRunning(log *slog.Logger) {
+	c.longRunning = true
+	c.log = log
+}
+
+// Client returns the API client of the command, and creates it at the first call. All requests share
+// it, so a node that hangs delays only the first. [Program.Run] closes it. Client is safe for concurrent
+// use.
 func (c *ConnectionFlags) Client() (*apiclient.Client, error) {
-	client, err := apiclient.NewWith(apiclient.Options{Addresses: c.Addr, Credentials: c.Credentials})
-	if err != nil {
-		return nil, c.Explain(err)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.client != nil {
+		return c.client, nil
 	}
+	client, err := apiclient.NewWith(apiclient.Options{
+		Addresses:   c.Addr,
+		Credentials: c.Credentials,
+		Scatter:     c.longRunning,
+		ShortLived:  !c.longRunning,
+		Logger:      c.log,
+	})
+	if err != nil {
+		return nil, c.explain(err)
+	}
+	c.client = client
 	return client, nil
 }
 
-// HedgingClient is like [ConnectionFlags.Client], but soon asks another node if one does not respond.
-func (c *ConnectionFlags) HedgingClient() (*apiclient.Client, error) {
-	return apiclient.NewWith(apiclient.Options{Addresses: c.Addr, Credentials: c.Credentials, Hedge: true})
+// Close closes the connections of the API client. A later call of [ConnectionFlags.Client] creates a
+// new one.
+func (c *ConnectionFlags) Close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.client != nil {
+		c.client.Close()
+		c.client = nil
+	}
 }
 
-// SDKClient returns a client with the nodes and credentials of the flags, and the other settings of
-// config. The caller must close it.
+// SDKClient returns a client for a long-running command, with the nodes and credentials of the flags,
+// and the other settings of config. Without a logger there, it logs nothing. The caller must close it.
 func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error) {
 	config.Addrs = c.Addr
-	config.InOrder = true
 	config.Token = string(c.Credentials.Token)
 	config.TokenFile = c.Credentials.TokenFile
 	config.CAFile = c.Credentials.CAFile
 	config.TLSDir = c.Credentials.TLSDir
+	config.Logger = cmp.Or(config.Logger, slog.New(slog.DiscardHandler))
 	sdk, err := client.New(config)
 	if err != nil {
-		return nil, c.Explain(err)
+		return nil, c.explain(err)
 	}
 	return sdk, nil
+}
+
+// LocalAddress is [client.Client.LocalAddress] for a command without an SDK client.
+func (c *ConnectionFlags) LocalAddress(ctx context.Context) (string, error) {
+	client, err := c.Client()
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	return apiclient.LocalAddress(ctx, c.Addr, func(ctx context.Context) ([]string, error) {
+		return apiclient.AdvertisedAddresses(ctx, client)
+	})
 }
 
 // AccessCheckTimeout limits how long a registry that does not respond delays the first message of a
@@ -72,11 +122,10 @@ const AccessCheckTimeout = time.Second
 // the registration of the services. A registry that is down is no error. The check continues after
 // ctx has ended, so that even a short run reports the cause.
 func (c *ConnectionFlags) CheckAccess(ctx context.Context, services ...string) error {
-	client, err := c.HedgingClient()
+	client, err := c.Client()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), AccessCheckTimeout)
 	defer cancel()
 	me, err := apiclient.Do(ctx, client, apiclient.GetMe())
@@ -91,9 +140,9 @@ func (c *ConnectionFlags) CheckAccess(ctx context.Context, services ...string) e
 	return nil
 }
 
-// Explain returns the usage error for flags from which no client could be created.
+// explain returns the usage error for flags from which no client could be created.
 // It names --addr if that is wrong.
-func (c *ConnectionFlags) Explain(err error) error {
+func (c *ConnectionFlags) explain(err error) error {
 	for _, address := range c.Addr {
 		if _, err := apiclient.ParseAddress(address); err != nil {
 			return Usagef("--addr: %w", err)

@@ -52,7 +52,6 @@ func (p *Program) WithService(ctx context.Context, name string, use func(Service
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
 	defer cancel()
 	p.Connection.Timeout += PolicyDrain

@@ -36,6 +36,7 @@ func (p *Program) Run(ctx context.Context, root *cobra.Command, args []string) i
 	root.SetOut(p.Stdout)
 	root.SetErr(p.Stderr)
 	defer p.flushOutput()
+	defer p.Connection.Close()
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return ExitOK

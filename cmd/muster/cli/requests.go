@@ -8,13 +8,12 @@ import (
 	"github.com/musterhq/muster/client/apiclient"
 )
 
-// WithClient calls use with a client for the common flags, and closes the client afterwards.
+// WithClient calls use with the result of [ConnectionFlags.Client].
 func (p *Program) WithClient(use func(*apiclient.Client) error) error {
 	client, err := p.Connection.Client()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	return use(client)
 }
 
@@ -24,7 +23,6 @@ func Fetch[T any](ctx context.Context, c *ConnectionFlags, call apiclient.Call[T
 	if err != nil {
 		return body, err
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	response, err := apiclient.Do(ctx, client, call)

@@ -62,11 +62,11 @@ less often in a large registry.`,
 // watchCalls prints the calls until ctx ends. After the first response, it continues if a request
 // fails.
 func watchCalls(ctx context.Context, p *cli.Program, call apiclient.Call[api.CallList], service string) error {
+	p.Connection.SetLongRunning(nil)
 	client, err := p.Connection.Client()
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	ctx, stop := cli.UntilClosed(ctx, p.Stdout)
 	defer stop()
 	for first := true; first || concurrent.Sleep(ctx, callsInterval); first = false {

@@ -37,7 +37,6 @@ func runDoctor(ctx context.Context, p *cli.Program) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
 	defer cancel()
 	report, err := doctor.Run(ctx, client, p.Connection.Addr)

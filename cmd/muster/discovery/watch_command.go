@@ -49,6 +49,7 @@ node without missing a change.
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request := apiclient.WatchRequest{Services: args, All: all, Query: q.query()}
+			p.Connection.SetLongRunning(nil)
 			return p.WithClient(func(c *apiclient.Client) error { return printChanges(cmd.Context(), p, c, request) })
 		},
 	}

@@ -59,7 +59,6 @@ only that command ends the enforcement.`,
 			if err != nil {
 				return err
 			}
-			defer client.Close()
 			ctx, cancel := context.WithTimeout(cmd.Context(), p.Connection.Timeout)
 			defer cancel()
 			options.CheckAccess = func(service string, old, next *registry.Access) error {

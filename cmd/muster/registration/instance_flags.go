@@ -106,18 +106,11 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 
 // setAddress sets an empty address to the default of --address.
 // That may need a response from a node.
-func setAddress(ctx context.Context, p *cli.Program, address *string) error {
+func setAddress(ctx context.Context, p *cli.Program, address *string) (err error) {
 	if *address != "" {
 		return nil
 	}
-	sdk, err := p.Connection.SDKClient(client.Config{})
-	if err != nil {
-		return err
-	}
-	defer func() { _ = sdk.Close() }()
-	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
-	defer cancel()
-	if *address, err = sdk.LocalAddress(ctx); err != nil {
+	if *address, err = p.Connection.LocalAddress(ctx); err != nil {
 		return fmt.Errorf("find the address of this machine, which is the default of --address: %w", err)
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 
 // keepUntilSignal keeps an instance registered until ctx ends.
 func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Instance) error {
+	p.Connection.SetLongRunning(nil)
 	sdk, err := p.Connection.SDKClient(client.Config{})
 	if err != nil {
 		return err

@@ -48,9 +48,11 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	p.DetachOutput(cli.ReportLostLines)
 	r.announce(p, config)
 
-	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
+	logOptions := &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: cli.NameFlagsInLog}
+	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.Stderr, logOptions)))
 	tracers, stopTracing := r.startTracing(ctx, log)
 	defer stopTracing()
+	p.Connection.SetLongRunning(nil)
 	sdk, err := p.Connection.SDKClient(client.Config{
 		Caller:         r.service,
 		CacheFile:      r.proxy.CacheFile,
@@ -160,6 +162,7 @@ func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd) error
 		if err := p.Connection.CheckAccess(ctx); err != nil {
 			fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err))
 		}
+		p.Connection.Close() // From now on, only the SDK calls the registry.
 		notifyReady(p)
 	})
 }
@@ -168,14 +171,13 @@ func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd) error
 func (r *runFlags) runRegistered(
 	ctx context.Context, p *cli.Program, sdk *client.Client, child *exec.Cmd, proxyAddresses string,
 ) error {
-	api, err := p.Connection.HedgingClient()
+	api, err := p.Connection.Client()
 	if err != nil {
 		return err
 	}
-	defer api.Close()
 
 	notYet := func(err error) {
-		fmt.Fprintf(p.Stderr, "muster: not registered yet, retrying: %s%s\n", err, proxyAddresses)
+		fmt.Fprintf(p.Stderr, "muster: not registered yet, retrying: %s%s\n", cli.NameFlags(err), proxyAddresses)
 	}
 	config := process.Config{
 		Client:        sdk,
@@ -239,7 +241,7 @@ func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.
 type withoutRegistrationState struct{ slog.Handler }
 
 func (h withoutRegistrationState) Handle(ctx context.Context, r slog.Record) error {
-	if r.Message == "registration state changed" {
+	if r.Message == "registration state changed" || r.Message == "the registry is unavailable" {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)

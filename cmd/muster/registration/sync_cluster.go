@@ -102,7 +102,7 @@ func (f *clusterFlags) newSource(site string, local *apiclient.Client, log *slog
 	}
 
 	var err error
-	options := apiclient.Options{Addresses: f.from, Credentials: f.credentials, Scatter: true, Hedge: true, Logger: log}
+	options := apiclient.Options{Addresses: f.from, Credentials: f.credentials, Scatter: true, Logger: log}
 	if source.Remote, err = apiclient.NewWith(options); err != nil {
 		return nil, cli.Usagef("the other site: %w; "+
 			"a secure cluster needs both --from-token-file and --from-ca-file", err)
@@ -116,7 +116,6 @@ func (f *clusterFlags) listOnce(ctx context.Context, p *cli.Program, site string
 	if err != nil {
 		return nil, err
 	}
-	defer local.Close()
 	source, err := f.newSource(site, local, nil)
 	if err != nil {
 		return nil, err

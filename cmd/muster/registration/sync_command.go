@@ -59,7 +59,6 @@ func (f *syncFlags) syncOnce(ctx context.Context, p *cli.Program, ownerName stri
 	if err != nil {
 		return err
 	}
-	defer client.Close()
 	var entries []registrar.Entry
 	if !f.remove {
 		if entries, err = list(ctx); err != nil {
@@ -111,17 +110,11 @@ func (f *syncFlags) syncUntilSignal(
 ) error {
 	p.DetachOutput(f.log.ReportLost)
 	log := f.log.NewLogger(p.Stderr)
-	client, err := apiclient.NewWith(apiclient.Options{
-		Addresses:   p.Connection.Addr,
-		Credentials: p.Connection.Credentials,
-		Scatter:     true,
-		Hedge:       true,
-		Logger:      log,
-	})
+	p.Connection.SetLongRunning(log)
+	client, err := p.Connection.Client()
 	if err != nil {
-		return p.Connection.Explain(err)
+		return err
 	}
-	defer client.Close()
 	if err := p.Connection.CheckAccess(ctx); err != nil {
 		return err
 	}

@@ -178,11 +178,11 @@ func (f *dockerFlags) source(engine *docker.Engine, watch registrar.AddressWatch
 
 // deregisterAll uses a new client, because connections from the old address get no responses.
 func deregisterAll(ctx context.Context, p *cli.Program, ownerName string) error {
+	p.Connection.Close()
 	api, err := p.Connection.Client()
 	if err != nil {
 		return err
 	}
-	defer api.Close()
 	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
 	defer cancel()
 	owner := registrar.Owner{Name: ownerName, Client: api}

@@ -78,6 +78,7 @@ application with a proxy.`,
 			}
 			defer stopTracing()
 
+			p.Connection.SetLongRunning(nil)
 			sdk, err := p.Connection.SDKClient(client.Config{
 				Caller:         caller,
 				CacheFile:      flags.CacheFile,
@@ -153,6 +154,7 @@ func StartProxy(ctx context.Context, c proxy.Config) (stop func(limit time.Durat
 // access. The proxy keeps running in both cases.
 func announceProxy(ctx context.Context, p *cli.Program, c proxy.Config) {
 	err := p.Connection.CheckAccess(ctx)
+	p.Connection.Close() // From now on, only the SDK calls the registry.
 	if err == nil {
 		c.Logger.LogAttrs(ctx, slog.LevelInfo, "the proxy is ready", ProxyAddresses(c)...)
 		return

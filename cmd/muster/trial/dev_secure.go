@@ -42,6 +42,7 @@ func (d devTLSDir) issue(nodes int) error {
 func (d devTLSDir) createToken(ctx context.Context, node string) error {
 	earlier := cli.ConnectionFlags{Addr: []string{node}, Timeout: devReadyTimeout}
 	earlier.Credentials = apiclient.Credentials{CAFile: d.file(auth.CAFile), TokenFile: d.tokenFile()}
+	defer earlier.Close()
 	if _, err := cli.Fetch(ctx, &earlier, apiclient.GetMe()); err == nil {
 		return nil
 	}
