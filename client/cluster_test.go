@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -305,7 +306,11 @@ func refuse(w http.ResponseWriter, _ *http.Request) bool {
 // newClient returns a client for the nodes, which is closed at the end of the test.
 func newClient(t *testing.T, change func(*Config), nodes ...*testNode) *Client {
 	t.Helper()
-	config := Config{Timeout: 2 * time.Second, Transport: &http.Transport{DialContext: network.DialContext}}
+	config := Config{
+		Timeout:   2 * time.Second,
+		Transport: &http.Transport{DialContext: network.DialContext},
+		Logger:    slog.New(slog.DiscardHandler),
+	}
 	for _, n := range nodes {
 		config.Addrs = append(config.Addrs, n.URL)
 	}

@@ -27,9 +27,9 @@ const maxNameLength = 128
 type Config struct {
 	// Addrs are the addresses of some nodes of one cluster, such as http://127.0.0.1:7300. Without
 	// a scheme, HTTP is used, or HTTPS if there is a CAFile or a TLSDir. The client discovers the
-	// other nodes, but several addresses help if a node is down when the application starts. An
-	// address may also be that of a load balancer, with a path prefix:
-	// https://tools.example/muster.
+	// other nodes, but watches there only if the configured ones fail. So list all nodes that should
+	// share the load, including read replicas. An address may also be that of a load balancer, with
+	// a path prefix: https://tools.example/muster.
 	//
 	// The default is the environment variable MUSTER_ADDR, with commas between the addresses, or else
 	// 127.0.0.1:7300.
@@ -88,7 +88,10 @@ type Config struct {
 	// Linger is how long a service is still watched after its last use. 0 means 2 minutes.
 	Linger time.Duration
 
-	// Logger receives warnings and state changes. If nil, nothing is logged.
+	// Logger receives a warning when the registry becomes unavailable, at most once a minute, and a
+	// message when it recovers. It also receives other problems that no call returns. A client that
+	// works logs nothing above the level debug. If nil, the client uses [slog.Default]. To log nothing,
+	// use [slog.DiscardHandler].
 	Logger *slog.Logger
 
 	// TracerProvider records a span for each call that asks a node, but none for heartbeats and
@@ -171,7 +174,7 @@ func (c Config) withDefaults() Config {
 	}
 	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
 	c.Linger = cmp.Or(c.Linger, defaultLinger)
-	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.TracerProvider = cmp.Or(c.TracerProvider, otel.GetTracerProvider())
 	return c
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -154,7 +155,8 @@ func (r *Registration) publishEnd(state State) {
 // publish changes the state, calls alsoChange under the same lock, and wakes [Registration.Changes].
 func (r *Registration) publish(state State, err error, alsoChange func()) {
 	r.mu.Lock()
-	isNew := state != r.status.State
+	previous := r.status.State
+	isNew := state != previous
 	if isNew {
 		r.status.Since = time.Now()
 	}
@@ -172,8 +174,20 @@ func (r *Registration) publish(state State, err error, alsoChange func()) {
 
 	logger := r.owner.group.logger.With("service", r.owner.name.Service, "id", r.owner.name.ID, "state", state)
 	if err != nil {
-		logger.Warn("registration state changed", "error", err)
-	} else {
-		logger.Info("registration state changed")
+		logger = logger.With("error", err)
+	}
+	logger.Log(r.owner.group.ctx, logLevelOf(previous, state), "registration state changed")
+}
+
+// logLevelOf returns the level at which a change of the state is logged. Retrying needs no warning:
+// the client logs an outage of the registry once, however many instances it has.
+func logLevelOf(previous, next State) slog.Level {
+	switch {
+	case next == Refused || next == Superseded:
+		return slog.LevelWarn
+	case next == Registered && (previous == Refused || previous == Superseded):
+		return slog.LevelInfo
+	default:
+		return slog.LevelDebug
 	}
 }

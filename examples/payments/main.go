@@ -54,7 +54,7 @@ func run(ctx context.Context, listen string, nodes []string, version string, bro
 		return err
 	}
 	defer stopTraces()
-	muster, err := client.New(client.Config{Addrs: nodes, Logger: slog.Default()})
+	muster, err := client.New(client.Config{Addrs: nodes})
 	if err != nil {
 		return err
 	}

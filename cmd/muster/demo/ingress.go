@@ -25,7 +25,10 @@ func serveShopPage(w http.ResponseWriter, _ *http.Request) {
 // StartIngress runs a proxy with an ingress port for storefront, until stop is called. nodes are URLs.
 func StartIngress(ctx context.Context, nodes []string, port *net.TCPListener) (stop func(), err error) {
 	// With a transport, the SDK does not take the TLS files of the user's own cluster from the environment.
-	sdk, err := client.New(client.Config{Addrs: nodes, Caller: "edge", Token: noToken, Transport: new(http.Transport)})
+	config := sampleConfig(nodes)
+	config.Caller = "edge"
+	config.Transport = new(http.Transport)
+	sdk, err := client.New(config)
 	if err != nil {
 		return nil, err
 	}

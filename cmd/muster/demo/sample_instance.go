@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	mathrand "math/rand/v2"
 	"net"
 	"net/http"
@@ -24,9 +25,14 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// noToken keeps the SDK from taking the user's own token from the environment. An insecure cluster
-// ignores tokens.
-const noToken = "none"
+// sampleConfig returns the settings that all SDK clients of the demo share.
+func sampleConfig(nodes []string) client.Config {
+	return client.Config{
+		Addrs:  nodes,
+		Token:  "none",                        // Otherwise the SDK would take the user's own token. An insecure cluster ignores tokens.
+		Logger: slog.New(slog.DiscardHandler), // A log would disturb the screen.
+	}
+}
 
 // instance is a running instance of a sample service.
 type instance struct {
@@ -65,7 +71,10 @@ func startInstance(
 		version: service.versions[n],
 		tracer:  traces.Tracer(span.Scope),
 	}
-	config := client.Config{Addrs: nodes, Name: i.id, Token: noToken, Transport: i, TracerProvider: traces}
+	config := sampleConfig(nodes)
+	config.Name = i.id
+	config.Transport = i
+	config.TracerProvider = traces
 	if i.client, err = client.New(config); err != nil {
 		return nil, errors.Join(err, listener.Close())
 	}

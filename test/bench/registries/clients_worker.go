@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -124,7 +125,9 @@ func (a *application) works(since time.Time) bool {
 }
 
 func (a *application) run(ctx context.Context, job workerJob, number int) error {
-	c, err := client.New(client.Config{Addrs: job.Addrs, CAFile: job.CAFile, Token: job.Token})
+	c, err := client.New(client.Config{
+		Addrs: job.Addrs, CAFile: job.CAFile, Token: job.Token, Logger: slog.New(slog.DiscardHandler),
+	})
 	if err != nil {
 		return err
 	}
