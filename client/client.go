@@ -79,6 +79,7 @@ type Client struct {
 	registrations *registrations
 	counter       *traffic.Counter
 	identity      *mtls.Identity // nil without [Config.Identity]
+	doubted       chan string    // a service for [Client.Revalidate]; has a buffer of one
 
 	ctx     context.Context // of the background work; ends with the cause [ErrClosed]
 	stop    context.CancelCauseFunc
@@ -116,6 +117,7 @@ func New(config Config) (*Client, error) {
 		cache:    newCache(config.Linger, config.Logger),
 		counter:  &traffic.Counter{ReportSoon: make(chan struct{}, 1), Identity: config.Identity},
 		identity: identity,
+		doubted:  make(chan string, 1),
 		ctx:      ctx,
 		stop:     stop,
 	}
@@ -127,6 +129,7 @@ func New(config Config) (*Client, error) {
 	}
 	c.running.Go(func() { apiclient.KeepEndpointsFresh(ctx, calls) })
 	c.running.Go(func() { stream.run(ctx) })
+	c.running.Go(func() { c.revalidateOnDemand(ctx) })
 	c.running.Go(func() { c.reportCalls(ctx) })
 	if identity != nil {
 		c.running.Go(func() { identity.KeepRenewed(ctx, c.renewCertificate, config.Logger) })

@@ -20,15 +20,20 @@ import (
 // the cache lacks such a write, Discover waits until all nodes have failed.
 //
 // If the service has no instances, the error is [registry.ErrServiceNotFound]; if none is healthy,
-// [registry.ErrNoHealthyInstances]. The caller may change the slice, but not the maps and slices of
-// the instances, which are shared.
+// [registry.ErrNoHealthyInstances]. If the deadline or [Config.Timeout] passes first, the error
+// matches [context.DeadlineExceeded], and names the last failure of a node. The caller may change
+// the slice, but not the maps and slices of the instances, which are shared.
 func (c *Client) Discover(ctx context.Context, service string) ([]registry.Instance, error) {
 	service = registry.FoldName(service)
 	if err := c.checkRead(service); err != nil {
 		return nil, err
 	}
 	if data := c.cache.get(service); data != nil {
-		return data.discover()
+		instances, err := data.discover()
+		if err != nil {
+			c.Revalidate(service)
+		}
+		return instances, err
 	}
 	return c.discoverSlowly(ctx, service)
 }

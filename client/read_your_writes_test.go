@@ -44,7 +44,7 @@ func TestOwnWritesArriveOnTheRunningStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t, newCluster(t, "C1"))
 		writeAndDiscover(t, newClient(t, nil, n), 0, func() {})
-		if time.Sleep(time.Second); len(streams(n)) != 1 || discovers(n) != 5 {
+		if time.Sleep(time.Second); len(streams(n)) != 1 || discovers(n)-probes(n) != 5 {
 			t.Errorf("got the requests %v, want one stream and the five writes", n.requests())
 		}
 	})

@@ -179,6 +179,10 @@ func (s *session) apply(snapshot registry.Snapshot, err error) {
 // If its lease has expired, it is no longer a candidate.
 func (s *session) connectionFailed(e *endpoint, timedOut bool) {
 	e.reachability.markUnreachable(timedOut)
+	// Another instance may still serve the call. But in a rolling update, it is the next to stop.
+	if source := s.balancer.source; source != nil {
+		source.Revalidate(s.name)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i := e.instance.Load(); i.Expired && i.Discoverable() {

@@ -30,6 +30,10 @@ type Source interface {
 	// CacheError returns why the instances of a service may be outdated, or nil.
 	CacheError(service string) error
 
+	// Revalidate tells the source that a call has found no instance of a service, or could not connect
+	// to one. The source may then check whether its instances are outdated.
+	Revalidate(service string)
+
 	// Identity returns the caller's identity for mutual TLS, or nil if it calls in plain text.
 	// Only pass the result on: its methods are not a stable API.
 	Identity() *mtls.Identity
@@ -44,11 +48,13 @@ type Source interface {
 
 // AddCacheError returns the error of a call together with the reason why the instances of its
 // source may be outdated, if there is one. A call to an instance that is long gone fails with
-// "connection refused", but the cause may be an expired token. The source may be nil.
+// "connection refused", but the cause may be an expired token. The source may not know yet that
+// it is outdated, so AddCacheError also calls [Source.Revalidate]. The source may be nil.
 func AddCacheError(err error, source Source, service string) error {
 	if source == nil {
 		return err
 	}
+	source.Revalidate(service)
 	if outdated := source.CacheError(service); outdated != nil {
 		return fmt.Errorf("%w; %w", err, outdated)
 	}
@@ -78,6 +84,7 @@ func (l local) Watch(ctx context.Context, service string) iter.Seq2[registry.Sna
 
 func (local) DelayAcknowledgement(string) func() { return func() {} }
 func (local) CacheError(string) error            { return nil }
+func (local) Revalidate(string)                  {}
 func (local) Identity() *mtls.Identity           { return nil }
 func (local) CallCounter() *traffic.Counter      { return nil }
 func (local) Logger() *slog.Logger               { return slog.New(slog.DiscardHandler) }

@@ -243,6 +243,9 @@ func (r *serviceResolver) run(ctx context.Context) {
 // expired. The balancer calls it.
 func (r *serviceResolver) setUnreachable(instances []*registry.Instance) {
 	r.unreachable.Store(&instances)
+	if len(instances) > 0 {
+		r.source.Revalidate(r.service)
+	}
 	if slices.ContainsFunc(instances, func(i *registry.Instance) bool { return i.Expired }) {
 		go r.update() // The update needs the lock of the balancer, which the caller holds.
 	}

@@ -1,0 +1,213 @@
+package client
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
+)
+
+// probes returns how often clients have checked their streams at a node.
+func probes(n *testNode) int {
+	return len(slices.DeleteFunc(n.requests(), func(r string) bool { return !strings.Contains(r, "filter=port") }))
+}
+
+// freeze makes a node silent, like SIGSTOP. Its connections stay open.
+func (n *testNode) freeze() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.frozen.Store(true)
+	n.before = unresponsive
+}
+
+// stallStream makes the open streams of a node silent. The node still responds, and new streams work.
+func (n *testNode) stallStream() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.frozen.Store(true)
+	n.before = func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path == api.PathWatch {
+			n.frozen.Store(false)
+		}
+		return false
+	}
+}
+
+// awaitInstances calls Revalidate like a caller whose calls fail, until Discover returns the instances with these IDs.
+// It returns how long that took.
+func awaitInstances(t *testing.T, c *Client, ids ...string) time.Duration {
+	start := time.Now()
+	for time.Since(start) < time.Minute {
+		if found, _ := c.Discover(t.Context(), "payments"); slices.Equal(idsOf(found), ids) {
+			break
+		}
+		c.Revalidate("payments")
+		time.Sleep(10 * time.Millisecond)
+	}
+	return time.Since(start)
+}
+
+func TestFailedCallsMoveAStalledStream(t *testing.T) {
+	faults := map[string]func(*testNode){
+		"frozen node":     (*testNode).freeze,
+		"isolated node":   func(n *testNode) { n.member.Pause() },
+		"dead connection": (*testNode).stallStream,
+	}
+	for name, fail := range faults {
+		for _, want := range [][]string{{"new"}, {}} {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newCluster(t, "C1")
+				cluster.put("payments", "old", registry.Healthy)
+				c := newClient(t, func(c *Config) { c.InOrder = true },
+					startNode(t, cluster), startNode(t, cluster), startNode(t, cluster))
+				awaitInstances(t, c, "old")
+				time.Sleep(time.Second)
+
+				fail(cluster.nodes[0])
+				for _, id := range want {
+					cluster.put("payments", id, registry.Healthy)
+				}
+				cluster.remove("payments", "old")
+				if took := awaitInstances(t, c, want...); took > 2100*time.Millisecond {
+					t.Errorf("%s: the client has %v after %s, want at most 2 s", name, want, took)
+				}
+			})
+		}
+	}
+}
+
+func TestFailedCallsMoveTheStreamBehindALoadBalancer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "old", registry.Healthy)
+		first, second := startNode(t, cluster), startNode(t, cluster)
+		var upstream atomic.Pointer[testNode]
+		upstream.Store(first)
+		balancer := network.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			upstream.Load().ServeHTTP(w, r)
+		}))
+		t.Cleanup(balancer.Close)
+		c := newClient(t, func(c *Config) { c.Addrs = []string{balancer.URL} })
+		awaitInstances(t, c, "old")
+
+		first.freeze()
+		upstream.Store(second)
+		cluster.put("payments", "new", registry.Healthy)
+		if took := awaitInstances(t, c, "new", "old"); took > time.Second {
+			t.Errorf("the client has the new instance after %s, want at most a second", took)
+		}
+	})
+}
+
+func TestRevalidationIsFreeAtRestAndBoundedDuringAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		watched, other := startNode(t, cluster), startNode(t, cluster)
+		c := newClient(t, func(c *Config) { c.InOrder = true }, watched, other)
+		discoverForAMinute := func() {
+			for range 600 {
+				_, _ = c.Discover(t.Context(), "payments")
+				cluster.put("orders", "o1", registry.Healthy) // The index of the nodes moves ahead of the stream.
+				time.Sleep(100 * time.Millisecond)
+			}
+		}
+		if discoverForAMinute(); probes(watched) > 0 {
+			t.Errorf("%d probes while calls work, want none", probes(watched))
+		}
+		cluster.put("payments", "p1", registry.Unhealthy)
+		discoverForAMinute()
+		cluster.remove("payments", "p1")
+		discoverForAMinute()
+		if n := probes(watched); n < 110 || n > 121 || len(streams(watched)) != 1 || len(other.requests()) > 0 {
+			t.Errorf("%d probes in two minutes, %d streams, and the requests %v to the other node; "+
+				"want a probe each second, one stream, and none", n, len(streams(watched)), other.requests())
+		}
+	})
+}
+
+// Without a leader, all nodes fail the probe, and none would serve the stream better.
+func TestStreamStaysWhileAllNodesAreStale(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		first, second := startNode(t, cluster), startNode(t, cluster)
+		c := newClient(t, nil, first, second)
+		awaitInstances(t, c, "p1")
+		first.member.Pause()
+		second.member.Pause()
+		awaitInstances(t, c, "never")
+		if n := len(streams(first)) + len(streams(second)); n != 1 {
+			t.Errorf("%d streams, want one", n)
+		}
+	})
+}
+
+// doubtCounter is a source that counts the calls of Revalidate.
+type doubtCounter struct {
+	lb.Source
+	doubts atomic.Int64
+}
+
+func (d *doubtCounter) Revalidate(string) { d.doubts.Add(1) }
+
+// In a rolling update, the stream should move before the last instance that the client knows has stopped.
+func TestFirstUnreachableInstanceStartsARevalidation(t *testing.T) {
+	for name, newCaller := range callers {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cluster, stopped := newCluster(t, "C1"), startInstance(t)
+			cluster.write(operation.Register{Instance: instanceAt("stopped", stopped)})
+			cluster.write(operation.Register{Instance: instanceAt("running", startInstance(t))})
+			kill(stopped)
+			source := &doubtCounter{Source: newClient(t, nil, startNode(t, cluster))}
+			call := newCaller(t, source)
+			testutil.Eventually(t, 20*time.Second, func() error {
+				if err := call(); err != nil {
+					t.Errorf("a call has failed: %v", err)
+				}
+				if source.doubts.Load() == 0 {
+					return errors.New("the source was not asked to revalidate")
+				}
+				return nil
+			})
+		})
+	}
+}
+
+// A client can't tell a read replica from a voter.
+func TestWatchesSpreadOverTheListedNodesOnly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		listed := []*testNode{startNode(t, cluster), startNode(t, cluster), startNode(t, cluster), startNode(t, cluster)}
+		unlisted := startNode(t, cluster)
+		const clients = 200
+		var discovering sync.WaitGroup
+		for range clients {
+			c := newClient(t, nil, listed...)
+			discovering.Go(func() { awaitInstances(t, c, "p1") })
+		}
+		discovering.Wait()
+		for i, n := range listed {
+			// The mean is 50, with a standard deviation of 6.
+			if got := len(streams(n)); got < 15 {
+				t.Errorf("node %d has %d of %d watches, want about a quarter", i, got, clients)
+			}
+		}
+		if got := len(streams(unlisted)); got > 0 {
+			t.Errorf("a node that is not listed has %d watches, want none", got)
+		}
+	})
+}
