@@ -7,8 +7,8 @@ import (
 	"weak"
 )
 
-// Encoding is a version of a service, or its changes, in a form that many readers share.
-// Do not change it.
+// Encoding is a version of a service, its changes, or a list of a [State], in a form that many
+// readers share. Do not change it.
 type Encoding struct {
 	Data []byte
 
@@ -41,11 +41,12 @@ func Summary[T any](s *Service, summarize func(*Service) T) T {
 	return summary
 }
 
-// maxEncodings limits how many encodings [Service.EncodedAs] remembers for one version of a
-// service.
+// maxEncodings limits how many encodings are remembered for one version of a service or of the
+// state.
 const maxEncodings = 64
 
-// EncodingKey identifies an encoding of a service. Equal keys must stand for equal bytes.
+// EncodingKey identifies an encoding of a service or a state. Equal keys must stand for equal
+// bytes.
 type EncodingKey struct {
 	Kind  string
 	From  uint64            // the index at which a delta begins
@@ -70,8 +71,18 @@ type encodingEntry struct {
 // EncodedAs is like [Service.Encoded] for any number of encodings. Concurrent calls with the same
 // key wait for one result. Clients choose most keys, so the service keeps such an encoding only
 // while a reader has it, and then until the next garbage collection.
-func (s *Service) EncodedAs(key EncodingKey, encode func() ([]byte, error)) (_ *Encoding, err error) {
-	e := s.encodings.find(key)
+func (s *Service) EncodedAs(key EncodingKey, encode func() ([]byte, error)) (*Encoding, error) {
+	return s.encodings.get(key, encode)
+}
+
+// EncodedAs is like [Service.EncodedAs] for an encoding that depends on the whole state. No other
+// version of the state shares it, even one with the same index.
+func (s *State) EncodedAs(key EncodingKey, encode func() ([]byte, error)) (*Encoding, error) {
+	return s.encodings.get(key, encode)
+}
+
+func (es *encodings) get(key EncodingKey, encode func() ([]byte, error)) (_ *Encoding, err error) {
+	e := es.find(key)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.done {

@@ -99,3 +99,18 @@ func TestFailedEncodingIsNotShared(t *testing.T) {
 		t.Errorf("the next reader got %v, %v; want its own result", e, err)
 	}
 }
+
+func TestVersionsOfTheStateShareNoEncoding(t *testing.T) {
+	s := stateAfter(t, sample.Register(sample.Named("a", "1")))
+	get := func(s *catalog.State) *catalog.Encoding {
+		e, _ := s.EncodedAs(catalog.EncodingKey{}, func() ([]byte, error) { return []byte("list"), nil })
+		return e
+	}
+	held := get(s)
+	if get(s) != held {
+		t.Error("one state has two encodings with the same key; want one")
+	}
+	if get(s.Txn().Commit()) == held {
+		t.Error("the next state has the encoding of the previous one; want its own, although its index is the same")
+	}
+}

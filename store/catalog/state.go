@@ -32,6 +32,8 @@ type State struct {
 
 	hostMaintenances     sortedmap.Map[*HostMaintenance] // by host
 	hostMaintenancesSize int                             // see [State.Size]
+
+	encodings *encodings // of this version only; a pointer, because a transaction copies the state
 }
 
 // NewState returns an empty State at index 0.
@@ -42,6 +44,7 @@ func NewState() *State {
 		hostMaintenances: sortedmap.New[*HostMaintenance](),
 		lookups:          sortedmap.New[struct{}](),
 		log:              stateLog{tombstones: sortedmap.New[*Service]()},
+		encodings:        new(encodings),
 	}
 }
 

@@ -212,6 +212,7 @@ func (t *Txn) FinishRestore(index uint64) {
 // Commit returns the next state.
 func (t *Txn) Commit() *State {
 	next := t.next
+	next.encodings = new(encodings)
 	if len(t.services) == 0 {
 		return &next
 	}
