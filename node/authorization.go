@@ -46,6 +46,21 @@ func (n *Node) allows(c Caller, permission auth.Permission, service string) bool
 	return service != registry.HostService && access.Public.Match(service)
 }
 
+// readScope returns a string that is equal for two callers only if [Node.allows] lets them read the
+// same services and hosts. An anonymous caller has a scope of its own, because some lists refuse it.
+func (n *Node) readScope(c Caller) string {
+	if n.allows(c.withoutPublic(), auth.Read, auth.AllServices) {
+		// Applications often read all services and write only their own. They all have this scope.
+		return "all"
+	}
+	if c.isAnonymous() {
+		return fmt.Sprintf("anonymous %t", c.ignorePublic)
+	}
+	patterns := slices.Concat(c.token.Permissions.Read, c.token.Permissions.Write)
+	slices.Sort(patterns)
+	return fmt.Sprintf("%q %t", slices.Compact(patterns), c.ignorePublic)
+}
+
 // withoutPublic returns the caller with only its own permissions. [Access.Public] opens the
 // instances of a service, but not its history, callers and watchers, which have the names and
 // addresses of other clients.
