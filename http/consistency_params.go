@@ -15,6 +15,12 @@ const (
 	defaultPoll = 30 * time.Second // for a change after index
 )
 
+// viewParams choose the state that a read gets. They have no other effect on the body of the
+// response.
+var viewParams = []string{
+	api.ParamConsistency, api.ParamMaxStale, api.ParamMinIndex, api.ParamCluster, api.ParamIndex, api.ParamWait,
+}
+
 func (p *params) consistency() node.Consistency {
 	c := p.minIndex()
 	if maxStale, ok := p.duration(api.ParamMaxStale); ok {

@@ -15,7 +15,7 @@ func (h *handler) listPolicies(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.Policies(), nil })
+	return w.shareList(r, view, w.encoder(func(context.Context) (any, error) { return view.Policies(), nil }))
 }
 
 func (h *handler) getPolicy(w *response, r *nethttp.Request) error {

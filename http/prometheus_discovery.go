@@ -42,15 +42,9 @@ func (h *handler) prometheusTargets(w *response, r *nethttp.Request) error {
 		}
 	}
 
-	var body []byte
-	err = h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
-		body, err = encodeTargets(ctx, w.caller, view, services, query)
-		return err
+	return w.shareList(r, view, func(ctx context.Context) ([]byte, error) {
+		return encodeTargets(ctx, w.caller, view, services, query)
 	})
-	if err == nil {
-		w.writeBody(nethttp.StatusOK, api.TypeJSON, body)
-	}
-	return err
 }
 
 // encodeTargets reserves memory for the response while the response grows, because it can be larger

@@ -19,10 +19,10 @@ func (h *handler) listServices(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.computeResponse(w, r, func(ctx context.Context) (any, error) {
+	return w.shareList(r, view, w.encoder(func(ctx context.Context) (any, error) {
 		summaries, err := view.Summaries(ctx, query)
 		return api.ServiceList{Index: view.Index(), Services: summaries}, err
-	})
+	}))
 }
 
 func (h *handler) discover(w *response, r *nethttp.Request) error {
@@ -137,7 +137,11 @@ func (h *handler) transitions(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.Transitions(query) })
+	result := func(context.Context) (any, error) { return view.Transitions(query) }
+	if !query.Since.IsZero() || !query.Until.IsZero() {
+		return h.computeResponse(w, r, result) // A period may be relative to the time of the request.
+	}
+	return w.shareList(r, view, w.encoder(result))
 }
 
 // historyEvents returns the same history as [handler.transitions], in sentences.

@@ -314,3 +314,20 @@ func BenchmarkDiscover(b *testing.B) {
 		}
 	}
 }
+
+func BenchmarkListServices(b *testing.B) {
+	for name, path := range map[string]string{"native": "/v1/services", "consul": "/v1/catalog/services"} {
+		b.Run(name, func(b *testing.B) {
+			f := newFixture(b)
+			for n := range 500 {
+				f.register(fmt.Sprint("service-", n), "a")
+			}
+			r := httptest.NewRequest("GET", path, nil)
+			f.serve(r).wantStatus(200)
+			b.ReportAllocs()
+			for b.Loop() {
+				f.server.Handler().ServeHTTP(discardResponse{make(nethttp.Header, 16)}, r)
+			}
+		})
+	}
+}

@@ -104,16 +104,39 @@ func (w *response) respond(result any, err error) error {
 // quota until the response is sent.
 func (h *handler) computeResponse(w *response, r *nethttp.Request, result func(context.Context) (any, error)) error {
 	var body []byte
-	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
+	err := h.node.Compute(r.Context(), w.caller, func(ctx context.Context) (err error) {
+		body, err = w.encoder(result)(ctx)
+		return err
+	})
+	if err == nil {
+		w.writeBody(nethttp.StatusOK, api.TypeJSON, body)
+	}
+	return err
+}
+
+// encoder returns a function that calls result, encodes the value, and reserves its memory.
+func (w *response) encoder(result func(context.Context) (any, error)) node.Encoder {
+	return func(ctx context.Context) ([]byte, error) {
 		v, err := result(ctx)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if body, err = encode(v); err != nil {
-			return err
+		body, err := encode(v)
+		if err != nil {
+			return nil, err
 		}
-		return w.caller.Reserve(nil, len(body))
-	})
+		return body, w.caller.Reserve(nil, len(body))
+	}
+}
+
+// shareList responds with a list that depends only on the view and the URL; see
+// [node.View.ShareList].
+func (w *response) shareList(r *nethttp.Request, view node.View, encoder node.Encoder) error {
+	params := r.URL.Query()
+	for _, name := range viewParams {
+		params.Del(name)
+	}
+	body, err := view.ShareList(r.Context(), r.URL.Path+"?"+params.Encode(), encoder)
 	if err == nil {
 		w.writeBody(nethttp.StatusOK, api.TypeJSON, body)
 	}
