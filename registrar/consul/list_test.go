@@ -134,3 +134,18 @@ func TestListThatMayBeIncompleteIsAnError(t *testing.T) {
 		})
 	}
 }
+
+// A refused instance may keep a copy, which a lost permission must not remove.
+func TestHiddenServiceWithOnlyRefusedInstancesIsAnError(t *testing.T) {
+	fake, datacenter := startFake(t, element(`"Port": 0`, ""))
+	if _, err := datacenter.List(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	fake.mu.Lock()
+	delete(fake.services, "web")
+	fake.filtered = "web"
+	fake.mu.Unlock()
+	if _, err := datacenter.List(t.Context()); err == nil {
+		t.Error("got a list without the hidden service, want an error")
+	}
+}
