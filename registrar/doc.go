@@ -4,7 +4,7 @@
 // them after each change of the list.
 //
 // The rules are the same for all sources. In plan.go, a pure function turns a list into changes
-// that follow them. Rules 3 and 4 are in ownership.go.
+// that follow them. Rules 3 and 4 are in ownership.go, and rule 7 is in refusal.go.
 //
 //  1. A source gives complete lists. The comparison is always with the registry, so a restart needs
 //     no state.
@@ -16,4 +16,8 @@
 //     skipped. A copy from another registry also gives way to files and containers.
 //  5. Registrations come before deregistrations, and an unchanged list writes nothing.
 //  6. The end of the loop deregisters nothing.
+//  7. A refused entry has not gone. It is reported, and the instance that it already has stays
+//     registered as it was, so that a typing error causes no outage. That instance still follows
+//     the entry's health, and is deregistered when the entry leaves the list or has moved to
+//     another service, address or port.
 package registrar

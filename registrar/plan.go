@@ -21,12 +21,16 @@ type Entry struct {
 	Origin   string            // tells the user where the entry comes from, such as "container web-1"
 	Instance registry.Instance // from [Prepare]
 	Health   registry.Report   // zero if the source knows nothing about health
-	Err      error             // why the entry can't be registered; Instance may be incomplete then
-}
 
-// ErrUnreadable in [Entry.Err] means that the entry exists, but that the source could not read it.
-// Its instance stays as it is.
-var ErrUnreadable = errors.New("its state is unknown")
+	// Err says why the entry is refused. The source still sets Health and the service, ID, address
+	// and port of Instance as far as it knows them, because they decide which instance stays.
+	// Refused entries with the same Origin are reported as one.
+	Err error
+
+	// Withdrawn means that a refused entry keeps no instance, because the source knows that callers
+	// must not use it.
+	Withdrawn bool
+}
 
 // Prepare returns a normalized copy of an instance that belongs to an owner. The error is a
 // [registry.InvalidError].
@@ -62,7 +66,7 @@ const (
 	Unchanged  Action = "unchanged"
 	Wait       Action = "wait"   // The entry is registered when it is healthy.
 	Skip       Action = "skip"   // Somebody else has registered the instance.
-	Refuse     Action = "refuse" // The entry is invalid, or the token lacks a permission for it.
+	Refuse     Action = "refuse" // The entry is invalid or unreadable, or the token lacks a permission for it.
 )
 
 // Change is what happens to an entry. For [Deregister], the entry has the instance of the registry.
@@ -70,7 +74,13 @@ type Change struct {
 	Action Action
 	Entry
 	Detail string // for people: the error, the health, or the fields that differ
+
+	// keptBy is the refused entry of the list that keeps this instance, or nil.
+	keptBy *Entry
 }
+
+// listed returns the entry of the list that has caused the change.
+func (c Change) listed() Entry { return *cmp.Or(c.keptBy, &c.Entry) }
 
 // Plan is the difference between a list and the registry. Deregistrations come last.
 type Plan []Change
@@ -120,12 +130,18 @@ type comparison struct {
 
 // plan returns the changes that make the registry match a complete list. It is a pure function.
 func (c comparison) plan(entries []Entry) (plan Plan) {
+	var refused []Entry
 	kept := map[api.InstanceName]bool{}
 	for _, e := range entries {
+		if c.refusalOf(e) != nil {
+			refused = append(refused, e)
+			continue
+		}
 		changes, keep := c.changesFor(e)
 		plan = append(plan, changes...)
 		kept[nameOf(&e.Instance)] = keep
 	}
+	plan = append(plan, c.refuse(refused, kept)...)
 
 	for _, service := range slices.Sorted(maps.Keys(c.registered)) {
 		for _, i := range c.registered[service] {
@@ -139,19 +155,9 @@ func (c comparison) plan(entries []Entry) (plan Plan) {
 	return plan
 }
 
-// changesFor returns the changes for an entry, and whether the owner's instance with its ID stays.
+// changesFor returns the changes for a valid entry, and whether the owner's instance with its ID stays.
 func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 	old := c.ownInstance(&e.Instance)
-	if errors.Is(e.Err, ErrUnreadable) && old != nil {
-		return Plan{{Action: Unchanged, Entry: e}}, true
-	}
-	if e.Err == nil {
-		e.Err = c.authorize(&e.Instance)
-	}
-	if e.Err != nil {
-		return Plan{{Action: Refuse, Entry: e, Detail: e.Err.Error()}}, false
-	}
-
 	if old != nil {
 		// An instance that has moved from another owner still has the registration ID of that
 		// owner.
@@ -187,6 +193,11 @@ func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 		changes = Plan{{Action: Unchanged, Entry: e}}
 	}
 	return changes, true
+}
+
+// Key identifies an entry within a list. A refused entry may have only an address instead of an ID.
+func (e Entry) Key() api.InstanceName {
+	return api.InstanceName{Service: e.Instance.Service, ID: cmp.Or(e.Instance.ID, e.Instance.Address)}
 }
 
 func nameOf(i *registry.Instance) api.InstanceName {

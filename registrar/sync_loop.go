@@ -1,6 +1,7 @@
 package registrar
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -85,22 +86,28 @@ type Loop struct {
 	instances, refused atomic.Int64
 
 	// Only keepRegistered uses these.
-	confirmed   map[entryState]bool // the entries that the registry has
-	problems    map[string]bool     // the problems that were logged and still exist
+	confirmed   map[api.InstanceName]confirmation // the instances that the registry has
+	problems    map[string]bool                   // the problems that were logged and still exist
 	registryErr error
+}
+
+// confirmation is the entry that an instance in the registry is known to match.
+type confirmation struct {
+	key   api.InstanceName // see [Entry.Key]
+	state entryState
 }
 
 // list is the last complete list of a source.
 type list struct {
 	entries []Entry
-	states  map[api.InstanceName]entryState // nil before the first complete list
+	states  map[api.InstanceName]entryState // by [Entry.Key]; nil before the first complete list
 	err     error                           // not nil while the source fails
 }
 
 func newList(entries []Entry) list {
 	l := list{entries: entries, states: map[api.InstanceName]entryState{}}
 	for _, e := range entries {
-		l.states[nameOf(&e.Instance)] = stateOf(e)
+		l.states[e.Key()] = stateOf(e)
 	}
 	return l
 }
@@ -112,8 +119,8 @@ func (l list) writable(plan Plan, compared list) Plan {
 		return nil
 	}
 	return slices.DeleteFunc(plan, func(c Change) bool {
-		name := nameOf(&c.Instance)
-		entryHasChanged := compared.states[name] != l.states[name]
+		key := c.listed().Key()
+		entryHasChanged := compared.states[key] != l.states[key]
 		return c.Err != nil || entryHasChanged
 	})
 }
@@ -121,9 +128,10 @@ func (l list) writable(plan Plan, compared list) Plan {
 // entryState is the part of an entry whose change can require a write.
 // Unlike an entry, it is comparable.
 type entryState struct {
-	document string // the instance as JSON
-	err      string
-	status   registry.Status
+	document  string // the instance as JSON
+	err       string
+	withdrawn bool
+	status    registry.Status
 }
 
 func stateOf(e Entry) entryState {
@@ -135,7 +143,12 @@ func stateOf(e Entry) entryState {
 	slices.Sort(instance.Tags)
 	slices.SortFunc(instance.Checks, func(a, b registry.Check) int { return strings.Compare(a.Name, b.Name) })
 	document, _ := json.Marshal(instance) // An instance has no value that JSON refuses.
-	return entryState{document: string(document), err: fmt.Sprint(e.Err), status: e.Health.Status}
+	return entryState{
+		document:  string(document),
+		err:       fmt.Sprint(e.Err),
+		withdrawn: e.Withdrawn,
+		status:    e.Health.Status,
+	}
 }
 
 // NewLoop returns a loop that logs its changes, and each problem once.
@@ -251,7 +264,7 @@ func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 		return err
 	}
 	l.logProblems(plan)
-	l.confirmed = map[entryState]bool{}
+	l.confirmed = map[api.InstanceName]confirmation{}
 	l.confirm(plan.Only(Unchanged))
 
 	// The list may have changed during the comparison, which can wait for the election of a leader.
@@ -302,7 +315,8 @@ func (l *Loop) write(ctx context.Context, owner *Owner, changes Plan) error {
 
 func (l *Loop) confirm(changes Plan) {
 	for _, c := range changes {
-		l.confirmed[stateOf(c.Entry)] = true
+		e := c.listed()
+		l.confirmed[nameOf(&c.Instance)] = confirmation{key: e.Key(), state: stateOf(e)}
 	}
 }
 
@@ -311,8 +325,9 @@ func (l *Loop) confirm(changes Plan) {
 // instance that has stopped meanwhile.
 func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) error {
 	var heartbeats []api.Heartbeat
-	for name, state := range l.newest().states {
-		if l.confirmed[state] {
+	newest := l.newest()
+	for name, confirmed := range l.confirmed {
+		if newest.states[confirmed.key] == confirmed.state {
 			heartbeats = append(heartbeats, api.Heartbeat{
 				Service:        name.Service,
 				ID:             name.ID,
@@ -351,7 +366,8 @@ func (l *Loop) logProblems(plan Plan) {
 		case c.Action == Skip && IsCopy(&c.Instance):
 			l.log.Info("an entry needs no copy", "entry", c.Origin, "reason", c.Err)
 		default:
-			l.log.Warn("an entry is not synced", "action", c.Action, "entry", c.Origin, "reason", c.Err)
+			reason := cmp.Or(c.Detail, c.Err.Error())
+			l.log.Warn("an entry is not synced", "action", c.Action, "entry", c.Origin, "reason", reason)
 		}
 	}
 	l.problems = problems
@@ -412,7 +428,7 @@ func (l *Loop) Metrics() []prometheus.Collector {
 		metric.Gauge("muster_sync_instances",
 			"Instances that the sync keeps registered.", nil, count(&l.instances)),
 		metric.Gauge("muster_sync_refused_entries",
-			"Entries that are invalid, or that the token may not register.", nil, count(&l.refused)),
+			"Entries that are invalid or unreadable, or that the token may not register.", nil, count(&l.refused)),
 		metric.Gauge("muster_sync_list_age_seconds",
 			"Time since the last complete list of the source.", nil, age(&l.listedAt)),
 		metric.Gauge("muster_sync_registry_age_seconds",

@@ -128,7 +128,7 @@ func entriesOf(owner, list string) (entries []Entry) {
 		case '!':
 			e.Health = registry.Report{Status: registry.Unhealthy, Output: time.Now().String()}
 		case '?':
-			e.Err = ErrUnreadable
+			e = Entry{Origin: id, Instance: registry.Instance{Service: "web", ID: id}, Err: io.ErrUnexpectedEOF}
 		}
 		entries = append(entries, e)
 	}

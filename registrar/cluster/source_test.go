@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -300,6 +301,36 @@ func TestProblemsShowBeforeAFailover(t *testing.T) {
 		east.deregister("a")
 		east.wantCopies(time.Minute, "")
 	})
+}
+
+func TestOriginalThatBecomesInvalidKeepsItsCopyDuringAFailover(t *testing.T) {
+	for name, end := range map[string]func(east, west *site){
+		"the failover ends":  func(east, _ *site) { east.register("a") },
+		"the original stops": func(_, west *site) { west.deregister("a") },
+		"the original moves to loopback": func(_, west *site) {
+			west.put(registry.Instance{Service: "web", ID: "a", Address: "127.0.0.1", Port: 80})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSites(t, func(w *world, east, west *site) {
+				west.register("a")
+				east.syncFrom(west, "web")
+				east.wantCopies(time.Minute, "a.west")
+
+				tooLarge := west.instance("a")
+				tooLarge.Metadata = map[string]string{}
+				for n := range 63 {
+					tooLarge.Metadata[fmt.Sprint("key", n)] = ""
+				}
+				west.put(tooLarge)
+				east.wantCopies(time.Minute, "a.west")
+				w.wantLog("is not synced", 1)
+
+				end(east, west)
+				east.wantCopies(time.Second, "")
+			})
+		})
+	}
 }
 
 func TestClusterIsNotItsOwnSource(t *testing.T) {

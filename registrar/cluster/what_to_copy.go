@@ -32,7 +32,10 @@ func (s *Source) list(local, remote *view) (entries []registrar.Entry, statuses 
 			copies = s.keptCopies(name, local)
 		}
 		statuses = append(statuses, status)
-		entries = append(entries, refused...)
+		for _, e := range refused {
+			e.Withdrawn = e.Withdrawn || status.Local > 0 // The end of a failover removes all copies.
+			entries = append(entries, e)
+		}
 		if status.Local > 0 || len(copies) == 0 {
 			continue
 		}
@@ -152,10 +155,12 @@ func (s *Source) copyOf(original *registry.Instance) registrar.Entry {
 		Identity: original.Identity,
 		Lease:    registrar.CopyLease(),
 	})
+	e := registrar.Entry{Origin: original.Service + " " + original.ID, Instance: instance, Err: err}
 	if isLoopback(original.Address) && !slices.ContainsFunc(s.RemoteHosts, isLoopback) {
-		err = errLoopback
+		e.Err = errLoopback
+		e.Withdrawn = true
 	}
-	return registrar.Entry{Origin: original.Service + " " + original.ID, Instance: instance, Err: err}
+	return e
 }
 
 func isLoopback(host string) bool {

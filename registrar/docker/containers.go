@@ -280,12 +280,15 @@ func (e *Engine) entries() (entries []registrar.Entry) {
 				Service: registry.FoldName(c.summary.Labels[serviceLabel]),
 				ID:      e.instanceID(c.name()),
 			}
-			entry.Err = fmt.Errorf("%w: %w", registrar.ErrUnreadable, c.err)
+			entry.Err = fmt.Errorf("its state is unknown: %w", c.err)
 		case !state.Running && !state.Paused, state.Restarting:
 			continue
 		default:
 			entry.Health = healthOf(state)
 			entry.Instance, entry.Err = e.instanceOf(c.name(), c.details)
+			// A container without an address has left its network, or has replaced the registered
+			// container of the same name. Either way, the registered address may lead elsewhere.
+			entry.Withdrawn = entry.Instance.Address == ""
 		}
 		entries = append(entries, entry)
 	}

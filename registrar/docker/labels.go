@@ -39,8 +39,10 @@ func (e *Engine) instanceOf(name string, c details) (i registry.Instance, err er
 			err = labelErr
 		}
 	}
+	var endpointErr error
+	i.Address, i.Port, endpointErr = e.endpointOf(c)
 	if err == nil {
-		i.Address, i.Port, err = e.endpointOf(c)
+		err = endpointErr
 	}
 	i, invalid := registrar.Prepare(e.Owner(), i)
 	if err != nil {

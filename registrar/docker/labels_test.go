@@ -75,3 +75,16 @@ func TestPortOnLoopbackNeedsNodesOnLoopback(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusedContainerKeepsItsInstanceOnlyIfItHasAnAddress(t *testing.T) {
+	for label, wantWithdrawn := range map[string]bool{"muster.weight": false, networkLabel: true, portLabel: true} {
+		c := new(container)
+		c.details.State.Running = true
+		c.details.Config.Labels = map[string]string{serviceLabel: "web", label: "typo"}
+		c.details.NetworkSettings.Ports = map[string][]binding{"80/tcp": {{HostPort: "2"}}}
+		engine := Engine{Name: "h", Address: "192.0.2.7", containers: map[string]*container{"c": c}}
+		if e := engine.entries()[0]; e.Err == nil || e.Withdrawn != wantWithdrawn {
+			t.Errorf("%s: got %+v, want a refusal with Withdrawn %t", label, e, wantWithdrawn)
+		}
+	}
+}

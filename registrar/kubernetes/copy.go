@@ -40,7 +40,7 @@ type endpoint struct {
 // entries returns one entry for each service, Pod and port.
 //
 // A Pod can be in several slices: behind two Services with the same label, and while it moves to
-// another slice. The first healthy entry wins.
+// another slice. The first of the best entries wins.
 func (c *Cluster) entries(list []endpointSlice) []registrar.Entry {
 	preferIPv4(list)
 	// A Service for one version comes before one for all Pods, so that the copies have a version.
@@ -55,13 +55,12 @@ func (c *Cluster) entries(list []endpointSlice) []registrar.Entry {
 			continue
 		}
 		for _, e := range slice.entries(c.Owner) {
-			name := api.InstanceName{Service: e.Instance.Service, ID: e.Instance.ID}
-			position, isDuplicate := positions[name]
+			position, isDuplicate := positions[e.Key()]
 			switch {
 			case !isDuplicate:
-				positions[name] = len(entries)
+				positions[e.Key()] = len(entries)
 				entries = append(entries, e)
-			case isHealthy(e) && !isHealthy(entries[position]):
+			case isBetter(e, entries[position]):
 				entries[position] = e
 			}
 		}
@@ -105,19 +104,24 @@ func (s *endpointSlice) podPort(pod endpoint) podPort {
 	}
 }
 
-func isHealthy(e registrar.Entry) bool { return e.Err == nil && e.Health.Status == registry.Healthy }
+// isBetter prefers a valid entry to a refused one, and then a healthy entry to an unhealthy one.
+func isBetter(e, other registrar.Entry) bool {
+	if (e.Err == nil) != (other.Err == nil) {
+		return e.Err == nil
+	}
+	return e.Health.Status == registry.Healthy && other.Health.Status != registry.Healthy
+}
 
 func (s *endpointSlice) entries(owner string) (entries []registrar.Entry) {
 	if len(s.Endpoints) == 0 {
 		return nil // The slice of a Service without Pods has no ports either.
 	}
-	number, err := s.chosenPort()
-	if err != nil {
-		return []registrar.Entry{s.refusal(err)}
-	}
-	// The Pods are copied in spite of an unknown label, because a typing error must not take a
-	// running service out of discovery.
-	if err := s.checkLabels(); err != nil {
+	number, portErr := s.chosenPort()
+	if portErr != nil {
+		entries = append(entries, s.refusal(portErr))
+	} else if err := s.checkLabels(); err != nil {
+		// The Pods are copied in spite of an unknown label, because a typing error must not take a
+		// running service out of discovery.
 		entries = append(entries, s.refusal(err))
 	}
 
@@ -136,7 +140,14 @@ func (s *endpointSlice) entries(owner string) (entries []registrar.Entry) {
 			Lease:    registrar.CopyLease(),
 		})
 		origin := pod.name() + " of Service " + s.serviceName()
-		entries = append(entries, registrar.Entry{Origin: origin, Instance: copied, Health: pod.health(), Err: err})
+		e := registrar.Entry{Origin: origin, Instance: copied, Health: pod.health(), Err: err}
+		if portErr != nil {
+			// The ID of a copy depends on its port, so only the address tells which copy stays.
+			e = s.refusal(portErr)
+			e.Instance = registry.Instance{Service: copied.Service, Address: copied.Address}
+			e.Health = pod.health()
+		}
+		entries = append(entries, e)
 	}
 	return entries
 }

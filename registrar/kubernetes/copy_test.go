@@ -29,6 +29,7 @@ func TestEntries(t *testing.T) {
 	const (
 		healthy   = "10.0.0.1 80 healthy"
 		unhealthy = "10.0.0.1 80 unhealthy"
+		kept      = "10.0.0.1 0 healthy refused"
 
 		notReady    = `"endpoints": [{"conditions": {"ready": false}}]`
 		notServing  = `"endpoints": [{"conditions": {"ready": true, "serving": false}}]`
@@ -50,13 +51,21 @@ func TestEntries(t *testing.T) {
 		"capital letters": {list{label(serviceLabel, "Web")}, list{healthy}},
 		"unknown label":   {list{label("muster.prot", "80")}, list{"muster.prot is ignored", healthy}},
 
-		"no port":             {list{`"ports": null`}, list{"have no port"}},
+		"no port":             {list{`"ports": null`}, list{"have no port", kept}},
 		"port without number": {list{`"ports": [{"port": 0}]`}, list{"port"}},
 		"TCP and UDP":         {list{`"ports": [{"port": 80}, {"port": 80}]`}, list{healthy}},
-		"two ports":           {list{twoPorts}, list{"one of admin (90), http (80)"}},
+		"two ports":           {list{twoPorts}, list{"one of admin (90), http (80)", kept}},
 		"port by name":        {list{choose("http")}, list{healthy}},
 		"port by number":      {list{choose("80")}, list{healthy}},
-		"unknown port":        {list{choose("grpc")}, list{`muster.port is "grpc"`}},
+		"unknown port":        {list{choose("grpc")}, list{`muster.port is "grpc"`, kept}},
+
+		"two ports, not ready":   {list{twoPorts + "," + notReady}, list{"several ports", "10.0.0.1 0 unhealthy"}},
+		"two ports, terminating": {list{twoPorts + "," + terminating}, list{"several ports"}},
+		"two ports, two slices":  {list{twoPorts + "," + notReady, twoPorts}, list{"several ports", kept}},
+		"two ports, two Pods": {
+			list{twoPorts, twoPorts + `, "endpoints": [{"addresses": ["10.0.0.2"]}]`},
+			list{"several ports", kept, "10.0.0.2 0 healthy refused"},
+		},
 
 		"ready in one slice":  {list{notReady, "", notReady}, list{healthy}},
 		"two namespaces":      {list{"", `"metadata": {"namespace": "other"}`}, list{healthy, healthy}},
@@ -76,7 +85,7 @@ func TestEntries(t *testing.T) {
 			for _, e := range cluster.entries(items) {
 				text := fmt.Sprintf("%s %d %s", e.Instance.Address, e.Instance.Port, e.Health.Status)
 				if e.Err != nil {
-					text = e.Err.Error()
+					text += " refused: " + e.Err.Error()
 				}
 				got = append(got, text)
 			}

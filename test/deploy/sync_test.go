@@ -253,9 +253,21 @@ func (s *syncTest) testTargetPorts(t *testing.T) {
 		{"name": "admin", "port": 9090}, {"name": "http", "port": 80, "targetPort": "web"}]}}`
 	app.patchService(twoPorts)
 	s.awaitLog(t, "set the label muster.port to one of admin (9090), http (808")
-	s.awaitCopies(app)
+	s.wantCopiesFor(time.Second, app, "10.1.0.1:8080 healthy", "10.1.0.2:8081 healthy")
+	s.wantWrites(app, 2)
+
+	// While the port is unclear, the copies follow their pods, also after a restart. A new pod has to wait.
+	s.restart()
+	app.addPod("c", ready, "10.1.0.3")
+	app.setReadiness("a", notReady)
+	s.awaitCopies(app, "10.1.0.1:8080 unhealthy", "10.1.0.2:8081 healthy")
+	app.removePod("a")
+	s.awaitCopies(app, "10.1.0.2:8081 healthy")
+	app.patchService(`{"metadata": {"labels": {"muster.port": "htpt"}}}`)
+	s.awaitLog(t, "htpt")
+	s.wantCopiesFor(time.Second, app, "10.1.0.2:8081 healthy")
 	app.patchService(`{"metadata": {"labels": {"muster.port": "http"}}}`)
-	s.awaitCopies(app, "10.1.0.1:8080 healthy", "10.1.0.2:8081 healthy")
+	s.awaitCopies(app, "10.1.0.2:8081 healthy", "10.1.0.3:8081 healthy")
 
 	// The guide says that a second port does no harm if the label was there before.
 	app = s.copied(t, "pay-labelled")

@@ -1,0 +1,71 @@
+package registrar
+
+import (
+	"slices"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/registry"
+)
+
+// refusalOf returns why an entry can't be registered, or nil.
+func (c comparison) refusalOf(e Entry) error {
+	if e.Err != nil {
+		return e.Err
+	}
+	return c.authorize(&e.Instance)
+}
+
+// refuse returns one [Refuse] for each origin of the entries, and the changes for the instances that
+// they keep. It adds those instances to kept. An instance that is already a key of kept belongs to
+// another entry, and is left alone.
+func (c comparison) refuse(entries []Entry, kept map[api.InstanceName]bool) Plan {
+	var refusals, ofInstances Plan
+	reported := map[string]bool{}       // by origin
+	keepsInstances := map[string]bool{} // by origin
+	for _, e := range entries {
+		if !reported[e.Origin] {
+			reported[e.Origin] = true
+			refusal := Change{Action: Refuse, Entry: e}
+			refusal.Err = c.refusalOf(e)
+			refusal.Detail = refusal.Err.Error()
+			refusals = append(refusals, refusal)
+		}
+
+		for _, old := range c.registered[e.Instance.Service] {
+			if _, isTaken := kept[nameOf(old)]; isTaken || !c.mayKeep(&e, old) {
+				continue
+			}
+			// The registered instance stands in for the entry, so all other rules apply to it.
+			changes, keep := c.changesFor(Entry{Origin: e.Origin, Instance: *old, Health: e.Health})
+			for _, change := range changes {
+				change.keptBy = &e
+				ofInstances = append(ofInstances, change)
+			}
+			kept[nameOf(old)] = keep
+			keepsInstances[e.Origin] = keepsInstances[e.Origin] || keep
+		}
+	}
+
+	for n, refusal := range refusals {
+		if keepsInstances[refusal.Origin] {
+			refusals[n].Detail += "; what is already registered stays, but nothing is added or updated"
+		}
+	}
+	return slices.Concat(refusals, ofInstances)
+}
+
+// mayKeep reports whether a refused entry keeps an instance of its service. The entry must have an
+// ID or an address, and whichever of ID, address and port it has must match.
+func (c comparison) mayKeep(e *Entry, old *registry.Instance) bool {
+	known := &e.Instance
+	isIdentified := known.ID != "" || known.Address != ""
+	matches := (known.ID == "" || known.ID == old.ID) &&
+		(known.Address == "" || known.Address == old.Address) &&
+		(known.Port == 0 || known.Port == old.Port)
+	if e.Withdrawn || !isIdentified || !matches || !c.owns(old) {
+		return false
+	}
+	// Without this permission, the loop could not report that the instance has failed.
+	return c.me.Require(auth.Write, old.Service) == nil
+}
