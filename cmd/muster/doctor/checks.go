@@ -13,7 +13,7 @@ const (
 	OK      Status = "ok"
 	Note    Status = "note"    // something that has happened; it says nothing about the present
 	Skipped Status = "skipped" // another failure prevents the check
-	Warning Status = "warning" // the cluster needs no action now
+	Warning Status = "warning" // needs attention, but is no reason against restarting a node
 	Failed  Status = "failed"
 )
 
@@ -85,6 +85,8 @@ func (s *survey) checks() []check {
 		{group: "machines", name: "clock", run: s.checkClocks},
 		{group: "machines", name: "disk_space", run: s.checkDiskSpace},
 		{group: "machines", name: "disk_sync", run: s.checkDiskSync},
+		{group: "services", name: "instances", run: s.checkInstances},
+		{group: "services", name: "syncs", run: s.checkSyncs},
 		{group: "services", name: "calls", run: s.checkCalls},
 		{group: "services", name: "weights", run: s.checkWeights},
 		{group: "services", name: "splits", run: s.checkSplits},

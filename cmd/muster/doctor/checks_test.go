@@ -39,6 +39,8 @@ func healthySurvey() *survey {
 }
 
 func TestChecks(t *testing.T) {
+	const skippedServices = "skipped instances, skipped syncs, skipped calls, skipped weights, skipped splits, " +
+		"skipped last_day"
 	refused := errors.New("refused")
 	setHealth := func(s *survey, i int, health string) { s.nodes[i].Health, s.cluster.FailureTolerance = health, 0 }
 	loseLeader := func(s *survey) { s.cluster.Leader, s.cluster.Writes.Available = "", false }
@@ -66,18 +68,15 @@ func TestChecks(t *testing.T) {
 		"no quorum": {
 			func(s *survey) { kill(s, 0, 1); loseLeader(s) },
 			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, " +
-				"skipped calls, skipped weights, skipped splits, " +
-				"skipped last_day",
+				skippedServices,
 		},
 		"no leader": {
 			loseLeader,
-			"failed quorum, skipped replication, skipped tokens, skipped calls, skipped weights, skipped splits, " +
-				"skipped last_day",
+			"failed quorum, skipped replication, skipped tokens, " + skippedServices,
 		},
 		"no writes": {
 			func(s *survey) { s.cluster.Writes.Available = false },
-			"failed quorum, skipped tokens, skipped calls, skipped weights, skipped splits, " +
-				"skipped last_day",
+			"failed quorum, skipped tokens, " + skippedServices,
 		},
 		"closed HTTP port": {func(s *survey) { s.nodes[1].directErr = refused }, "failed reachability n2"},
 		"tunnel to one node": {func(s *survey) {
@@ -125,6 +124,18 @@ func TestChecks(t *testing.T) {
 		"token was rotated": {
 			func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}, {Name: "a"}} }, "",
 		},
+
+		"no healthy instance": {
+			func(s *survey) { s.services = []api.ServiceSummary{{Instances: 2, Unknown: 1, Maintenance: 1}} },
+			"warning instances",
+		},
+		"one healthy instance": {
+			func(s *survey) { s.services = []api.ServiceSummary{{Instances: 2, Healthy: 1, Unhealthy: 1}} }, "",
+		},
+		"all in maintenance": {
+			func(s *survey) { s.services = []api.ServiceSummary{{Instances: 2, Maintenance: 2}} }, "",
+		},
+		"dead sync": {func(s *survey) { s.deadSyncs = []deadSync{{owner: "consul:dc1"}} }, "warning syncs"},
 
 		"failing calls": {func(s *survey) {
 			s.calls.Services = []api.ServiceCalls{

@@ -24,6 +24,33 @@ const (
 	allCalls = 100
 )
 
+// listOf joins the names of services, up to maxNamedServices.
+func listOf(services []string) string {
+	if more := len(services) - maxNamedServices; more > 0 {
+		return fmt.Sprintf("%s, and %d more", strings.Join(services[:maxNamedServices], ", "), more)
+	}
+	return strings.Join(services, ", ")
+}
+
+// checkInstances reports the services that have instances, but no healthy one. If all instances of a
+// service are in maintenance, that is intended. Like [survey.checkCalls], it only warns.
+func (s *survey) checkInstances() (f findings) {
+	if s.servicesErr != nil || !s.cluster.Writes.Available {
+		return skip("the services could not be listed")
+	}
+	var down []string
+	for _, service := range s.services {
+		if service.Healthy == 0 && service.Maintenance < service.Instances {
+			down = append(down, service.Name)
+		}
+	}
+	if len(down) > 0 {
+		f.add(Warning, "", "no instance is healthy in "+listOf(down),
+			fmt.Sprintf("Callers find no instance. Run 'muster why %s' for the cause.", down[0]))
+	}
+	return f.orOK("each service has a healthy instance, or is in maintenance")
+}
+
 func (s *survey) checkWeights() (f findings) {
 	if s.servicesErr != nil || !s.cluster.Writes.Available {
 		return skip("the services could not be listed")
@@ -34,15 +61,12 @@ func (s *survey) checkWeights() (f findings) {
 			mixed = append(mixed, service.Name)
 		}
 	}
-	if more := len(mixed) - maxNamedServices; more > 0 {
-		mixed = append(mixed[:maxNamedServices], fmt.Sprintf("and %d more", more))
-	}
 	if len(mixed) > 0 {
 		const problem = "an instance with Consul's default weight 1 gets a hundredth of the calls " +
 			"of one with Muster's default 100"
 		const advice = "Unless that is intended, set Weights.Passing to 100 in the registrations " +
 			"through Consul's API, or give the other instances the weight 1."
-		f.add(Warning, "", problem+", in "+strings.Join(mixed, ", "), advice)
+		f.add(Warning, "", problem+", in "+listOf(mixed), advice)
 	}
 	return f.orOK("no service mixes the default weights of Consul and Muster")
 }

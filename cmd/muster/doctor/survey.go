@@ -68,6 +68,9 @@ type survey struct {
 	services    []api.ServiceSummary
 	servicesErr error
 
+	deadSyncs    []deadSync
+	deadSyncsErr error
+
 	calls    api.CallList
 	callsErr error
 
@@ -149,6 +152,7 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 		requests.Go(func() {
 			s.calls, s.callsErr = get(ctx, client, apiclient.ListCalls("", callreport.RecentWindow))
 		})
+		requests.Go(func() { s.deadSyncs, s.deadSyncsErr = findDeadSyncs(ctx, client) })
 		requests.Go(func() { s.policiesErr = s.readPolicies(ctx) })
 		requests.Go(func() {
 			query := apiclient.TransitionQuery{Since: "24h", Limit: maxNamedEvents + 1}

@@ -1,0 +1,80 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registry"
+)
+
+// maxNamedSyncs is small, because the search for each sync makes a node filter all instances twice.
+const maxNamedSyncs = 5
+
+// deadSync is an owner whose instances have expired leases. A sync that runs renews the leases of
+// unhealthy instances too, and also while its source fails.
+type deadSync struct {
+	owner    string
+	services []string // in which it has such instances
+}
+
+// findDeadSyncs returns up to maxNamedSyncs+1 dead syncs. The nodes filter the instances, so it takes
+// one request with an empty response if there is none. Otherwise it reads the expired instances of
+// only one service for each sync, however many services that sync has.
+func findDeadSyncs(ctx context.Context, client *apiclient.Client) (syncs []deadSync, _ error) {
+	const expired = "expired == true"
+	unnamed := apiclient.Query{Filter: fmt.Sprintf("%s and %q in metadata", expired, registrar.OwnerKey)}
+	for range maxNamedSyncs + 1 {
+		list, err := get(ctx, client, apiclient.ListServices(unnamed))
+		if err != nil || len(list.Services) == 0 {
+			return syncs, err
+		}
+		query := apiclient.Query{Filter: unnamed.Filter, Status: registry.StatusAny}
+		found, err := get(ctx, client, apiclient.Discover(list.Services[0].Name, query))
+		if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
+			return nil, err
+		}
+		if len(found.Instances) == 0 {
+			continue // The instances were renewed or deregistered after the list.
+		}
+
+		dead := deadSync{owner: found.Instances[0].Metadata[registrar.OwnerKey]}
+		query = apiclient.Query{Filter: expired, Metadata: map[string]string{registrar.OwnerKey: dead.owner}}
+		if list, err = get(ctx, client, apiclient.ListServices(query)); err != nil {
+			return nil, err
+		}
+		for _, service := range list.Services {
+			dead.services = append(dead.services, service.Name)
+		}
+		if len(dead.services) > 0 {
+			syncs = append(syncs, dead)
+		}
+		// The owner is in backquotes, because a filter can't have an escaped quotation mark.
+		unnamed.Filter += fmt.Sprintf(" and metadata[%q] != %#q", registrar.OwnerKey, dead.owner)
+	}
+	return syncs, nil
+}
+
+// checkSyncs reports the dead syncs, even if their services have other healthy instances. Like
+// [survey.checkCalls], it only warns.
+func (s *survey) checkSyncs() (f findings) {
+	if s.deadSyncsErr != nil || !s.cluster.Writes.Available {
+		return skip("the expired instances could not be listed")
+	}
+	for _, dead := range s.deadSyncs {
+		message := fmt.Sprintf("the sync %s has stopped renewing its leases, so its instances have expired in %s",
+			escape.Line(dead.owner), listOf(dead.services))
+		const advice = "Start that 'muster sync' again. If it runs, its log says why it can't update the registry. " +
+			"If it was retired, its instances are deregistered within 10 minutes."
+		f.add(Warning, "", message, advice)
+	}
+	if len(f) > maxNamedSyncs {
+		f = f[:maxNamedSyncs]
+		f.add(Warning, "", "further syncs have stopped renewing their leases",
+			"Check that the syncs can reach the nodes, and that their tokens are valid.")
+	}
+	return f.orOK("no instance of a sync has an expired lease")
+}
