@@ -22,6 +22,7 @@ certificates, tokens, clocks, free disk space, disk sync time, and the calls, we
 address of one node or of a load balancer is enough, and the cluster needs no leader. In a secure cluster, it needs
 the permissions of an operator.
 
+Warnings also name the services that have no healthy instance, and the syncs whose leases have expired.
 Notes name the incidents, crashes and rollbacks of the last day.
 
 The exit status is 1 if a check fails, and 4 if no node responds. Warnings and notes do not change it.`,
@@ -73,7 +74,7 @@ func showReport(report doctor.Report) string {
 		b.WriteString("All checks passed.\n")
 	}
 	if report.Status == doctor.Warning {
-		fmt.Fprintf(&b, "No check failed; %s.\n", cli.CountOf(report.Count(doctor.Warning), "warning"))
+		fmt.Fprintf(&b, "Found %s; see the advice above.\n", cli.CountOf(report.Count(doctor.Warning), "warning"))
 	}
 	if report.Count(doctor.Note) > 0 {
 		b.WriteString("There were problems in the last day; see 'muster why --since 24h'.\n")
