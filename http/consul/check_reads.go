@@ -76,7 +76,7 @@ func checksInState(c *call) (Response, error) {
 	if c.argument == "" {
 		return Response{}, badRequest("Missing check state")
 	}
-	return serveAll[wireCheck](c, func(view node.View, l *list) []byte {
+	return serveAll[wireCheck](c, func(l *list, _ node.View, hosts node.Hosts) []byte {
 		hasOtherStatus := func(check wireCheck) bool {
 			return c.argument != "any" && c.argument != check.Status
 		}
@@ -84,7 +84,6 @@ func checksInState(c *call) (Response, error) {
 			addChecks(l, slices.DeleteFunc(checks, hasOtherStatus))
 		}
 
-		hosts := view.Hosts()
 		for _, host := range c.allHosts(l, hosts) {
 			add(checksOfHost(host))
 		}
@@ -100,8 +99,7 @@ func checksOfNode(c *call) (Response, error) {
 	if c.argument == "" {
 		return Response{}, badRequest("Missing node name")
 	}
-	return serveAll[wireCheck](c, func(view node.View, l *list) []byte {
-		hosts := view.Hosts()
+	return serveAll[wireCheck](c, func(l *list, _ node.View, hosts node.Hosts) []byte {
 		host, exists := hosts.Visible(hosts.Named(c.argument))
 		isThisHost := func(other node.Host) bool { return other.Key == host.Key }
 		for checks := range checksAcrossServices(l, hosts, isThisHost) {

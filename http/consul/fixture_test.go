@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	nethttp "net/http"
 	"net/http/httptest"
 	"net/netip"
 	"slices"
@@ -102,14 +103,18 @@ func (c client) forBothAPIs() client {
 }
 
 func (c client) send(method, path, body string) *httptest.ResponseRecorder {
-	r, w := httptest.NewRequestWithContext(c.Context(), method, "/v1/"+path, strings.NewReader(body)),
-		httptest.NewRecorder()
+	w := httptest.NewRecorder()
+	c.serve(w, method, path, body)
+	return w
+}
+
+func (c client) serve(w nethttp.ResponseWriter, method, path, body string) {
+	r := httptest.NewRequestWithContext(c.Context(), method, "/v1/"+path, strings.NewReader(body))
 	r.RemoteAddr = netip.AddrPortFrom(netip.MustParseAddr(c.address), 40000).String()
 	for name, value := range c.headers {
 		r.Header.Set(name, value)
 	}
 	c.servers[c.node].Handler().ServeHTTP(w, r)
-	return w
 }
 
 // want expects a status, and a string in the body.

@@ -142,8 +142,8 @@ func (c *call) allHosts(l *list, hosts node.Hosts) map[string]node.Host {
 }
 
 func catalogNodes(c *call) (Response, error) {
-	return serveAll[wireNode](c, func(view node.View, l *list) []byte {
-		for key, host := range c.allHosts(l, view.Hosts()) {
+	return serveAll[wireNode](c, func(l *list, _ node.View, hosts node.Hosts) []byte {
+		for key, host := range c.allHosts(l, hosts) {
 			l.add(c.showNode(host), strings.ToLower(host.Name), key)
 		}
 		return l.array()
@@ -163,8 +163,7 @@ func (c *call) serveNode(join func(*list) []byte, ifUnknown string) (Response, e
 	if c.argument == "" {
 		return Response{}, badRequest("Missing node name")
 	}
-	return serveAll[wireService](c, func(view node.View, l *list) []byte {
-		hosts := view.Hosts()
+	return serveAll[wireService](c, func(l *list, _ node.View, hosts node.Hosts) []byte {
 		host, exists := hosts.Visible(hosts.Named(c.argument))
 
 		taken := map[string]bool{}

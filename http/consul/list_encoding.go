@@ -2,6 +2,7 @@ package consul
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -83,18 +84,29 @@ func (l *list) join(open, end byte, prefix func(element) []byte) []byte {
 	return append(b, end)
 }
 
-// serveList calls build with an empty list, and responds with the JSON that build returns.
-func (c *call) serveList(build func(*list) []byte) (response Response, err error) {
-	err = c.compute(func(ctx context.Context) error {
+// encoder returns a function that calls build with an empty list, and returns the resulting JSON.
+func (c *call) encoder(build func(*list) []byte) node.Encoder {
+	return func(ctx context.Context) ([]byte, error) {
 		l := &list{call: c, ctx: ctx}
-		response = jsonResponse(build(l))
-		return l.err
-	})
-	return response, err
+		body := build(l)
+		return body, l.err
+	}
 }
 
-// serveAll responds to a blocking query about all services with a list of elements of type T.
-func serveAll[T any](c *call, build func(node.View, *list) []byte) (Response, error) {
+// serveList responds with a list that no other call shares.
+func (c *call) serveList(build func(*list) []byte) (Response, error) {
+	var body []byte
+	err := c.compute(func(ctx context.Context) (err error) {
+		body, err = c.encoder(build)(ctx)
+		return err
+	})
+	return jsonResponse(body), err
+}
+
+// serveAll responds to a blocking query about all services with a list of elements of type T. Calls
+// with the same query and the same read permissions share the response. build must use the hosts
+// that it is given, because [node.View.Hosts] may return newer members than the key stands for.
+func serveAll[T any](c *call, build func(*list, node.View, node.Hosts) []byte) (Response, error) {
 	if err := takeFilter[T](c); err != nil {
 		return Response{}, err
 	}
@@ -102,5 +114,18 @@ func serveAll[T any](c *call, build func(node.View, *list) []byte) (Response, er
 	if err != nil {
 		return Response{}, err
 	}
-	return c.serveList(func(l *list) []byte { return build(view, l) })
+
+	hosts := view.Hosts()
+	encoder := c.encoder(func(l *list) []byte { return build(l, view, hosts) })
+	body, err := view.ShareList(c.request.Context(), c.responseKey(c.argument, hosts), encoder)
+	return jsonResponse(body), err
+}
+
+// responseKey returns the key under which calls share a response. It covers what the response
+// depends on besides the state and the permissions: the route, its argument, the parameters and the
+// hosts.
+func (c *call) responseKey(argument string, hosts node.Hosts) string {
+	p := c.params
+	return fmt.Sprintf("consul %s %q %d %q %q %q %q",
+		c.route, argument, hosts.Version(), p["passing"], p["tag"], p["node-meta"], p["filter"])
 }

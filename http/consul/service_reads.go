@@ -2,15 +2,11 @@ package consul
 
 import (
 	"cmp"
-	"context"
-	"crypto/sha256"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // healthEntry is an element of the response to health/service.
@@ -136,42 +132,13 @@ func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)
 		return c.serveList(build)
 	}
 
-	var shared *catalog.Encoding
-	charged := false // A call that builds the list is charged for it while it grows.
-	err = c.compute(func(ctx context.Context) error {
-		shared, err = service.EncodedAs(c.encodingKey(hosts), func() ([]byte, error) {
-			l := &list{call: c, ctx: ctx}
-			body := build(l)
-			charged = true
-			return body, l.err
-		})
-		return err
-	})
-	if err != nil {
-		return Response{}, err
-	}
-	if !charged {
-		err = c.caller.Reserve(shared, len(shared.Data))
-	}
-	return jsonResponse(shared.Data), err
-}
-
-// encodingKey returns the key under which calls share a response about one service. The key covers
-// everything else that the response depends on: the route, the parameters and the hosts.
-func (c *call) encodingKey(hosts node.Hosts) catalog.EncodingKey {
-	query := strconv.AppendUint(nil, hosts.Version(), 10)
-	for _, name := range []string{"passing", "tag", "node-meta", "filter"} {
-		query = append(query, name...)
-		for _, value := range c.params[name] {
-			query = strconv.AppendQuote(query, value)
-		}
-	}
-	return catalog.EncodingKey{Kind: c.route, Query: sha256.Sum256(query)}
+	body, err := view.ShareService(c.request.Context(), service, c.responseKey(name, hosts), c.encoder(build))
+	return jsonResponse(body), err
 }
 
 // catalogServices responds with the tags of each service.
 func catalogServices(c *call) (Response, error) {
-	return serveAll[catalogEntry](c, func(view node.View, l *list) []byte {
+	return serveAll[catalogEntry](c, func(l *list, view node.View, hosts node.Hosts) []byte {
 		// A service is listed once, under the first spelling of its name that is found.
 		spellings := map[string]string{} // by folded name
 		tags := map[string][]string{}    // by spelling
@@ -182,7 +149,6 @@ func catalogServices(c *call) (Response, error) {
 			tags[spelling] = append(tags[spelling], more...)
 		}
 
-		hosts := view.Hosts()
 		instances := hosts.AllInstances()
 		if c.filter == nil && !c.params.Has("node-meta") {
 			// All instances count, so the summary that each service keeps is enough. Only the
