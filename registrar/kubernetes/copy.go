@@ -129,27 +129,41 @@ func (s *endpointSlice) entries(owner string) (entries []registrar.Entry) {
 		if pod.Conditions.Terminating || len(pod.Addresses) == 0 {
 			continue
 		}
-		name := pod.name() + "." + s.Metadata.Namespace
-		copied, err := registrar.Prepare(owner, registry.Instance{
-			Service:  s.Metadata.Labels[serviceLabel],
-			ID:       registrar.CopyID(owner, name, strconv.Itoa(number)),
-			Address:  pod.Addresses[0],
-			Port:     number,
-			Zone:     pod.Zone,
-			Metadata: s.metadata(),
-			Lease:    registrar.CopyLease(),
-		})
-		origin := pod.name() + " of Service " + s.serviceName()
-		e := registrar.Entry{Origin: origin, Instance: copied, Health: pod.health(), Err: err}
-		if portErr != nil {
-			// The ID of a copy depends on its port, so only the address tells which copy stays.
-			e = s.refusal(portErr)
-			e.Instance = registry.Instance{Service: copied.Service, Address: copied.Address}
-			e.Health = pod.health()
+		if portErr == nil {
+			entries = append(entries, s.entry(owner, pod, number))
+			continue
 		}
-		entries = append(entries, e)
+
+		// The copy of the Pod stays if the Pod still has its port. Without any port, as after a wrong
+		// targetPort, only the address tells which copy that is.
+		refused := s.refusal(portErr)
+		refused.Health = pod.health()
+		for _, p := range s.Ports {
+			refused.Instance = s.entry(owner, pod, p.Port).Instance
+			entries = append(entries, refused)
+		}
+		if len(s.Ports) == 0 {
+			refused.Instance = registry.Instance{Service: refused.Instance.Service, Address: pod.Addresses[0]}
+			entries = append(entries, refused)
+		}
 	}
 	return entries
+}
+
+// entry returns the entry for one port of a Pod.
+func (s *endpointSlice) entry(owner string, pod endpoint, port int) registrar.Entry {
+	name := pod.name() + "." + s.Metadata.Namespace
+	copied, err := registrar.Prepare(owner, registry.Instance{
+		Service:  s.Metadata.Labels[serviceLabel],
+		ID:       registrar.CopyID(owner, name, strconv.Itoa(port)),
+		Address:  pod.Addresses[0],
+		Port:     port,
+		Zone:     pod.Zone,
+		Metadata: s.metadata(),
+		Lease:    registrar.CopyLease(),
+	})
+	origin := pod.name() + " of Service " + s.serviceName()
+	return registrar.Entry{Origin: origin, Instance: copied, Health: pod.health(), Err: err}
 }
 
 // refusal returns an entry that reports a wrong label of the slice's Service.

@@ -29,7 +29,11 @@ func TestEntries(t *testing.T) {
 	const (
 		healthy   = "10.0.0.1 80 healthy"
 		unhealthy = "10.0.0.1 80 unhealthy"
-		kept      = "10.0.0.1 0 healthy refused"
+
+		// Refused entries, which keep the copy with their address and port.
+		keeps80  = "10.0.0.1 80 healthy refused"
+		keeps90  = "10.0.0.1 90 healthy refused"
+		keepsAny = "10.0.0.1 0 healthy refused"
 
 		notReady    = `"endpoints": [{"conditions": {"ready": false}}]`
 		notServing  = `"endpoints": [{"conditions": {"ready": true, "serving": false}}]`
@@ -51,20 +55,22 @@ func TestEntries(t *testing.T) {
 		"capital letters": {list{label(serviceLabel, "Web")}, list{healthy}},
 		"unknown label":   {list{label("muster.prot", "80")}, list{"muster.prot is ignored", healthy}},
 
-		"no port":             {list{`"ports": null`}, list{"have no port", kept}},
+		"no port":             {list{`"ports": null`}, list{"have no port", keepsAny}},
 		"port without number": {list{`"ports": [{"port": 0}]`}, list{"port"}},
 		"TCP and UDP":         {list{`"ports": [{"port": 80}, {"port": 80}]`}, list{healthy}},
-		"two ports":           {list{twoPorts}, list{"one of admin (90), http (80)", kept}},
+		"two ports":           {list{twoPorts}, list{"one of admin (90), http (80)", keeps90, keeps80}},
 		"port by name":        {list{choose("http")}, list{healthy}},
 		"port by number":      {list{choose("80")}, list{healthy}},
-		"unknown port":        {list{choose("grpc")}, list{`muster.port is "grpc"`, kept}},
+		"unknown port":        {list{choose("grpc")}, list{`muster.port is "grpc"`, keeps90, keeps80}},
 
-		"two ports, not ready":   {list{twoPorts + "," + notReady}, list{"several ports", "10.0.0.1 0 unhealthy"}},
+		"two ports, not ready": {
+			list{twoPorts + "," + notReady}, list{"several ports", "90 unhealthy", "80 unhealthy"},
+		},
 		"two ports, terminating": {list{twoPorts + "," + terminating}, list{"several ports"}},
-		"two ports, two slices":  {list{twoPorts + "," + notReady, twoPorts}, list{"several ports", kept}},
+		"two ports, two slices":  {list{twoPorts + "," + notReady, twoPorts}, list{"several ports", keeps90, keeps80}},
 		"two ports, two Pods": {
-			list{twoPorts, twoPorts + `, "endpoints": [{"addresses": ["10.0.0.2"]}]`},
-			list{"several ports", kept, "10.0.0.2 0 healthy refused"},
+			list{twoPorts, twoPorts + `, "endpoints": [{"addresses": ["10.0.0.2"], "targetRef": {"name": "web-2"}}]`},
+			list{"several ports", keeps90, keeps80, "10.0.0.2 90 healthy refused", "10.0.0.2 80 healthy refused"},
 		},
 
 		"ready in one slice":  {list{notReady, "", notReady}, list{healthy}},
