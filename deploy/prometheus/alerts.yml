@@ -176,6 +176,12 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations: {summary: "The sync {{ $labels.instance }} can't update the registry, so its instances may expire. Its log says why."}
+      - alert: MusterSyncRefusesEntries
+        # The instances of a refused entry stay, so nothing else shows the mistake until they are replaced.
+        expr: muster_sync_refused_entries > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations: {summary: "The sync {{ $labels.instance }} refuses entries of its source, and registers no new instances for them. Its log says why."}
       - alert: MusterSyncDown
         # The second part is for a job that has lost all targets, as when Kubernetes can't replace a pod. It ends after an hour.
         expr: |

@@ -257,6 +257,18 @@ tests:
           - exp_labels: {severity: critical, instance: b}
             exp_annotations: {summary: "The sync b can't update the registry, so its instances may expire. Its log says why."}
 
+  - name: one sync keeps refusing an entry, and one refuses it briefly
+    interval: 1m
+    input_series:
+      - {series: 'muster_sync_refused_entries{instance="a"}', values: 0 1x5}
+      - {series: 'muster_sync_refused_entries{instance="b"}', values: 0 1 0x4}
+    alert_rule_test:
+      - alertname: MusterSyncRefusesEntries
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations: {summary: "The sync a refuses entries of its source, and registers no new instances for them. Its log says why."}
+
   - name: one sync dies, the pod of one vanishes, and the pod of one is replaced
     interval: 1m
     input_series:
