@@ -40,6 +40,7 @@ type cache struct {
 	reviewDue chan struct{} // the stream may have to be opened again
 	unsaved   chan struct{} // the cache file is outdated
 	ackReady  chan struct{} // there may be something to acknowledge
+	doubted   chan struct{} // a service may wait for [Client.Revalidate]
 
 	mu          sync.Mutex
 	services    map[string]*cachedService
@@ -80,6 +81,7 @@ type cachedService struct {
 	exclusion  exclusion    // zero unless the service is excluded
 	watchers   map[*watcher]struct{}
 	lastUsed   time.Time
+	doubtedAt  time.Time // since when it waits for [Client.Revalidate]; zero if it does not
 }
 
 func newCache(linger time.Duration, logger *slog.Logger) *cache {
@@ -89,6 +91,7 @@ func newCache(linger time.Duration, logger *slog.Logger) *cache {
 		reviewDue:   make(chan struct{}, 1),
 		unsaved:     make(chan struct{}, 1),
 		ackReady:    make(chan struct{}, 1),
+		doubted:     make(chan struct{}, 1),
 		services:    map[string]*cachedService{},
 		delayedAcks: map[*uint64]struct{}{},
 	}

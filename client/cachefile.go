@@ -136,7 +136,9 @@ func (c *cache) saved() savedCache {
 }
 
 // saveCacheFile writes the cache file after changes until ctx ends, and a last time then.
+// It logs only the first of a series of errors.
 func (c *Client) saveCacheFile(ctx context.Context) {
+	failing := false
 	for {
 		select {
 		case <-c.cache.unsaved:
@@ -148,9 +150,11 @@ func (c *Client) saveCacheFile(ctx context.Context) {
 			}
 		}
 		concurrent.Sleep(ctx, cacheFileDelay)
-		if err := writeCacheFile(c.config.CacheFile, c.cache.saved()); err != nil {
+		err := writeCacheFile(c.config.CacheFile, c.cache.saved())
+		if err != nil && !failing {
 			c.config.Logger.Warn("could not write the cache file", "file", c.config.CacheFile, "error", err)
 		}
+		failing = err != nil
 	}
 }
 

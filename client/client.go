@@ -79,7 +79,6 @@ type Client struct {
 	registrations *registrations
 	counter       *traffic.Counter
 	identity      *mtls.Identity // nil without [Config.Identity]
-	doubted       chan string    // a service for [Client.Revalidate]; has a buffer of one
 
 	ctx     context.Context // of the background work; ends with the cause [ErrClosed]
 	stop    context.CancelCauseFunc
@@ -117,7 +116,6 @@ func New(config Config) (*Client, error) {
 		cache:    newCache(config.Linger, config.Logger),
 		counter:  &traffic.Counter{ReportSoon: make(chan struct{}, 1), Identity: config.Identity},
 		identity: identity,
-		doubted:  make(chan string, 1),
 		ctx:      ctx,
 		stop:     stop,
 	}

@@ -89,9 +89,9 @@ type Config struct {
 	Linger time.Duration
 
 	// Logger receives a warning when the registry becomes unavailable, at most once a minute, and a
-	// message when it recovers. It also receives other problems that no call returns. A client that
-	// works logs nothing above the level debug. If nil, the client uses [slog.Default]. To log nothing,
-	// use [slog.DiscardHandler].
+	// message when it recovers. It also receives other problems that no call returns, and changes of the
+	// credential files. If nil, the client uses [slog.Default]. To log nothing, use
+	// [slog.DiscardHandler].
 	Logger *slog.Logger
 
 	// TracerProvider records a span for each call that asks a node, but none for heartbeats and

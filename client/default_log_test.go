@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
@@ -66,6 +67,28 @@ func TestOutageIsLoggedByDefaultWithoutFlooding(t *testing.T) {
 	})
 }
 
+func TestFullDiskIsLoggedUntilAWriteSucceeds(t *testing.T) {
+	log := captureDefaultLog(t)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		n := startNode(t, cluster)
+		cluster.log.SetLeader(n.member)
+		c := newClient(t, func(c *Config) { c.Logger = nil }, n)
+		mustRegister(t, c, payments("p1")) // Its heartbeats keep succeeding.
+		cluster.refusal.Store(new(fault.ErrDiskFull))
+		go func() { _, _ = c.Register(t.Context(), payments("p2")) }()
+		time.Sleep(30 * time.Second)
+		if text := log.String(); !strings.Contains(text, "disk full") || strings.Count(text, "\n") != 1 {
+			t.Errorf("want one warning:\n%s", text)
+		}
+		cluster.refusal.Store(nil)
+		time.Sleep(10 * time.Second)
+		if text := log.String(); !strings.Contains(text, "available again") {
+			t.Errorf("want the recovery:\n%s", text)
+		}
+	})
+}
+
 func TestCanceledCallIsNoOutage(t *testing.T) {
 	log := captureDefaultLog(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -91,7 +114,7 @@ func TestWrongSettingsAreNamedAsInTheConfig(t *testing.T) {
 	for address, want := range map[string]string{
 		testutil.FreeAddress(t):                     "connection refused",
 		secure.URL:                                  "Config.CAFile",
-		secure.Listener.Addr().String():             "use https://, and give the ca.crt of the cluster with Config.CAFile",
+		secure.Listener.Addr().String():             "https://, and give the ca.crt of the cluster with Config.CAFile",
 		"https://" + plain.Listener.Addr().String(): "use http://",
 	} {
 		log := captureDefaultLog(t)
@@ -125,7 +148,7 @@ func TestDeadlineMatchesDeadlineExceeded(t *testing.T) {
 	faults := map[string]func(http.ResponseWriter, *http.Request) bool{
 		"down": down, "frozen": unresponsive, "without a leader": refuse,
 	}
-	for fault, handler := range faults {
+	for state, handler := range faults {
 		for name, call := range everyCall {
 			if name == "Watch" {
 				continue // It yields ErrLost, and continues.
@@ -138,7 +161,7 @@ func TestDeadlineMatchesDeadlineExceeded(t *testing.T) {
 				defer cancel()
 				err := call(ctx, c, r)
 				if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, registry.ErrServiceNotFound) {
-					t.Errorf("%s, with all nodes %s: got %v, want %v", name, fault, err, context.DeadlineExceeded)
+					t.Errorf("%s, with all nodes %s: got %v, want %v", name, state, err, context.DeadlineExceeded)
 				}
 			})
 		}

@@ -12,75 +12,89 @@ import (
 
 // A stream from a frozen node looks like one without changes, until a bookmark is overdue after
 // 20 s. More frequent bookmarks would cost every client and node all the time. So the client checks
-// its stream only when there is a reason to doubt it: when calls find no working instance.
+// its stream only when there is a reason to doubt it: when calls fail.
 
-// revalidateInterval is the shortest pause between two checks of the stream. During the outage of a
-// service, all of its callers check at this rate.
-const revalidateInterval = time.Second
+const (
+	// revalidateInterval is the shortest time between two checks of the stream. During the outage of a
+	// service, all of its callers check at this rate.
+	revalidateInterval = time.Second
+
+	// maxRevalidateInterval limits the backoff while no node passes the check, for example because the
+	// cluster has no leader. Each such check asks all nodes.
+	maxRevalidateInterval = 10 * time.Second
+)
 
 // Revalidate makes the client check in the background whether the cached instances of a service are
 // current. If the node of its stream is unresponsive or behind, the stream moves to another node,
-// usually within half a second. Packages lb, mesh and grpcresolver call Revalidate when they can't
-// connect to an instance or find none, and so does [Client.Discover]. Call it in the same situation
+// usually within half a second. Packages lb, mesh and grpcresolver call Revalidate when a connection or
+// a call fails, and [Client.Discover] does when it finds no healthy instance. Call it after a failure
 // if you connect to instances yourself.
 //
-// Revalidate does not block, and may be called for every failure. It causes at most one small
-// request per second.
+// Revalidate does not block, and may be called for every failure. The client makes at most one check
+// per second, which is one small request if its node works.
 func (c *Client) Revalidate(service string) {
-	select {
-	case c.doubted <- service:
-	default: // A check is due already, and a frozen node fails it for any service.
+	c.cache.mu.Lock()
+	defer c.cache.mu.Unlock()
+	if s := c.cache.services[registry.FoldName(service)]; s != nil && s.doubtedAt.IsZero() {
+		s.doubtedAt = time.Now()
+		concurrent.Notify(c.cache.doubted)
 	}
 }
 
 // revalidateOnDemand does the work of [Client.Revalidate] until ctx ends.
 func (c *Client) revalidateOnDemand(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case service := <-c.doubted:
+	for concurrent.Receive(ctx, c.cache.doubted) {
+		lastSuccess := time.Now() // Only an unbroken series of failed checks leads to a backoff.
+		for service := c.cache.nextDoubted(); service != "" && ctx.Err() == nil; service = c.cache.nextDoubted() {
 			start := time.Now()
-			c.checkStream(ctx, registry.FoldName(service))
-			concurrent.Sleep(ctx, revalidateInterval-time.Since(start))
+			if c.checkStream(ctx, service) == nil {
+				lastSuccess = time.Now()
+			}
+			interval := min(max(time.Since(lastSuccess), revalidateInterval), maxRevalidateInterval)
+			concurrent.Sleep(ctx, interval-time.Since(start))
 		}
 	}
+}
+
+// nextDoubted returns the service that has waited longest for its check, or "" if there is none. It
+// drops the doubts that need no check, because the client is already waiting for a new stream.
+func (c *cache) nextDoubted() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var next *cachedService
+	for _, s := range c.services {
+		if s.state != streamed || c.stream.opening || c.unavailable != nil {
+			s.doubtedAt = time.Time{}
+		}
+		if !s.doubtedAt.IsZero() && (next == nil || s.doubtedAt.Before(next.doubtedAt)) {
+			next = s
+		}
+	}
+	if next == nil {
+		return ""
+	}
+	next.doubtedAt = time.Time{}
+	return next.name
 }
 
 // checkStream replaces the stream if its node has failed, or if it does not deliver a change of a
 // service in time. Only the latter shows that the connection is dead although the node works, or that
-// a load balancer hides a frozen node.
-func (c *Client) checkStream(ctx context.Context, service string) {
-	if !c.cache.isStreaming(service) {
-		return
-	}
+// a load balancer hides a frozen node. After an error, no node could serve the stream better.
+func (c *Client) checkStream(ctx context.Context, service string) error {
 	probe, err := apiclient.ProbeWatch(ctx, c.calls, service)
 	isEmpty := errors.Is(err, registry.ErrServiceNotFound)
 	if err != nil && !isEmpty {
-		return // No node could serve the stream better.
+		return err
 	}
-	if !probe.NodeFailed {
-		if !c.cache.lacksChange(service, probe.Index, isEmpty) {
-			return
-		}
-		concurrent.Sleep(ctx, catchUpTime)
-		if !c.cache.lacksChange(service, probe.Index, isEmpty) {
-			return
-		}
+	isBehind := func() bool { return c.cache.lacksChange(service, probe.Index, isEmpty) }
+	isStalled := probe.NodeFailed || (isBehind() && concurrent.Sleep(ctx, catchUpTime) && isBehind())
+	if isStalled {
+		c.config.Logger.Debug("reopening a stalled watch", "service", service, "node_failed", probe.NodeFailed)
+		c.cache.mu.Lock()
+		defer c.cache.mu.Unlock()
+		c.cache.requestReopen()
 	}
-	c.config.Logger.Debug("reopening a stalled watch", "service", service, "node_failed", probe.NodeFailed)
-	c.cache.mu.Lock()
-	defer c.cache.mu.Unlock()
-	c.cache.requestReopen()
-}
-
-// isStreaming reports whether an open stream carries a service. Otherwise the client does not
-// need the service, or is already looking for a node.
-func (c *cache) isStreaming(service string) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s := c.services[service]
-	return s != nil && s.state == streamed && !c.stream.opening && c.unavailable == nil
+	return nil
 }
 
 // lacksChange reports whether the cache is behind a node at which a service has changed at an index,

@@ -30,8 +30,8 @@ type Source interface {
 	// CacheError returns why the instances of a service may be outdated, or nil.
 	CacheError(service string) error
 
-	// Revalidate tells the source that a call has found no instance of a service, or could not connect
-	// to one. The source may then check whether its instances are outdated.
+	// Revalidate tells the source that a connection or a call to a service has failed, or has found no
+	// instance. The source may then check whether its instances are outdated.
 	Revalidate(service string)
 
 	// Identity returns the caller's identity for mutual TLS, or nil if it calls in plain text.

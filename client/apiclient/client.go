@@ -43,7 +43,6 @@ type Client struct {
 	outages     outageLog
 	userAgent   string
 	timeout     time.Duration
-	hedge       bool // false for a pinned client
 	shortLived  bool
 	http        *http.Client
 	base        *http.Transport // has the settings for proxies and dials; nil if [Options.Transport] has another type
@@ -62,7 +61,7 @@ type Options struct {
 
 	// ShortLived is for a command that exits after a few calls. Such a client sends all calls to one
 	// node instead of sending writes to the leader, so the next command reads them at the same
-	// address. It has had no time to learn which nodes work, so it probes; see [Client.probeNodes].
+	// address. Before a write, it also finds out which node works; see [Client.readyNodeFirst].
 	ShortLived bool
 
 	Timeout   time.Duration     // of [Retry] if the context has no deadline; 0 means 10 s
@@ -107,7 +106,6 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		endpoints:   endpoints{pinned: o.Pinned, check: credentials.checkAddress},
 		refresher:   refresher{used: make(chan struct{}, 1), failed: make(chan struct{}, 1)},
 		session:     session{ordered: o.Session},
-		hedge:       !o.Pinned,
 		shortLived:  o.ShortLived,
 		credentials: credentials,
 		outages:     outageLog{log: credentials.log},
@@ -147,7 +145,7 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		c.base, _ = o.Transport.(*http.Transport)
 		return c, nil
 	}
-	if c.hedge && !c.shortLived {
+	if !o.Pinned && !o.ShortLived {
 		c.dialer = &dialer{
 			connect:  (&net.Dialer{Timeout: sharedDialTimeout}).DialContext,
 			balancer: c.endpoints.mayBeBalancer(),
@@ -280,7 +278,7 @@ func (c *Client) roundTripWith(
 		c.endpoints.responded(node, leader)
 		c.session.responded(call, required, response)
 		if leader != "" {
-			c.outages.recordRecovery(ctx)
+			c.outages.recordRecovery(ctx, anyResponse)
 		}
 	}
 	return response.Header, err

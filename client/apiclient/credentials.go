@@ -1,6 +1,7 @@
 package apiclient
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -40,6 +41,10 @@ type Credentials struct {
 	TokenFile string // takes precedence over Token
 	CAFile    string // the CAs; the default is the ca.crt in TLSDir, or else those of the system
 	TLSDir    string // the TLS directory of an operator
+
+	// TokenSetting and CASetting are what errors tell the user to set. The defaults name the field of
+	// the SDK and the environment variable.
+	TokenSetting, CASetting string
 }
 
 func (c Credentials) hasToken() bool    { return c.Token != "" || c.TokenFile != "" }
@@ -146,11 +151,14 @@ func (c *credentials) changedAfterRefusal(refused credentialsVersion, refusal er
 	return false
 }
 
-// adviseIfMissing adds to a node's refusal of a client without credentials where they are configured.
+// adviseIfMissing names the setting in an error that a missing token or CA has caused.
 func (c *credentials) adviseIfMissing(err error) {
 	problem, ok := errors.AsType[*api.Problem](err)
 	if ok && problem.Code == api.CodeUnauthorized && c.source.isAnonymous() {
-		problem.Detail += "; set " + FieldTokenFile + " or " + EnvToken
+		problem.Detail += "; set " + cmp.Or(c.source.TokenSetting, FieldTokenFile+" or "+EnvToken)
+	}
+	if mismatch, ok := errors.AsType[*TLSError](err); ok && mismatch.needsCA {
+		mismatch.Advice += " with " + cmp.Or(c.source.CASetting, FieldCAFile+" or "+EnvCAFile)
 	}
 }
 

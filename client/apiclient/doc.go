@@ -6,8 +6,8 @@
 // leader first and carry an idempotency key, so a retried write is applied only once. [Watch] and
 // [Watcher] read the event stream and continue it on another node.
 //
-// No call waits long for one unresponsive node: hedge.go has the rules for hedged tries, and
-// probe.go covers the calls that can't be hedged, and watches.
+// No call waits long for one unresponsive node: hedge.go has the rules for hedged tries,
+// ready_node.go covers the calls that can't be hedged, and watch_probe.go covers watches.
 //
 // A client with a session never reads older data than it has already seen, on any node. The client
 // caches nothing, and only dials and overtaken tries outlive their call. The caller runs

@@ -19,8 +19,8 @@ const slowAfter = 500 * time.Millisecond
 
 // Do tries the nodes in order until one responds. All reads, and writes that have an idempotency
 // key, fail over after any node failure. Other calls fail over only if the failed node definitely
-// did not apply them. Do hedges the former, so it does not wait for an unresponsive node to time
-// out.
+// did not apply them. Most calls that are safe to repeat are also hedged, so they do not wait for an
+// unresponsive node to time out. With [Options.ShortLived], no other call does either.
 //
 // The error is a [*api.Problem] if a node returned one, or an [*UnreachableError] if no node was
 // reached. It is marked with [fault.Unknown] if a write may have been applied. Index, Cluster and
@@ -32,7 +32,7 @@ func Do[T any](ctx context.Context, c *Client, call Call[T]) (Response[T], error
 
 func doUntyped(ctx context.Context, c *Client, call request) (untypedResponse, error) {
 	start := time.Now()
-	nodes, err := c.probeNodes(ctx, call)
+	nodes, err := c.readyNodeFirst(ctx, call)
 	if err != nil {
 		return untypedResponse{}, err
 	}

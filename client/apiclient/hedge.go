@@ -37,8 +37,8 @@ const (
 	failoverHedgeDelay = 450 * time.Millisecond
 	quickLatency       = 100 * time.Millisecond
 
-	// slowClusterTimeout is the least time limit of a try if the client hedges. A try that is given
-	// up closes its connection, and the next one costs a slow node a handshake and the same work
+	// slowClusterTimeout is the least time limit of a try, unless the client is pinned. A try that is
+	// given up closes its connection, and the next one costs a slow node a handshake and the same work
 	// again.
 	slowClusterTimeout = 10 * time.Second
 
@@ -59,7 +59,7 @@ type hedgePlan struct {
 }
 
 func (c *Client) planHedges(ctx context.Context, call request, nodes []*endpoint) hedgePlan {
-	if !c.hedge || call.hedgeDelay == 0 {
+	if c.endpoints.pinned || call.hedgeDelay == 0 {
 		return hedgePlan{}
 	}
 	half := call.timeout / 2
@@ -88,10 +88,10 @@ func (c *Client) planHedges(ctx context.Context, call request, nodes []*endpoint
 
 // tryTimeout returns the time limit of a call at one node.
 func (c *Client) tryTimeout(call request) time.Duration {
-	if c.hedge {
-		return max(call.timeout, slowClusterTimeout)
+	if c.endpoints.pinned {
+		return call.timeout
 	}
-	return call.timeout
+	return max(call.timeout, slowClusterTimeout)
 }
 
 // latencies remembers how long the cluster takes to respond. It is safe for concurrent use.

@@ -109,11 +109,16 @@ func (e *endpoints) setWatched(n *endpoint) {
 	e.watched = n
 }
 
-// watchedIsFailing reports whether the node of the last watch has failed since its last response.
-func (e *endpoints) watchedIsFailing() bool {
+func (e *endpoints) lastWatched() *endpoint {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.watched != nil && e.watched.failing
+	return e.watched
+}
+
+// withFirst moves or adds a node to the front of a list, which it overwrites.
+func withFirst(first *endpoint, nodes []*endpoint) []*endpoint {
+	others := slices.DeleteFunc(nodes, func(n *endpoint) bool { return n == first })
+	return slices.Insert(others, 0, first)
 }
 
 // respondedWithin reports whether a node has responded within a time, and has not failed since.

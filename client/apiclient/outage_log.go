@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/http"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/api"
 )
+
+// OutageMessage is the message of the warning that a client logs when calls fail at every node.
+const OutageMessage = "the registry is unavailable"
 
 // outageWarningInterval is the shortest time between two warnings about an outage.
 const outageWarningInterval = time.Minute
@@ -21,35 +25,58 @@ type outageLog struct {
 
 	mu       sync.Mutex
 	warnedAt time.Time
-	warned   bool // and the cluster has not recovered since
+	awaited  recovery
 }
 
-// recordCall logs the error of a call that began at a time, if the cluster has caused it.
+// recovery is what shows that an outage is over.
+type recovery int
+
+const (
+	noOutage        recovery = iota
+	anyResponse              // of a node that works and knows a leader
+	successfulWrite          // The nodes respond, but writes fail, for example because the disks are full.
+)
+
+// recordCall records the result of a call that began at a time. It logs an error that the cluster has
+// caused.
 func (o *outageLog) recordCall(ctx context.Context, call request, start time.Time, err error) {
-	callerLeft := ctx.Err() != nil && !wasSlow(ctx, start)
-	// Refused credentials have a warning of their own.
-	if err == nil || callerLeft || !isNodeFailure(call, err) || errors.Is(err, api.ErrUnauthorized) {
-		return
+	isWrite := call.key != ""
+	problem, isProblem := errors.AsType[*api.Problem](err)
+	switch {
+	case err == nil && isWrite:
+		o.recordRecovery(ctx, successfulWrite)
+	case err == nil:
+	case ctx.Err() != nil && !wasSlow(ctx, start): // The caller has left too early to tell.
+	case errors.Is(err, api.ErrUnauthorized): // Refused credentials have a warning of their own.
+	case isNodeFailure(call, err):
+		o.warn(ctx, err, anyResponse)
+	case isWrite && isProblem && problem.Status >= http.StatusInternalServerError:
+		o.warn(ctx, err, successfulWrite)
 	}
+}
+
+func (o *outageLog) warn(ctx context.Context, err error, awaited recovery) {
 	o.mu.Lock()
 	isDue := time.Since(o.warnedAt) >= outageWarningInterval
 	if isDue {
 		o.warnedAt = time.Now()
-		o.warned = true
+		o.awaited = awaited
 	}
 	o.mu.Unlock()
 	if isDue {
-		o.log.WarnContext(ctx, "the registry is unavailable", "error", err)
+		o.log.WarnContext(ctx, OutageMessage, "error", err)
 	}
 }
 
-// recordRecovery is called for each response of a node that works and knows a leader.
-func (o *outageLog) recordRecovery(ctx context.Context) {
+// recordRecovery logs the end of an outage, if the last warning has waited for this sign.
+func (o *outageLog) recordRecovery(ctx context.Context, sign recovery) {
 	o.mu.Lock()
-	warned := o.warned
-	o.warned = false
+	hasEnded := o.awaited == sign
+	if hasEnded {
+		o.awaited = noOutage
+	}
 	o.mu.Unlock()
-	if warned {
+	if hasEnded {
 		o.log.InfoContext(ctx, "the registry is available again")
 	}
 }

@@ -305,7 +305,7 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 	}
 	// The server of net/http sends this response before it has read the request.
 	if strings.Contains(problem.Detail, "HTTP request to an HTTPS server") {
-		return &notSentError{errPlainHTTP}
+		return &notSentError{newPlainHTTPError()}
 	}
 	switch response.StatusCode {
 	case http.StatusRequestEntityTooLarge:

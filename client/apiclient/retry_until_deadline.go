@@ -78,12 +78,11 @@ func Repeat(ctx context.Context, try func() (retry bool, err error)) error {
 		if unknown = unknown || fault.IsUnknown(err); unknown && !fault.IsUnknown(last) {
 			last = fault.Unknown(last)
 		}
-		if retry && !errors.Is(err, api.ErrUnauthorized) && delays.Wait(ctx) {
-			continue
+		if !retry || errors.Is(err, api.ErrUnauthorized) {
+			return last
 		}
-		if ctx.Err() != nil {
+		if !delays.Wait(ctx) {
 			return fmt.Errorf("%w; last error: %w", context.Cause(ctx), last)
 		}
-		return last
 	}
 }

@@ -22,7 +22,7 @@ func SaveSnapshot(
 	ctx context.Context, c *Client, stale bool, idleTimeout time.Duration, save func(snapshot io.Reader) error,
 ) error {
 	call := saveRequest(stale)
-	nodes, err := c.probeNodes(ctx, call)
+	nodes, err := c.readyNodeFirst(ctx, call)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func RestoreSnapshot(
 ) (Response[api.RestoreResponse], error) {
 	call := untyped(Call[api.RestoreResponse]{restoreRequest(tokens)})
 	call.snapshotSize = size
-	nodes, err := c.probeNodes(ctx, call)
+	nodes, err := c.readyNodeFirst(ctx, call)
 	if err != nil {
 		return Response[api.RestoreResponse]{}, err
 	}

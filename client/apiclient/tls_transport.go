@@ -146,35 +146,40 @@ func (t *tlsTransport) closeIdle() {
 type TLSError struct {
 	Err    error
 	Advice string // what to do
+
+	needsCA bool // the advice ends with the CA, so that the name of its setting can follow
 }
 
 func (e *TLSError) Error() string { return e.Err.Error() + "; " + e.Advice }
 
 func (e *TLSError) Unwrap() error { return e.Err }
 
-var errPlainHTTP = &TLSError{
-	Err:    errors.New("the node requires TLS"),
-	Advice: "use https://, and give the ca.crt of the cluster with " + FieldCAFile + " or " + EnvCAFile,
+func newPlainHTTPError() *TLSError {
+	const advice = "use https://, and give the ca.crt of the cluster"
+	return &TLSError{Err: errors.New("the node requires TLS"), Advice: advice, needsCA: true}
 }
 
 // explainTLS returns a [TLSError] for the usual errors of TLS, and otherwise the error itself.
 func explainTLS(err error) error {
 	switch alert, _ := errors.AsType[*net.OpError](err); {
 	case is[x509.UnknownAuthorityError](err):
-		return &TLSError{err, "give the ca.crt of the cluster with " + FieldCAFile + " or " + EnvCAFile}
+		return &TLSError{Err: err, Advice: "give the ca.crt of the cluster", needsCA: true}
 	case is[x509.HostnameError](err):
-		return &TLSError{err, "use a name that the certificate has, or add this one with 'muster tls issue'"}
+		return &TLSError{
+			Err:    err,
+			Advice: "use a name that the certificate has, or add this one with 'muster tls issue'",
+		}
 	case is[x509.CertificateInvalidError](err):
 		return &TLSError{
 			Err:    err,
 			Advice: "renew the node's certificate with 'muster tls issue', or correct the clock of this machine",
 		}
 	case errors.Is(err, http.ErrSchemeMismatch):
-		return &TLSError{err, "the node does not use TLS, so use http://"}
+		return &TLSError{Err: err, Advice: "the node does not use TLS, so use http://"}
 	case alert != nil && alert.Op == "remote error":
-		return &TLSError{err, "the node may not trust the CA of this client's certificate"}
+		return &TLSError{Err: err, Advice: "the node may not trust the CA of this client's certificate"}
 	case auth.IsTLSError(err):
-		return &TLSError{err, "check the certificate of the node"}
+		return &TLSError{Err: err, Advice: "check the certificate of the node"}
 	default:
 		return err
 	}

@@ -315,7 +315,7 @@ func (w *Watcher) findFasterNode(ctx context.Context) *endpoint {
 	if w.failures >= w.Client.endpoints.count() { // After an outage, all clients return together.
 		delay = max(delay, maxWatchDelay/2)
 	}
-	if !w.Client.hedge || !concurrent.Sleep(ctx, delay) {
+	if w.Client.endpoints.pinned || !concurrent.Sleep(ctx, delay) {
 		return nil
 	}
 	others := w.otherNodes()
