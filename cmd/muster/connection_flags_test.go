@@ -2,12 +2,15 @@ package main
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/api"
 )
 
 func TestCommandsSendTheirRequests(t *testing.T) {
@@ -97,6 +100,40 @@ func TestCredentialIsOneSetting(t *testing.T) {
 		c := p.Connection.Credentials
 		if got := cmp.Or(c.TokenFile+string(c.Token), c.TLSDir); got != want {
 			t.Errorf("%q, %q, %q: got the credential %q, want %q", flags, environ, file, got, want)
+		}
+	}
+}
+
+// Many machines run these commands with the same addresses. The proxy and muster run create their SDK client as
+// register --keep does.
+func TestLongRunningCommandsSpreadOverTheAddresses(t *testing.T) {
+	for _, line := range []string{
+		"watch payments", "calls --watch", "register payments --address 127.0.0.1 --port 80 --ttl 15s --keep",
+	} {
+		asked := make(chan string, 1)
+		record := func(w http.ResponseWriter, r *http.Request) {
+			select {
+			case asked <- "http://" + r.Host:
+			default:
+			}
+			problem := api.NewProblem(api.CodeForbidden, "no")
+			w.WriteHeader(problem.Status)
+			_ = json.NewEncoder(w).Encode(problem)
+		}
+		first, second := serveHandler(t, record), serveHandler(t, record)
+		seen := map[string]bool{}
+		for try := 0; len(seen) < 2; try++ {
+			if try == 40 {
+				t.Fatalf("%s: all of %d commands have asked %v first", line, try, seen)
+			}
+			command := start(t, first+","+second, line)
+			seen[<-asked] = true
+			command.interrupt()
+			<-command.status
+			select {
+			case <-asked: // a further request of the same command
+			default:
+			}
 		}
 	}
 }

@@ -62,6 +62,9 @@ To try it, run 'muster demo'. That starts a cluster with sample services and a d
 except --check, --dry-run and --remove. All other flags work only on the command line. Flags override the environment,
 and the environment overrides the file. An empty value is wrong usage, but an empty variable counts as unset.
 
+Commands try the addresses of --addr in order, and skip a node that does not respond. Commands that keep running, such
+as proxy, run, sync and watch, use a random order, so that they spread over the nodes.
+
 Exit status:
   0  success        3  not found            6  conflict or failed precondition
   1  failure        4  no node reachable    7  access denied

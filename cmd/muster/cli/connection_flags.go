@@ -24,11 +24,10 @@ type ConnectionFlags struct {
 
 	Credentials apiclient.Credentials
 
-	longRunning bool         // see [ConnectionFlags.SetLongRunning]
-	log         *slog.Logger // can be nil
-
-	mu     sync.Mutex
-	client *apiclient.Client // nil until a command needs it
+	mu          sync.Mutex
+	longRunning bool              // see [ConnectionFlags.SetLongRunning]
+	log         *slog.Logger      // can be nil
+	client      *apiclient.Client // nil until a command needs it
 }
 
 func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
@@ -47,6 +46,8 @@ func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
 // the same addresses, so its client tries them in a random order, and one node does not get all the
 // load. Call it before [ConnectionFlags.Client]. The client logs to log, which may be nil.
 func (c *ConnectionFlags) SetLongRunning(log *slog.Logger) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.longRunning = true
 	c.log = log
 }
@@ -85,9 +86,13 @@ func (c *ConnectionFlags) Close() {
 	}
 }
 
-// SDKClient returns a client for a long-running command, with the nodes and credentials of the flags,
-// and the other settings of config. Without a logger there, it logs nothing. The caller must close it.
+// SDKClient returns a client with the nodes and credentials of the flags, and the other settings of
+// config. Without a logger there, it logs nothing. The caller must close it. SDKClient also marks the
+// command as long-running.
 func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error) {
+	c.mu.Lock()
+	c.longRunning = true
+	c.mu.Unlock()
 	config.Addrs = c.Addr
 	config.Token = string(c.Credentials.Token)
 	config.TokenFile = c.Credentials.TokenFile

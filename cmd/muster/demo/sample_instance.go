@@ -25,13 +25,11 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// sampleConfig returns the settings that all SDK clients of the demo share.
+// sampleConfig returns the settings that all SDK clients of the demo share. The token keeps the SDK
+// from taking the user's own from the environment; an insecure cluster ignores it. A log would disturb
+// the screen.
 func sampleConfig(nodes []string) client.Config {
-	return client.Config{
-		Addrs:  nodes,
-		Token:  "none",                        // Otherwise the SDK would take the user's own token. An insecure cluster ignores tokens.
-		Logger: slog.New(slog.DiscardHandler), // A log would disturb the screen.
-	}
+	return client.Config{Addrs: nodes, Token: "none", Logger: slog.New(slog.DiscardHandler)}
 }
 
 // instance is a running instance of a sample service.

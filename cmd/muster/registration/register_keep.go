@@ -14,7 +14,6 @@ import (
 
 // keepUntilSignal keeps an instance registered until ctx ends.
 func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Instance) error {
-	p.Connection.SetLongRunning(nil)
 	sdk, err := p.Connection.SDKClient(client.Config{})
 	if err != nil {
 		return err
@@ -24,6 +23,7 @@ func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Inst
 	if err := setAddress(ctx, p, &instance.Address); err != nil {
 		return err
 	}
+	p.Connection.Close() // From now on, only the SDK calls the registry.
 	p.DetachOutput(cli.ReportLostLines)
 	registration, err := sdk.Register(ctx, instance, client.InBackground())
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/sidecar"
 	"github.com/musterhq/muster/internal/tracing"
@@ -52,12 +53,15 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.Stderr, logOptions)))
 	tracers, stopTracing := r.startTracing(ctx, log)
 	defer stopTracing()
-	p.Connection.SetLongRunning(nil)
+	sdkLog := log
+	if r.registers() {
+		sdkLog = slog.New(withoutRegistrationState{log.Handler()})
+	}
 	sdk, err := p.Connection.SDKClient(client.Config{
 		Caller:         r.service,
 		CacheFile:      r.proxy.CacheFile,
 		TracerProvider: tracers,
-		Logger:         slog.New(withoutRegistrationState{log.Handler()}),
+		Logger:         sdkLog,
 		Identity:       r.identity.Name,
 		IdentityDir:    r.identity.Dir,
 		RefusePlain:    r.forward != "" && !r.allowPlain,
@@ -241,7 +245,7 @@ func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.
 type withoutRegistrationState struct{ slog.Handler }
 
 func (h withoutRegistrationState) Handle(ctx context.Context, r slog.Record) error {
-	if r.Message == "registration state changed" || r.Message == "the registry is unavailable" {
+	if r.Message == "registration state changed" || r.Message == apiclient.OutageMessage {
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)

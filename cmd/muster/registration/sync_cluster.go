@@ -101,6 +101,8 @@ func (f *clusterFlags) newSource(site string, local *apiclient.Client, log *slog
 		source.RemoteHosts = append(source.RemoteHosts, parsed.Hostname())
 	}
 
+	f.credentials.TokenSetting = "--from-token-file"
+	f.credentials.CASetting = "--from-ca-file"
 	var err error
 	options := apiclient.Options{Addresses: f.from, Credentials: f.credentials, Scatter: true, Logger: log}
 	if source.Remote, err = apiclient.NewWith(options); err != nil {

@@ -117,6 +117,12 @@ func (f *dockerFlags) syncAtEachAddress(ctx context.Context, p *cli.Program, eng
 		if !errors.Is(err, errAddressChanged) {
 			return err
 		}
+		p.Connection.Close() // Connections from the old address get no responses.
+		log := f.log.NewLogger(p.Stderr)
+		log.Warn("the address of this machine has changed", "from", engine.Address, "to", f.localAddress)
+		if err := deregisterAll(ctx, p, engine.Owner()); err != nil {
+			log.Warn("the instances at the old address stay until their leases expire", "error", err)
+		}
 	}
 }
 
@@ -147,14 +153,7 @@ func (f *dockerFlags) followDocker(ctx context.Context, p *cli.Program, engine *
 		return err
 	}
 	defer func() { _ = sdk.Close() }()
-	err = s.follow(ctx, engine.Owner(), f.source(engine, sdk.AwaitAddressChange))
-	if errors.Is(err, errAddressChanged) {
-		s.log.Warn("the address of this machine has changed", "from", engine.Address, "to", f.localAddress)
-		if err := deregisterAll(ctx, p, engine.Owner()); err != nil {
-			s.log.Warn("the instances at the old address stay until their leases expire", "error", err)
-		}
-	}
-	return err
+	return s.follow(ctx, engine.Owner(), f.source(engine, sdk.AwaitAddressChange))
 }
 
 // source follows the engine and the local address. Without --address, a change of that address ends
@@ -176,9 +175,8 @@ func (f *dockerFlags) source(engine *docker.Engine, watch registrar.AddressWatch
 	}
 }
 
-// deregisterAll uses a new client, because connections from the old address get no responses.
+// deregisterAll deregisters the instances of an owner.
 func deregisterAll(ctx context.Context, p *cli.Program, ownerName string) error {
-	p.Connection.Close()
 	api, err := p.Connection.Client()
 	if err != nil {
 		return err

@@ -78,7 +78,6 @@ application with a proxy.`,
 			}
 			defer stopTracing()
 
-			p.Connection.SetLongRunning(nil)
 			sdk, err := p.Connection.SDKClient(client.Config{
 				Caller:         caller,
 				CacheFile:      flags.CacheFile,
