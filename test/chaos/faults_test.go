@@ -156,6 +156,7 @@ var processFaults = []fault{
 	{"all nodes killed", func(c *cluster) func() { return killAll(c, c.Nodes) }},
 	{"leader paused", on(leader, pauseProcess)},
 	{"follower paused", on(follower, pauseProcess)},
+	{"follower frozen during a deploy", on(follower, freezeDuringDeploy)},
 	{"node restarted", on(anyNode, func(c *cluster, p *testcluster.Process) func() {
 		if err := p.Stop(); err != nil {
 			c.t.Errorf("stop %s: %v", p.Name, err)

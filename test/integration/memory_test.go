@@ -122,14 +122,14 @@ func memoryOf(b *testing.B, p *testcluster.Process, field string) int {
 }
 
 // sumOfMetric adds the values of a metric with any labels.
-func sumOfMetric(b *testing.B, p *testcluster.Process, name string) (sum float64) {
-	response, err := testcluster.Get(b.Context(), p.HTTP+api.PathMetrics)
+func sumOfMetric(t testing.TB, p *testcluster.Process, name string) (sum float64) {
+	response, err := testcluster.Get(t.Context(), p.HTTP+api.PathMetrics)
 	if err != nil {
-		b.Fatal(err)
+		t.Fatal(err)
 	}
 	matches := regexp.MustCompile(`(?m)^`+name+`(?:\{.*\})? (\S+)$`).FindAllStringSubmatch(string(response.Body), -1)
 	if len(matches) == 0 {
-		b.Fatalf("%s has no metric %s", p.Name, name)
+		t.Fatalf("%s has no metric %s", p.Name, name)
 	}
 	for _, match := range matches {
 		value, _ := strconv.ParseFloat(match[1], 64)

@@ -288,3 +288,24 @@ func TestRegisterAndCloseDuringLeaderFailure(t *testing.T) {
 		}
 	}
 }
+
+func TestListedReadReplicaGetsItsShareOfWatches(t *testing.T) {
+	t.Parallel()
+	c := testcluster.StartProcesses(t, 1)
+	voter, listed, unlisted := c.Nodes[0], c.Add("--nonvoter"), c.Add("--nonvoter")
+	c.AwaitReady()
+	const clients = 100
+	for range clients {
+		_, err := newClient(t, client.Config{}, voter, listed).Discover(t.Context(), "payments")
+		if !errors.Is(err, registry.ErrServiceNotFound) {
+			t.Fatal(err)
+		}
+	}
+	// The mean is 50, with a standard deviation of 5.
+	if got := sumOfMetric(t, listed, "muster_watch_streams"); got < 20 || got > 80 {
+		t.Errorf("the listed replica has %g of %d watches, want about half", got, clients)
+	}
+	if got := sumOfMetric(t, unlisted, "muster_watch_streams"); got > 0 {
+		t.Errorf("a replica that is not listed has %g watches, want none", got)
+	}
+}
