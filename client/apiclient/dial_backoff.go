@@ -28,9 +28,9 @@ const (
 
 	maxDialPause = 10 * time.Second // see rule 4 of [dialer]
 
-	// hungDialTime is how long a dial holds back one to another node. An overloaded node refuses a
-	// handshake that has waited for 2 s, so a node that is still silent now is probably hung. With
-	// exactly 2 s, a cold start of 3,500 clients opened 28% more connections.
+	// hungDialTime is how long a TCP connect or a handshake holds back a dial to another node. An
+	// overloaded node refuses a handshake that has waited for 2 s, so a node that is still silent now is
+	// probably hung. The margin keeps a cold start of thousands of clients from adding handshakes.
 	hungDialTime = 2750 * time.Millisecond
 
 	// quickResponseWindow is how long a response within localHedgeDelay shows that the cluster is
@@ -51,8 +51,8 @@ const (
 //  2. After a failed dial, the node has a backoff. Until it ends, requests that need a new
 //     connection fail immediately.
 //  3. With TLS, the whole client has one dial at a time, even to a load balancer. It adds a second
-//     when the first has taken hungDialTime, or immediately if the application has no usable data:
-//     for an urgent request, and for a read before the client's first connection.
+//     when the first has stalled for hungDialTime, or immediately if the application has no usable
+//     data: for an urgent request, and for a read before the client's first connection.
 //  4. After a slow handshake, the client dials nothing for twice that time. The first response on
 //     that connection will be slow too, and a hedged try would only cost another handshake.
 //
@@ -70,6 +70,7 @@ type dialer struct {
 	nodes             map[string]*nodeDials // by host and port
 	dialsInFlight     int
 	lastDial          time.Time // its start
+	lastProgress      time.Time // when a dial has last begun to connect, or begun its handshake
 	hasConnected      bool      // a dial has succeeded
 	lastQuickResponse time.Time
 	pausedUntil       time.Time     // for rule 4
@@ -112,6 +113,9 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 	start := time.Now()
 	conn, err := d.connect(ctx, "tcp", address)
 	if err == nil && config != nil {
+		d.mu.Lock()
+		d.lastProgress = time.Now()
+		d.mu.Unlock()
 		conn, err = handshake(ctx, conn, address, config.Clone())
 	}
 	d.mu.Lock()
@@ -154,6 +158,7 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 		if wait <= 0 {
 			d.nodes[address] = node
 			d.lastDial = time.Now()
+			d.lastProgress = d.lastDial
 			node.running = true
 			d.dialsInFlight++
 			return node, nil
@@ -195,7 +200,7 @@ func (d *dialer) overloadDelay(request *connRequest) time.Duration {
 	case d.dialsInFlight > 1:
 		wait = untilWoken
 	case d.dialsInFlight == 1 && !lacksData:
-		wait = max(wait, hungDialTime-time.Since(d.lastDial))
+		wait = max(wait, hungDialTime-time.Since(d.lastProgress))
 	}
 	return min(wait, time.Until(request.dialAnywayAt))
 }
