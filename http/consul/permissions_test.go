@@ -51,7 +51,7 @@ func TestWriteNeedsThePermissionForEveryServiceThatItChanges(t *testing.T) {
 				needs = "write on service _hosts"
 			}
 			other.want(403, needs, "PUT", call[0], call[1])
-			host.want(403, "send a token", "PUT", call[0], call[1])
+			host.want(403, "needs a token", "PUT", call[0], call[1])
 		}
 		other.forBothAPIs().want(403, "write on service _hosts",
 			"PUT", "services/_hosts/instances/host:10.0.0.1/health", `{"check": "disk", "status": "healthy"}`)
