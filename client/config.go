@@ -88,9 +88,9 @@ type Config struct {
 	// Linger is how long a service is still watched after its last use. 0 means 2 minutes.
 	Linger time.Duration
 
-	// Logger receives a warning when the registry becomes unavailable, at most once a minute, and a
-	// message when it recovers. It also receives other problems that no call returns, and changes of the
-	// credential files. If nil, the client uses [slog.Default]. To log nothing, use
+	// Logger receives a warning when the registry becomes unavailable, again once a minute while that
+	// lasts, and a message when it recovers. It also receives other problems that no call returns, and
+	// changes of the credential files. If nil, the client uses [slog.Default]. To log nothing, use
 	// [slog.DiscardHandler].
 	Logger *slog.Logger
 

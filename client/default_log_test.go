@@ -64,6 +64,22 @@ func TestOutageIsLoggedByDefaultWithoutFlooding(t *testing.T) {
 		n.intercept(nil)
 		time.Sleep(time.Minute)
 		wantLog("after the outage", 3, 1)
+
+		flap := func() {
+			n.intercept(down)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			_, _ = c.DiscoverWith(ctx, "payments")
+			n.intercept(nil)
+			_, _ = c.DiscoverWith(t.Context(), "payments") // Any response ends the outage.
+		}
+		flap()
+		flap()
+		wantLog("after two short outages in a row", 5, 3)
+		for start := time.Now(); time.Since(start) < 3*time.Minute; {
+			flap()
+		}
+		wantLog("after three minutes of flapping", 9, 7)
 	})
 }
 

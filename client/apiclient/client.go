@@ -40,7 +40,7 @@ type Client struct {
 	refresher   refresher
 	session     session
 	credentials *credentials
-	outages     outageLog
+	outages     *outageLog
 	userAgent   string
 	timeout     time.Duration
 	shortLived  bool
@@ -108,7 +108,7 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		session:     session{ordered: o.Session},
 		shortLived:  o.ShortLived,
 		credentials: credentials,
-		outages:     outageLog{log: credentials.log},
+		outages:     newOutageLog(credentials.log),
 		userAgent:   userAgent(),
 		timeout:     cmp.Or(o.Timeout, defaultTimeout),
 		http: &http.Client{

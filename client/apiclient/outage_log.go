@@ -8,24 +8,37 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/musterhq/muster/api"
 )
 
 // OutageMessage is the message of the warning that a client logs when calls fail at every node.
 const OutageMessage = "the registry is unavailable"
 
-// outageWarningInterval is the shortest time between two warnings about an outage.
-const outageWarningInterval = time.Minute
+const (
+	// outageWarningInterval is how often the warning is repeated during an outage. In the long run, it
+	// also limits the warnings about a cluster that flaps.
+	outageWarningInterval = time.Minute
+
+	// outageWarningBurst is how many outages in quick succession get a warning at their start.
+	outageWarningBurst = 3
+)
 
 // outageLog logs when calls fail at every node, and when the cluster works again. Callers retry such
 // calls, so without it a wrong address or a missing CA would look like a program that hangs. It is safe
 // for concurrent use.
 type outageLog struct {
-	log *slog.Logger
+	log   *slog.Logger
+	limit *rate.Limiter // of the warnings
 
 	mu       sync.Mutex
 	warnedAt time.Time
 	awaited  recovery
+}
+
+func newOutageLog(log *slog.Logger) *outageLog {
+	return &outageLog{log: log, limit: rate.NewLimiter(rate.Every(outageWarningInterval), outageWarningBurst)}
 }
 
 // recovery is what shows that an outage is over.
@@ -57,7 +70,8 @@ func (o *outageLog) recordCall(ctx context.Context, call request, start time.Tim
 
 func (o *outageLog) warn(ctx context.Context, err error, awaited recovery) {
 	o.mu.Lock()
-	isDue := time.Since(o.warnedAt) >= outageWarningInterval
+	isRepetition := o.awaited != noOutage && time.Since(o.warnedAt) < outageWarningInterval
+	isDue := !isRepetition && o.limit.Allow()
 	if isDue {
 		o.warnedAt = time.Now()
 		o.awaited = awaited
