@@ -48,7 +48,7 @@ func (s *survey) checkInstances() (f findings) {
 		f.add(Warning, "", "no instance is healthy in "+listOf(down),
 			fmt.Sprintf("Callers find no instance. Run 'muster why %s' for the cause.", down[0]))
 	}
-	return f.orOK("each service has a healthy instance, or is in maintenance")
+	return f.orOK("each registered service has a healthy instance, or is in maintenance")
 }
 
 func (s *survey) checkWeights() (f findings) {
