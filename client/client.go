@@ -72,6 +72,8 @@ const (
 
 // Client is a client of one cluster. It is safe for concurrent use. An application needs only one.
 type Client struct {
+	apiOwner
+
 	config        Config
 	calls         *apiclient.Client
 	tracer        callTracer
@@ -84,6 +86,9 @@ type Client struct {
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 }
+
+// apiOwner keeps the name of the embedded field unexported.
+type apiOwner = apiclient.Owner
 
 var _ lb.Source = (*Client)(nil)
 
@@ -110,6 +115,7 @@ func New(config Config) (*Client, error) {
 	}
 	ctx, stop := context.WithCancelCause(context.Background())
 	c := &Client{
+		apiOwner: apiclient.Owning(calls),
 		config:   config,
 		calls:    calls,
 		tracer:   callTracer{config.TracerProvider.Tracer(span.Scope)},

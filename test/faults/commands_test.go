@@ -26,10 +26,6 @@ const firstResponseLimit = 3 * time.Second
 // confirmations is how long a change of a policy waits in vain for the frozen node to confirm it.
 const confirmations = 5 * time.Second
 
-// registering is the time from the first response of a long-running command until it has registered. With TLS, the SDK
-// waits almost 3 s for a handshake before it tries another node.
-const registering = 4 * time.Second
-
 // invocation is one way to run a command.
 type invocation struct {
 	arguments string // separated by spaces; PORT and LISTEN stand for a port that accepts connections, and a free address
@@ -56,10 +52,10 @@ var invocations = map[string][]invocation{
 	"proxy":          {{arguments: "--listen LISTEN", until: "the proxy is ready"}},
 	"register": {
 		{arguments: "web --id b --port PORT"},
-		{arguments: "web --id c --port PORT --ttl 15s --keep", until: "web c at", extra: registering},
+		{arguments: "web --id c --port PORT --ttl 15s --keep", until: "web c at"},
 	},
 	"rollout":         {{arguments: "web"}, {arguments: "web --abort"}},
-	"run":             {{arguments: "web --id d --port PORT", until: "registered web d", extra: registering}},
+	"run":             {{arguments: "web --id d --port PORT", until: "registered web d"}},
 	"split":           {{arguments: "web"}, {arguments: "web --clear", extra: confirmations}},
 	"sync cluster":    {{arguments: "west --remove"}},
 	"sync consul":     {{arguments: "dc1 --remove"}},
@@ -213,12 +209,13 @@ func (s *shell) run(t *testing.T, addresses, line string, i invocation) error {
 	if err := command.Start(); err != nil {
 		return err
 	}
-	defer func() { t.Logf("%s: %s", line, time.Since(start).Round(time.Millisecond)) }()
+	logTime := func() { t.Logf("%s: %s", line, time.Since(start).Round(time.Millisecond)) }
 	if i.until != "" {
 		defer func() {
 			_ = command.Process.Signal(syscall.SIGTERM) // It may have failed already.
 			_ = command.Wait()
 		}()
+		defer logTime() // The stop does not count.
 		return testcluster.Poll(ctx, func(context.Context) error {
 			if !strings.Contains(output.String(), i.until) {
 				return fmt.Errorf("%q is missing in the output: %s", i.until, output.String())
@@ -228,6 +225,7 @@ func (s *shell) run(t *testing.T, addresses, line string, i invocation) error {
 	}
 
 	_ = command.Wait()
+	logTime()
 	const ok, failed, notFound, conflict = 0, 1, 3, 6
 	switch status := command.ProcessState.ExitCode(); {
 	case ctx.Err() != nil:

@@ -87,12 +87,11 @@ func (c *ConnectionFlags) Close() {
 }
 
 // SDKClient returns a client with the nodes and credentials of the flags, and the other settings of
-// config. Without a logger there, it logs nothing. The caller must close it. SDKClient also marks the
-// command as long-running.
+// config. Without a logger there, it logs nothing. The caller must close it.
+//
+// If the command has no API client yet, [ConnectionFlags.Client] returns that of the SDK from now on.
+// With two clients, each would have to find out for itself that a node hangs.
 func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error) {
-	c.mu.Lock()
-	c.longRunning = true
-	c.mu.Unlock()
 	config.Addrs = c.Addr
 	config.Token = string(c.Credentials.Token)
 	config.TokenFile = c.Credentials.TokenFile
@@ -103,10 +102,13 @@ func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error
 	if err != nil {
 		return nil, c.explain(err)
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.client = cmp.Or(c.client, apiclient.Of(sdk))
 	return sdk, nil
 }
 
-// LocalAddress is [client.Client.LocalAddress] for a command without an SDK client.
+// LocalAddress is like [client.Client.LocalAddress], but needs no SDK client and has no cache.
 func (c *ConnectionFlags) LocalAddress(ctx context.Context) (string, error) {
 	client, err := c.Client()
 	if err != nil {

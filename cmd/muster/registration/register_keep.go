@@ -19,11 +19,14 @@ func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Inst
 		return err
 	}
 	defer func() { _ = sdk.Close() }()
+	// This read also finds a node that works, which would take the registration several seconds.
+	if err := p.Connection.CheckAccess(ctx, instance.Service); err != nil {
+		return err
+	}
 	watch := watchAddress(sdk, instance.Address)
 	if err := setAddress(ctx, p, &instance.Address); err != nil {
 		return err
 	}
-	p.Connection.Close() // From now on, only the SDK calls the registry.
 	p.DetachOutput(cli.ReportLostLines)
 	registration, err := sdk.Register(ctx, instance, client.InBackground())
 	if err != nil {

@@ -166,7 +166,6 @@ func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd) error
 		if err := p.Connection.CheckAccess(ctx); err != nil {
 			fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err))
 		}
-		p.Connection.Close() // From now on, only the SDK calls the registry.
 		notifyReady(p)
 	})
 }

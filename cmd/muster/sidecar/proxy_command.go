@@ -153,7 +153,6 @@ func StartProxy(ctx context.Context, c proxy.Config) (stop func(limit time.Durat
 // access. The proxy keeps running in both cases.
 func announceProxy(ctx context.Context, p *cli.Program, c proxy.Config) {
 	err := p.Connection.CheckAccess(ctx)
-	p.Connection.Close() // From now on, only the SDK calls the registry.
 	if err == nil {
 		c.Logger.LogAttrs(ctx, slog.LevelInfo, "the proxy is ready", ProxyAddresses(c)...)
 		return
