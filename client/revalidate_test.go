@@ -1,7 +1,9 @@
 package client
 
 import (
+	"context"
 	"errors"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -114,6 +116,79 @@ func TestFailedCallsMoveTheStreamBehindALoadBalancer(t *testing.T) {
 		cluster.put("payments", "new", registry.Healthy)
 		if took := awaitInstances(t, c, "new", "old"); took > 2*time.Second {
 			t.Errorf("the client has the new instance after %s, want at most 2 s", took)
+		}
+	})
+}
+
+// startTCPBalancer returns the URL of a load balancer that binds each new connection to the node in upstream.
+func startTCPBalancer(t *testing.T, upstream *atomic.Pointer[testNode]) string {
+	type nodeKey struct{}
+	server := &http.Server{
+		ConnContext: func(ctx context.Context, _ net.Conn) context.Context {
+			return context.WithValue(ctx, nodeKey{}, upstream.Load())
+		},
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			r.Context().Value(nodeKey{}).(*testNode).ServeHTTP(w, r)
+		}),
+	}
+	listener := network.Listen()
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	return "http://" + listener.Addr().String()
+}
+
+// withTCPBalancer runs a test with a client that reaches two nodes only through a TCP load balancer. Its connections
+// lead to the first node, and so do new ones until the test calls markDown.
+func withTCPBalancer(t *testing.T, test func(t *testing.T, cluster *testCluster, c *Client, markDown func())) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "old", registry.Healthy)
+		first, second := startNode(t, cluster), startNode(t, cluster)
+		_ = first.Listener.Close()
+		_ = second.Listener.Close()
+		var upstream atomic.Pointer[testNode]
+		upstream.Store(first)
+		address := startTCPBalancer(t, &upstream)
+		c := newClient(t, func(c *Config) { c.Addrs = []string{address} })
+		awaitInstances(t, c, "old")
+		time.Sleep(2 * time.Second)
+		test(t, cluster, c, func() { upstream.Store(second) })
+	})
+}
+
+func TestStreamLeavesANodeBehindATCPLoadBalancer(t *testing.T) {
+	faults := map[string]func(*testNode){
+		"frozen node":   (*testNode).freeze,
+		"isolated node": func(n *testNode) { n.member.Pause() },
+	}
+	for name, fail := range faults {
+		withTCPBalancer(t, func(t *testing.T, cluster *testCluster, c *Client, markDown func()) {
+			fail(cluster.nodes[0])
+			time.AfterFunc(2*time.Second, markDown) // The first checks reach the same node again.
+			cluster.put("payments", "new", registry.Healthy)
+			if took := awaitInstances(t, c, "new", "old"); took > 6*time.Second {
+				t.Errorf("%s: the client has the new instance after %s, want at most 6 s", name, took)
+			}
+		})
+	}
+}
+
+func TestWritesLeaveANodeWithoutALeaderBehindATCPLoadBalancer(t *testing.T) {
+	withTCPBalancer(t, func(t *testing.T, cluster *testCluster, c *Client, markDown func()) {
+		mustRegister(t, c, payments("p1"))
+		isolated := cluster.nodes[0]
+		isolated.mu.Lock()
+		// Unlike intercept, this keeps the connections.
+		isolated.before = func(w http.ResponseWriter, r *http.Request) bool {
+			w.Header().Set(api.HeaderCluster, "C1")
+			return refuse(w, r)
+		}
+		isolated.mu.Unlock()
+		markDown()
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if _, err := c.Register(ctx, payments("p2")); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -234,7 +234,7 @@ func (c *Client) roundTrip(
 
 func (c *Client) roundTripWith(
 	ctx context.Context, token auth.Secret, node *url.URL, call request, read func(*http.Response) error,
-) (http.Header, error) {
+) (_ http.Header, err error) {
 	if ctx.Err() != nil {
 		return nil, &notSentError{rootCause(ctx, ctx.Err())}
 	}
@@ -259,9 +259,7 @@ func (c *Client) roundTripWith(
 	}
 	defer func() {
 		_ = response.Body.Close()
-		// If no node of the client's cluster has responded, the name must be resolved again: it may
-		// have another address by now.
-		if cluster, _ := c.LastSeen(); c.open.Err() != nil || response.Header.Get(api.HeaderCluster) != cluster {
+		if c.open.Err() != nil || c.needsNewConnection(response, err) {
 			c.http.CloseIdleConnections()
 		}
 	}()
@@ -282,4 +280,14 @@ func (c *Client) roundTripWith(
 		}
 	}
 	return response.Header, err
+}
+
+// needsNewConnection reports whether a response, with its error, shows that the next request to the
+// same address has a better chance on a new connection.
+func (c *Client) needsNewConnection(response *http.Response, err error) bool {
+	if cluster, _ := c.LastSeen(); response.Header.Get(api.HeaderCluster) != cluster {
+		return true // The name must be resolved again, because it may have another address by now.
+	}
+	// A TCP load balancer chooses a node only for a new connection.
+	return c.endpoints.mayBeBalancer() && isCutOff(err)
 }

@@ -15,6 +15,13 @@ func isNodeFailure(call request, err error) bool {
 	return !ok || problem.Code == "" || (problem.Code.Retryable() && canTryNext(call, err))
 }
 
+// isCutOff reports whether a node has refused a call because it does not follow a leader. Unlike an
+// overload, that may affect only this node, and last indefinitely.
+func isCutOff(err error) bool {
+	causes := []error{fault.ErrNoLeader, fault.ErrNotReady, fault.ErrTooStale, fault.ErrIndexNotReached}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
+}
+
 // canTryNext reports whether it is safe and useful to send a failed call to another node.
 func canTryNext(call request, err error) bool {
 	if is[*notSentError](err) || errors.Is(err, ErrClusterMismatch) {

@@ -30,6 +30,13 @@ func ProbeWatch(ctx context.Context, c *Client, service string) (WatchProbe, err
 	call := untyped(Call[api.DiscoverResponse]{serviceIndexRequest(service, probeMaxStale)})
 	call.timeout = probeTimeout
 	call.urgent = true
+	if c.endpoints.mayBeBalancer() && c.latencies.lastWasQuick() {
+		// The load balancer may choose the frozen node for each try, and only the next probe can escape.
+		// In a cluster that is known to be slow, giving up would only cost further handshakes.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+	}
 	watched := c.endpoints.lastWatched()
 	response, node, err := sendToNodes(ctx, c, call, withFirst(watched, c.nodesFor(call)))
 	probe := WatchProbe{Index: response.Index, NodeFailed: node != watched}
