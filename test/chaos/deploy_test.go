@@ -21,8 +21,8 @@ import (
 // needs 20 s. The tests of package client check the exact limit of 2 s in virtual time.
 const maxDeployOutage = 5 * time.Second
 
-// freezeDuringDeploy freezes a node through which a proxy watches a service, and then replaces the only instance of that
-// service. All proxies must soon call the new instance.
+// freezeDuringDeploy freezes a node through which a proxy watches a service, and then replaces the only instance of
+// that service. All proxies must soon call the new instance.
 func freezeDuringDeploy(c *cluster, frozen *testcluster.Process) func() {
 	const service = "replaced" // The token of a secure cluster covers r*.
 	deployer := c.newSDKClient(c.Others(frozen))
@@ -44,7 +44,7 @@ func freezeDuringDeploy(c *cluster, frozen *testcluster.Process) func() {
 	testutil.Eventually(c.t, maxDeployOutage, func() error {
 		for p, url := range proxies {
 			if err := wantResponse(c.t.Context(), url, "new"); err != nil {
-				return fmt.Errorf("%s is frozen, and the proxy that has watched at %s fails: %w", frozen.Name, p.Name, err)
+				return fmt.Errorf("%s is frozen, and the proxy that watched at %s fails: %w", frozen.Name, p.Name, err)
 			}
 		}
 		return nil
@@ -66,8 +66,8 @@ func (c *cluster) newSDKClient(nodes []*testcluster.Process) *sdk.Client {
 	return client
 }
 
-// startInstance starts and registers an instance that responds with its ID. The returned function deregisters it without
-// a drain, and stops it.
+// startInstance starts and registers an instance that responds with its ID. The returned function deregisters it
+// without a drain, and stops it.
 func (c *cluster) startInstance(client *sdk.Client, service, id string) (stop func()) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, id) }))
 	address := server.Listener.Addr().(*net.TCPAddr)

@@ -28,7 +28,8 @@ const confirmations = 5 * time.Second
 
 // invocation is one way to run a command.
 type invocation struct {
-	arguments string // separated by spaces; PORT and LISTEN stand for a port that accepts connections, and a free address
+	// arguments are separated by spaces. PORT stands for a port that is open, and LISTEN for a free address.
+	arguments string
 
 	// until is the output at which a long-running command has used the cluster. Such a command tries the addresses in a
 	// random order, so it runs several times.
@@ -93,7 +94,8 @@ func TestNoCommandWaitsForAFrozenNode(t *testing.T) {
 			for _, role := range []string{"leader", "follower", "replica"} {
 				leader := c.Leader()
 				follower := voters[(slices.Index(voters, leader)+1)%len(voters)]
-				frozen := map[string]*testcluster.Process{"leader": leader, "follower": follower, "replica": replica}[role]
+				byRole := map[string]*testcluster.Process{"leader": leader, "follower": follower, "replica": replica}
+				frozen := byRole[role]
 				working := c.Others(frozen)[0]
 				frozen.Pause()
 				testcluster.AwaitWrites(t, working.HTTP)
