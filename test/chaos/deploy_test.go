@@ -3,6 +3,7 @@ package chaos
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -21,29 +22,31 @@ import (
 // needs 20 s. The tests of package client check the exact limit of 2 s in virtual time.
 const maxDeployOutage = 5 * time.Second
 
+// deployedService begins with r, because the token of a secure cluster covers r*.
+const deployedService = "replaced"
+
 // freezeDuringDeploy freezes a node through which a proxy watches a service, and then replaces the only instance of
 // that service. All proxies must soon call the new instance.
 func freezeDuringDeploy(c *cluster, frozen *testcluster.Process) func() {
-	const service = "replaced" // The token of a secure cluster covers r*.
 	deployer := c.newSDKClient(c.Others(frozen))
 	defer func() { _ = deployer.Close() }()
-	stopOld := c.startInstance(deployer, service, "old")
+	stopOld := c.startInstance(deployer, "old")
 
 	proxies := map[*testcluster.Process]string{} // by the node of their watch
 	for n, p := range c.Nodes {
-		url, stop := c.startProxy(slices.Concat(c.Nodes[n:], c.Nodes[:n]), service)
+		address, stop := c.startProxy(slices.Concat(c.Nodes[n:], c.Nodes[:n]))
 		defer stop()
-		testutil.Eventually(c.t, 30*time.Second, func() error { return wantResponse(c.t.Context(), url, "old") })
-		proxies[p] = url
+		testutil.Eventually(c.t, 30*time.Second, func() error { return wantResponse(c.t.Context(), address, "old") })
+		proxies[p] = address
 	}
 
 	frozen.Pause()
-	defer c.startInstance(deployer, service, "new")()
+	defer c.startInstance(deployer, "new")()
 	stopOld()
 	deployed := time.Now()
 	testutil.Eventually(c.t, maxDeployOutage, func() error {
-		for p, url := range proxies {
-			if err := wantResponse(c.t.Context(), url, "new"); err != nil {
+		for p, address := range proxies {
+			if err := wantResponse(c.t.Context(), address, "new"); err != nil {
 				return fmt.Errorf("%s is frozen, and the proxy that watched at %s fails: %w", frozen.Name, p.Name, err)
 			}
 		}
@@ -68,12 +71,12 @@ func (c *cluster) newSDKClient(nodes []*testcluster.Process) *sdk.Client {
 
 // startInstance starts and registers an instance that responds with its ID. The returned function deregisters it
 // without a drain, and stops it.
-func (c *cluster) startInstance(client *sdk.Client, service, id string) (stop func()) {
+func (c *cluster) startInstance(client *sdk.Client, id string) (stop func()) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, id) }))
 	address := server.Listener.Addr().(*net.TCPAddr)
 	ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
 	defer cancel()
-	instance := registry.Instance{Service: service, ID: id, Address: address.IP.String(), Port: address.Port}
+	instance := registry.Instance{Service: deployedService, ID: id, Address: address.IP.String(), Port: address.Port}
 	registration, err := client.Register(ctx, instance, sdk.WithTTL(time.Minute))
 	if err != nil {
 		c.t.Fatal(err)
@@ -86,18 +89,18 @@ func (c *cluster) startInstance(client *sdk.Client, service, id string) (stop fu
 	}
 }
 
-// startProxy starts a proxy that passes all requests to a service, and watches it at the first of the nodes.
-func (c *cluster) startProxy(nodes []*testcluster.Process, service string) (url string, stop func()) {
+// startProxy starts a proxy that watches at the first of the nodes, and returns its address.
+func (c *cluster) startProxy(nodes []*testcluster.Process) (address string, stop func()) {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	client := c.newSDKClient(nodes)
-	running, err := proxy.Start(proxy.Config{Client: client, Ingress: map[*net.TCPListener]string{listener: service}})
+	running, err := proxy.Start(proxy.Config{Client: client, HTTP: listener})
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return "http://" + listener.Addr().String(), func() {
+	return listener.Addr().String(), func() {
 		if err := running.Close(c.t.Context()); err != nil {
 			c.t.Errorf("close a proxy: %v", err)
 		}
@@ -105,11 +108,23 @@ func (c *cluster) startProxy(nodes []*testcluster.Process, service string) (url 
 	}
 }
 
-// wantResponse returns an error unless a request gets a response with this body.
-func wantResponse(ctx context.Context, url, want string) error {
-	response, err := testcluster.Get(ctx, url)
-	if err == nil && string(response.Body) != want {
-		err = fmt.Errorf("got %d %s, want %q", response.Status, response.Body, want)
+// wantResponse returns an error unless a request through a proxy to deployedService gets a response with this body.
+func wantResponse(ctx context.Context, proxyAddress, want string) error {
+	ctx, cancel := context.WithTimeout(ctx, maxDeployOutage)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+proxyAddress, nil)
+	if err != nil {
+		return err
+	}
+	request.Host = deployedService
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = response.Body.Close() }()
+	body, err := io.ReadAll(response.Body)
+	if err == nil && string(body) != want {
+		err = fmt.Errorf("got %d %s, want %q", response.StatusCode, body, want)
 	}
 	return err
 }
