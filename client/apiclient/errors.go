@@ -28,10 +28,19 @@ type UnreachableError struct {
 	Tries []FailedTry // in order
 }
 
+// Error lists each reason once, after the nodes that it applies to.
 func (e *UnreachableError) Error() string {
-	reasons := make([]string, len(e.Tries))
-	for i, failedTry := range e.Tries {
-		reasons[i] = failedTry.Node + ": " + failedTry.Err.Error()
+	var reasons []string
+	nodes := map[string][]string{}
+	for _, failedTry := range e.Tries {
+		reason := failedTry.Err.Error()
+		if nodes[reason] == nil {
+			reasons = append(reasons, reason)
+		}
+		nodes[reason] = append(nodes[reason], failedTry.Node)
+	}
+	for i, reason := range reasons {
+		reasons[i] = strings.Join(nodes[reason], ", ") + ": " + reason
 	}
 	return "no node reachable (" + strings.Join(reasons, "; ") + ")"
 }

@@ -185,7 +185,7 @@ func TestNoNodeReachable(t *testing.T) {
 	if !ok || len(e.Tries) != 2 || e.Tries[0].Node != a || e.Tries[1].Node != b {
 		t.Fatalf("got %#v, want an UnreachableError with both nodes", err)
 	}
-	if want := "no node reachable (" + a + ": connection refused; " + b + ": connection refused)"; err.Error() != want {
+	if want := "no node reachable (" + a + ", " + b + ": connection refused)"; err.Error() != want {
 		t.Errorf("%q, want %q", err, want)
 	}
 	if fault.IsUnknown(err) {

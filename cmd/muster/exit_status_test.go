@@ -51,8 +51,7 @@ func TestExitStatusOfProblems(t *testing.T) {
 
 func TestConnectionErrors(t *testing.T) {
 	a, b := unusedAddress(t), unusedAddress(t)
-	run(t, a+","+b, "services").wantError(exitUnreachable,
-		a+": connection refused", b+": connection refused", "--addr")
+	run(t, a+","+b, "services").wantError(exitUnreachable, a+", "+b+": connection refused", "--addr")
 	run(t, "http://"+listen(t).Addr().String(), "services --timeout 50ms").wantError(exitTimeout, "timed out")
 	other := serveHandler(t, nethttp.NotFound)
 	run(t, other, "services").wantError(exitFailed, other, "HTTP 404", "is it one?")
