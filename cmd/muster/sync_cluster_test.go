@@ -1,6 +1,10 @@
 package main
 
 import (
+	"io"
+	stdlog "log"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -38,6 +42,12 @@ func TestSyncFromAnotherSiteExplainsWrongFlags(t *testing.T) {
 	}
 	run(t, addr, sync+"--dry-run --from "+addr).wantError(exitFailed, "the same cluster")
 	run(t, addr, sync+"--dry-run --from "+unusedAddress(t)).wantError(exitUnreachable, "the other site's cluster")
+
+	untrusted := httptest.NewUnstartedServer(http.NotFoundHandler())
+	untrusted.Config.ErrorLog = stdlog.New(io.Discard, "", 0)
+	untrusted.StartTLS()
+	defer untrusted.Close()
+	run(t, addr, sync+"--dry-run --from "+untrusted.URL).wantError(exitUnreachable, "with --from-ca-file")
 }
 
 func TestDryRunTellsWhichServicesCouldFailOver(t *testing.T) {

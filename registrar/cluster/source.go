@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -111,13 +110,9 @@ func (s *Source) findProblem(local *view, remote result) error {
 
 func localError(err error) error { return fmt.Errorf("this site's cluster (--addr): %w", err) }
 
-// remoteError replaces the advice of an error if that names the flags for this site's cluster.
+// remoteError attributes an error to the other site's cluster.
 func remoteError(err error) error {
-	tlsErr, isTLS := errors.AsType[*apiclient.TLSError](err)
-	switch {
-	case isTLS && strings.Contains(tlsErr.Advice, "--ca-file"):
-		err = fmt.Errorf("%w; --from-ca-file must be the ca.crt of that cluster", tlsErr.Err)
-	case errors.Is(err, api.ErrUnauthorized):
+	if errors.Is(err, api.ErrUnauthorized) {
 		err = fmt.Errorf("%w: --from-token-file must have a token of that cluster that is still valid",
 			api.ErrUnauthorized)
 	}

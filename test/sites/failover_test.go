@@ -209,7 +209,7 @@ func TestDryRunNamesTheWrongSetting(t *testing.T) {
 	east.writeFile("narrow.token", east.createToken("narrow", "--write", "search*", "--read", service))
 	east.writeFile("other-narrow.token", west.createToken("narrow", "--read", service))
 	for flags, want := range map[string]string{
-		"--from-ca-file " + east.caFile():      "--from-ca-file must be the ca.crt of that cluster",
+		"--from-ca-file " + east.caFile():      "give the ca.crt of the cluster with --from-ca-file",
 		"--from-token-file sync.token":         "--from-token-file must have a token of that cluster",
 		"--from http://10.2.0.1:7300":          "needs both --from-token-file and --from-ca-file",
 		"--from-token-file other-narrow.token": "read on service search*",
