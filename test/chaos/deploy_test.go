@@ -3,7 +3,6 @@ package chaos
 import (
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -117,14 +116,9 @@ func wantResponse(ctx context.Context, proxyAddress, want string) error {
 		return err
 	}
 	request.Host = deployedService
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = response.Body.Close() }()
-	body, err := io.ReadAll(response.Body)
-	if err == nil && string(body) != want {
-		err = fmt.Errorf("got %d %s, want %q", response.StatusCode, body, want)
+	response, err := testcluster.Send(request)
+	if err == nil && string(response.Body) != want {
+		err = fmt.Errorf("got %d %s, want %q", response.Status, response.Body, want)
 	}
 	return err
 }
