@@ -11,7 +11,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/auth/audit"
+	"github.com/musterhq/muster/cluster/audit"
 	"github.com/musterhq/muster/registry"
 )
 

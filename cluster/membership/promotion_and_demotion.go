@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/auth/audit"
+	"github.com/musterhq/muster/cluster/audit"
 	"github.com/musterhq/muster/cluster/peer"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/auth/audit"
+	"github.com/musterhq/muster/cluster/audit"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/nodeadmin"
 	"github.com/musterhq/muster/cmd/muster/nonblocking"

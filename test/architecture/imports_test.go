@@ -36,12 +36,12 @@ var layers = [][]string{
 	{"http", "dns"},
 	{"node"},
 	{"cluster", "fsm", "health", "client"},
-	{"cluster/rpc"},
+	{"cluster/audit", "cluster/rpc"},
 	{"store", "lb"},
 	{"breaker", "mtls"},
-	{"api", "auth/audit"},
+	{"api"},
 	{"auth"},
-	{"registry", "api/fault"},
+	{"registry"},
 	{"internal"},
 }
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/auth/audit"
+	"github.com/musterhq/muster/cluster/audit"
 )
 
 const (
