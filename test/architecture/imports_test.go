@@ -49,23 +49,35 @@ var layers = [][]string{
 const testHelpers = "internal/testutil"
 
 func TestImports(t *testing.T) {
-	for _, line := range goList(t, "-f", `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, "./...") {
-		paths := strings.Fields(line)
-		pkg := strings.TrimPrefix(paths[0], module+"/")
+	for pkg, imports := range moduleImports(t) {
 		if sideOf(pkg) == "" || layerOf(pkg).row < 0 {
 			t.Errorf("%s has no side or no layer: add it to sides and to layers", pkg)
 			continue
 		}
-		for _, path := range paths[1:] {
-			imported, isOurs := strings.CutPrefix(path, module+"/")
-			if !isOurs {
-				continue
-			}
+		for _, imported := range imports {
 			if err := checkImport(pkg, imported); err != nil {
 				t.Errorf("%s must not import %s: %v", pkg, imported, err)
 			}
 		}
 	}
+}
+
+// moduleImports returns the packages of the module that each package imports outside of its tests.
+// All paths are relative to the module.
+func moduleImports(t *testing.T) map[string][]string {
+	t.Helper()
+	imports := map[string][]string{}
+	for _, line := range goList(t, "-f", `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, "./...") {
+		paths := strings.Fields(line)
+		var ours []string
+		for _, path := range paths[1:] {
+			if imported, isOurs := strings.CutPrefix(path, module+"/"); isOurs {
+				ours = append(ours, imported)
+			}
+		}
+		imports[strings.TrimPrefix(paths[0], module+"/")] = ours
+	}
+	return imports
 }
 
 // checkImport returns the rule that an import breaks, or nil.
@@ -92,9 +104,8 @@ func checkImport(pkg, imported string) error {
 
 // sideOf returns the side of a package, or "".
 func sideOf(pkg string) side {
-	top, _, _ := strings.Cut(pkg, "/")
 	for s, dirs := range sides {
-		if slices.Contains(dirs, top) {
+		if slices.Contains(dirs, topLevel(pkg)) {
 			return s
 		}
 	}
@@ -118,6 +129,11 @@ func layerOf(pkg string) layer {
 		}
 	}
 	return found
+}
+
+func topLevel(pkg string) string {
+	dir, _, _ := strings.Cut(pkg, "/")
+	return dir
 }
 
 func within(pkg, dir string) bool { return pkg == dir || strings.HasPrefix(pkg, dir+"/") }
