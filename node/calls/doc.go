@@ -5,5 +5,5 @@
 // monitor merges the data of all nodes. None of this is part of the replicated state.
 //
 // A monitor also keeps the callers that listeners with mutual TLS report (listener_reports.go), and
-// the totals that rollouts and incidents need (try_counters.go, call_counters.go).
+// cumulative request counters, which rollouts and incidents follow with a [Reader] (counters.go).
 package calls

@@ -51,7 +51,7 @@ type Monitor struct {
 func NewMonitor(cluster Cluster) *Monitor {
 	return &Monitor{
 		cluster:     cluster,
-		calls:       store{records: map[key]*record{}, services: map[string]*serviceTotal{}},
+		calls:       store{records: map[key]*record{}, services: map[string]*counter{}},
 		listeners:   listenerStore{records: map[api.InstanceName]*listenerRecord{}},
 		seriesQueue: semaphore.NewWeighted(1),
 		watches:     map[*watch]struct{}{},
@@ -89,11 +89,8 @@ func (m *Monitor) HandleCalls(s rpc.Server) {
 	callSeries.Handle(s, func(_ context.Context, services string) ([]pairSeries, error) {
 		return m.calls.seriesOf(services)
 	})
-	callTryCounters.Handle(s, func(_ context.Context, q policyQuery) ([]TryCounter, error) {
-		return m.calls.tryCounters(q), nil
-	})
-	callCallCounters.Handle(s, func(context.Context, struct{}) ([]CallCounter, error) {
-		return m.calls.callCounters(), nil
+	callCounters.Handle(s, func(_ context.Context, q counterQuery) ([]sample, error) {
+		return m.calls.samples(q), nil
 	})
 	callListeners.Handle(s, func(_ context.Context, service string) ([]listenerRecord, error) {
 		return m.listeners.of(service), nil

@@ -44,7 +44,7 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 		m := NewMonitor(singleNode{})
 		time.Sleep(time.Second) // Each report lies within one slot.
 		for _, instances := range []int{0, 1000} {
-			room := memlimit.CallReports.Bytes(instances) - serviceTotalBytes
+			room := memlimit.CallReports.Bytes(instances) - callCounterBytes
 			want := room / (slotBytes + recordBytes + len("s00000payments"))
 			for n := range want {
 				m.Report("client", []api.CallReport{

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"iter"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -56,6 +55,10 @@ type key struct {
 
 	Kind kind `json:"kind"`
 }
+
+// followsShares reports whether the tries with this key got their version from the shares of a
+// policy.
+func (k *key) followsShares() bool { return k.Policy != 0 && !k.Pinned && !k.Retry }
 
 // sum is the sum of reports. Its numbers are floats, so they can't overflow.
 type sum struct {
@@ -119,7 +122,7 @@ type record struct {
 	period  time.Duration
 	overdue time.Time
 
-	running *runningTotal // nil except for tries that follow the shares of a policy
+	counter *counter // nil except for tries that follow the shares of a policy
 
 	// Only records of kindInstance have these fields.
 	cause        string
@@ -131,8 +134,8 @@ func (r *record) size() int {
 	if r.Kind == kindInstance {
 		size += callreport.MaxText
 	}
-	if r.running != nil {
-		size += runningTotalBytes
+	if r.counter != nil {
+		size += tryCounterBytes
 	}
 	for _, s := range r.slots {
 		size += slotBytes + bucketBytes*len(s.Latencies.Counts)
@@ -165,8 +168,8 @@ func (r *record) addPart(start time.Time, part *slot) {
 type store struct {
 	mu       sync.Mutex
 	records  map[key]*record
-	services map[string]*serviceTotal
-	byKind   [numKinds]int // the number of records
+	services map[string]*counter // of the calls to each service that has a record
+	byKind   [numKinds]int       // the number of records
 	bytes    int
 	cleaned  time.Time
 }
@@ -205,13 +208,12 @@ func (s *store) addReport(client string, report api.CallReport) {
 		Retries:   float64(report.Retries),
 		Latencies: histogramOf(report.Latencies),
 	})
-	s.services[report.To].count += report.Count
-	s.services[report.To].failed += report.Failed
+	s.services[report.To].add(report.Count, report.Failed, nil)
 
 	for _, t := range report.Tries {
-		tries := sum{Count: float64(t.Count), Latencies: histogramOf(t.Latencies)}
+		var failed uint64
 		if t.Result.Failed() {
-			tries.Failed = tries.Count
+			failed = t.Count
 		}
 		k := key{
 			Kind:   kindTries,
@@ -221,9 +223,9 @@ func (s *store) addReport(client string, report api.CallReport) {
 			Pinned: t.Pinned,
 			Retry:  t.Retry,
 		}
-		r := add(k, tries)
-		if r.running != nil {
-			r.running.add(t)
+		r := add(k, sum{Count: float64(t.Count), Failed: float64(failed), Latencies: histogramOf(t.Latencies)})
+		if r.counter != nil {
+			r.counter.add(t.Count, failed, t.Latencies)
 		}
 	}
 
@@ -249,10 +251,15 @@ func (s *store) recordOf(k key, client string) *record {
 			r.length = shortSlot
 		}
 		if k.followsShares() {
-			r.running = &runningTotal{id: rand.Uint64()}
+			r.counter = newCounter()
+			r.counter.latencies = new([callreport.NumBuckets]uint32)
+		}
+		if s.services[k.Service] == nil {
+			s.services[k.Service] = newCounter()
+			s.bytes += callCounterBytes
 		}
 		s.records[k] = r
-		s.retainService(k.Service)
+		s.services[k.Service].records++
 		s.byKind[k.Kind]++
 		s.bytes += r.size()
 	}
@@ -261,7 +268,11 @@ func (s *store) recordOf(k key, client string) *record {
 
 func (s *store) remove(r *record) {
 	delete(s.records, r.key)
-	s.releaseService(r.Service)
+	s.services[r.Service].records--
+	if s.services[r.Service].records == 0 {
+		delete(s.services, r.Service)
+		s.bytes -= callCounterBytes
+	}
 	s.byKind[r.Kind]--
 	s.bytes -= r.size()
 }

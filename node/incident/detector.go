@@ -15,6 +15,8 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
+const readInterval = callreport.MinReportInterval
+
 // Config has what [Run] needs of its node.
 type Config struct {
 	Machine    *fsm.Machine
@@ -28,7 +30,7 @@ type Config struct {
 // Run follows the calls to all services until ctx ends. While its node is the leader, it records
 // incidents, with at most one log entry in 5 s.
 func Run(ctx context.Context, config Config) {
-	d := &detector{Config: config, counters: newCounterReader(), trackers: map[string]*tracker{}}
+	d := &detector{Config: config, counters: config.Calls.NewReader(), trackers: map[string]*tracker{}}
 	for concurrent.Sleep(ctx, readInterval) {
 		// Ask before the history is read. It then has the records of all earlier leaders.
 		isLeader := d.LeaderTerm() != 0
@@ -43,7 +45,7 @@ func Run(ctx context.Context, config Config) {
 // detector belongs to the goroutine of [Run].
 type detector struct {
 	Config
-	counters *counterReader
+	counters *calls.Reader
 	trackers map[string]*tracker // by service
 }
 
@@ -58,7 +60,10 @@ func (d *detector) periods() periods {
 
 // read brings all trackers up to date with the history and the counters.
 func (d *detector) read(ctx context.Context, p periods) {
-	gains := d.counters.gains(d.Calls.CallCounters(ctx))
+	gains := map[string]counts{}
+	for _, increase := range d.counters.Calls(ctx) {
+		gains[increase.Service] = gains[increase.Service].plus(counts{calls: increase.Count, failed: increase.Failed})
+	}
 	latest := d.Machine.LatestIncidents()
 	for service, incident := range latest {
 		if incident.IsOpen() && d.trackers[service] == nil {

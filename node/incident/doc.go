@@ -1,11 +1,11 @@
 // Package incident finds the times in which the calls to a service fail, and records them in the
 // history.
 //
-// Every node reads the call counters of all nodes, and only the leader writes. So a new leader has
-// the figures of an open incident, although the log has only its beginning.
+// Every node reads the request counters of all nodes with a [calls.Reader], and only the leader
+// writes. So a new leader has the figures of an open incident, although the log has only its
+// beginning.
 //
 //   - detector.go: the loop, and which records the leader proposes
-//   - readings.go: what a reading takes from the counters
 //   - tracker.go: when an incident of one service begins and ends
 //   - causes.go: the main cause, and the version or the instances that fail
 //

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/store/history"
 )
@@ -28,6 +29,23 @@ const (
 type periods struct {
 	window   time.Duration // whose calls tell whether a service is failing, as on the dashboard
 	recovery time.Duration // at least minRecovery
+}
+
+// counts is a number of calls, and the part of them that has failed.
+type counts struct{ calls, failed uint64 }
+
+func (c counts) plus(other counts) counts {
+	return counts{calls: c.calls + other.calls, failed: c.failed + other.failed}
+}
+
+func (c counts) areFailing() bool {
+	return c.calls > 0 && api.IsFailing(float64(c.failed)/float64(c.calls))
+}
+
+// reading has the calls to one service that were reported since the previous reading.
+type reading struct {
+	counts
+	at time.Time
 }
 
 // tracker follows the calls to one service.

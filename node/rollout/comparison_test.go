@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -33,19 +32,6 @@ func TestVersionThatBreaksLateInAStepGoesBack(t *testing.T) {
 	}
 	if d := s.decide(0); d.action != fsm.RollBack {
 		t.Errorf("got %+v, want a rollback", d)
-	}
-}
-
-func TestNoTryCountsTwiceIfNodesComeAndGo(t *testing.T) {
-	var total reading
-	seen := seenCounters{}
-	for _, counters := range [][]calls.TryCounter{
-		{{ID: 1, Count: 5}}, {{ID: 2, Count: 1}}, {{ID: 1, Count: 7}, {ID: 2, Count: 3}}, nil,
-	} {
-		total.addTries(policyAtHalf(), counters, seen)
-	}
-	if total.tries.count() != 10 {
-		t.Errorf("got %g tries, want 10", total.tries.count())
 	}
 }
 

@@ -142,7 +142,7 @@ func (c *Controller) lookForInstance(ctx context.Context, r *run, p *registry.Po
 // runStep returns when the step of a policy, the run or ctx has ended.
 func (c *Controller) runStep(ctx context.Context, r *run, first *registry.Policy) {
 	s := newStep(first)
-	seen := seenCounters{}
+	counters := c.config.Calls.NewReader()
 	c.publish(r, r.progressOf(s), s.waitingFor())
 
 	for concurrent.Sleep(ctx, readInterval) {
@@ -154,9 +154,8 @@ func (c *Controller) runStep(ctx context.Context, r *run, first *registry.Policy
 		// The policy can change during a step, for example if another version gets 0.
 		s.comparison.share = canaryShare(p)
 		s.shareOfGroups = p.ManualSplit().Rest()
-		counters := c.config.Calls.TryCounters(ctx, r.service, first.ModifyIndex, p.ModifyIndex)
 		next := new(reading)
-		next.addTries(p, counters, seen)
+		next.addTries(p, counters.Tries(ctx, r.service, first.ModifyIndex, p.ModifyIndex))
 		next.addInstances(p, c.config.State().Versions(r.service), c.takeCrashes(r))
 		s.add(next)
 		r.rate.add(next)

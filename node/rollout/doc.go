@@ -7,7 +7,8 @@
 // step.
 //
 //   - controller.go: a goroutine for each active rollout, which takes a reading every 5 s
-//   - readings.go: what a reading takes from the callers' reports and from the instances
+//   - readings.go: what a reading takes from the request counters of package calls and from the
+//     instances
 //   - verdict.go: when a step ends, and when the rollout does
 //   - comparison.go: the tests for failures and latency within a step
 //   - tries.go: the statistics of those tests

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
@@ -41,46 +40,35 @@ func (r *reading) addInstances(p *registry.Policy, versions catalog.Versions, cr
 	}
 }
 
-// seenCounters has the last figures of the nodes' counters, by ID.
-type seenCounters map[uint64]calls.TryCounter
-
-// addTries adds what the counters have gained since they were last seen, and updates seen. So no try
-// counts twice, even if a node misses a reading.
-func (r *reading) addTries(p *registry.Policy, counters []calls.TryCounter, seen seenCounters) {
-	for _, counter := range counters {
+// addTries adds new tries to the group of their version.
+func (r *reading) addTries(p *registry.Policy, increases []calls.Increase) {
+	for _, increase := range increases {
 		switch {
-		case counter.Result == api.ResultNoInstance: // It has no version.
-		case counter.Version == p.Rollout.Version:
-			addGain(&r.tries.canary, &r.latencies.canary, seen[counter.ID], counter)
-		case !p.Split.Lists(counter.Version):
-			addGain(&r.tries.rest, &r.latencies.rest, seen[counter.ID], counter)
+		case increase.Result == api.ResultNoInstance: // It has no version.
+		case increase.Version == p.Rollout.Version:
+			addToGroup(&r.tries.canary, &r.latencies.canary, increase)
+		case !p.Split.Lists(increase.Version):
+			addToGroup(&r.tries.rest, &r.latencies.rest, increase)
 		}
-		seen[counter.ID] = counter
 	}
 }
 
-func addGain(t *tries, latencies *histogram, before, now calls.TryCounter) {
-	gain := float64(now.Count - before.Count)
-	t.count += gain
-	switch {
-	case now.Result == api.ResultSuccess:
-		t.successful += gain
-	case now.Result == api.ResultClientError:
-		t.clientErrors += gain
-	case now.Result.Failed():
-		t.failed += gain
+func addToGroup(t *tries, latencies *histogram, increase calls.Increase) {
+	t.count += float64(increase.Count)
+	t.failed += float64(increase.Failed)
+	if increase.Result == api.ResultSuccess {
+		t.successful += float64(increase.Count)
+	}
+	if increase.Result == api.ResultClientError {
+		t.clientErrors += float64(increase.Count)
 	}
 
 	// Errors are fast, so they would make a working version look slow. Canceled tries count, because
 	// hedged tries would otherwise hide a slow version.
-	if now.Result != api.ResultSuccess && now.Result != api.ResultCanceled {
-		return
-	}
-	for _, bucket := range now.Latencies {
-		latencies[callreport.BucketOf(time.Duration(bucket.UpTo))] += float64(bucket.Count)
-	}
-	for _, bucket := range before.Latencies {
-		latencies[callreport.BucketOf(time.Duration(bucket.UpTo))] -= float64(bucket.Count)
+	if increase.Result == api.ResultSuccess || increase.Result == api.ResultCanceled {
+		for bucket, count := range increase.Latencies {
+			latencies[bucket] += float64(count)
+		}
 	}
 }
 
