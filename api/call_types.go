@@ -97,6 +97,14 @@ type InstanceFailures struct {
 	// until the next try. So a display should also show the instances that have failed tries but
 	// are not Failing.
 	Failing bool `json:"failing"`
+
+	// SuccessesElsewhere counts the successful tries of the same callers at instances that worked,
+	// in the periods in which this instance had failed tries. It tells a broken instance from an
+	// outage of all instances. Successes from before the failures began do not count.
+	SuccessesElsewhere uint64 `json:"successes_elsewhere,omitempty"`
+
+	// SuccessesAtOtherVersions is the part of SuccessesElsewhere at instances of other versions.
+	SuccessesAtOtherVersions uint64 `json:"successes_at_other_versions,omitempty"`
 }
 
 // LatencyBucket counts the calls that took at most UpTo and are in no lower bucket.
@@ -165,22 +173,30 @@ type ServiceCalls struct {
 	Instances []InstanceFailures `json:"instances"` // the few that fail most, the worst first
 }
 
-// Problem says in one sentence what is wrong with the calls, or returns "".
-// It can contain text from clients.
+// Problem says in one sentence what is wrong with the calls, or returns "". While the calls fail,
+// it names only instances that are outliers. It can contain text from clients.
 func (s *ServiceCalls) Problem() string {
-	var parts []string
-	if s.Failing {
-		parts = append(parts, Percent(s.Failed)+" of the calls fail")
+	if !s.Failing {
+		if len(s.Instances) > 0 && s.Instances[0].Failing {
+			return fmt.Sprintf("%s is failing (%s)", s.Instances[0].ID, s.Instances[0].Cause)
+		}
+		return ""
 	}
-	switch {
+
+	problem := Percent(s.Failed) + " of the calls fail"
+	switch outliers := s.OutlierInstances(); {
+	case len(outliers) > 0:
+		return fmt.Sprintf("%s, and %s fails most (%s)", problem, outliers[0].ID, outliers[0].Cause)
 	case len(s.Instances) > 0 && s.Instances[0].Failing:
-		parts = append(parts, fmt.Sprintf("%s is failing (%s)", s.Instances[0].ID, s.Instances[0].Cause))
-	case s.Failing && s.Results[ResultNoInstance] > 0:
-		parts = append(parts, "callers found no instance")
-	case s.Failing && len(s.Instances) > 0:
-		parts = append(parts, fmt.Sprintf("%s fails most (%s)", s.Instances[0].ID, s.Instances[0].Cause))
+		// Open circuit breakers also make callers find no instance, so this cause comes first.
+		return fmt.Sprintf("%s (%s)", problem, s.Instances[0].Cause)
+	case s.Results[ResultNoInstance] > 0:
+		return problem + ", and callers found no instance"
+	case len(s.Instances) > 0:
+		return fmt.Sprintf("%s (%s)", problem, s.Instances[0].Cause)
+	default:
+		return problem
 	}
-	return strings.Join(parts, ", and ")
 }
 
 // VersionTries describes the tries at the instances of one version.

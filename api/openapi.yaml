@@ -1789,6 +1789,18 @@ components:
         failing:
           type: boolean
           description: The last two tries of a caller have failed, or its only one. In a response, the instance is also still in discovery.
+        successes_elsewhere:
+          type: integer
+          format: int64
+          minimum: 0
+          description: >-
+            The successful tries of the same callers at instances where less than 1% failed, in the periods in which this instance had
+            failed tries. Successes from before the failures began do not count. Without it, incidents name no instance.
+        successes_at_other_versions:
+          type: integer
+          format: int64
+          minimum: 0
+          description: The part of `successes_elsewhere` at instances of other versions. Without it, incidents name no version.
     HeartbeatResponse:
       type: object
       required: [renewed, missing, differs]

@@ -79,6 +79,10 @@ type serviceCounts struct {
 	tries           map[tryKey]*counts
 	instances       map[string]*instanceTries // by ID
 
+	// seesFailures is true from a failed try at an instance to the end of a period in which no
+	// instance has failed 1% of its tries. Earlier successes say nothing about an outage.
+	seesFailures bool
+
 	withIdentity, withoutIdentity bool // whether such instances were tried
 }
 
@@ -123,6 +127,7 @@ type instanceTries struct {
 	tries    *counts
 
 	failed    uint64    // since the last report
+	successes uint64    // since the last report, and only while seesFailures is true
 	inARow    int       // failed tries since the last success
 	succeeded bool      // at any time
 	cause     string    // of the last failure
@@ -130,6 +135,11 @@ type instanceTries struct {
 }
 
 func (i *instanceTries) failing() bool { return i.inARow >= failingAfter || !i.succeeded }
+
+// works reports whether the tries since the last report show that the instance works.
+func (i *instanceTries) works() bool {
+	return i.successes > 0 && !api.IsFailing(float64(i.failed)/float64(i.failed+i.successes))
+}
 
 // service returns nil if the calls to a service are not counted.
 func (c *Counter) service(name string) *serviceCounts {
@@ -229,9 +239,13 @@ func (s *serviceCounts) addToInstance(try *Try) {
 		i.failed++
 		i.inARow++
 		i.cause = try.Cause
+		s.seesFailures = true
 	} else {
 		i.inARow = 0
 		i.succeeded = true
+	}
+	if try.Result == api.ResultSuccess && s.seesFailures {
+		i.successes++
 	}
 }
 
@@ -312,20 +326,36 @@ func (s *serviceCounts) takeReport() api.CallReport {
 // also while it gets no tries. Otherwise it would disappear from the reports as soon as its circuit
 // breaker opens.
 func (s *serviceCounts) takeInstances() (named []api.InstanceFailures) {
+	var successes uint64 // at the instances that work
+	byVersion := map[string]uint64{}
+	for _, i := range s.instances {
+		if i.works() {
+			successes += i.successes
+			byVersion[i.instance.Version()] += i.successes
+		}
+	}
+	s.seesFailures = false
 	for id, i := range s.instances {
 		if i.failed == 0 && s.since.Sub(i.triedAt) > forgetUnused {
 			delete(s.instances, id)
 		} else if i.failed > 0 || i.failing() {
-			named = append(named, api.InstanceFailures{
+			failures := api.InstanceFailures{
 				ID:          id,
 				FailedTries: i.failed,
 				Cause:       shorten(i.cause),
 				Failing:     i.failing(),
-			})
+			}
+			if i.failed > 0 && !i.works() {
+				failures.SuccessesElsewhere = successes
+				failures.SuccessesAtOtherVersions = successes - byVersion[i.instance.Version()]
+				s.seesFailures = true
+			}
+			named = append(named, failures)
 		}
 		i.instance = nil
 		i.tries = nil
 		i.failed = 0
+		i.successes = 0
 	}
 	slices.SortFunc(named, func(a, b api.InstanceFailures) int {
 		return cmp.Or(

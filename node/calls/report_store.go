@@ -34,7 +34,7 @@ type kind uint8
 const (
 	kindCalls    kind = iota // the calls of one caller
 	kindTries                // the tries of all callers with one result at one version
-	kindInstance             // the failed tries of all callers at one instance
+	kindInstance             // the failed tries of all callers at one instance; Count has the successes elsewhere
 	numKinds
 )
 
@@ -66,6 +66,9 @@ type sum struct {
 	Failed    float64   `json:"failed"`
 	Retries   float64   `json:"retries"`
 	Latencies histogram `json:"latencies"`
+
+	// Only sums of kindInstance have this field. It is a part of Count.
+	AtOtherVersions float64 `json:"at_other_versions,omitempty"`
 }
 
 // add adds a share of another sum, from 0 to 1.
@@ -73,6 +76,7 @@ func (s *sum) add(other *sum, share float64) {
 	s.Count += other.Count * share
 	s.Failed += other.Failed * share
 	s.Retries += other.Retries * share
+	s.AtOtherVersions += other.AtOtherVersions * share
 	s.Latencies.add(&other.Latencies, share)
 }
 
@@ -230,7 +234,11 @@ func (s *store) addReport(client string, report api.CallReport) {
 	}
 
 	for _, i := range report.Instances {
-		r := add(key{Kind: kindInstance, Name: i.ID}, sum{Failed: float64(i.FailedTries)})
+		r := add(key{Kind: kindInstance, Name: i.ID}, sum{
+			Failed:          float64(i.FailedTries),
+			Count:           float64(i.SuccessesElsewhere),
+			AtOtherVersions: float64(i.SuccessesAtOtherVersions),
+		})
 		if i.FailedTries > 0 || r.cause == "" {
 			r.cause = i.Cause
 		}

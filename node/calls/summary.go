@@ -191,7 +191,14 @@ func summarizeInstances(totals []*total, discoverable Discoverable) []api.Instan
 		// An instance that has left discovery gets no more tries, so its callers keep reporting it
 		// as failing. Therefore only a discoverable instance counts as failing.
 		failing := t.Failing && discoverable(t.Service, t.Name)
-		i := api.InstanceFailures{ID: t.Name, FailedTries: whole(t.Failed), Cause: t.Cause, Failing: failing}
+		i := api.InstanceFailures{
+			ID:                       t.Name,
+			FailedTries:              whole(t.Failed),
+			Cause:                    t.Cause,
+			Failing:                  failing,
+			SuccessesElsewhere:       whole(t.Count),
+			SuccessesAtOtherVersions: whole(t.AtOtherVersions),
+		}
 		if i.Failing || i.FailedTries > 0 {
 			instances = append(instances, i)
 		}

@@ -77,7 +77,9 @@ func TestSummaryOfAService(t *testing.T) {
 					Results: results{"4xx": 1, "5xx": 4},
 				},
 			},
-			Instances: []api.InstanceFailures{{ID: "p2", FailedTries: 4, Cause: "status 500"}},
+			Instances: []api.InstanceFailures{
+				{ID: "p2", FailedTries: 4, Cause: "status 500", SuccessesElsewhere: 1, SuccessesAtOtherVersions: 1},
+			},
 		}
 		if diff := cmp.Diff(want, c.run(callreport.MinReportInterval)); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)
@@ -111,6 +113,22 @@ func TestAvoidedInstanceStaysFailing(t *testing.T) {
 		check(callreport.MinReportInterval, "p2 is failing (status 500)")
 		check(11*time.Minute, "") // The counter has forgotten the instance.
 	})
+}
+
+func TestProblemNamesAnInstanceOnlyIfAnotherWorks(t *testing.T) {
+	for statusOfP3, want := range map[int]string{
+		200: "94.1% of the calls fail, and p2 fails most (status 500)",
+		500: "99% of the calls fail (status 500)",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &caller{t: t, monitor: NewMonitor(singleNode{})}
+			c.call(95, "p2", "1.0", 500)
+			c.call(5, "p3", "1.0", statusOfP3)
+			if got := c.run(callreport.MinReportInterval); got.Problem() != want {
+				t.Errorf("got %q, want %q", got.Problem(), want)
+			}
+		})
+	}
 }
 
 func TestTotalsOfNodesAreMerged(t *testing.T) {

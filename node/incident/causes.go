@@ -1,7 +1,6 @@
 package incident
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -10,10 +9,6 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
 )
-
-// minBlame is the share of the failed tries from which the failures count as those of a version, or
-// of some instances.
-const minBlame = 0.9
 
 // addCauses completes the records that begin an incident. It copies no text from a report unless
 // the registry has it too, because such text could name a caller.
@@ -48,7 +43,7 @@ func (d *detector) addCauses(ctx context.Context, records []history.Incident, wi
 func mainResult(calls api.ServiceCalls, state *catalog.State) (main api.Result) {
 	// Callers also find no instance while their circuit breakers are open. The cause is then what
 	// has opened them.
-	hasOpenBreakers := healthyInstances(calls.Service, state) > 0 && failedAtInstances(calls.Results) > 0
+	hasOpenBreakers := healthyInstances(calls.Service, state) > 0 && hasFailedAtInstances(calls)
 	for _, result := range api.Results {
 		if result == api.ResultNoInstance && hasOpenBreakers {
 			continue
@@ -67,51 +62,33 @@ func healthyInstances(service string, state *catalog.State) (count int) {
 	return count
 }
 
-func failedAtInstances(results map[api.Result]uint64) (failed float64) {
-	for result, tries := range results {
-		if result.Failed() && result != api.ResultNoInstance {
-			failed += float64(tries)
-		}
-	}
-	return failed
+func hasFailedAtInstances(calls api.ServiceCalls) bool {
+	return slices.ContainsFunc(api.Results, func(result api.Result) bool {
+		failedAtInstance := result.Failed() && result != api.ResultNoInstance
+		return failedAtInstance && calls.Results[result] > 0
+	})
 }
 
-// failingVersion returns the version that has nearly all failed tries while another one works, or "".
+// failingVersion returns the version that is an outlier, or "" if the registry does not know it.
 func failingVersion(calls api.ServiceCalls, state *catalog.State) string {
-	works := func(v api.VersionTries) bool { return !v.Failing }
-	if !slices.ContainsFunc(calls.Versions, works) {
-		return ""
-	}
-	registered := state.Versions(calls.Service)
-	rollout := state.Policy(calls.Service).LatestRollout()
-	for _, v := range calls.Versions {
-		_, isRegistered := registered[v.Version]
-		isKnown := isRegistered || rollout.IsRejected(v.Version)
-		hasTheFailures := v.Failing && failedAtInstances(v.Results) >= minBlame*failedAtInstances(calls.Results)
-		if isKnown && hasTheFailures {
-			return v.Version
-		}
+	version := calls.OutlierVersion()
+	_, isRegistered := state.Versions(calls.Service)[version]
+	if isRegistered || state.Policy(calls.Service).LatestRollout().IsRejected(version) {
+		return version
 	}
 	return ""
 }
 
-// failingInstances returns the fewest instances that have nearly all failed tries, sorted. It returns
-// nil if they are more than half of the service.
+// failingInstances returns the sorted IDs of the instances that are outliers. It returns nil if one
+// of them is not registered, or if they are more than half of the service.
 func failingInstances(calls api.ServiceCalls, state *catalog.State) (ids []string) {
-	slices.SortStableFunc(calls.Instances, func(a, b api.InstanceFailures) int {
-		return cmp.Compare(b.FailedTries, a.FailedTries)
-	})
-	unexplained := minBlame * failedAtInstances(calls.Results)
-	for _, i := range calls.Instances {
-		if _, err := state.Instance(calls.Service, i.ID); err == nil && unexplained > 0 {
-			ids = append(ids, i.ID)
-			unexplained -= float64(i.FailedTries)
+	for _, i := range calls.OutlierInstances() {
+		if _, err := state.Instance(calls.Service, i.ID); err != nil {
+			return nil
 		}
+		ids = append(ids, i.ID)
 	}
-	if len(ids) == 0 || unexplained > 0 {
-		return nil
-	}
-	if 2*len(ids) > state.Service(calls.Service).Len() {
+	if len(ids) == 0 || 2*len(ids) > state.Service(calls.Service).Len() {
 		return nil
 	}
 	slices.Sort(ids)

@@ -232,6 +232,8 @@ func TestCauses(t *testing.T) {
 			report.Tries = test.tries
 			for _, id := range test.instances {
 				failures := api.InstanceFailures{ID: id, Cause: "shop", FailedTries: uint64(24 / len(test.instances))}
+				failures.SuccessesElsewhere = works.Count
+				failures.SuccessesAtOtherVersions = works.Count
 				report.Instances = append(report.Instances, failures)
 			}
 			c.repeat(time.Minute, report)
