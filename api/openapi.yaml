@@ -1544,7 +1544,7 @@ components:
         reported: {$ref: '#/components/schemas/Report'}
         maintenance: {$ref: '#/components/schemas/Maintenance'}
         display_name: {type: string, description: 'The service as it was registered, if that had capital letters.'}
-        host_failure: {type: string, description: Which check of its host makes an instance of Consul's API unhealthy.}
+        failing_host_check: {type: string, description: The name of the host's check that makes an instance of Consul's API unhealthy.}
         create_index: {$ref: '#/components/schemas/Index', description: The index of the first registration.}
         modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change that watches see.}
         incarnation: {$ref: '#/components/schemas/Index', description: The index of the last registration that was a change.}

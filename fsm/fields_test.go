@@ -16,7 +16,7 @@ import (
 var introducedIn = map[int]map[string]string{
 	1: {
 		"Instance": `Service ID Address Port Zone Weight Tags Metadata Identity DisplayName RegistrationID
-			Status Expired HostFailure StatusSince CreateIndex ModifyIndex Incarnation LeaseIndex MaintenanceBy
+			Status Expired FailingHostCheck StatusSince CreateIndex ModifyIndex Incarnation LeaseIndex MaintenanceBy
 			Superseded`,
 		"Instance.Lease":       "TTL DeregisterAfter ExpiredAt",
 		"Instance.Reported":    "Status Output",

@@ -227,7 +227,7 @@ func (r *scriptRun) checkHosts() {
 			record := state.HostRecord(consulhost.Of(i))
 			follow := operation.FollowHost{Record: record, MaintenanceFor: r.wantedMaintenance}
 			want, _ := follow.Next(i, registry.Revision{})
-			agrees := want.HostFailure == i.HostFailure && want.Status == i.Status &&
+			agrees := want.FailingHostCheck == i.FailingHostCheck && want.Status == i.Status &&
 				want.Maintenance == i.Maintenance &&
 				(record != nil || i.Consul == nil || !consulhost.IsNamed(consulhost.Of(i)))
 			if !agrees && !r.restored {

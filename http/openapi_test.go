@@ -188,8 +188,8 @@ type typeComparison struct {
 // setByRegistry has the fields of a type that its schema for requests leaves out.
 var setByRegistry = map[string][]string{
 	"Registration": {
-		"status", "status_since", "expired", "reported", "maintenance", "host_failure", "create_index", "modify_index",
-		"incarnation",
+		"status", "status_since", "expired", "reported", "maintenance", "failing_host_check", "create_index",
+		"modify_index", "incarnation",
 	},
 	"CheckDefinition": {"status", "output", "preserved", "changed_at"},
 }

@@ -341,7 +341,7 @@ func TestErrorsHaveNoControlCharacters(t *testing.T) {
 		api.ParseProblem(502, []byte("\x1b")).Error(),
 		registry.NoHealthyInstances("web", 1,
 			&registry.Instance{Reported: registry.Report{Status: registry.Unhealthy, Output: "\x1b\n"}}).Error(),
-		registry.NoHealthyInstances("web", 1, &registry.Instance{HostFailure: "\x1b\n"}).Error(),
+		registry.NoHealthyInstances("web", 1, &registry.Instance{FailingHostCheck: "\x1b\n"}).Error(),
 	} {
 		if !strings.Contains(text, "1b") || strings.ContainsFunc(text, unicode.IsControl) {
 			t.Errorf("got %q, want escapes in place of the control characters", text)

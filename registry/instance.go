@@ -56,9 +56,9 @@ type Instance struct {
 	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the last report about the instance itself
 	Maintenance Maintenance `json:"maintenance" bexpr:"maintenance"`
 
-	// HostFailure says which check of its host makes the instance unhealthy.
-	// Only hosts of Consul's API have checks.
-	HostFailure string `json:"host_failure,omitempty" bexpr:"host_failure"`
+	// FailingHostCheck is the name of the host's check that makes the instance unhealthy, shortened
+	// to 64 bytes. Only hosts of Consul's API have checks.
+	FailingHostCheck string `json:"failing_host_check,omitempty" bexpr:"failing_host_check"`
 
 	// StatusSince is when Status last changed, a maintenance began or ended, or the instance was
 	// created.
@@ -160,7 +160,7 @@ func (i *Instance) clearRegistryFields() {
 	i.Expired = false
 	i.Reported = Report{}
 	i.Maintenance = Maintenance{}
-	i.HostFailure = ""
+	i.FailingHostCheck = ""
 	i.StatusSince = 0
 	i.CreateIndex = 0
 	i.ModifyIndex = 0

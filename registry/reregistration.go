@@ -32,7 +32,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	i.Maintenance = Maintenance{}
 	i.Expired = false
 	i.LeaseIndex = 0
-	i.HostFailure = ""
+	i.FailingHostCheck = ""
 	if i.Lease != nil {
 		i.LeaseIndex = r.Index
 	}

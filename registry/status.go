@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -24,7 +23,7 @@ const (
 // A check without a result is unknown.
 func (i *Instance) updateStatus() {
 	i.Status = cmp.Or(i.Reported.Status, Healthy)
-	if i.Expired || i.HostFailure != "" {
+	if i.Expired || i.FailingHostCheck != "" {
 		i.Status = Unhealthy
 	}
 	for n := range i.Checks {
@@ -74,8 +73,8 @@ func (i *Instance) Problem() string {
 		return withOutput("in maintenance", i.Maintenance.Reason)
 	case i.Expired:
 		return "its lease has expired"
-	case i.HostFailure != "":
-		return strconv.Quote(i.HostFailure)
+	case i.FailingHostCheck != "":
+		return fmt.Sprintf("check %q of its host does not pass", i.FailingHostCheck)
 	case i.Reported.Status == Unhealthy:
 		return withOutput("reported unhealthy", i.Reported.Output)
 	}

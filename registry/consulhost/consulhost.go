@@ -45,7 +45,7 @@ func IsNamed(host string) bool {
 // instance of Consul's API fails while a check of its host does not pass. If it was registered
 // without an address, it gets the host's address.
 func Apply(i, record *registry.Instance) {
-	i.HostFailure = ""
+	i.FailingHostCheck = ""
 	if record == nil || i.Consul == nil {
 		return
 	}
@@ -59,7 +59,6 @@ func Apply(i, record *registry.Instance) {
 	if n := slices.IndexFunc(record.Checks, fails); n >= 0 {
 		const maxNameBytes = 64
 		name := record.Checks[n].Name
-		name = strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
-		i.HostFailure = "the check " + name + " of the host does not pass"
+		i.FailingHostCheck = strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "")
 	}
 }

@@ -39,3 +39,18 @@ func TestRegistrationMustFitItsHost(t *testing.T) {
 		}
 	}
 }
+
+func TestInstanceStoresOnlyTheNameOfTheFailingHostCheck(t *testing.T) {
+	record := &registry.Instance{Checks: []registry.Check{
+		{Name: "load", Status: registry.Warning},
+		{Name: "disk", Status: registry.Unhealthy},
+	}}
+	i := &registry.Instance{Consul: &registry.Consul{}}
+	consulhost.Apply(i, record)
+	if i.FailingHostCheck != "disk" {
+		t.Errorf("the failing check is %q, want disk", i.FailingHostCheck)
+	}
+	if got, want := i.Problem(), `check "disk" of its host does not pass`; got != want {
+		t.Errorf("the problem is %q, want %q", got, want)
+	}
+}

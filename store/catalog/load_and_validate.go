@@ -188,7 +188,7 @@ func validateStored(i *registry.Instance) error {
 	if err := i.Maintenance.Validate(); err != nil {
 		return err
 	}
-	if err := validateReport("", registry.Unhealthy, i.HostFailure); err != nil {
+	if err := validateReport("", registry.Unhealthy, i.FailingHostCheck); err != nil {
 		return err
 	}
 	if err := validateTime("status_since", i.StatusSince); err != nil {

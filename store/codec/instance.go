@@ -51,7 +51,7 @@ func instanceFields(c *Coder, i *registry.Instance) {
 	Number(c, 19, "status_since", &i.StatusSince)
 	String(c, 20, "registration_id", &i.RegistrationID)
 	Strings(c, 21, "superseded", &i.Superseded)
-	String(c, 22, "host_failure", &i.HostFailure)
+	String(c, 22, "failing_host_check", &i.FailingHostCheck)
 	Optional(c, 23, "consul", &i.Consul, func(consul *registry.Consul) {
 		String(c, 1, "host", &consul.Host)
 		String(c, 2, "id", &consul.ID)

@@ -92,7 +92,7 @@ func Explain(change operation.Change) (cause Cause) {
 		cause = Cause{Rule: RuleLeaseReaped, Check: op.Check, Cause: op.Cause}
 	case operation.FollowHost, operation.FollowHostMaintenance:
 		cause = Cause{Rule: RuleHost}
-		cause.Evidence = change.New.HostFailure
+		cause.Evidence = change.New.FailingHostCheck
 		if m := change.New.Maintenance; m != change.Old.Maintenance {
 			host := cmp.Or(m.Host, change.Old.Maintenance.Host)
 			cause.Rule = RuleMaintenance

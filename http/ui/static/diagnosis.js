@@ -157,7 +157,7 @@ const FAILURES = {
 };
 
 function failureOf(instance) {
-  if (instance.host_failure) return FAILURES.host;
+  if (instance.failing_host_check) return FAILURES.host;
   const check = instance.checks?.find(check => check.status === 'unhealthy');
   if (!check) return instance.expired ? FAILURES.expired : FAILURES.reported;
   if (/^no (response|route)/.test(check.output)) return FAILURES.unresponsive;

@@ -240,13 +240,14 @@ function expiry({expired_at: expiredAt, deregister_after: delay}) {
   return delay ? `removal ${clock(Date.parse(expiredAt) + parseDuration(delay))}` : 'expired';
 }
 
-function evidence({maintenance, expired, host_failure: hostFailure, lease, reported, checks = []}) {
+function evidence({maintenance, expired, failing_host_check: hostCheck, lease, reported, checks = []}) {
   if (maintenance.host) return `with its host ${maintenance.host}` + (maintenance.reason ? ': ' + maintenance.reason : '');
   if (maintenance.enabled) return maintenance.reason;
   const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
   const outputOf = check => check.preserved ? 'no response, but kept available' : check.output ?? check.status;
   const results = [...Map.groupBy(worstFirst, outputOf)]
     .map(([output, same]) => `${list(same.map(check => check.name)).join('')}: ${output}`);
+  const hostFailure = hostCheck && `the check ${hostCheck} of the host does not pass`;
   return [expired && `no heartbeat for ${lease.ttl}`, hostFailure, reported?.output, ...results].filter(Boolean).join('; ');
 }
 

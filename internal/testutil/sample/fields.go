@@ -18,7 +18,7 @@ var (
 		"Instance.Expired",
 		"Instance.Reported",
 		"Instance.Maintenance",
-		"Instance.HostFailure",
+		"Instance.FailingHostCheck",
 		"Instance.StatusSince",
 		"Instance.CreateIndex",
 		"Instance.ModifyIndex",
