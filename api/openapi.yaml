@@ -1620,7 +1620,14 @@ components:
               type: string
               enum: [healthy, warning, unhealthy, unknown]
               description: '`unknown` until the first result. A warning counts as healthy.'
-            output: {type: string}
+            output: {type: string, description: 'Free text from the probe or the client. Do not parse it; use `reason`.'}
+            reason:
+              type: string
+              enum: [refused, timeout, partly_reachable, ttl_expired, damped]
+              description: Why the check is not healthy. It is absent for other failures, such as a wrong response or a report of a client.
+            hold_time:
+              $ref: '#/components/schemas/Duration'
+              description: With the reason `damped`, how long the check must pass before the instance returns.
             preserved:
               type: boolean
               description: The check times out but stays a warning, because too many instances of the service do so at the same time.

@@ -24,7 +24,7 @@ var introducedIn = map[int]map[string]string{
 		"Instance.Consul":      "Host ID Agent Address WarningWeight Details",
 		"Instance.Checks[]": `Name Type Port Interval Timeout Rise Fall DeregisterAfter TTL
 			Path Method Headers ExpectStatus ExpectBody GRPCService TLS TLSSkipVerify
-			Status Output Preserved ChangedAt LeaseIndex`,
+			Status Output Reason HoldTime Preserved ChangedAt LeaseIndex`,
 		"Instance.Checks[].Consul": "Name Notes Address Details ServerName DisableRedirects",
 
 		"Policy":          "Service Split PinHeader Timeout TryTimeout Retries ModifyIndex SplitSince",

@@ -297,8 +297,12 @@ func (r *scriptRun) operation() operation.Operation {
 		}
 		return corrupted(r, operation.DeregisterExpired{LeaseName: lease, Cause: cause}, 3)
 	default:
+		var reason registry.CheckReason
+		if yes {
+			reason = registry.ReasonTimeout
+		}
 		return corrupted(r, operation.UpdateCheck{
-			Service: i.Service, ID: i.ID, Incarnation: stored.Incarnation, Check: "http", Report: report, TimedOut: yes,
+			Service: i.Service, ID: i.ID, Incarnation: stored.Incarnation, Check: "http", Report: report, Reason: reason,
 			Cause: cause,
 		}, 3)
 	}

@@ -191,7 +191,7 @@ var setByRegistry = map[string][]string{
 		"status", "status_since", "expired", "reported", "maintenance", "failing_host_check", "create_index",
 		"modify_index", "incarnation",
 	},
-	"CheckDefinition": {"status", "output", "preserved", "changed_at"},
+	"CheckDefinition": {"status", "output", "reason", "hold_time", "preserved", "changed_at"},
 }
 
 func (c typeComparison) compareNamed(name string, goType reflect.Type) {

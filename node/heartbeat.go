@@ -130,7 +130,8 @@ func (n *Node) renewCheck(
 	if check == nil || check.TTL == 0 {
 		return result, false, nil
 	}
-	if check.Status != report.Report.Status || check.Output != report.Report.Output {
+	stored := registry.Report{Status: check.Status, Output: check.Output}
+	if stored != report.Report || check.Reason == registry.ReasonTTLExpired {
 		return result, false, nil
 	}
 

@@ -26,12 +26,11 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 	return r.Index
 }
 
-// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also sets
-// [Check.Preserved], and restarts the TTL. The error is [ErrCheckNotFound].
-func (r Revision) ReportHealth(old *Instance, check string, report Report, preserved bool) (*Instance, error) {
+// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also restarts the TTL.
+// The error is [ErrCheckNotFound].
+func (r Revision) ReportHealth(old *Instance, check string, report Report) (*Instance, error) {
 	if check != "" {
-		result := checkResult{status: report.Status, output: report.Output, preserved: preserved}
-		return r.setCheckResult(old, check, result)
+		return r.SetCheckResult(old, &Check{Name: check, Status: report.Status, Output: report.Output})
 	}
 	if report == old.Reported {
 		return old, nil
@@ -44,16 +43,19 @@ func (r Revision) ReportHealth(old *Instance, check string, report Report, prese
 	return &next, nil
 }
 
-func (r Revision) setCheckResult(old *Instance, check string, result checkResult) (*Instance, error) {
-	n := old.checkIndex(check)
+// SetCheckResult copies the result of c to the instance's check with the same name, and restarts the
+// TTL. It ignores the definition of c. The error is [ErrCheckNotFound].
+func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
+	n := old.checkIndex(c.Name)
 	if n < 0 {
-		return nil, fmt.Errorf("%w: %q of instance %q of service %q", ErrCheckNotFound, check, old.ID, old.Service)
+		return nil, fmt.Errorf("%w: %q of instance %q of service %q", ErrCheckNotFound, c.Name, old.ID, old.Service)
 	}
 
-	before := old.Checks[n].result()
+	before, result := old.Checks[n].result(), c.result()
 	visible := before.status != result.status || before.preserved != result.preserved
-	if !visible {
-		result.changedAt = before.changedAt
+	result.changedAt = before.changedAt
+	if visible {
+		result.changedAt = 0
 	}
 	result.leaseIndex = before.leaseIndex
 	if before.status != result.status || old.Checks[n].AwaitsReport() {

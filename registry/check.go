@@ -22,6 +22,29 @@ const (
 // CheckTypes returns all types of checks, in a new list.
 func CheckTypes() []CheckType { return []CheckType{CheckHTTP, CheckTCP, CheckGRPC, CheckTTL} }
 
+// CheckReason says why a check is not healthy. It is empty if none of the constants applies, for
+// example after a wrong response or a report of a client.
+type CheckReason string
+
+// The reasons for the result of a check.
+const (
+	ReasonRefused         CheckReason = "refused"          // nothing listens at the address
+	ReasonTimeout         CheckReason = "timeout"          // there is no response, or no route to the instance
+	ReasonPartlyReachable CheckReason = "partly_reachable" // only some nodes get a response
+	ReasonTTLExpired      CheckReason = "ttl_expired"      // no report has arrived for the TTL
+	ReasonDamped          CheckReason = "damped"           // the check passes again, but the instance is flapping
+)
+
+// Validate returns an [InvalidError] unless the reason is empty or one of the constants.
+func (r CheckReason) Validate() error {
+	switch r {
+	case "", ReasonRefused, ReasonTimeout, ReasonPartlyReachable, ReasonTTLExpired, ReasonDamped:
+		return nil
+	default:
+		return invalid("reason", "must be the reason for the result of a check, not %.100q", r)
+	}
+}
+
 // The defaults of a check.
 const (
 	defaultCheckInterval = 10 * time.Second
@@ -74,6 +97,14 @@ type Check struct {
 	Status Status `json:"status" bexpr:"status"`
 	Output string `json:"output,omitempty" bexpr:"output"`
 
+	// Reason classifies the result, so that no program has to parse Output. Only a Muster server sets
+	// it. [Check.Explanation] describes the whole result in words.
+	Reason CheckReason `json:"reason,omitempty" bexpr:"reason"`
+
+	// HoldTime is how long the check must pass before the instance returns. It is 0 unless Reason is
+	// [ReasonDamped].
+	HoldTime Duration `json:"hold_time,omitempty" bexpr:"-"`
+
 	// Preserved means that no checking node gets a response, but self-preservation keeps the check
 	// at [Warning]: too many instances of the service stopped responding at the same time.
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
@@ -102,18 +133,29 @@ func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy 
 // AwaitsDeregistration reports whether the timer for DeregisterAfter is running.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// PartlyReachable is the prefix of [Check.Output] if only some nodes of a cluster get a response to
-// the check.
-const PartlyReachable = "partly reachable: "
-
 // Warns reports whether the check has a warning about the instance itself. It is false for warnings
-// about the network: if the check is preserved, or if the instance is [PartlyReachable].
+// about the network: if the check is preserved, or if the instance is only partly reachable.
 func (c *Check) Warns() bool {
-	if c.Status != Warning || c.Preserved {
-		return false
+	aboutNetwork := c.Preserved || c.Reason == ReasonPartlyReachable
+	return c.Status == Warning && !aboutNetwork
+}
+
+// Explanation describes the latest result for people. It is the output, together with what the
+// other fields of the result add to it. The wording may change, so do not parse it.
+func (c *Check) Explanation() string {
+	switch {
+	case c.Preserved:
+		return c.Output + "; the instance stays in discovery, " +
+			"because too many instances of its service and zone time out at the same time"
+	case c.Reason == ReasonPartlyReachable:
+		return "partly reachable: " + c.Output
+	case c.Reason == ReasonTTLExpired:
+		return "TTL expired: no heartbeat for " + c.TTL.String()
+	case c.Reason == ReasonDamped:
+		return "damped: the instance is flapping, and returns after it has passed its checks for " + c.HoldTime.String()
+	default:
+		return c.Output
 	}
-	partlyReachable := c.IsProbe() && strings.HasPrefix(c.Output, PartlyReachable)
-	return !partlyReachable
 }
 
 // SameDefinition reports whether two checks are equal except for their results.
@@ -127,6 +169,8 @@ func (c Check) SameDefinition(other Check) bool {
 type checkResult struct {
 	status     Status
 	output     string
+	reason     CheckReason
+	holdTime   Duration
 	preserved  bool
 	changedAt  Time // 0 for a new status, until [Instance.updateTimes]
 	leaseIndex uint64
@@ -136,6 +180,8 @@ func (c *Check) result() checkResult {
 	return checkResult{
 		status:     c.Status,
 		output:     c.Output,
+		reason:     c.Reason,
+		holdTime:   c.HoldTime,
 		preserved:  c.Preserved,
 		changedAt:  c.ChangedAt,
 		leaseIndex: c.LeaseIndex,
@@ -145,6 +191,8 @@ func (c *Check) result() checkResult {
 func (c *Check) setResult(r checkResult) {
 	c.Status = r.status
 	c.Output = r.output
+	c.Reason = r.reason
+	c.HoldTime = r.holdTime
 	c.Preserved = r.preserved
 	c.ChangedAt = r.changedAt
 	c.LeaseIndex = r.leaseIndex

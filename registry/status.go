@@ -80,7 +80,7 @@ func (i *Instance) Problem() string {
 	}
 	for _, c := range i.Checks {
 		if c.Status == Unhealthy {
-			return withOutput(fmt.Sprintf("check %q fails", c.Name), c.Output)
+			return withOutput(fmt.Sprintf("check %q fails", c.Name), c.Explanation())
 		}
 	}
 	return string(cmp.Or(i.Status, Unknown))

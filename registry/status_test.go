@@ -26,3 +26,15 @@ func TestNormalizeReport(t *testing.T) {
 		sample.WantInvalid(t, r.Validate(""), "")
 	}
 }
+
+func TestOutputOfACheckIsNotParsed(t *testing.T) {
+	c := registry.Check{Type: registry.CheckHTTP, Status: registry.Warning, Output: "partly reachable: n1"}
+	if !c.Warns() {
+		t.Error("a warning without a reason does not count, want that it does whatever its output is")
+	}
+	c.Output = ""
+	c.Reason = registry.ReasonPartlyReachable
+	if c.Warns() {
+		t.Error("a partly reachable instance has a warning about itself, want none")
+	}
+}

@@ -298,7 +298,7 @@ func (n *testNode) changeChecks(output string) {
 		{Check: "grpc", Report: registry.Report{Status: registry.Healthy}},
 		{
 			Check: "grpc", Report: registry.Report{Status: registry.Unhealthy, Output: output + " timeout"},
-			TimedOut: true,
+			Reason: registry.ReasonTimeout,
 		},
 	} {
 		result.Service, result.ID, result.Incarnation = "old", "checked", n.instance("old", "checked").Incarnation

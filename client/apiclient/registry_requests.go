@@ -246,6 +246,8 @@ func registrationOf(i registry.Instance) registration {
 	}
 	for _, c := range i.Checks {
 		c.Output = ""
+		c.Reason = ""
+		c.HoldTime = 0
 		c.Preserved = false
 		c.ChangedAt = 0
 		r.Checks = append(r.Checks, checkRegistration{Check: c})

@@ -351,6 +351,9 @@ func TestKilledInstancesBecomeUnhealthySoon(t *testing.T) {
 				t.Fatalf("%+v; want a refused connection, seen by 3 nodes", cause)
 			}
 		}
+		if reason := c.instance("i000").Checks[0].Reason; reason != registry.ReasonRefused {
+			t.Errorf("reason %q; want refused", reason)
+		}
 		if n := c.logEntries(); n > 150 {
 			t.Errorf("%d log entries; want at most 150", n)
 		}

@@ -118,7 +118,7 @@ func (e *Evaluator) evaluate(
 			continue
 		}
 
-		stillPreserved := c.Preserved && r.TimedOut
+		stillPreserved := c.Preserved && r.timedOut()
 		changesStatus := r.Status != c.Status && !stillPreserved
 		if r.Refresh && changesStatus {
 			continue // The status has changed since the check ran, and no other node may have confirmed this result.
@@ -132,13 +132,20 @@ func (e *Evaluator) evaluate(
 		if staysPreserved && !r.Refresh {
 			continue // At most the output has changed, which is not worth a log entry for each run.
 		}
-		current := registry.Report{Status: c.Status, Output: c.Output}
-		if update.Report != current || update.Preserved != c.Preserved {
+		if changesResult(&update, c) {
 			hasOperation[key] = true
 			ops = append(ops, update)
 		}
 	}
 	return ops, rest
+}
+
+// changesResult reports whether an operation has another result than the stored check.
+func changesResult(u *operation.UpdateCheck, c *registry.Check) bool {
+	return u.Report != registry.Report{Status: c.Status, Output: c.Output} ||
+		u.Reason != c.Reason ||
+		u.HoldTime != c.HoldTime ||
+		u.Preserved != c.Preserved
 }
 
 // update returns the operation for a result. It has the reported status, unless the instance is
@@ -153,41 +160,27 @@ func (e *Evaluator) update(
 		Incarnation: r.Incarnation,
 		Check:       r.Check,
 		Report:      report,
-		TimedOut:    r.TimedOut,
+		Reason:      r.Reason,
 		Cause:       operation.Cause{Evidence: report.Output, SeenBy: r.SeenBy},
 	}
 
 	passes := r.Status == registry.Healthy || r.Status == registry.Warning
 	switch {
-	case r.TimedOut && history.ConditionOf(i) == history.ConditionHealthy:
-		if limit := e.removals.add(state, i, now, r.OthersRespond); limit > 0 {
-			update.Report = preservedReport(r.Output, limit)
-			update.TimedOut = false
+	case r.timedOut() && history.ConditionOf(i) == history.ConditionHealthy:
+		if !e.removals.add(state, i, now, r.OthersRespond) {
+			update.Report.Status = registry.Warning
 			update.Preserved = true
 		}
 	case c.Status == registry.Unhealthy && passes:
 		hold := holdTime(e.config.History(i.Service, i.ID, state.Index()))
 		if r.PassingFor < hold {
 			e.damped.Add(1)
-			update.Report = dampedReport(hold)
+			update.Report = registry.Report{Status: registry.Unhealthy}
+			update.Reason = registry.ReasonDamped
+			update.HoldTime = registry.Duration(hold)
 		}
 	}
-	update.Report = update.Report.Normalize()
 	return update
-}
-
-func preservedReport(checkOutput string, limit int) registry.Report {
-	output := fmt.Sprintf("%s; the instance stays in discovery, "+
-		"because timeouts may take out only %d instances of its service and zone within %s",
-		checkOutput, limit, registry.Duration(removalWindow))
-	return registry.Report{Status: registry.Warning, Output: output}
-}
-
-func dampedReport(hold time.Duration) registry.Report {
-	output := fmt.Sprintf("damped: the instance failed %d times or more within %s, "+
-		"and returns after it has passed its checks for %s",
-		flapThreshold, registry.Duration(flapWindow), registry.Duration(hold))
-	return registry.Report{Status: registry.Unhealthy, Output: output}
 }
 
 // Changes returns how many checks changed while this node was the leader.

@@ -75,8 +75,12 @@ func (e *evaluatorTest) instance(id string) *registry.Instance {
 }
 
 func (e *evaluatorTest) result(id string, status registry.Status, timedOut bool) Result {
-	return Result{Service: "payments", ID: id, Incarnation: e.instance(id).Incarnation, Check: "tcp",
-		Status: status, TimedOut: timedOut, Output: "output", SeenBy: []string{"n1"}}
+	r := Result{Service: "payments", ID: id, Incarnation: e.instance(id).Incarnation, Check: "tcp",
+		Status: status, Output: "output", SeenBy: []string{"n1"}}
+	if timedOut {
+		r.Reason = registry.ReasonTimeout
+	}
+	return r
 }
 
 // report evaluates results and applies the operations. It returns the number of log entries.

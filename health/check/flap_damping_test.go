@@ -2,7 +2,6 @@ package check
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -36,8 +35,8 @@ func TestFlappingInstanceIsDamped(t *testing.T) {
 		if entries = c.logEntries() - entries; entries > 10 {
 			t.Errorf("%d log entries; want at most 10", entries)
 		}
-		if output := c.instance("i000").Checks[0].Output; !strings.HasPrefix(output, "damped: ") {
-			t.Errorf("output %q; want one that explains the damping", output)
+		if reason := c.instance("i000").Checks[0].Reason; reason != registry.ReasonDamped {
+			t.Errorf("reason %q; want damped", reason)
 		}
 		c.setFirst(0, passed)
 		time.Sleep(minHold - time.Second)
@@ -107,10 +106,9 @@ func TestDampedInstanceReturnsAfterTheHoldTime(t *testing.T) {
 	if e.report(passing) != 1 || e.report(passing) != 0 {
 		t.Error("the explanation is not written once")
 	}
-	const want = "damped: the instance failed 3 times or more within 5m, and returns after it has passed its " +
-		"checks for 30s"
-	if c := e.instance("i0").Checks[0]; c.Status != registry.Unhealthy || c.Output != want {
-		t.Errorf("%s: %s; want unhealthy: %s", c.Status, c.Output, want)
+	const want = "damped: the instance is flapping, and returns after it has passed its checks for 30s"
+	if c := e.instance("i0").Checks[0]; c.Status != registry.Unhealthy || c.Explanation() != want {
+		t.Errorf("%s: %s; want unhealthy: %s", c.Status, c.Explanation(), want)
 	}
 	passing.PassingFor = minHold
 	if e.report(passing) != 1 || e.instance("i0").Status != registry.Healthy {

@@ -30,17 +30,32 @@ type Result struct {
 	Incarnation uint64 `json:"incarnation"` // of the instance that was checked
 	Check       string `json:"check"`
 
-	Status     registry.Status `json:"status"`
-	Output     string          `json:"output"`
-	TimedOut   bool            `json:"timed_out,omitempty"`   // unhealthy because no node got any response
-	PassingFor time.Duration   `json:"passing_for,omitempty"` // see [Run.PassingFor]
-	SeenBy     []string        `json:"seen_by"`               // the names of the nodes that agree
-	Refresh    bool            `json:"refresh,omitempty"`     // only the output is new, not the status
+	Status     registry.Status      `json:"status"`
+	Output     string               `json:"output"`
+	Reason     registry.CheckReason `json:"reason,omitempty"`
+	PassingFor time.Duration        `json:"passing_for,omitempty"` // see [Run.PassingFor]
+	SeenBy     []string             `json:"seen_by"`               // the names of the nodes that agree
+	Refresh    bool                 `json:"refresh,omitempty"`     // only the output is new, not the status
 
 	// OthersRespond means that at least a third of the service's checked instances have responded
 	// since the first timeout. So the network works, and the limit for timeouts does not apply.
 	OthersRespond bool `json:"others_respond,omitempty"`
 	firstTimeout  time.Time
+}
+
+// timedOut reports whether none of the nodes that ran the check got any response.
+func (r *Result) timedOut() bool { return r.Reason == registry.ReasonTimeout }
+
+// reasonOf returns the reason for the outcome of a single probe.
+func reasonOf(outcome probe.Outcome) registry.CheckReason {
+	switch outcome {
+	case probe.Refused:
+		return registry.ReasonRefused
+	case probe.Timeout:
+		return registry.ReasonTimeout
+	default:
+		return ""
+	}
 }
 
 // evaluate reports the result of a run, if the status or the output of the check has to change.
@@ -53,6 +68,7 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 		Check:        r.Check.Name,
 		Status:       r.Status,
 		Output:       r.Result.Output,
+		Reason:       reasonOf(r.Result.Outcome),
 		PassingFor:   r.PassingFor,
 		SeenBy:       []string{c.config.Name},
 		firstTimeout: r.firstTimeout,
@@ -89,7 +105,7 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 			c.reportUnknown(&r, result)
 			return
 		}
-		responded = !result.TimedOut
+		responded = !result.timedOut()
 	case probe.Failed:
 		if r.Status != registry.Unhealthy {
 			return
@@ -100,7 +116,7 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 
 	switch {
 	case result.Status != r.Check.Status || r.Check.Preserved:
-		stillPreserved := r.Check.Preserved && result.TimedOut
+		stillPreserved := r.Check.Preserved && result.timedOut()
 		result.Refresh = r.RefreshDue && stillPreserved
 		c.report(result)
 	case r.Result.Outcome == probe.Passed && r.Status != registry.Healthy,
@@ -114,7 +130,7 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 // reportUnknown makes a check unknown, with an output that tells users why.
 func (c *Checker) reportUnknown(r *Run, result Result) {
 	result.Status = registry.Unknown
-	result.TimedOut = false
+	result.Reason = ""
 	explained := r.Check.Status == registry.Unknown && r.Check.Output != ""
 	if explained {
 		c.refresh(r, result)
@@ -123,9 +139,10 @@ func (c *Checker) reportUnknown(r *Run, result Result) {
 	}
 }
 
-// refresh reports a new output of a check whose status stays the same.
+// refresh reports a new output or reason of a check whose status stays the same.
 func (c *Checker) refresh(r *Run, result Result) {
-	if r.RefreshDue && result.Output != r.Check.Output {
+	differs := result.Output != r.Check.Output || result.Reason != r.Check.Reason
+	if r.RefreshDue && differs {
 		result.Refresh = true
 		c.report(result)
 	}

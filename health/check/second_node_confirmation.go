@@ -35,7 +35,6 @@ type Confirmation struct {
 // confirm asks other nodes to check an instance that this node can't reach, and completes the
 // result. It returns false if no other node could run the check this time.
 func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
-	result.TimedOut = r.Result.Outcome == probe.Timeout
 	others := c.assignment.others(r.Instance.Service, r.Instance.ID)
 	if len(others) == 0 {
 		// A single voter decides alone. In a larger cluster, a node without peers is cut off and
@@ -64,7 +63,9 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 			reached = append(reached, other.Node)
 		default:
 			missed = append(missed, other.Node)
-			result.TimedOut = result.TimedOut && other.Result.Outcome == probe.Timeout
+			if result.timedOut() && other.Result.Outcome != probe.Timeout {
+				result.Reason = "" // The instance has responded to that node, so the limit for timeouts does not apply.
+			}
 		}
 	}
 	if len(reached) == 0 {
@@ -76,8 +77,8 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	twoRuns := 2 * time.Duration(r.Check.Interval+r.Check.Timeout)
 	c.setUnreachable(r.Instance.Address, twoRuns+confirmDelay)
 	result.Status = registry.Warning
-	result.TimedOut = false
-	result.Output = fmt.Sprintf(registry.PartlyReachable+"%s can reach the instance, %s can't (%s)",
+	result.Reason = registry.ReasonPartlyReachable
+	result.Output = fmt.Sprintf("%s can reach the instance, %s can't (%s)",
 		strings.Join(reached, ", "), strings.Join(missed, ", "), r.Result.Output)
 	result.SeenBy = slices.Concat(reached, missed)
 	return true

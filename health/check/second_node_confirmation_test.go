@@ -69,8 +69,8 @@ func TestOneNodeThatReachesAnInstanceIsEnough(t *testing.T) {
 				t.Errorf("%s is %s: %s; want healthy only if n3 checks it", i.ID, check.Status, check.Output)
 			}
 			if check.Status == registry.Warning &&
-				!strings.HasPrefix(check.Output, "partly reachable: n3 can reach the instance, ") {
-				t.Errorf("output %q; want that only n3 can reach the instance", check.Output)
+				!strings.HasPrefix(check.Explanation(), "partly reachable: n3 can reach the instance, ") {
+				t.Errorf("got %q; want that only n3 can reach the instance", check.Explanation())
 			}
 		}
 	})

@@ -85,7 +85,7 @@ func (c *Checker) setOthersRespond(ctx context.Context, batch []Result) {
 	var timeouts []*Result
 	var queries []ResponseQuery
 	for n, r := range batch {
-		if r.TimedOut {
+		if r.timedOut() {
 			timeouts = append(timeouts, &batch[n])
 			queries = append(queries, ResponseQuery{Service: r.Service, Within: time.Since(r.firstTimeout)})
 		}

@@ -36,10 +36,9 @@ func newRemovals(history func(service, id string, upTo uint64) []*history.Transi
 	return &removals{history: history, loaded: map[string]bool{}, groups: map[removalGroup]*groupRemovals{}}
 }
 
-// add records that a timeout takes an instance out of discovery, and returns 0. If that would
-// exceed the limit, add records nothing and returns the limit. With force, the limit does not
-// apply.
-func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time, force bool) (limit int) {
+// add records that a timeout takes an instance out of discovery, and returns true. If that would
+// exceed the limit, add records nothing and returns false. With force, the limit does not apply.
+func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time, force bool) bool {
 	r.clean(state, now)
 	r.load(state, i.Service, now)
 
@@ -60,15 +59,15 @@ func (r *removals) add(state *catalog.State, i *registry.Instance, now time.Time
 		}
 	}
 
-	limit = max(g.size/removalDivisor, 1)
+	limit := max(g.size/removalDivisor, 1)
 	if _, again := g.removed[i.ID]; !again {
 		removed++
 	}
 	if removed > limit && !force {
-		return limit
+		return false
 	}
 	g.removed[i.ID] = now
-	return 0
+	return true
 }
 
 // clean forgets services that are gone and groups without recent removals, at most once in a

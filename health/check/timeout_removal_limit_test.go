@@ -72,9 +72,9 @@ func TestTimeoutsTakeOutAFifthOfEachZone(t *testing.T) {
 		t.Fatalf("%d healthy, %d preserved; want 10 and 10", s.Healthy(), s.Preserved())
 	}
 	const want = "output; the instance stays in discovery, " +
-		"because timeouts may take out only 2 instances of its service and zone within 1m"
-	if c := e.instance("i009").Checks[0]; c.Status != registry.Warning || c.Output != want {
-		t.Errorf("%s: %s; want warning: %s", c.Status, c.Output, want)
+		"because too many instances of its service and zone time out at the same time"
+	if c := e.instance("i009").Checks[0]; c.Status != registry.Warning || c.Explanation() != want {
+		t.Errorf("%s: %s; want warning: %s", c.Status, c.Explanation(), want)
 	}
 	if e.report(e.allTimeOut()...) != 0 {
 		t.Error("the same results cause another log entry")

@@ -208,7 +208,7 @@ func resultOfCheck(c *registry.Check, h Heartbeat) result {
 	switch {
 	case c == nil:
 		return missing
-	case h.Digest != codec.ReportDigest(c.Status, c.Output):
+	case h.Digest != codec.ReportDigest(c.Status, c.Output), c.Reason == registry.ReasonTTLExpired:
 		return differs
 	case h.Outcome != outcomeRenewed && c.AwaitsReport():
 		return undecided // The check is being changed.

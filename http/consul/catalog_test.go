@@ -63,10 +63,11 @@ func TestBothAPIsShowTheHealthOfANativeInstance(t *testing.T) {
 		update := operation.UpdateCheck{
 			Service: "web", ID: "w1", Check: "tcp", Incarnation: c.instance("web", "w1").Incarnation,
 		}
-		for _, update.Report = range []registry.Report{
-			{Status: registry.Warning, Output: registry.PartlyReachable + "n1 can reach the instance"},
+		for _, result := range []registry.Check{
+			{Status: registry.Warning, Reason: registry.ReasonPartlyReachable},
 			{Status: registry.Healthy},
 		} {
+			update.Report.Status, update.Reason = result.Status, result.Reason
 			if _, err := c.members[0].Node.Decide(t.Context(), 1, []operation.Operation{update}); err != nil {
 				t.Fatal(err)
 			}

@@ -109,7 +109,7 @@ func isMaintenanceCheck(id string) bool {
 // host and the instance.
 func showCheck(shown wireCheck, c *registry.Check) wireCheck {
 	shown.Status = statusOf(c)
-	shown.Output = c.Output
+	shown.Output = c.Explanation()
 	shown.Type = string(c.Type)
 	if c.IsProbe() {
 		shown.Interval = c.Interval.String()

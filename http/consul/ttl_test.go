@@ -22,6 +22,12 @@ func TestUnchangedTTLUpdateIsNotWritten(t *testing.T) {
 		a.wantHealthy("web", 0)
 		a.wantValues("health/checks/web", "Output", "TTL expired: no heartbeat for 10s")
 
+		// This report has the status and the output of the expired check, but it replaces the reason.
+		a.put("agent/check/fail/service:web", "")
+		if check := c.instance("web", "web:10.0.0.1").Checks[0]; check.Reason != "" {
+			t.Errorf("after a report, the check has the reason %q, want none", check.Reason)
+		}
+
 		a.put("agent/check/fail/service:web?note=down", "")
 		unchanged = c.wantNoWrite()
 		a.at(1).put("agent/check/fail/service:web?note=down", "")

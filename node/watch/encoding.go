@@ -104,7 +104,7 @@ func preservationOf(s *catalog.Service) *api.Preservation {
 		for _, c := range i.Checks {
 			if c.Preserved && i.Preserved() {
 				return &api.Preservation{Reason: fmt.Sprintf("%d of %d instances in discovery are kept, such as %s: %q",
-					s.Preserved(), s.Healthy(), i.ID, c.Output)}
+					s.Preserved(), s.Healthy(), i.ID, c.Explanation())}
 			}
 		}
 	}

@@ -321,12 +321,13 @@ func (c *Cursor) delta(ctx context.Context, s *catalog.Service, from uint64) ([]
 }
 
 // mayHave reports whether the client may have received an instance, given the earlier versions of
-// that instance. The change log does not contain versions in which only the output of a check
-// changed, so a filter on outputs may have selected any instance. After the end of ctx, the result
-// is true, which is always safe.
+// that instance. The change log does not contain versions in which only the output or the reason of
+// a check changed, so a filter on those fields may have selected any instance. After the end of ctx,
+// the result is true, which is always safe.
 func (c *Cursor) mayHave(ctx context.Context, versions []*registry.Instance) bool {
 	filtered := c.Query.Filter != nil
-	if filtered && strings.Contains(c.Query.Filter.String(), "output") {
+	usesField := func(name string) bool { return filtered && strings.Contains(c.Query.Filter.String(), name) }
+	if usesField("output") || usesField("reason") {
 		return true
 	}
 	return slices.ContainsFunc(versions, func(i *registry.Instance) bool {

@@ -36,7 +36,7 @@ func (r ReportHealth) Next(old *registry.Instance, at registry.Revision) (*regis
 	if err := old.VerifyProcess(r.RegistrationID); err != nil {
 		return nil, err
 	}
-	return at.ReportHealth(old, r.Check, r.Report, false)
+	return at.ReportHealth(old, r.Check, r.Report)
 }
 
 // UpdateCheck stores the result of a health check that the registry ran. It has no effect if the
@@ -46,9 +46,10 @@ type UpdateCheck struct {
 	Incarnation uint64 // [registry.Instance.Incarnation] of the checked instance
 	Check       string // the name of the check
 
-	Report    registry.Report // normalized
-	Preserved bool            // see [registry.Check.Preserved]
-	TimedOut  bool            // the check is unhealthy because the instance does not respond
+	Report    registry.Report      // normalized
+	Reason    registry.CheckReason // see [registry.Check.Reason]
+	HoldTime  registry.Duration    // see [registry.Check.HoldTime]
+	Preserved bool                 // see [registry.Check.Preserved]
 
 	Cause Cause
 }
@@ -56,12 +57,15 @@ type UpdateCheck struct {
 // Target returns the checked instance.
 func (u UpdateCheck) Target() (service, id string) { return u.Service, u.ID }
 
-// Validate checks the names, the report and the cause.
+// Validate checks the names, the result and the cause.
 func (u UpdateCheck) Validate() error {
 	if u.Check == "" || !validText(u.Check, registry.MaxConsulCheckIDBytes) {
 		return invalid("check", "must be the name of a check, not %.200q", u.Check)
 	}
 	if err := validateWithCause(u, u.Cause); err != nil {
+		return err
+	}
+	if err := u.Reason.Validate(); err != nil {
 		return err
 	}
 	return u.Report.Validate(u.Check)
@@ -73,5 +77,12 @@ func (u UpdateCheck) Next(old *registry.Instance, at registry.Revision) (*regist
 	if !sameIncarnation || old.Check(u.Check) == nil {
 		return old, nil
 	}
-	return at.ReportHealth(old, u.Check, u.Report, u.Preserved)
+	return at.SetCheckResult(old, &registry.Check{
+		Name:      u.Check,
+		Status:    u.Report.Status,
+		Output:    u.Report.Output,
+		Reason:    u.Reason,
+		HoldTime:  u.HoldTime,
+		Preserved: u.Preserved,
+	})
 }

@@ -183,3 +183,28 @@ func TestStatusIsTheWorst(t *testing.T) {
 		t.Errorf("restored: got %+v, %v; want the status unknown", results, err)
 	}
 }
+
+func TestExpiredTTLCheckStoresAReasonAndNoText(t *testing.T) {
+	i := sample.Checked(func(c *registry.Check) { *c = sample.CheckOfType(registry.CheckTTL) })
+	old, err := sample.Register(i).Next(nil, registry.Revision{Index: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	lease := operation.LeaseName{Service: old.Service, ID: old.ID, Check: old.Checks[0].Name, Index: 1}
+	next, err := operation.ExpireLease{LeaseName: lease}.Next(old, registry.Revision{Index: 2})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := next.Checks[0]; c.Reason != registry.ReasonTTLExpired || c.Output != "" {
+		t.Errorf("got the reason %q and the output %q, want ttl_expired and no output", c.Reason, c.Output)
+	}
+	if got, want := next.Problem(), `check "ttl" fails: "TTL expired: no heartbeat for 1m"`; got != want {
+		t.Errorf("the problem is %q, want %q", got, want)
+	}
+}
+
+func TestUpdateCheckRefusesAnUnknownReason(t *testing.T) {
+	op := update("tcp", registry.Unhealthy)
+	op.Reason = "no response"
+	sample.WantInvalid(t, op.Validate(), "reason")
+}

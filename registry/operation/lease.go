@@ -52,8 +52,8 @@ func (e ExpireLease) Validate() error { return validateWithCause(e, e.Cause) }
 // Next implements [Operation].
 func (e ExpireLease) Next(old *registry.Instance, at registry.Revision) (*registry.Instance, error) {
 	if c := e.checkOf(old); c != nil && c.AwaitsReport() {
-		report := registry.Report{Status: registry.Unhealthy, Output: "TTL expired: " + e.Cause.Evidence}
-		return at.ReportHealth(old, c.Name, report.Normalize(), false)
+		expired := registry.Check{Name: c.Name, Status: registry.Unhealthy, Reason: registry.ReasonTTLExpired}
+		return at.SetCheckResult(old, &expired)
 	}
 	if !e.isLeaseOf(old) || old.Expired {
 		return old, nil

@@ -142,7 +142,9 @@ func (t *Txn) followHost(c operation.Change, at registry.Revision) {
 		return
 	}
 	if !c.Visible() {
-		sameOutput := func(a, b registry.Check) bool { return a.Output == b.Output }
+		sameOutput := func(a, b registry.Check) bool {
+			return a.Output == b.Output && a.Reason == b.Reason && a.HoldTime == b.HoldTime
+		}
 		if !slices.EqualFunc(c.Old.Checks, c.New.Checks, sameOutput) {
 			t.next.hostOutputs++
 		}

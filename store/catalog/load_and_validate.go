@@ -199,6 +199,9 @@ func validateStored(i *registry.Instance) error {
 		if err := validateReport(c.Name, c.Status, c.Output); err != nil {
 			return err
 		}
+		if err := c.Reason.Validate(); err != nil {
+			return err
+		}
 		if err := validateTime("changed_at", c.ChangedAt); err != nil {
 			return err
 		}

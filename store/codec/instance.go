@@ -120,6 +120,10 @@ func checkFields(c *Coder, check *registry.Check, withResults bool) {
 		String(c, 5, "server_name", &consul.ServerName)
 		Bool(c, 6, "disable_redirects", &consul.DisableRedirects)
 	})
+	if withResults {
+		String(c, 24, "reason", &check.Reason)
+		Number(c, 25, "hold_time", &check.HoldTime)
+	}
 }
 
 func report(c *Coder, number protowire.Number, name string, r *registry.Report) {

@@ -85,7 +85,8 @@ func operationKinds(c *Coder, op *operation.Operation) {
 		Number(c, 9, "incarnation", &o.Incarnation)
 		Cause(c, 10, "cause", &o.Cause)
 		Bool(c, 11, "preserved", &o.Preserved)
-		Bool(c, 12, "timed_out", &o.TimedOut)
+		String(c, 17, "reason", &o.Reason)
+		Number(c, 18, "hold_time", &o.HoldTime)
 		return o
 	})
 }

@@ -41,7 +41,8 @@ func anyOperation() *rapid.Generator[operation.Operation] {
 			return operation.UpdateCheck{
 				Service: service, ID: id, Incarnation: lease.Index, Check: text().Draw(t, "check"),
 				Report:    registry.Report{Status: status().Draw(t, "status"), Output: text().Draw(t, "output")},
-				Preserved: rapid.Bool().Draw(t, "preserved"), TimedOut: rapid.Bool().Draw(t, "timed out"), Cause: cause,
+				Preserved: rapid.Bool().Draw(t, "preserved"), Cause: cause,
+				Reason: registry.CheckReason(text().Draw(t, "reason")), HoldTime: duration().Draw(t, "hold time"),
 			}
 		default:
 			maintenance := registry.Maintenance{

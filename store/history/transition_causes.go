@@ -105,7 +105,7 @@ func Explain(change operation.Change) (cause Cause) {
 		}
 		if op.Report.Status == registry.Unhealthy {
 			cause.Rule = RuleCheckFailed
-			if op.TimedOut {
+			if op.Reason == registry.ReasonTimeout {
 				cause.Rule = RuleCheckTimeout
 			}
 		}

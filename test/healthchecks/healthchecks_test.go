@@ -278,9 +278,9 @@ func TestKilledUnreachableAndFlappingInstances(t *testing.T) {
 	time.Sleep(testDuration(t) - time.Since(start))
 	changes := flappingWatch.statusChanges(flapping)
 	last := c.discover(c.Nodes[0], "flapping").Instances[0]
-	if changes > 6 || last.Status != registry.Unhealthy || !strings.HasPrefix(last.Checks[0].Output, "damped: ") {
+	if changes > 6 || last.Status != registry.Unhealthy || last.Checks[0].Reason != registry.ReasonDamped {
 		t.Errorf("the flapping instance changed %d times within %s and is %s, want at most 6 changes, "+
 			"unhealthy and damped: %s",
-			changes, time.Since(start), last.Status, last.Checks[0].Output)
+			changes, time.Since(start), last.Status, last.Checks[0].Explanation())
 	}
 }

@@ -160,8 +160,8 @@ function failureOf(instance) {
   if (instance.failing_host_check) return FAILURES.host;
   const check = instance.checks?.find(check => check.status === 'unhealthy');
   if (!check) return instance.expired ? FAILURES.expired : FAILURES.reported;
-  if (/^no (response|route)/.test(check.output)) return FAILURES.unresponsive;
-  return check.output === 'connection refused' ? FAILURES.refused : FAILURES.check;
+  if (check.reason === 'timeout') return FAILURES.unresponsive;
+  return check.reason === 'refused' ? FAILURES.refused : FAILURES.check;
 }
 
 export const isUnresponsive = instance => failureOf(instance) === FAILURES.unresponsive;

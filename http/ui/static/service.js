@@ -240,11 +240,20 @@ function expiry({expired_at: expiredAt, deregister_after: delay}) {
   return delay ? `removal ${clock(Date.parse(expiredAt) + parseDuration(delay))}` : 'expired';
 }
 
+// Describes the result of a check, like Check.Explanation in package registry. It returns undefined if there is nothing to say.
+function explain({preserved, reason, output, ttl, hold_time: holdTime}) {
+  if (preserved) return `${output}; the instance stays available, because too many instances time out at the same time`;
+  if (reason === 'partly_reachable') return `partly reachable: ${output}`;
+  if (reason === 'ttl_expired') return `TTL expired: no heartbeat for ${ttl}`;
+  if (reason === 'damped') return `damped: the instance is flapping, and returns after it has passed its checks for ${holdTime}`;
+  return output;
+}
+
 function evidence({maintenance, expired, failing_host_check: hostCheck, lease, reported, checks = []}) {
   if (maintenance.host) return `with its host ${maintenance.host}` + (maintenance.reason ? ': ' + maintenance.reason : '');
   if (maintenance.enabled) return maintenance.reason;
   const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
-  const outputOf = check => check.preserved ? 'no response, but kept available' : check.output ?? check.status;
+  const outputOf = check => check.preserved ? 'no response, but kept available' : explain(check) ?? check.status;
   const results = [...Map.groupBy(worstFirst, outputOf)]
     .map(([output, same]) => `${list(same.map(check => check.name)).join('')}: ${output}`);
   const hostFailure = hostCheck && `the check ${hostCheck} of the host does not pass`;
@@ -256,7 +265,7 @@ function details({service, id, tags, metadata = {}, lease, reported, maintenance
   const rule = check => check.type !== 'ttl'
     ? `${check.type} ${check.path ?? ''} every ${check.interval}, unhealthy after ${count(check.fall, 'failure')}`
     : check.ttl ? `unhealthy after ${check.ttl} without a report` : 'set by a client';
-  const describe = check => `${rule(check)}. Now ${check.status}${check.output ? ': ' + check.output : ''}`;
+  const describe = check => `${rule(check)}. Now ${check.status}${explain(check) ? ': ' + explain(check) : ''}`;
   return definitions(null, [
     ['Tags', tags?.join(', ')],
     ...Object.entries(metadata),

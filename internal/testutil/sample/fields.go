@@ -29,6 +29,8 @@ var (
 		"Instance.Lease.ExpiredAt",
 		"Instance.Checks[].Status",
 		"Instance.Checks[].Output",
+		"Instance.Checks[].Reason",
+		"Instance.Checks[].HoldTime",
 		"Instance.Checks[].Preserved",
 		"Instance.Checks[].ChangedAt",
 		"Instance.Checks[].LeaseIndex",
@@ -49,6 +51,7 @@ var exampleValues = map[string]any{
 	"Instance.DisplayName":     "Payments",
 	"Instance.Checks[].Type":   registry.CheckGRPC,
 	"Instance.Checks[].Method": "HEAD",
+	"Instance.Checks[].Reason": registry.ReasonTimeout,
 }
 
 // Field is a field of a [registry.Instance] or a [registry.Policy], at any depth, that has no fields of its own.
