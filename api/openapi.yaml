@@ -155,7 +155,8 @@ paths:
       description: >-
         Creates or replaces the instance, and renews its lease. The same document again changes nothing, not even `modify_index`. Replacing
         keeps `maintenance` and `create_index`. It also keeps `reported` and the results of the checks whose target stays, unless the
-        address or the port changes, or the lease has expired: then they describe another process. Permission: `write` on the service, and
+        address or the port changes, or the lease has expired: then they describe another process. A report that was sent with a
+        `registration_id` also ends when the instance is registered with another one. Permission: `write` on the service, and
         `checks` for checks other than those of type `ttl`.
       parameters:
         - $ref: '#/components/parameters/again'

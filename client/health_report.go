@@ -16,6 +16,7 @@ import (
 //
 // If the instance has to be registered again, the client resends the last report. It also does so if
 // Report returns an error, unless the report is invalid, or the registration or the client is closed.
+// The report ends when another process takes the instance over.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
 	g, name := r.owner.group, r.owner.name
 	ctx, end := g.tracer.start(ctx, "muster.Report", name.Service, name.ID)

@@ -17,7 +17,7 @@ var introducedIn = map[int]map[string]string{
 	1: {
 		"Instance": `Service ID Address Port Zone Weight Tags Metadata Identity DisplayName RegistrationID
 			Status Expired FailingHostCheck StatusSince CreateIndex ModifyIndex Incarnation LeaseIndex MaintenanceBy
-			Superseded`,
+			ReportedBy Superseded`,
 		"Instance.Lease":       "TTL DeregisterAfter ExpiredAt",
 		"Instance.Reported":    "Status Output",
 		"Instance.Maintenance": "Enabled Reason Host",

@@ -27,16 +27,17 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 }
 
 // ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also restarts the TTL.
-// The error is [ErrCheckNotFound].
-func (r Revision) ReportHealth(old *Instance, check string, report Report) (*Instance, error) {
+// The parameter by becomes [Instance.ReportedBy]. The error is [ErrCheckNotFound].
+func (r Revision) ReportHealth(old *Instance, check string, report Report, by string) (*Instance, error) {
 	if check != "" {
 		return r.SetCheckResult(old, &Check{Name: check, Status: report.Status, Output: report.Output})
 	}
-	if report == old.Reported {
+	if report == old.Reported && by == old.ReportedBy {
 		return old, nil
 	}
 	next := *old
 	next.Reported = report
+	next.ReportedBy = by
 	if report.Status != old.Reported.Status {
 		r.MarkModified(old, &next)
 	}

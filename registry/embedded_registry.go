@@ -89,7 +89,7 @@ func (r *Registry) Register(i Instance) (index uint64, err error) {
 		// not stay.
 		gotFirstChecks := old != nil && len(old.Checks) == 0 && len(next.Checks) > 0
 		if gotFirstChecks && r.hasDefaultCheckResult(next) {
-			return at.ReportHealth(next, "", Report{Status: Healthy})
+			return at.ReportHealth(next, "", Report{Status: Healthy}, "")
 		}
 		return next, nil
 	})
@@ -143,7 +143,7 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 		if check == "" {
 			r.manual[instanceKey{service, id}] = true
 		}
-		return at.ReportHealth(old, check, report)
+		return at.ReportHealth(old, check, report, "")
 	})
 }
 
@@ -170,7 +170,7 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 			return old, nil
 		}
 		delete(r.manual, key)
-		return at.ReportHealth(old, "", result)
+		return at.ReportHealth(old, "", result, "")
 	})
 }
 

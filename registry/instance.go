@@ -75,6 +75,10 @@ type Instance struct {
 	// It is 0 without a lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
+	// ReportedBy is the registration ID that came with Reported. It is empty if the report did not
+	// come from the instance's own process, but for example from an operator.
+	ReportedBy string `json:"-" bexpr:"-"`
+
 	// MaintenanceBy is the client that began the maintenance. If a server retains too many
 	// maintenances of deregistered instances, it ends one of the client that has the most.
 	MaintenanceBy string `json:"-" bexpr:"-"`
@@ -159,6 +163,7 @@ func (i *Instance) clearRegistryFields() {
 	i.Status = ""
 	i.Expired = false
 	i.Reported = Report{}
+	i.ReportedBy = ""
 	i.Maintenance = Maintenance{}
 	i.FailingHostCheck = ""
 	i.StatusSince = 0

@@ -8,7 +8,8 @@ import (
 // instance is new. The error is [ErrSuperseded].
 //
 // Every registration starts a new lease, and restarts the TTLs of checks. If the old lease has
-// expired, the report and the results of checks are dropped.
+// expired, the report and the results of checks are dropped. A report that a process has made about
+// itself is also dropped when another process takes the instance over.
 func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err
@@ -29,6 +30,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	i.CreateIndex = r.Index
 	i.Incarnation = r.Index
 	i.Reported = Report{}
+	i.ReportedBy = ""
 	i.Maintenance = Maintenance{}
 	i.Expired = false
 	i.LeaseIndex = 0
@@ -42,8 +44,9 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 		i.MaintenanceBy = old.MaintenanceBy
 	}
 	sameEndpoint := isLive && old.Address == i.Address && old.Port == i.Port
-	if sameEndpoint {
+	if sameEndpoint && !i.Supersedes(old.ReportedBy) {
 		i.Reported = old.Reported
+		i.ReportedBy = old.ReportedBy
 	}
 
 	i.Checks = slices.Clone(i.Checks) // The caller shares the list, and the loop changes its elements.

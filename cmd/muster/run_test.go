@@ -74,7 +74,7 @@ func registerKilledProcess(t *testing.T, s *clienttest.Server, port int) {
 	defer client.Close()
 	report := api.HealthReport{
 		Status:         registry.Unhealthy,
-		Output:         "the port refuses connections",
+		Output:         "any report of the earlier process",
 		RegistrationID: "killed",
 	}
 	if _, err := apiclient.Do(t.Context(), client, apiclient.ReportHealth("web", "w1", report)); err != nil {

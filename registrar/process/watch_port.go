@@ -51,26 +51,16 @@ func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
 // timeout is not reported, because that would take all instances of an overloaded service out of
 // discovery.
 func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
-	const closed = "the port refuses connections"
 	open := true
-	reported := false
 	for concurrent.Sleep(ctx, portInterval) {
-		if !reported && r.Instance().Reported.Output == closed {
-			// An earlier process has reported the closed port, and has exited without a
-			// deregistration.
-			open = false
-		}
-
 		// The errors of Report are ignored, because the client retries a report that has failed.
 		err := tryPort(ctx, instance)
 		switch {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
 			open = false
-			reported = true
-			_ = r.Report(ctx, registry.Unhealthy, closed)
+			_ = r.Report(ctx, registry.Unhealthy, "the port refuses connections")
 		case !open && err == nil:
 			open = true
-			reported = true
 			_ = r.Report(ctx, registry.Healthy, "")
 		}
 	}

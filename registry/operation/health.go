@@ -36,7 +36,7 @@ func (r ReportHealth) Next(old *registry.Instance, at registry.Revision) (*regis
 	if err := old.VerifyProcess(r.RegistrationID); err != nil {
 		return nil, err
 	}
-	return at.ReportHealth(old, r.Check, r.Report)
+	return at.ReportHealth(old, r.Check, r.Report, r.RegistrationID)
 }
 
 // UpdateCheck stores the result of a health check that the registry ran. It has no effect if the

@@ -200,3 +200,34 @@ func TestDeregisterReturnsLastVersion(t *testing.T) {
 		t.Errorf("registered again: %+v; want a creation at index 3", result)
 	}
 }
+
+func TestOnlyTheReportOfAProcessEndsWithThatProcess(t *testing.T) {
+	for name, c := range map[string]struct {
+		reporters []string // the registration IDs of equal reports
+		next      string   // the registration ID of the next registration
+		want      registry.Status
+	}{
+		"takeover":                       {[]string{"first"}, "second", registry.Healthy},
+		"same process":                   {[]string{"first"}, "first", registry.Unhealthy},
+		"edit by an operator":            {[]string{"first"}, "", registry.Unhealthy},
+		"report of an operator":          {[]string{""}, "second", registry.Unhealthy},
+		"report repeated by an operator": {[]string{"first", ""}, "second", registry.Unhealthy},
+	} {
+		t.Run(name, func(t *testing.T) {
+			register := func(id, zone string) operation.Operation {
+				i := sample.Instance(func(i *registry.Instance) { i.RegistrationID, i.Zone = id, zone })
+				return sample.Register(i)
+			}
+			ops := []operation.Operation{register("first", "east")}
+			for _, id := range c.reporters {
+				report := operation.ReportHealth{Service: "payments", ID: "p1", RegistrationID: id}
+				report.Report.Status = registry.Unhealthy
+				ops = append(ops, report)
+			}
+			state := stateAfter(t, append(ops, register(c.next, "west"))...)
+			if got := state.Service("payments").Get("p1").Status; got != c.want {
+				t.Errorf("the instance is %s, want %s", got, c.want)
+			}
+		})
+	}
+}

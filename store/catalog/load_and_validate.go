@@ -185,6 +185,9 @@ func validateStored(i *registry.Instance) error {
 	if err := validateReport("", reportedStatus, i.Reported.Output); err != nil {
 		return err
 	}
+	if err := registry.ValidateRegistrationID(i.ReportedBy); err != nil {
+		return err
+	}
 	if err := i.Maintenance.Validate(); err != nil {
 		return err
 	}

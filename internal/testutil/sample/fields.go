@@ -24,6 +24,7 @@ var (
 		"Instance.ModifyIndex",
 		"Instance.Incarnation",
 		"Instance.LeaseIndex",
+		"Instance.ReportedBy",
 		"Instance.MaintenanceBy",
 		"Instance.Superseded",
 		"Instance.Lease.ExpiredAt",
