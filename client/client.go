@@ -103,9 +103,11 @@ func New(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	command := apiclient.CommandOf(&config)
 	calls, err := apiclient.NewWith(apiclient.Options{
 		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true,
 		Timeout: config.Timeout, TLS: config.TLSConfig, Transport: config.Transport, Logger: config.Logger,
+		NoOutageLog: command.PrintsRegistrationState,
 		Credentials: apiclient.Credentials{
 			Token: auth.Secret(config.Token), TokenFile: config.TokenFile, CAFile: config.CAFile, TLSDir: config.TLSDir,
 		},

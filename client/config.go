@@ -107,7 +107,12 @@ type Config struct {
 	// Only that one limits the dials to each node, which helps if many clients start together. A
 	// transport with HTTP/2 needs pings to notice dead connections: see [http.HTTP2Config].
 	Transport http.RoundTripper
+
+	commandSlot
 }
+
+// commandSlot keeps the name of the embedded field unexported.
+type commandSlot = apiclient.CommandSlot
 
 // validate returns all errors in the configuration.
 func (c Config) validate() error {

@@ -30,6 +30,7 @@ type registrations struct {
 	calls      *apiclient.Client
 	id         string // the registration ID of all instances
 	logger     *slog.Logger
+	logsStates bool // false if the command line prints them itself
 	tracer     callTracer
 	heartbeats *heartbeats
 	writeSlots chan struct{} // has an element for each write in the background
@@ -52,6 +53,7 @@ func newRegistrations(c *Client) *registrations {
 		calls:      c.calls,
 		id:         rand.Text(),
 		logger:     c.config.Logger,
+		logsStates: !apiclient.CommandOf(&c.config).PrintsRegistrationState,
 		tracer:     c.tracer,
 		writeSlots: make(chan struct{}, maxBackgroundWrites),
 		written:    c.cache.require,

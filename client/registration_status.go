@@ -168,7 +168,7 @@ func (r *Registration) publish(state State, err error, alsoChange func()) {
 	}
 	alsoChange()
 	r.mu.Unlock()
-	if !isNew {
+	if !isNew || !r.owner.group.logsStates {
 		return
 	}
 

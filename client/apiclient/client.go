@@ -70,6 +70,7 @@ type Options struct {
 
 	Credentials Credentials
 	Logger      *slog.Logger // gets outages, refusals of the credentials, and changes of their files; may be nil
+	NoOutageLog bool         // the Logger gets no outages, because the caller reports them itself
 }
 
 // New returns a client for the nodes at these addresses, which it asks in this order. An address is
@@ -102,13 +103,17 @@ func (c *Client) UsesTLS() bool {
 // newClient returns a client. The addresses that the user has configured are those of the options,
 // unless others are given.
 func newClient(o Options, credentials *credentials, configured []*url.URL) (*Client, error) {
+	outageLogger := credentials.log
+	if o.NoOutageLog {
+		outageLogger = slog.New(slog.DiscardHandler)
+	}
 	c := &Client{
 		endpoints:   endpoints{pinned: o.Pinned, check: credentials.checkAddress},
 		refresher:   refresher{used: make(chan struct{}, 1), failed: make(chan struct{}, 1)},
 		session:     session{ordered: o.Session},
 		shortLived:  o.ShortLived,
 		credentials: credentials,
-		outages:     newOutageLog(credentials.log),
+		outages:     newOutageLog(outageLogger),
 		userAgent:   userAgent(),
 		timeout:     cmp.Or(o.Timeout, defaultTimeout),
 		http: &http.Client{

@@ -13,9 +13,6 @@ import (
 	"github.com/musterhq/muster/api"
 )
 
-// OutageMessage is the message of the warning that a client logs when calls fail at every node.
-const OutageMessage = "the registry is unavailable"
-
 const (
 	// outageWarningInterval is how often the warning is repeated during an outage. In the long run, it
 	// also limits the warnings about a cluster that flaps.
@@ -78,7 +75,7 @@ func (o *outageLog) warn(ctx context.Context, err error, awaited recovery) {
 	}
 	o.mu.Unlock()
 	if isDue {
-		o.log.WarnContext(ctx, OutageMessage, "error", err)
+		o.log.WarnContext(ctx, "the registry is unavailable", "error", err)
 	}
 }
 

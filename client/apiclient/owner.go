@@ -12,3 +12,21 @@ func Owning(c *Client) Owner { return Owner{c} }
 func Of(owner interface{ ownedClient() *Client }) *Client { return owner.ownedClient() }
 
 func (o Owner) ownedClient() *Client { return o.client }
+
+// Command holds the settings of the SDK that only the command line uses.
+type Command struct {
+	// PrintsRegistrationState means that the command itself tells the user when its registration
+	// fails. The client then logs neither the states of registrations nor outages of the registry.
+	PrintsRegistrationState bool
+}
+
+// CommandSlot carries a [Command] in the configuration of the SDK. Like [Owner], it is embedded, and
+// adds nothing to the public API of the SDK.
+type CommandSlot struct{ command Command }
+
+// CommandOf returns the settings in a value that embeds a [CommandSlot]. The caller may change them.
+func CommandOf(config interface{ commandSettings() *Command }) *Command {
+	return config.commandSettings()
+}
+
+func (s *CommandSlot) commandSettings() *Command { return &s.command }

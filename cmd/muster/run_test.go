@@ -7,6 +7,7 @@ import (
 	nethttp "net/http"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -89,6 +90,30 @@ func TestRunWithoutCluster(t *testing.T) {
 	exit()
 	c.wantStatus(3)
 	c.stdout.waitForAll(t, "done\n")
+	if text := c.stderr.String(); strings.Contains(text, "level=WARN") {
+		t.Errorf("got a warning of the SDK, want that only the command reports the outage:\n%s", text)
+	}
+}
+
+func TestRunReportsATakeoverOnce(t *testing.T) {
+	t.Parallel()
+	s := clienttest.NewServer()
+	defer s.Close()
+	address := testutil.FreeAddress(t)
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = l.Close() }()
+	port := l.Addr().(*net.TCPAddr).Port
+	c := start(t, s.URL, fmt.Sprintf("run web --port %d --id w1 --ttl 1s", port))
+	c.stderr.waitFor(t, "registered web w1")
+
+	registerKilledProcess(t, s, port)
+	c.stderr.waitFor(t, "continues without a registration")
+	if text := c.stderr.String(); strings.Contains(text, "level=WARN") {
+		t.Errorf("got a warning of the SDK, want that only the command reports the takeover:\n%s", text)
+	}
 }
 
 func TestRunExitStatus(t *testing.T) {

@@ -53,19 +53,17 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.Stderr, logOptions)))
 	tracers, stopTracing := r.startTracing(ctx, log)
 	defer stopTracing()
-	sdkLog := log
-	if r.registers() {
-		sdkLog = slog.New(withoutRegistrationState{log.Handler()})
-	}
-	sdk, err := p.Connection.SDKClient(client.Config{
+	sdkConfig := client.Config{
 		Caller:         r.service,
 		CacheFile:      r.proxy.CacheFile,
 		TracerProvider: tracers,
-		Logger:         sdkLog,
+		Logger:         log,
 		Identity:       r.identity.Name,
 		IdentityDir:    r.identity.Dir,
 		RefusePlain:    r.forward != "" && !r.allowPlain,
-	})
+	}
+	apiclient.CommandOf(&sdkConfig).PrintsRegistrationState = r.registers()
+	sdk, err := p.Connection.SDKClient(sdkConfig)
 	if err != nil {
 		return err
 	}
@@ -237,21 +235,6 @@ func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.
 		log.WarnContext(ctx, "the proxy exports no traces", "error", err)
 	}
 	return tracers, stop
-}
-
-// withoutRegistrationState leaves out the lines of the SDK that [keptRegistration.reportProblems]
-// prints in its own words.
-type withoutRegistrationState struct{ slog.Handler }
-
-func (h withoutRegistrationState) Handle(ctx context.Context, r slog.Record) error {
-	if r.Message == "registration state changed" || r.Message == apiclient.OutageMessage {
-		return nil
-	}
-	return h.Handler.Handle(ctx, r)
-}
-
-func (h withoutRegistrationState) WithAttrs(attributes []slog.Attr) slog.Handler {
-	return withoutRegistrationState{h.Handler.WithAttrs(attributes)}
 }
 
 // notifyReady tells systemd that the start is complete, if the unit waits for that.
