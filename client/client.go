@@ -110,6 +110,7 @@ func New(config Config) (*Client, error) {
 		NoOutageLog: command.PrintsRegistrationState,
 		Credentials: apiclient.Credentials{
 			Token: auth.Secret(config.Token), TokenFile: config.TokenFile, CAFile: config.CAFile, TLSDir: config.TLSDir,
+			TokenSetting: command.TokenSetting, CASetting: command.CASetting,
 		},
 	})
 	if err != nil {

@@ -27,13 +27,6 @@ const (
 	EnvTLSDir    = "MUSTER_TLS_DIR"
 )
 
-// Errors name the settings of [Credentials] by their fields in the SDK. The command line replaces
-// these names with its flags.
-const (
-	FieldTokenFile = "Config.TokenFile"
-	FieldCAFile    = "Config.CAFile"
-)
-
 // Credentials say who a client is, and which nodes it trusts. The zero value is for an insecure
 // cluster. A client reads the files again when they change.
 type Credentials struct {
@@ -155,10 +148,10 @@ func (c *credentials) changedAfterRefusal(refused credentialsVersion, refusal er
 func (c *credentials) adviseIfMissing(err error) {
 	problem, ok := errors.AsType[*api.Problem](err)
 	if ok && problem.Code == api.CodeUnauthorized && c.source.isAnonymous() {
-		problem.Detail += "; set " + cmp.Or(c.source.TokenSetting, FieldTokenFile+" or "+EnvToken)
+		problem.Detail += "; set " + cmp.Or(c.source.TokenSetting, "Config.TokenFile or "+EnvToken)
 	}
 	if mismatch, ok := errors.AsType[*TLSError](err); ok && mismatch.needsCA {
-		mismatch.Advice += " with " + cmp.Or(c.source.CASetting, FieldCAFile+" or "+EnvCAFile)
+		mismatch.Advice += " with " + cmp.Or(c.source.CASetting, "Config.CAFile or "+EnvCAFile)
 	}
 }
 

@@ -15,6 +15,8 @@ func (o Owner) ownedClient() *Client { return o.client }
 
 // Command holds the settings of the SDK that only the command line uses.
 type Command struct {
+	TokenSetting, CASetting string // see [Credentials]
+
 	// PrintsRegistrationState means that the command itself tells the user when its registration
 	// fails. The client then logs neither the states of registrations nor outages of the registry.
 	PrintsRegistrationState bool

@@ -41,6 +41,10 @@ func TestExitStatusOfProblems(t *testing.T) {
 			}
 			run(t, addr, "discover payments").wantError(want, message)
 			run(t, addr, "deregister payments p1").wantError(want, message)
+			if code == api.CodeUnauthorized {
+				// This command uses the SDK, whose errors name its own settings by default.
+				run(t, addr, "register payments --port 80 --ttl 10s --keep").wantError(want, message)
+			}
 		})
 	}
 	p := api.NewProblem(api.CodeNoLeader, "no leader any more (it is unknown whether the write was applied)")

@@ -16,6 +16,12 @@ import (
 	"github.com/musterhq/muster/client/apiclient"
 )
 
+// These are the settings that an error tells the user to set if a token or a CA is missing.
+const (
+	tokenSetting = "--token-file or " + apiclient.EnvToken
+	caSetting    = "--ca-file or " + apiclient.EnvCAFile
+)
+
 // ConnectionFlags are the flags of all commands that use a cluster.
 type ConnectionFlags struct {
 	Addr    []string      // of nodes or load balancers
@@ -61,9 +67,12 @@ func (c *ConnectionFlags) Client() (*apiclient.Client, error) {
 	if c.client != nil {
 		return c.client, nil
 	}
+	credentials := c.Credentials
+	credentials.TokenSetting = tokenSetting
+	credentials.CASetting = caSetting
 	client, err := apiclient.NewWith(apiclient.Options{
 		Addresses:   c.Addr,
-		Credentials: c.Credentials,
+		Credentials: credentials,
 		Scatter:     c.longRunning,
 		ShortLived:  !c.longRunning,
 		Logger:      c.log,
@@ -98,6 +107,9 @@ func (c *ConnectionFlags) SDKClient(config client.Config) (*client.Client, error
 	config.CAFile = c.Credentials.CAFile
 	config.TLSDir = c.Credentials.TLSDir
 	config.Logger = cmp.Or(config.Logger, slog.New(slog.DiscardHandler))
+	command := apiclient.CommandOf(&config)
+	command.TokenSetting = tokenSetting
+	command.CASetting = caSetting
 	sdk, err := client.New(config)
 	if err != nil {
 		return nil, c.explain(err)

@@ -88,12 +88,12 @@ func ExitStatus(err error) int {
 func ErrorMessage(err error) string {
 	if problem, ok := errors.AsType[*api.Problem](err); ok {
 		if problem.Code != "" && problem.Detail != "" {
-			return flagNames.Replace(problem.Detail)
+			return problem.Detail
 		}
 	}
 	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
 	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok && !wrongTLS {
 		return err.Error() + ": " + unreachableAdvice(packagedSettings, listeningAddresses())
 	}
-	return strings.TrimSpace(NameFlags(err))
+	return strings.TrimSpace(err.Error())
 }

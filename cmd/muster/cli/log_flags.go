@@ -34,7 +34,7 @@ func (l *LogFlags) NewLogger(w io.Writer) *slog.Logger {
 }
 
 func (l *LogFlags) newHandler(w io.Writer) slog.Handler {
-	options := &slog.HandlerOptions{Level: &l.minLevel, ReplaceAttr: NameFlagsInLog}
+	options := &slog.HandlerOptions{Level: &l.minLevel}
 	if l.format.Value == "json" {
 		return slog.NewJSONHandler(escape.Writer{Writer: w}, options)
 	}

@@ -49,7 +49,7 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	p.DetachOutput(cli.ReportLostLines)
 	r.announce(p, config)
 
-	logOptions := &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: cli.NameFlagsInLog}
+	logOptions := &slog.HandlerOptions{Level: slog.LevelWarn}
 	log := tracing.WithTraceID(slog.New(slog.NewTextHandler(p.Stderr, logOptions)))
 	tracers, stopTracing := r.startTracing(ctx, log)
 	defer stopTracing()
@@ -178,7 +178,7 @@ func (r *runFlags) runRegistered(
 	}
 
 	notYet := func(err error) {
-		fmt.Fprintf(p.Stderr, "muster: not registered yet, retrying: %s%s\n", cli.NameFlags(err), proxyAddresses)
+		fmt.Fprintf(p.Stderr, "muster: not registered yet, retrying: %s%s\n", err, proxyAddresses)
 	}
 	config := process.Config{
 		Client:        sdk,
