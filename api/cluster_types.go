@@ -180,12 +180,12 @@ type Link struct {
 	GossipTCPError string `json:"gossip_tcp_error,omitempty"`
 	GossipUDPError string `json:"gossip_udp_error,omitempty"`
 
+	// TLSFailed means that a certificate is the cause of PeerError.
+	TLSFailed bool `json:"tls_failed,omitempty"`
+
 	// Alive means that the other node runs: it responds to a probe, or has just called this node.
 	Alive bool `json:"alive,omitempty"`
 }
-
-// TLSErrorPrefix starts an error of a [Link] whose cause is a certificate.
-const TLSErrorPrefix = "TLS: "
 
 // InitClusterRequest is the body of POST /v1/cluster.
 type InitClusterRequest struct {

@@ -2463,6 +2463,7 @@ components:
               id: {type: string}
               raft_id: {type: string}
               peer_error: {type: string}
+              tls_failed: {type: boolean, description: A certificate is the cause of `peer_error`.}
               gossip_tcp_error: {type: string}
               gossip_udp_error: {type: string}
               alive: {type: boolean, description: "The other node runs: it responds to a probe, or has just called this node."}

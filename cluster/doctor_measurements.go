@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/registry"
 )
@@ -55,7 +56,11 @@ func (m *Member) Diagnose(ctx context.Context) api.Diagnosis {
 		link.ID = e.CurrentName()
 		hint, _ := m.Gossip.Node(e.RaftID)
 		address := cmp.Or(e.Status.GossipAddr, hint.GossipAddr)
-		probes.Go(func() { link.PeerError = peer.DescribeError(m.Connect(ctx, e.Member)) })
+		probes.Go(func() {
+			err := m.Connect(ctx, e.Member)
+			link.PeerError = peer.DescribeError(err)
+			link.TLSFailed = auth.IsTLSError(err)
+		})
 		probes.Go(func() { link.GossipTCPError = peer.DescribeError(m.Gossip.Probe("tcp", e.RaftID, address)) })
 		probes.Go(func() { link.GossipUDPError = peer.DescribeError(m.Gossip.Probe("udp", e.RaftID, address)) })
 	}

@@ -178,7 +178,7 @@ func DescribeError(err error) string {
 	case err == nil:
 		return ""
 	case auth.IsTLSError(err):
-		return api.TLSErrorPrefix + err.Error()
+		return "TLS: " + err.Error()
 	case errors.Is(err, context.DeadlineExceeded):
 		return "no response in time"
 	case errors.Is(err, fault.ErrNotLeader): // see [Port.serveCall]

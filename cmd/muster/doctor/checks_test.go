@@ -110,6 +110,7 @@ func TestChecks(t *testing.T) {
 			setHealth(s, 1, api.NodeUnhealthy)
 			s.nodes[0].diagnosis.Links[1].PeerError, s.nodes[0].diagnosis.Links[1].GossipTCPError = "TLS: expired",
 				"TLS: expired"
+			s.nodes[0].diagnosis.Links[1].TLSFailed = true
 		},
 			"failed reachability n2, warning quorum, failed health n2, failed peer_port n2, failed gossip_port n2, " +
 				"failed certificates n2"},

@@ -3,7 +3,6 @@ package doctor
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/musterhq/muster/api"
 )
@@ -63,7 +62,7 @@ func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string)
 		if protocol == "TCP" {
 			advice += " If the port is open, check the MTU: the network may lose large packets."
 		}
-		if strings.HasPrefix(link.PeerError, api.TLSErrorPrefix) {
+		if link.TLSFailed {
 			advice = tlsAdvice
 		}
 		message := fmt.Sprintf("%s can't reach %s over %s: %s", names(sources), to.ID, protocol, errorOf(link))
