@@ -2,7 +2,6 @@ package demo
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -68,7 +67,7 @@ func (s *Samples) AwaitVerdict(ctx context.Context, r api.Rollout, progress func
 	}
 	if r.State != registry.RolloutPromoted {
 		// The reason gets its own line, because the verdict is wider than most terminals.
-		return errors.New(strings.Replace(release.Verdict(r), ": ", ":\n  ", 1))
+		return fmt.Errorf("%s %s was %s:\n  %s", r.Service, r.Version, r.State.Words(), r.Reason)
 	}
 	progress(release.Verdict(r))
 	return nil
