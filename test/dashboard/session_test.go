@@ -140,7 +140,7 @@ func TestSignInAndOut(t *testing.T) {
 	b.signIn("two words")
 	b.await("[role=alert]", "^Enter only the token")
 	b.signIn("muster_wrong")
-	b.await("[role=alert]", "^The token is wrong")
+	b.await("[role=alert]", "^Unauthorized: the token is wrong")
 	b.inspect("sign-in-error")
 	b.expectNoStoredToken()
 
@@ -172,7 +172,7 @@ func TestRevokedTokenReturnsToTheForm(t *testing.T) {
 	b.signIn(token.Secret)
 	b.await(".services", "fares.*payments")
 	b.awaitLoad(func() { send(t, http.MethodDelete, node.operator+"/v1/tokens/"+token.ID, "") })
-	b.await("[role=alert]", `^You were signed out\. The token is wrong, or it was revoked`)
+	b.await("[role=alert]", `^You were signed out\. Unauthorized: the token is wrong, or it was revoked`)
 	b.expectNoStoredToken()
 	b.expectNowhere("payments")
 

@@ -135,13 +135,17 @@ export const causesOf = ({results}) => Object.keys(FAILED_RESULTS)
 
 export const failedShare = calls => `${percent(calls.failed)} of calls fail`;
 
-/** Describes the failing version of a service, and the other failing instances by cause, as in "p1 and p2 fail with status 503". */
-export function describeFailing({failing, failingVersion}) {
+/**
+ * Describes the failing version of a service, and the other failing instances by cause, as in "p1 and p2 fail with status 503".
+ * With capitalize, each text can begin a sentence. The id of an instance keeps its case.
+ */
+export function describeFailing({failing, failingVersion}, {capitalize = false} = {}) {
   const others = failing.filter(instance => !failingVersion || instance.metadata?.version !== failingVersion.version);
   const texts = [...Map.groupBy(others, instance => instance.failsWith)].map(([cause, same]) =>
     `${list(ids(same)).join('')} ${same.length > 1 ? 'fail' : 'fails'} with ${cause}`);
   if (failingVersion) {
-    texts.unshift(`version ${failingVersion.version} fails ${percent(failingVersion.failed)} of its tries (${causesOf(failingVersion)[0]})`);
+    const version = `${capitalize ? 'Version' : 'version'} ${failingVersion.version}`;
+    texts.unshift(`${version} fails ${percent(failingVersion.failed)} of its tries (${causesOf(failingVersion)[0]})`);
   }
   return texts;
 }

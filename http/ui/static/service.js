@@ -72,7 +72,7 @@ const callersOf = name => calls().filter(call => call.to === name).map(call => c
 
 function explanation(summary) {
   const {name, available, failing, failingCalls, failingVersion, unhealthy, unknown, preserved, maintenance, changed} = summary;
-  const sentences = describeFailing(summary).map(text => text.replace(/^version /, 'Version ') + '.');
+  const sentences = describeFailing(summary, {capitalize: true}).map(text => text + '.');
   const causes = failingCalls ? causesOf(failingCalls) : [];
   if (causes.length && !sentences.length) sentences.push(`Causes of the failures: ${causes.join(', ')}.`);
   if (summary.servedFrom) sentences.unshift(`It has been ${describeServedFrom(summary.servedFrom)}.`);

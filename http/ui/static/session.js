@@ -26,7 +26,7 @@ export async function signIn() {
 function describe(error) {
   if (error.name === 'SecurityError') return 'The browser does not let this page keep the token. Allow it to store site data.';
   if (!(error instanceof Problem) || error.noResponse) return 'The node did not respond. Try again.';
-  return sentence(error.message.replace(/^unauthorized: /, ''));
+  return sentence(error.message);
 }
 
 function showForm(failure, onSuccess) {
