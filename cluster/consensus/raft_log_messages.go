@@ -41,7 +41,7 @@ var normalRaftMessages = []string{
 	"appendEntries rejected, sending older logs",
 	"failed to appendEntries to",
 	"failed to heartbeat to",
-	"failed to contact", // but not "failed to contact quorum of nodes"
+	"failed to contact", // but not lostQuorumMessage
 	"failed to pipeline appendEntries",
 	"failed to start pipeline replication to",
 	"failed to decode incoming command", // The connection was closed.
@@ -58,8 +58,11 @@ var normalRaftMessages = []string{
 	"peer has newer term, stopping replication",
 }
 
+// lostQuorumMessage begins like a normal message, but is a real problem.
+const lostQuorumMessage = "failed to contact quorum of nodes, stepping down"
+
 func isNormalRaftMessage(message string) bool {
-	return message != "failed to contact quorum of nodes, stepping down" &&
+	return message != lostQuorumMessage &&
 		slices.ContainsFunc(normalRaftMessages, func(start string) bool { return strings.HasPrefix(message, start) })
 }
 

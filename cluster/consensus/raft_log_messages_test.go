@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 )
 
@@ -25,6 +26,16 @@ func TestRaftLogger(t *testing.T) {
 	} {
 		if lines := logs.Lines(message); len(lines) != 1 || !strings.Contains(lines[0], want) {
 			t.Errorf("%q is logged as %q, want %v", message, lines, want)
+		}
+	}
+}
+
+func TestRaftStillHasTheNormalMessages(t *testing.T) {
+	t.Parallel()
+	source := testutil.PackageSource(t, "github.com/hashicorp/raft")
+	for _, start := range append([]string{lostQuorumMessage}, normalRaftMessages...) {
+		if !strings.Contains(source, `"`+start) {
+			t.Errorf("Raft has no message that begins with %q, want only its current messages in the list", start)
 		}
 	}
 }

@@ -1,9 +1,11 @@
 package gossip
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 )
 
@@ -25,6 +27,16 @@ func TestGossipLogger(t *testing.T) {
 	} {
 		if lines := logs.Lines("level=" + level + " msg=" + message); len(lines) != 1 {
 			t.Errorf("%q is logged as %q, want one line at %s", message, logs.Lines(message), level)
+		}
+	}
+}
+
+func TestMemberlistStillHasTheRepeatedMessages(t *testing.T) {
+	t.Parallel()
+	source := testutil.PackageSource(t, "github.com/hashicorp/memberlist")
+	for _, message := range repeatedGossipMessages {
+		if message != errNotMember.Error() && !strings.Contains(source, message) {
+			t.Errorf("memberlist has no message %q, want only its current messages in the list", message)
 		}
 	}
 }
